@@ -17,7 +17,7 @@ mod set;
 mod tests;
 mod value_type;
 
-pub use managers::{Conflict, Managers, Writer, last_applied_fields};
+pub use managers::{Conflict, Managers, Writer, changed_fields, last_applied, last_applied_fields};
 pub use merge::{find_duplicate_key, merge};
 pub use set::FieldSet;
 pub use value_type::ValueType;

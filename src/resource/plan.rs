@@ -40,6 +40,7 @@ mod create;
 mod decode;
 mod definitions;
 mod delete;
+mod deleted_list;
 mod escalation;
 mod eviction;
 pub mod kind_limits;
@@ -53,6 +54,8 @@ mod registration;
 mod related;
 mod resize;
 mod runtime_class;
+mod service_endpoints;
+mod status_metadata;
 mod subresource_steps;
 mod subresources;
 #[cfg(test)]
@@ -450,6 +453,7 @@ impl<'a> Context<'a> {
     ) -> Plan {
         let revision = stored.revision;
         let mut operations: Vec<_> = allocation::release(self.kind, &stored.object).collect();
+        operations.extend(service_endpoints::removal(self, &stored.object));
         let compare = vec![stored.compare_unchanged()];
         operations.push(Operation::Delete { key: stored.key });
         let transaction = Transaction {

@@ -12,6 +12,7 @@ use super::merge::{fields_of, merge, prune};
 use super::set::FieldSet;
 use crate::limits::{CAUSE_BYTES_MAX, without_middle};
 use crate::request::time;
+use crate::schema::document;
 
 /// The maximum number of updaters of an object, as in Kubernetes. An updater is a manager that wrote without
 /// server-side apply. If there are more updaters, the oldest are merged into one.
@@ -397,12 +398,22 @@ fn without_server_fields(mut fields: FieldSet) -> FieldSet {
     fields
 }
 
-/// The fields of the configuration that a client-side `kubectl apply` stored in an annotation.
-pub fn last_applied_fields(object: &Value, value_type: ValueType<'_>) -> FieldSet {
+/// The fields that `after` adds to `before`, or sets to another value.
+pub fn changed_fields(before: &Value, after: &Value, value_type: ValueType<'_>) -> FieldSet {
+    compare_with_zero_values(before, after, value_type).written
+}
+
+/// The configuration that a client-side `kubectl apply` stored in an annotation.
+pub fn last_applied(object: &Value) -> Option<Value> {
     const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
-    let text = object["metadata"]["annotations"][LAST_APPLIED_ANNOTATION].as_str();
-    let config: Option<Map<String, Value>> = text.and_then(|text| serde_json::from_str(text).ok());
-    config.map_or_else(FieldSet::default, |config| {
-        without_server_fields(fields_of(&config.into(), value_type))
+    let text = object["metadata"]["annotations"][LAST_APPLIED_ANNOTATION].as_str()?;
+    let config = document::from_json(text.as_bytes()).ok()?.value;
+    config.is_object().then_some(config)
+}
+
+/// The fields of [`last_applied`].
+pub fn last_applied_fields(object: &Value, value_type: ValueType<'_>) -> FieldSet {
+    last_applied(object).map_or_else(FieldSet::default, |config| {
+        without_server_fields(fields_of(&config, value_type))
     })
 }

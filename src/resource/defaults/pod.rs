@@ -15,7 +15,12 @@ const FILE_MODE: i32 = 0o644;
 /// Sets the defaults of `Pod.spec`: all defaults of a pod template, and some more that only pods get.
 pub(crate) fn spec(spec: &mut Value) {
     template_spec(spec);
+    set_host_ports(spec);
     set_default(spec, "enableServiceLinks", true);
+    let grace_seconds = &mut spec["terminationGracePeriodSeconds"];
+    if grace_seconds.as_i64().is_some_and(i64::is_negative) {
+        *grace_seconds = 1.into();
+    }
     let deprecated_account = spec["serviceAccount"]
         .as_str()
         .filter(|name| !name.is_empty());
@@ -41,10 +46,9 @@ pub(super) fn template_spec(spec: &mut Value) {
     set_default(spec, "terminationGracePeriodSeconds", 30);
     set_default(spec, "schedulerName", "default-scheduler");
     ensure_object(spec, "securityContext");
-    let uses_host_network = spec["hostNetwork"] == true;
     for list in ["initContainers", "containers", "ephemeralContainers"] {
         for container_spec in items_mut(spec, list) {
-            set_container_defaults(container_spec, uses_host_network);
+            set_container_defaults(container_spec);
         }
     }
     for volume_spec in items_mut(spec, "volumes") {
@@ -52,7 +56,57 @@ pub(super) fn template_spec(spec: &mut Value) {
     }
 }
 
-fn set_container_defaults(container: &mut Value, uses_host_network: bool) {
+/// In the host's network, each port of a container is a port of the host.
+fn set_host_ports(spec: &mut Value) {
+    if spec["hostNetwork"] != true {
+        return;
+    }
+    for list in ["initContainers", "containers"] {
+        for port in items_mut(spec, list).flat_map(|container| items_mut(container, "ports")) {
+            if let Some(number) = port.get("containerPort").cloned() {
+                set_default(port, "hostPort", number);
+            }
+        }
+    }
+}
+
+/// Earlier releases set host ports in templates too. Keeps the `stored` spec of a template if it differs only in them,
+/// so that the same manifest replaces no pods.
+pub(crate) fn keep_host_ports(template_spec: &mut Value, stored: &Value) {
+    if template_spec["hostNetwork"] != true {
+        return;
+    }
+    let mut with_host_ports = template_spec.clone();
+    set_host_ports(&mut with_host_ports);
+    if with_host_ports == *stored {
+        *template_spec = with_host_ports;
+    }
+}
+
+/// Gives each `resourceFieldRef` in `value` the divisor "0" unless it has one, as Kubernetes does. It means 1.
+pub(crate) fn set_divisors(value: &mut Value) {
+    if let Some(reference @ Value::Object(_)) = value.get_mut("resourceFieldRef") {
+        set_default(reference, "divisor", "0");
+    }
+    match value {
+        Value::Object(members) => members.values_mut().for_each(set_divisors),
+        Value::Array(items) => items.iter_mut().for_each(set_divisors),
+        _ => {}
+    }
+}
+
+/// Whether [`set_divisors`] would change `value`.
+pub(crate) fn lacks_divisors(value: &Value) -> bool {
+    let reference = &value["resourceFieldRef"];
+    reference.is_object() && reference["divisor"].is_null()
+        || match value {
+            Value::Object(members) => members.values().any(lacks_divisors),
+            Value::Array(items) => items.iter().any(lacks_divisors),
+            _ => false,
+        }
+}
+
+fn set_container_defaults(container: &mut Value) {
     let policy = pull_policy(container["image"].as_str().unwrap_or_default());
     set_default(container, "imagePullPolicy", policy);
     set_default(container, "terminationMessagePath", "/dev/termination-log");
@@ -60,10 +114,6 @@ fn set_container_defaults(container: &mut Value, uses_host_network: bool) {
     ensure_object(container, "resources");
     for port in items_mut(container, "ports") {
         set_default(port, "protocol", "TCP");
-        if uses_host_network && !port["containerPort"].is_null() {
-            let number = port["containerPort"].clone();
-            set_default(port, "hostPort", number);
-        }
     }
     for variable in items_mut(container, "env") {
         if let Some(field) = variable.pointer_mut("/valueFrom/fieldRef") {
@@ -280,10 +330,12 @@ mod tests {
     }
 
     #[test]
-    fn host_network_makes_container_ports_host_ports() {
+    fn host_network_makes_container_ports_host_ports_in_pods_but_not_in_templates() {
         let mut pod =
             json!({"hostNetwork": true, "containers": [{"ports": [{"containerPort": 80}]}]});
         template_spec(&mut pod);
+        assert_eq!(pod["containers"][0]["ports"][0].get("hostPort"), None);
+        spec(&mut pod);
         assert_eq!(pod["containers"][0]["ports"][0]["hostPort"], 80);
     }
 

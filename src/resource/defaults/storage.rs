@@ -19,7 +19,8 @@ pub(crate) fn volume(object: &mut Value) {
 /// Gives a new volume its protection finalizer and its initial status.
 pub(crate) fn prepare_new_volume(object: &mut Value) {
     add_finalizer(object, VOLUME_PROTECTION);
-    object["status"] = json!({"phase": "Pending"});
+    let created_at = &object["metadata"]["creationTimestamp"];
+    object["status"] = json!({"phase": "Pending", "lastPhaseTransitionTime": created_at});
 }
 
 /// Sets the defaults of a PersistentVolumeClaim, or of the claim template of an ephemeral volume.
@@ -27,10 +28,30 @@ pub(crate) fn claim(object: &mut Value) {
     set_default(ensure_object(object, "spec"), "volumeMode", "Filesystem");
 }
 
-/// Gives a new claim its protection finalizer and its initial status.
+/// Gives a new claim its protection finalizer, its initial status, and both forms of its data source.
 pub(crate) fn prepare_new_claim(object: &mut Value) {
     add_finalizer(object, CLAIM_PROTECTION);
     object["status"] = json!({"phase": "Pending"});
+    mirror_data_source(&mut object["spec"]);
+}
+
+/// Lets an update name only one form of the data source, if the stored claim has both.
+pub(crate) fn keep_data_sources(new: &mut Value, current: &Value) {
+    if current["spec"]["dataSource"] == current["spec"]["dataSourceRef"] {
+        mirror_data_source(&mut new["spec"]);
+    }
+}
+
+/// `dataSourceRef` is the newer form of `dataSource`. Each is the default of the other, as far as it can be: the older
+/// form names no namespace, and by itself only a claim or a snapshot.
+fn mirror_data_source(spec: &mut Value) {
+    let (source, reference) = (spec["dataSource"].clone(), spec["dataSourceRef"].clone());
+    if source["kind"] == "PersistentVolumeClaim" || source["kind"] == "VolumeSnapshot" {
+        set_default(spec, "dataSourceRef", source);
+    }
+    if reference.is_object() && reference["namespace"].is_null() {
+        set_default(spec, "dataSource", reference);
+    }
 }
 
 /// Sets the defaults of a StorageClass.

@@ -32,6 +32,7 @@ pub(super) const LIMIT_RANGE: Kind = Kind {
     },
     selectable_fields: &[],
     rules: Rules {
+        creates_on_update: true,
         set_defaults: set_limit_range_defaults,
         validate: admission::limit_range,
         ..Rules::DEFAULT
@@ -81,6 +82,7 @@ pub(super) const QUOTA: Kind = Kind {
     cells,
     selectable_fields: &[],
     rules: Rules {
+        returns_deleted_object: true,
         validate: admission::quota,
         validate_update: admission::quota_update,
         warn: admission::quota_warnings,

@@ -39,6 +39,8 @@ pub(super) const VALIDATING: Kind = Kind {
     selectable_fields: &[],
     rules: Rules {
         has_generation: true,
+        expects_resource_version: true,
+        metadata_through_status: &[],
         set_defaults: set_policy_defaults,
         validate: validate::validating,
         ..Rules::DEFAULT
@@ -92,7 +94,7 @@ pub(super) const VALIDATING_BINDING: Kind = Kind {
         vec![
             name(object),
             text_or(&spec["policyName"], ""),
-            text_or(&spec["paramRef"]["name"], "<unset>"),
+            parameters_text(&spec["paramRef"]).into(),
             age(object, now),
         ]
     },
@@ -148,5 +150,16 @@ fn set_match_defaults(match_resources: &mut Value) {
         for rule in items_mut(match_resources, list_name) {
             set_default(rule, "scope", "*");
         }
+    }
+}
+
+/// The cell of the column `ParamRef`: the parameters' namespace and name, or their selector.
+fn parameters_text(reference: &Value) -> String {
+    match reference["name"].as_str() {
+        Some(name) => format!("{}/{name}", reference["namespace"].as_str().unwrap_or("*")),
+        None if reference["selector"].is_object() => {
+            crate::selector::selector_text(&reference["selector"])
+        }
+        None => "<unset>".to_owned(),
     }
 }

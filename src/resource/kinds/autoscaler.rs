@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, text_column};
 use crate::kinds::info::{Kind, Rules, Subresource};
 use crate::kinds::table::{age, name};
-use crate::schema::json::{ensure_object, is_non_empty_list, remove, set_default};
+use crate::schema::json::{ensure_object, is_non_empty_list, items, remove, set_default};
 use crate::schema::normalize::normalize_fields;
 use crate::schema::{self, document, strict};
 use crate::validate::{Causes, autoscaler};
@@ -42,7 +42,6 @@ pub(super) const V2: Kind = Kind {
     cells,
     selectable_fields: &[],
     rules: Rules {
-        has_generation: true,
         set_defaults,
         validate: autoscaler::autoscaler,
         ..Rules::DEFAULT
@@ -70,6 +69,21 @@ fn set_defaults(object: &mut Value) {
     if !is_non_empty_list(&spec["metrics"]) {
         spec["metrics"] = json!([cpu_metric(&json!(80))]);
     }
+    if let Some(behavior) = spec.get_mut("behavior").filter(|value| value.is_object()) {
+        set_behavior_defaults(behavior);
+    }
+}
+
+/// As in Kubernetes, the window for scaling down is left to the controller.
+fn set_behavior_defaults(behavior: &mut Value) {
+    let policy = |unit, value| json!({"type": unit, "value": value, "periodSeconds": 15});
+    let up = ensure_object(behavior, "scaleUp");
+    set_default(up, "stabilizationWindowSeconds", 0);
+    set_default(up, "selectPolicy", "Max");
+    set_default(up, "policies", [policy("Pods", 4), policy("Percent", 100)]);
+    let down = ensure_object(behavior, "scaleDown");
+    set_default(down, "selectPolicy", "Max");
+    set_default(down, "policies", [policy("Percent", 100)]);
 }
 
 /// A CPU utilization metric with this target, in the format of version 2. Version 1 can express only this metric.
@@ -199,47 +213,52 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
 
 /// The cell of the column `Targets`, for example `cpu: 12%/80%`.
 fn targets_cell(object: &Value) -> String {
-    let metrics = object["spec"]["metrics"].as_array();
-    let metrics = metrics.map(Vec::as_slice).unwrap_or_default();
-    let current_metrics = object["status"]["currentMetrics"].as_array();
-    let summary = metrics.iter().take(METRICS_SHOWN_MAX).map(|metric| {
-        let source_field = if metric["containerResource"].is_null() {
-            "resource"
-        } else {
-            "containerResource"
-        };
-        let spec = &metric[source_field];
-        let mut metric_statuses = current_metrics.into_iter().flatten();
-        let metric_status = metric_statuses.find(|metric_status| {
-            metric_status[source_field]["name"] == spec["name"]
-                && metric_status[source_field]["container"] == spec["container"]
-        });
-        let current_value =
-            metric_status.map_or(
-                &Value::Null,
-                |metric_status| &metric_status[source_field]["current"],
-            );
-        let name = spec["name"].as_str().unwrap_or("<unknown>");
-        let percent = |value: &Value| value.as_i64().map(|percent| format!("{percent}%"));
-        let text = |value: &Value| value.as_str().map(str::to_owned);
-        let (current_value, target) = match percent(&spec["target"]["averageUtilization"]) {
-            Some(target) => (percent(&current_value["averageUtilization"]), Some(target)),
-            None => (
-                text(&current_value["averageValue"]),
-                text(&spec["target"]["averageValue"]),
-            ),
-        };
-        let unknown = || "<unknown>".to_owned();
-        let (current_value, target) = (
-            current_value.unwrap_or_else(unknown),
-            target.unwrap_or_else(unknown),
-        );
-        format!("{name}: {current_value}/{target}")
-    });
-    let summary = summary.collect::<Vec<_>>().join(", ");
+    let metrics = items(&object["spec"]["metrics"]);
+    let statuses = items(&object["status"]["currentMetrics"]);
+    let shown = metrics.iter().take(METRICS_SHOWN_MAX);
+    let summary: Vec<_> = shown.map(|metric| target_text(metric, statuses)).collect();
+    let summary = summary.join(", ");
     match metrics.len().saturating_sub(METRICS_SHOWN_MAX) {
         0 => summary,
         more => format!("{summary} + {more} more..."),
+    }
+}
+
+/// The current value and the target of one metric. `statuses` are the current values of all metrics.
+fn target_text(metric: &Value, statuses: &[Value]) -> String {
+    const SOURCES: [&str; 5] = [
+        "resource",
+        "containerResource",
+        "pods",
+        "object",
+        "external",
+    ];
+    const IDENTIFYING_FIELDS: [&str; 4] = ["name", "container", "metric", "describedObject"];
+    let Some(source) = SOURCES.into_iter().find(|name| metric[name].is_object()) else {
+        return "<unknown type>".to_owned();
+    };
+    let (spec, target) = (&metric[source], &metric[source]["target"]);
+    let is_same_metric = |status: &&Value| {
+        IDENTIFYING_FIELDS
+            .iter()
+            .all(|field| status[field] == spec[field])
+    };
+    let mut statuses = statuses.iter().map(|status| &status[source]);
+    let status = statuses.find(is_same_metric).unwrap_or(&Value::Null);
+    let field = ["averageUtilization", "averageValue"]
+        .into_iter()
+        .find(|field| !target[field].is_null());
+    let field = field.unwrap_or("value");
+    let text = |amounts: &Value| match &amounts[field] {
+        Value::Number(percent) => format!("{percent}%"),
+        Value::String(quantity) => quantity.clone(),
+        _ => "<unknown>".to_owned(),
+    };
+    let amounts = format!("{}/{}", text(&status["current"]), text(target));
+    match spec["name"].as_str() {
+        Some(resource) => format!("{resource}: {amounts}"),
+        None if field == "averageValue" && source != "pods" => format!("{amounts} (avg)"),
+        None => amounts,
     }
 }
 
@@ -305,5 +324,17 @@ mod tests {
         assert_eq!(targets_cell(&object), "cpu: <unknown>/80%");
         object["status"]["currentMetrics"] = json!([{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": 7}}}]);
         assert_eq!(targets_cell(&object), "cpu: 7%/80%");
+        let metric = json!({"name": "m"});
+        object["spec"]["metrics"] = json!([
+            {"type": "Pods", "pods": {"metric": metric, "target": {"averageValue": "500m"}}},
+            {"type": "External", "external": {"metric": metric, "target": {"averageValue": "6"}}},
+            {"type": "Object", "object": {"metric": metric, "target": {"value": "5"}}},
+        ]);
+        object["status"]["currentMetrics"] =
+            json!([{"type": "Pods", "pods": {"metric": metric, "current": {"averageValue": "2"}}}]);
+        assert_eq!(
+            targets_cell(&object),
+            "2/500m, <unknown>/6 (avg) + 1 more..."
+        );
     }
 }

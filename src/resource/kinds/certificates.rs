@@ -128,6 +128,7 @@ pub(super) const POD_CERTIFICATE_REQUEST: Kind = Kind {
         selectable_field("spec.nodeName", &["/spec/nodeName"]),
     ],
     rules: Rules {
+        metadata_through_status: &[],
         set_defaults: |object| {
             set_default(
                 ensure_object(object, "spec"),

@@ -32,6 +32,7 @@ pub(super) const KIND: Kind = Kind {
     selectable_fields: &[],
     rules: Rules {
         has_generation: true,
+        expects_resource_version: true,
         returns_deleted_object: true,
         set_defaults: definition_rules::set_defaults,
         validate: definition_rules::validate,

@@ -60,6 +60,7 @@ impl Resource {
                 custom: Some(self),
                 name_format: names::dns_subdomain_error,
                 has_generation: true,
+                metadata_through_status: &[],
                 allows_status_on_create: !version.has_status,
                 ..Rules::DEFAULT
             },

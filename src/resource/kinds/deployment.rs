@@ -38,6 +38,9 @@ pub(super) const KIND: Kind = Kind {
     selectable_fields: &[],
     rules: Rules {
         has_generation: true,
+        // The ReplicaSets inherit the annotations.
+        generation_fields: &["/spec", "/metadata/annotations"],
+        metadata_through_status: &["annotations", "finalizers", "ownerReferences"],
         pod_spec_pointer: Some("/spec/template/spec"),
         set_defaults: defaults::deployment,
         validate: workload::deployment,

@@ -16,6 +16,7 @@ const GROUP: &str = "resource.k8s.io";
 const BASE_DEVICE_KIND: Kind = Kind {
     group: GROUP,
     rules: Rules {
+        metadata_through_status: &[],
         returns_deleted_object: true,
         no_effect_reason: Some("Kagero only keeps it: no devices are given to pods yet"),
         validate: kept::check_required,

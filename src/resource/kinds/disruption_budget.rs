@@ -7,6 +7,7 @@ use super::workload::integer_or_zero;
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, status_subresource, text_column};
 use crate::kinds::info::{Kind, Rules};
 use crate::kinds::table::{age, name};
+use crate::request::names;
 use crate::validate::workload;
 
 pub(super) const KIND: Kind = Kind {
@@ -31,6 +32,8 @@ pub(super) const KIND: Kind = Kind {
     selectable_fields: &[],
     rules: Rules {
         has_generation: true,
+        expects_resource_version: true,
+        name_format: names::path_segment_error,
         validate: workload::disruption_budget,
         ..Rules::DEFAULT
     },

@@ -37,6 +37,7 @@ pub(super) const ENDPOINTS: Kind = Kind {
     },
     selectable_fields: &[],
     rules: Rules {
+        creates_on_update: true,
         set_defaults: defaults::service::endpoints,
         validate: endpoints::endpoints,
         ..Rules::DEFAULT
@@ -65,6 +66,7 @@ pub(super) const ENDPOINT_SLICE: Kind = Kind {
     selectable_fields: &[],
     rules: Rules {
         has_generation: true,
+        generation_fields: &["/endpoints", "/ports", "/metadata/labels"],
         set_defaults: defaults::service::endpoint_slice,
         validate: endpoints::slice,
         validate_update: endpoints::slice_update,

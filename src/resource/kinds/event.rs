@@ -55,6 +55,7 @@ pub(super) const KIND: Kind = Kind {
     ],
     rules: Rules {
         name_format: names::path_segment_error,
+        creates_on_update: true,
         validate: event::check,
         ..Rules::DEFAULT
     },

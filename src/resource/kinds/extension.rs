@@ -41,6 +41,8 @@ pub(super) const KIND: Kind = Kind {
     },
     rules: Rules {
         name_format: names::path_segment_error,
+        expects_resource_version: true,
+        metadata_through_status: &[],
         set_defaults: |object| {
             if let Some(service) = object.pointer_mut("/spec/service") {
                 set_default(service, "port", 443);

@@ -13,6 +13,7 @@ use crate::validate::flow_control;
 
 const BASE_RULES: Rules<'static> = Rules {
     has_generation: true,
+    metadata_through_status: &[],
     ..Rules::DEFAULT
 };
 

@@ -103,8 +103,16 @@ pub(crate) struct Rules<'a> {
     pub no_effect_reason: Option<&'static str>,
     /// The function that checks the format of an object's name.
     pub name_format: names::Rule,
-    /// Whether `metadata.generation` counts changes of the spec.
+    /// Whether its objects have a `metadata.generation`.
     pub has_generation: bool,
+    /// JSON pointers to the fields whose changes `metadata.generation` counts.
+    pub generation_fields: &'static [&'static str],
+    /// Whether a PUT of a missing object creates it.
+    pub creates_on_update: bool,
+    /// Whether Kubernetes refuses a PUT without a resourceVersion. Kagero warns.
+    pub expects_resource_version: bool,
+    /// The fields of the metadata that a client's write to `/status` or `/approval` changes too.
+    pub metadata_through_status: &'static [&'static str],
     /// Whether the client that creates an object may set its status.
     pub allows_status_on_create: bool,
     /// Whether the response to a deletion is the deleted object. Otherwise the response is a `Status`.
@@ -139,6 +147,10 @@ impl Rules<'_> {
         no_effect_reason: None,
         name_format: names::dns_subdomain_error,
         has_generation: false,
+        generation_fields: &["/spec"],
+        creates_on_update: false,
+        expects_resource_version: false,
+        metadata_through_status: &["annotations", "finalizers", "labels", "ownerReferences"],
         allows_status_on_create: false,
         returns_deleted_object: false,
         orphans_by_default: false,

@@ -27,6 +27,8 @@ pub(super) const KIND: Kind = Kind {
     },
     selectable_fields: &[],
     rules: Rules {
+        creates_on_update: true,
+        expects_resource_version: true,
         validate: config::lease,
         ..Rules::DEFAULT
     },

@@ -116,6 +116,7 @@ pub(super) const KIND: Kind = Kind {
     ],
     rules: Rules {
         has_generation: true,
+        metadata_through_status: &["annotations", "finalizers", "labels"],
         returns_deleted_object: true,
         pod_spec_pointer: Some("/spec"),
         set_defaults: |object| defaults::pod::spec(&mut object["spec"]),
@@ -128,6 +129,10 @@ pub(super) const KIND: Kind = Kind {
                     copy_field(&mut new["spec"], &current["spec"], field);
                 }
             }
+            // The spec is immutable, so a pod that was stored without divisors stays so.
+            if !defaults::pod::lacks_divisors(&current["spec"]) {
+                defaults::pod::set_divisors(&mut new["spec"]);
+            }
         },
         validate: |object, causes| validate::pod::check_spec(&object["spec"], "spec", causes),
         validate_update: pod_update::check,
@@ -136,12 +141,14 @@ pub(super) const KIND: Kind = Kind {
 };
 
 fn prepare_for_create(object: &mut Value) {
+    defaults::pod::set_divisors(&mut object["spec"]);
     let qos_class = defaults::pod::quality_of_service(&object["spec"]);
     object["status"] = json!({"phase": "Pending", "qosClass": qos_class});
     if is_non_empty_list(&object["spec"]["schedulingGates"]) {
         object["status"]["conditions"] = json!([{
             "type": "PodScheduled",
             "status": "False",
+            "lastTransitionTime": object["metadata"]["creationTimestamp"],
             "reason": "SchedulingGated",
             "message": "Scheduling is blocked due to non-empty scheduling gates",
         }]);

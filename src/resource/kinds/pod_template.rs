@@ -36,6 +36,7 @@ pub(super) const KIND: Kind = Kind {
         ]
     },
     rules: Rules {
+        generation_fields: &["/template"],
         returns_deleted_object: true,
         has_generation: true,
         pod_spec_pointer: Some("/template/spec"),

@@ -46,6 +46,8 @@ pub(super) const KIND: Kind = Kind {
     },
     selectable_fields: &[],
     rules: Rules {
+        has_generation: true,
+        generation_fields: &[],
         set_defaults: |object| set_default(object, "preemptionPolicy", "PreemptLowerPriority"),
         validate: priority_class::check,
         validate_update: priority_class::check_update,

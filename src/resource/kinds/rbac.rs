@@ -25,11 +25,13 @@ const BINDING_COLUMNS: &[Column] = &[
 ];
 const ROLE_RULES: Rules = Rules {
     name_format: names::path_segment_error,
+    creates_on_update: true,
     validate: rbac::role,
     ..Rules::DEFAULT
 };
 const BINDING_RULES: Rules = Rules {
     name_format: names::path_segment_error,
+    creates_on_update: true,
     set_defaults: rbac::set_binding_defaults,
     validate: rbac::binding,
     validate_update: rbac::binding_update,
@@ -99,9 +101,9 @@ fn binding_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let subjects_of_kind = |kind: &str| {
         let all_subjects = object["subjects"].as_array().into_iter().flatten();
         let matching_subjects = all_subjects.filter(|subject| subject["kind"] == kind);
-        let names = matching_subjects.map(|subject| match subject["namespace"].as_str() {
-            Some(namespace) if !namespace.is_empty() => {
-                format!("{namespace}/{}", text(&subject["name"]))
+        let names = matching_subjects.map(|subject| match kind {
+            "ServiceAccount" => {
+                format!("{}/{}", text(&subject["namespace"]), text(&subject["name"]))
             }
             _ => text(&subject["name"]),
         });

@@ -26,6 +26,8 @@ pub(super) const KIND: Kind = Kind {
         ]
     },
     rules: Rules {
+        creates_on_update: true,
+        expects_resource_version: true,
         validate: |object, causes| {
             check_required(object, causes);
             if let Some(handler) = object["handler"].as_str().filter(|text| !text.is_empty()) {

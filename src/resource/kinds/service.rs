@@ -44,6 +44,7 @@ pub(super) const KIND: Kind = Kind {
     ],
     rules: Rules {
         name_format: names::dns_1035_label_error,
+        creates_on_update: true,
         returns_deleted_object: true,
         set_defaults: defaults::service::service,
         prepare_for_create: |object| object["status"] = json!({"loadBalancer": {}}),

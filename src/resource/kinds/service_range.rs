@@ -32,7 +32,7 @@ pub(super) const SERVICE_CIDR: Kind = Kind {
     },
     selectable_fields: &[],
     rules: Rules {
-        has_generation: true,
+        metadata_through_status: &[],
         validate: service_range::service_cidr,
         validate_update: service_range::service_cidr_update,
         ..Rules::DEFAULT
@@ -53,16 +53,14 @@ pub(super) const IP_ADDRESS: Kind = Kind {
     columns: &[
         NAME_COLUMN,
         text_column("ParentRef", "The object that uses the address"),
-        AGE_COLUMN,
     ],
-    cells: |object, now| vec![name(object), json!(parent_text(object)), age(object, now)],
+    cells: |object, _| vec![name(object), json!(parent_text(object))],
     selectable_fields: &[selectable_field(
         "spec.parentRef.name",
         &["/spec/parentRef/name"],
     )],
     rules: Rules {
         name_format: names::ip_address_error,
-        has_generation: true,
         validate: service_range::ip_address,
         validate_update: service_range::ip_address_update,
         ..Rules::DEFAULT

@@ -83,6 +83,7 @@ pub(super) const PERSISTENT_VOLUME_CLAIM: Kind = Kind {
         returns_deleted_object: true,
         set_defaults: defaults::claim,
         prepare_for_create: defaults::prepare_new_claim,
+        restore_fields: defaults::keep_data_sources,
         validate: storage::claim,
         validate_update: storage::claim_update,
         ..Rules::DEFAULT
@@ -173,11 +174,16 @@ fn volume_cells(object: &Value, now: Timestamp) -> Vec<Value> {
 
 fn claim_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&object["spec"], &object["status"]);
+    let no_capacity = if spec["volumeName"].is_null() {
+        ""
+    } else {
+        "0"
+    };
     vec![
         name(object),
         phase(object),
         text_or(&spec["volumeName"], ""),
-        text_or(&status["capacity"]["storage"], ""),
+        text_or(&status["capacity"]["storage"], no_capacity),
         json!(access_modes(&status["accessModes"])),
         text_or(&spec["storageClassName"], ""),
         text_or(&spec["volumeAttributesClassName"], UNSET),

@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 use super::{AGE_COLUMN, BASE_KIND, Column, NAME_COLUMN, status_subresource, text_column};
 use crate::kinds::info::{Kind, Rules};
 use crate::kinds::table::{age, name, text_or};
-use crate::request::names;
 use crate::schema::json::{ensure_object, set_default};
 use crate::validate::kept::{check_immutable, check_required};
 use crate::validate::storage;
@@ -19,6 +18,8 @@ const UNSET: &str = "<unset>";
 const BASE_STORAGE_KIND: Kind = Kind {
     group: GROUP,
     rules: Rules {
+        expects_resource_version: true,
+        metadata_through_status: &[],
         returns_deleted_object: true,
         no_effect_reason: Some(
             "Kagero only keeps it: nothing acts on it unless a storage driver does",
@@ -73,8 +74,6 @@ pub(super) const CSI_DRIVER: Kind = Kind {
         ]
     },
     rules: Rules {
-        // A driver's name is used in labels, so it must follow the same rules as a node's name.
-        name_format: names::node_name_error,
         set_defaults: |object| {
             let spec = ensure_object(object, "spec");
             set_default(spec, "attachRequired", true);
@@ -120,14 +119,16 @@ pub(super) const CSI_STORAGE_CAPACITY: Kind = Kind {
     namespaced: true,
     columns: &[
         NAME_COLUMN,
-        text_column("StorageClassName", "The class that has this capacity"),
-        text_column("Capacity", "The available capacity"),
+        text_column("Created At", "When it was created"),
     ],
     cells: |object, _| {
-        let class = text_or(&object["storageClassName"], "");
-        vec![name(object), class, text_or(&object["capacity"], UNSET)]
+        vec![
+            name(object),
+            object["metadata"]["creationTimestamp"].clone(),
+        ]
     },
     rules: Rules {
+        returns_deleted_object: false,
         validate: |object, causes| {
             if object["storageClassName"]
                 .as_str()
@@ -193,6 +194,7 @@ pub(super) const VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
         vec![name(object), driver, age(object, now)]
     },
     rules: Rules {
+        expects_resource_version: false,
         validate: check_required,
         validate_update: |new, current, causes| {
             check_immutable(new, current, &["driverName", "parameters"], causes);

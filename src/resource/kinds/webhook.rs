@@ -33,6 +33,8 @@ pub(super) const MUTATING: Kind = Kind {
     selectable_fields: &[],
     rules: Rules {
         has_generation: true,
+        generation_fields: &["/webhooks"],
+        expects_resource_version: true,
         set_defaults: |object| {
             set_common_defaults(object);
             for hook in items_mut(object, "webhooks") {

@@ -11,7 +11,6 @@ use super::decode::{Decoded, ManagedFieldsSource, schema_mismatch};
 use super::managed_fields::writer;
 use super::update::{check_preconditions, replace};
 use super::{Context, StoredObject, create};
-use crate::rbac::{Access, Policy};
 
 /// Merges the applied configuration (`body`) into the stored object, or creates the object if it does not exist.
 pub(super) fn plan(
@@ -32,7 +31,7 @@ pub(super) fn plan(
         let is_conditional = non_empty_str(&body["metadata"]["resourceVersion"]).is_some();
         return replace(ctx, stored, decoded, is_conditional, inputs);
     }
-    check_create_permission(ctx, name)?;
+    create::check_permission(ctx, name)?;
     let config = validated_config(ctx, body)?;
     if non_empty_str(&config["metadata"]["uid"]).is_some() {
         return Err(Status::not_found(ctx.kind, name));
@@ -56,20 +55,6 @@ pub(super) fn plan(
     create::create(ctx, decoded, inputs)
 }
 
-/// Checks that the user may create the object. Permission to patch is not enough if the object does not exist yet.
-fn check_create_permission(ctx: &Context<'_>, name: &str) -> Result<(), Status> {
-    let Some(user) = ctx.unprivileged_user() else {
-        return Ok(());
-    };
-    let namespace = ctx.namespace().unwrap_or_default();
-    let access = Access::to("create", ctx.kind.group, ctx.kind.plural, namespace).named(name);
-    let policy = Policy::in_namespace(ctx.view, namespace);
-    if policy.allows(&user, &access) {
-        return Ok(());
-    }
-    Err(policy.refusal(&user, &access))
-}
-
 /// Merges the applied configuration (`body`) into the stored object, and returns the result.
 pub(super) fn merge_config(
     ctx: &Context<'_>,
@@ -87,7 +72,7 @@ pub(super) fn merge_config(
     if managers.is_empty() {
         // Fields that client-side `kubectl apply` has set count as owned by the server-side manager `kubectl`.
         let last_applied = if writer.manager == "kubectl" {
-            apply::last_applied_fields(current, value_type)
+            unchanged_since_last_applied(ctx, current, value_type)
         } else {
             FieldSet::default()
         };
@@ -109,6 +94,23 @@ pub(super) fn merge_config(
         warnings: Vec::new(),
         managed_fields: ManagedFieldsSource::Applied(managers.to_json()),
     })
+}
+
+/// The fields that client-side `kubectl apply` has set, without those that somebody has changed since.
+fn unchanged_since_last_applied(
+    ctx: &Context<'_>,
+    current: &Value,
+    value_type: ValueType<'_>,
+) -> FieldSet {
+    let fields = apply::last_applied_fields(current, value_type);
+    let Some(config) = apply::last_applied(current) else {
+        return fields;
+    };
+    // Decoding makes `0.5` and `500m` equal. An annotation that cannot be decoded tells of no change.
+    match ctx.decode_patched(&apply::merge(current, &config, value_type)) {
+        Ok(reapplied) => fields.without(&apply::changed_fields(current, &reapplied, value_type)),
+        Err(_) => fields,
+    }
 }
 
 /// The object with the status that it had at creation. `None` if its kind has no `status` subresource.

@@ -119,8 +119,10 @@ pub(super) fn check_conditions_kept(
     let is_removed =
         |type_name: &&&str| has_condition(before, type_name) && !has_condition(after, type_name);
     if let Some(type_name) = types.iter().find(is_removed) {
-        let why = format!("the condition {type_name} may not be removed");
-        return Err(Status::forbidden(ctx.kind, ctx.name()?, &why));
+        let mut causes = crate::validate::Causes::default();
+        let detail = format!("updates may not remove a condition of type {type_name:?}");
+        causes.forbidden("status.conditions", &detail);
+        return Err(Status::invalid(ctx.kind, ctx.name()?, &causes));
     }
     Ok(())
 }

@@ -6,13 +6,14 @@ use kagero_store::{Compare, Operation, Transaction};
 use serde_json::{Value, json};
 
 use super::super::kinds::registry;
+use super::super::rbac::{Access, Policy};
 use super::super::request::names;
 use super::super::request::time;
 use super::super::request::{MANIFESTS_USER, Plan, PlanInputs, ReplyRevision, Status};
 use super::super::schema;
 use super::super::schema::json::{copy_field, is_non_empty_list, non_empty_str, remove};
 use super::super::validate::ingress::CLASS_ANNOTATION;
-use super::super::validate::{self, Causes};
+use super::super::validate::{self, Causes, mistakes};
 use super::codec;
 use super::decode::{Decoded, ManagedFieldsSource};
 use super::escalation;
@@ -39,6 +40,20 @@ pub(super) fn plan(
     create(ctx, decoded, inputs)
 }
 
+/// Checks that the user may create the object. Permission to patch or to update is not enough if the object does not exist yet.
+pub(super) fn check_permission(ctx: &Context<'_>, name: &str) -> Result<(), Status> {
+    let Some(user) = ctx.unprivileged_user() else {
+        return Ok(());
+    };
+    let namespace = ctx.namespace().unwrap_or_default();
+    let access = Access::to("create", ctx.kind.group, ctx.kind.plural, namespace).named(name);
+    let policy = Policy::in_namespace(ctx.view, namespace);
+    if policy.allows(&user, &access) {
+        return Ok(());
+    }
+    Err(policy.refusal(&user, &access))
+}
+
 /// Plans the creation of an object that is already decoded.
 pub(super) fn create(
     ctx: &Context<'_>,
@@ -56,6 +71,7 @@ pub(super) fn create(
     ctx.check_object(&object, None, &mut causes);
     check_create_rules(ctx, &object, &mut causes);
     let unsupported_warnings = unsupported_fields::check(ctx.kind, &object, None, &mut causes);
+    let mistake_warnings = mistakes::check(ctx.kind, ctx.request, &object, None, &mut causes);
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     if !causes.is_empty() {
         return Err(Status::invalid(ctx.kind, name, &causes));
@@ -95,6 +111,7 @@ pub(super) fn create(
     reply.warnings = decoded.warnings;
     reply.warnings.extend(field_warnings);
     reply.warnings.extend(unsupported_warnings);
+    reply.warnings.extend(mistake_warnings);
     reply
         .warnings
         .extend(admission_effects.add_to(ctx, &mut transactions));
@@ -208,6 +225,10 @@ fn generate_name(ctx: &Context<'_>, object: &mut Value, inputs: &mut PlanInputs<
         return;
     }
     let Some(name_prefix) = non_empty_str(&metadata["generateName"]).map(str::to_owned) else {
+        // Kubernetes names a nameless LimitRange too.
+        if ctx.kind.built_in_kind() == "LimitRange" {
+            metadata["name"] = names::uid(inputs.entropy).into();
+        }
         return;
     };
     let mut candidate = names::generate(&name_prefix, inputs.entropy);

@@ -4,6 +4,8 @@
 //! The result is the same as after Kubernetes' typed decoding. It has no nulls, unknown fields, managedFields or
 //! redundant zero values. Quantities are strings, times are in UTC, and base64 texts are on one line.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value, json};
 
 use super::super::custom;
@@ -74,7 +76,7 @@ impl Context<'_> {
             api_version: &api_version,
             kind: self.kind.kind,
         };
-        let decoded = match self.kind.rules.custom {
+        let mut decoded = match self.kind.rules.custom {
             Some(resource) => decode_custom(body, resource, &expected_type, field_validation)?,
             None => decode(body, &expected_type, field_validation)?,
         };
@@ -84,6 +86,8 @@ impl Context<'_> {
         let bytes_max = super::OBJECT_BYTES_MAX + super::STATUS_RESERVE_BYTES;
         super::check_size(min_encoded_bytes(&decoded.object), bytes_max)?;
         self.refuse_long_lists(&decoded.object)?;
+        let warning = drop_repeated_owners(&mut decoded.object["metadata"]);
+        decoded.warnings.extend(warning);
         Ok(decoded)
     }
 
@@ -129,21 +133,21 @@ impl Context<'_> {
                 .unwrap_or_default(),
         };
         let field_validation = match &*self.request.options.field_validation {
-            "Ignore" => "Warn",
+            "Ignore" | "Strict" => "Warn",
             other => other,
         };
         let warnings = apply_field_validation(problems, &expected_type, field_validation)?;
-        // Turn the first warning into an error. A warning has the path of the unknown field in double quotes.
-        match warnings
-            .first()
-            .and_then(|warning| warning.split('"').nth(1))
-        {
-            Some(path) => {
-                let why = format!(".{path}: field not declared in schema");
-                Err(schema_mismatch(self, &why))
-            }
-            None => Ok(config),
-        }
+        // Turn the warnings into an error. A warning has the path of the unknown field in double quotes.
+        let paths = warnings.iter().filter_map(|text| text.split('"').nth(1));
+        let errors: Vec<_> = paths
+            .map(|path| format!(".{path}: field not declared in schema"))
+            .collect();
+        let why = match errors.as_slice() {
+            [] => return Ok(config),
+            [single] => single.clone(),
+            several => format!("errors:\n  {}", several.join("\n  ")),
+        };
+        Err(schema_mismatch(self, &why))
     }
 
     /// Checks that the object's name and namespace match the URL path. A missing name or namespace is taken from the path.
@@ -178,6 +182,15 @@ impl Context<'_> {
         }
         Ok(())
     }
+}
+
+/// Removes owner references that equal an earlier one. Returns a warning if there were any.
+fn drop_repeated_owners(metadata: &mut Value) -> Option<String> {
+    let owners = metadata.get_mut("ownerReferences")?.as_array_mut()?;
+    let (count, mut seen) = (owners.len(), BTreeSet::new());
+    owners.retain(|owner| count == 1 || seen.insert(owner.to_string()));
+    (owners.len() < count)
+        .then(|| "metadata.ownerReferences: repeated entries were dropped".to_owned())
 }
 
 /// Copies a body, and checks or sets its `apiVersion` and `kind`.

@@ -21,6 +21,7 @@ use super::codec;
 use super::conditions::mark_evicted;
 use super::conversion;
 use super::definitions;
+use super::deleted_list;
 use super::update::has_finalizers;
 use super::webhooks;
 
@@ -126,7 +127,7 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
     let selector = Selector::parse(ctx.kind, label_selector, field_selector)?;
     // Each object gets its own transaction, and so its own revision. A watch resumes after the last revision that it
     // saw. If several deletions shared that revision, the watch could miss some of them.
-    let mut transactions = Vec::new();
+    let (mut transactions, mut selected) = (Vec::new(), Vec::new());
     let namespace = ctx.namespace().unwrap_or_default();
     let prefix = ctx.kind.key_prefix(Some(namespace));
     for (key, record) in ctx.view.range(&prefix) {
@@ -152,6 +153,7 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
         check_preconditions(ctx.kind, name, &object, record.mod_revision, deletion)?;
         refuse_if_address_in_use(ctx, name, &object)?;
         webhooks::admit_delete(ctx, &object)?;
+        selected.push(record);
         let key = key.to_owned();
         let mut operations = Vec::new();
         let operation = match choose_removal(ctx, &object, deletion, now) {
@@ -162,6 +164,7 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
             },
             Removal::Now => {
                 operations.extend(allocation::release(ctx.kind, &object));
+                operations.extend(super::service_endpoints::removal(ctx, &object));
                 Operation::Delete { key: key.clone() }
             }
         };
@@ -179,7 +182,7 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
             )));
         }
     }
-    let reply = super::reply(200, success(ctx.kind, "", None), None);
+    let reply = super::reply(200, deleted_list::body(ctx, &selected)?, None);
     let retry_on_conflict = true;
     Ok(ctx.build_plan(transactions, reply, None, retry_on_conflict))
 }

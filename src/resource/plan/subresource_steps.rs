@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::super::request::{PatchType, Plan, PlanInputs, Status, Verb};
 use super::super::schema;
-use super::super::validate::Causes;
+use super::super::validate::{Causes, mistakes};
 use super::decode::{self, Decoded, ExpectedType};
 use super::update::{bump_generation, check_preconditions, require_resource_version};
 use super::{
@@ -52,6 +52,8 @@ pub(super) fn store_changed_pod(
     let (decoded, is_conditional) = decoded_body;
     let unsupported_warnings =
         unsupported_fields::check(ctx.kind, &object, Some(&stored.object), causes);
+    let mistake_warnings =
+        mistakes::check(ctx.kind, ctx.request, &object, Some(&stored.object), causes);
     if !causes.is_empty() {
         return Err(Status::invalid(ctx.kind, ctx.name()?, causes));
     }
@@ -61,6 +63,7 @@ pub(super) fn store_changed_pod(
     let mut plan = ctx.plan_put(stored, &object, is_conditional)?;
     plan.reply.warnings = decoded.warnings;
     plan.reply.warnings.extend(unsupported_warnings);
+    plan.reply.warnings.extend(mistake_warnings);
     let warnings = admitted.add_to(ctx, &mut plan.transactions);
     plan.reply.warnings.extend(warnings);
     Ok(plan)

@@ -13,13 +13,16 @@ use super::super::selector;
 use super::super::validate::{Causes, check_non_negative, pod_update};
 use super::codec;
 use super::conditions::set_condition;
-use super::decode::{self, ExpectedType};
+use super::decode::{self, ExpectedType, ManagedFieldsSource};
 use super::subresource_steps::{
     admit_posted_object, decode_as_kind, decode_body, refuse_new_errors, set_created_reply,
     store_changed_pod,
 };
 use super::update::{bump_generation, check_preconditions, put_or_remove};
-use super::{Context, certificates, create, eviction, managed_fields, patch, resize, webhooks};
+use super::{
+    Context, certificates, create, eviction, managed_fields, patch, resize, status_metadata,
+    webhooks,
+};
 
 pub(super) fn plan(
     ctx: &Context<'_>,
@@ -27,9 +30,9 @@ pub(super) fn plan(
     inputs: &mut PlanInputs<'_>,
 ) -> Result<Plan, Status> {
     match (subresource, &ctx.request.verb) {
-        ("status", _) => plan_status(ctx, inputs.now),
-        ("approval", _) => plan_approval(ctx, inputs.now),
-        ("scale", _) => plan_scale(ctx),
+        ("status", _) => plan_status(ctx, inputs),
+        ("approval", _) => plan_approval(ctx, inputs),
+        ("scale", _) => plan_scale(ctx, inputs.now),
         ("ephemeralcontainers", _) => plan_ephemeral_containers(ctx, inputs),
         ("resize", _) => resize::plan(ctx, inputs),
         ("finalize", _) => plan_finalize(ctx, inputs.now),
@@ -39,8 +42,9 @@ pub(super) fn plan(
     }
 }
 
-/// Changes only the status.
-fn plan_status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
+/// Changes the status, and for most kinds the labels and annotations.
+fn plan_status(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Result<Plan, Status> {
+    let now = inputs.now;
     let stored = ctx.load_stored()?;
     let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
     if ctx.kind.rules.translate_stored.is_some() {
@@ -58,9 +62,11 @@ fn plan_status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     }
     certificates::check_signer_status(ctx, &stored.object, &mut object)?;
     let current = &stored.object;
+    status_metadata::copy(ctx, &mut object, &decoded.object, current);
     let mut object = webhooks::admit_subresource(ctx, object, current, &mut |patched| {
-        let mut object = current.clone();
-        copy_field(&mut object, &ctx.decode_patched(patched)?, "status");
+        let (mut object, patched) = (current.clone(), ctx.decode_patched(patched)?);
+        copy_field(&mut object, &patched, "status");
+        status_metadata::copy(ctx, &mut object, &patched, current);
         Ok(object)
     })?;
     if ctx.kind.built_in_kind() == "Pod" && !ctx.request.is_internal() {
@@ -83,26 +89,27 @@ fn plan_status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
             now,
         );
     }
-    refuse_new_errors(ctx, &stored.object, &object)?;
-    let mut plan = ctx.plan_put(stored, &object, is_conditional)?;
-    plan.reply.warnings = decoded.warnings;
+    let mut plan = status_metadata::check_and_store(ctx, stored, &object, is_conditional, inputs)?;
+    plan.reply.warnings.extend(decoded.warnings);
     Ok(plan)
 }
 
-/// Changes only the conditions of a CertificateSigningRequest.
-fn plan_approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
+/// Changes the conditions of a CertificateSigningRequest, and its labels and annotations.
+fn plan_approval(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Result<Plan, Status> {
+    let now = inputs.now;
     let stored = ctx.load_stored()?;
     let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
     let signer = stored.object["spec"]["signerName"].as_str();
     certificates::check_signer_permission(ctx, ctx.name()?, "approve", signer.unwrap_or_default())?;
     let current = &stored.object;
-    let object = with_conditions_of(current, &decoded.object, now);
+    let changed_as = |source: &Value| {
+        let mut object = with_conditions_of(current, source, now);
+        status_metadata::copy(ctx, &mut object, source, current);
+        object
+    };
+    let object = changed_as(&decoded.object);
     let object = webhooks::admit_subresource(ctx, object, current, &mut |patched| {
-        Ok(with_conditions_of(
-            current,
-            &ctx.decode_patched(patched)?,
-            now,
-        ))
+        Ok(changed_as(&ctx.decode_patched(patched)?))
     })?;
     certificates::check_conditions_kept(
         ctx,
@@ -110,9 +117,8 @@ fn plan_approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
         &object["status"]["conditions"],
         &["Approved", "Denied", "Failed"],
     )?;
-    refuse_new_errors(ctx, &stored.object, &object)?;
-    let mut plan = ctx.plan_put(stored, &object, is_conditional)?;
-    plan.reply.warnings = decoded.warnings;
+    let mut plan = status_metadata::check_and_store(ctx, stored, &object, is_conditional, inputs)?;
+    plan.reply.warnings.extend(decoded.warnings);
     Ok(plan)
 }
 
@@ -248,7 +254,7 @@ pub fn scale_of(kind: &KindInfo<'_>, object: &Value) -> Value {
 }
 
 /// Changes only the number of replicas.
-fn plan_scale(ctx: &Context<'_>) -> Result<Plan, Status> {
+fn plan_scale(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     let stored = ctx.load_stored()?;
     let mut current = scale_of(ctx.kind, &stored.object);
     current["metadata"]["resourceVersion"] = stored.revision.to_string().into();
@@ -286,6 +292,8 @@ fn plan_scale(ctx: &Context<'_>) -> Result<Plan, Status> {
         None => object["spec"]["replicas"] = desired,
     }
     bump_generation(ctx, &mut object, &stored.object);
+    let owners = ManagedFieldsSource::Absent;
+    managed_fields::update(ctx, &mut object, &stored.object, owners, now);
     let mut plan = ctx.plan_put(
         stored,
         &object,

@@ -2,18 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
+use super::super::defaults;
 use super::super::request::{Plan, PlanInputs, ReplyRevision, Status};
 use super::super::schema::json::{copy_field, is_non_empty_list, non_empty_str, remove};
-use super::super::validate::Causes;
+use super::super::validate::{Causes, mistakes};
 use super::codec;
 use super::decode::{Decoded, sent_resource_version};
 use super::escalation;
 use super::unsupported_fields;
 use super::{
-    Context, StoredObject, admission, allocation, certificates, claims, definitions,
-    managed_fields, pod_range, registration, webhooks,
+    Context, StoredObject, admission, allocation, certificates, claims, create, definitions,
+    kind_limits, managed_fields, pod_range, registration, webhooks,
 };
 
 /// Metadata that clients cannot change.
@@ -27,6 +28,8 @@ const IMMUTABLE_METADATA: [&str; 8] = [
     "namespace",
     "uid",
 ];
+const NO_RESOURCE_VERSION_WARNING: &str = "metadata.resourceVersion: without it this update may overwrite another \
+    client's, and Kubernetes refuses it; send the resourceVersion that you have read";
 
 pub(super) fn plan(
     ctx: &Context<'_>,
@@ -35,6 +38,14 @@ pub(super) fn plan(
 ) -> Result<Plan, Status> {
     let mut decoded = ctx.decode(body)?;
     ctx.check_or_fill_name(&mut decoded.object)?;
+    let name = ctx.name()?;
+    let is_missing = || ctx.view.get(&ctx.kind.key(ctx.namespace(), name)).is_none();
+    if ctx.kind.rules.creates_on_update && is_missing() {
+        create::check_permission(ctx, name)?;
+        // A UID refers to an object that has been deleted. A new one must not take its place.
+        check_uid(ctx, &Value::Null, &decoded.object)?;
+        return create::create(ctx, decoded, inputs);
+    }
     let stored = ctx.load_stored()?;
     let is_conditional = check_preconditions(ctx, &stored, &decoded.object)?;
     require_resource_version(ctx, is_conditional)?;
@@ -42,13 +53,19 @@ pub(super) fn plan(
 }
 
 /// Requires a resourceVersion in an update of a custom resource, as proof that the client has read the object.
-/// `is_conditional` is true if the client sent a resourceVersion. Kubernetes also requires a resourceVersion for a few
-/// built-in kinds, but Kagero does not.
+/// `is_conditional` is true if the client sent a resourceVersion. Kubernetes also requires it for a few built-in kinds.
+/// For those the client gets a warning, because programs that were written for Kagero may omit it.
 pub(super) fn require_resource_version(
     ctx: &Context<'_>,
     is_conditional: bool,
 ) -> Result<(), Status> {
-    if is_conditional || ctx.kind.rules.custom.is_none() || ctx.request.is_internal() {
+    if is_conditional || ctx.request.is_internal() {
+        return Ok(());
+    }
+    if ctx.kind.rules.custom.is_none() {
+        if ctx.kind.rules.expects_resource_version {
+            ctx.warn(NO_RESOURCE_VERSION_WARNING.to_owned());
+        }
         return Ok(());
     }
     let mut causes = Causes::default();
@@ -64,22 +81,25 @@ pub(super) fn check_preconditions(
     stored: &StoredObject,
     object: &Value,
 ) -> Result<bool, Status> {
+    check_uid(ctx, &stored.object["metadata"]["uid"], object)?;
     let name = ctx.name()?;
-    let uid = &stored.object["metadata"]["uid"];
-    if let Some(given_uid) = non_empty_str(&object["metadata"]["uid"])
-        && uid != given_uid
-    {
-        let uid = uid.as_str().unwrap_or_default();
-        let why = format!(
-            "Precondition failed: UID in precondition: {given_uid}, UID in object meta: {uid}"
-        );
-        return Err(Status::conflict(ctx.kind, name, &why));
-    }
     let sent_version = sent_resource_version(ctx.kind, name, object)?;
     if sent_version.is_some_and(|sent_version| sent_version != stored.revision.to_string()) {
         return Err(Status::modified(ctx.kind, name));
     }
     Ok(sent_version.is_some())
+}
+
+/// Checks that the client's object has no UID, or `stored_uid`.
+fn check_uid(ctx: &Context<'_>, stored_uid: &Value, object: &Value) -> Result<(), Status> {
+    let given_uid = non_empty_str(&object["metadata"]["uid"]);
+    let Some(given_uid) = given_uid.filter(|given_uid| stored_uid != given_uid) else {
+        return Ok(());
+    };
+    let uid = stored_uid.as_str().unwrap_or_default();
+    let why =
+        format!("Precondition failed: UID in precondition: {given_uid}, UID in object meta: {uid}");
+    Err(Status::conflict(ctx.kind, ctx.name()?, &why))
 }
 
 /// Replaces the stored object with the client's object. Fields that a client may not change keep their stored values.
@@ -99,14 +119,15 @@ pub(super) fn replace(
         restore_and_set_defaults(ctx, &mut object, current);
         Ok(object)
     })?;
-    let mut causes = Causes::default();
-    ctx.check_object(&object, Some(current), &mut causes);
+    let mut causes = new_errors(ctx, &object, current);
     forbid_new_finalizers(&object, current, &mut causes);
     (rules.validate_update)(&object, current, &mut causes);
     // Checks a PersistentVolumeClaim that asks for more storage.
     claims::check_expansion(ctx, &object, current, &mut causes);
     let unsupported_warnings =
         unsupported_fields::check(ctx.kind, &object, Some(current), &mut causes);
+    let mistake_warnings =
+        mistakes::check(ctx.kind, ctx.request, &object, Some(current), &mut causes);
     // Kagero's own writes ignore validation errors. An invalid field that a client stored earlier must not prevent a
     // node from registering, or a pod from being cleaned up.
     if !causes.is_empty() && !ctx.request.is_internal() {
@@ -120,6 +141,7 @@ pub(super) fn replace(
     bump_generation(ctx, &mut object, current);
     let mut warnings = decoded.warnings;
     warnings.extend(unsupported_warnings);
+    warnings.extend(mistake_warnings);
     warnings.extend(reset_warnings);
     let pod_range_changes = pod_range::allocate(ctx, &mut object);
     definitions::fill_status(ctx, &mut object, inputs.now);
@@ -153,7 +175,46 @@ fn restore_and_set_defaults(ctx: &Context<'_>, object: &mut Value, current: &Val
     }
     (rules.restore_fields)(object, current);
     (rules.set_defaults)(object);
+    if let Some(pointer) = rules.pod_spec_pointer.filter(|pointer| *pointer != "/spec")
+        && let (Some(template), Some(stored)) =
+            (object.pointer_mut(pointer), current.pointer(pointer))
+    {
+        defaults::pod::keep_host_ports(template, stored);
+    }
     reset_warnings
+}
+
+/// Validates the new version of an object. If `current` has all of its errors too, they become warnings: an object that
+/// an earlier release accepted can still be updated. The validation of a custom resource does that itself.
+fn new_errors(ctx: &Context<'_>, object: &Value, current: &Value) -> Causes {
+    let errors_of = |object: &Value| {
+        let mut causes = Causes::default();
+        ctx.check_object(object, Some(current), &mut causes);
+        causes
+    };
+    let errors = errors_of(object);
+    let are_all_listed = errors.iter().count() == errors.count();
+    if errors.is_empty()
+        || !are_all_listed
+        || ctx.kind.rules.custom.is_some()
+        || ctx.request.is_internal()
+    {
+        return errors;
+    }
+    let old_errors = errors_of(current);
+    if !errors
+        .iter()
+        .all(|error| old_errors.iter().any(|old| old == error))
+    {
+        return errors;
+    }
+    ctx.warn(format!(
+        "{errors}; correct this: the API refuses it in a new object"
+    ));
+    // The limits on all objects of a kind hold even if they are exceeded already.
+    let mut size_errors = Causes::default();
+    kind_limits::check(ctx, object, Some(current), &mut size_errors);
+    size_errors
 }
 
 /// Stores the object, or removes it if its deletion can now finish (see [`is_removable`]).
@@ -185,35 +246,25 @@ pub(super) fn has_finalizers(object: &Value) -> bool {
         || is_non_empty_list(&object["spec"]["finalizers"])
 }
 
-/// Increases `metadata.generation` if the spec has changed. For a kind without a spec, such as PodTemplate, the field
-/// that holds the desired state is compared instead.
+/// Increases `metadata.generation` if one of the kind's `generation_fields` has changed. Metadata that the control plane
+/// writes does not count, such as the revision in a Deployment's annotations.
 pub(super) fn bump_generation(ctx: &Context<'_>, object: &mut Value, current: &Value) {
-    let has_changed = if let Some(resource) = ctx.kind.rules.custom {
-        resource.is_new_generation(object, current)
-    } else {
-        // Only PodTemplates have a top-level `template`.
-        let differs = |field| object.get(field) != current.get(field);
-        ctx.kind.rules.has_generation
-            && (differs("spec")
-                || differs("template")
-                || has_deployment_annotation_change(ctx, object, current))
+    fn field<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
+        object.pointer(pointer).filter(|value| **value != json!({}))
+    }
+    let rules = &ctx.kind.rules;
+    let differs = |pointer: &&str| {
+        let is_bookkeeping = pointer.starts_with("/metadata") && ctx.request.is_internal();
+        !is_bookkeeping && field(object, pointer) != field(current, pointer)
+    };
+    let has_changed = match rules.custom {
+        Some(resource) => resource.is_new_generation(object, current),
+        None => rules.has_generation && rules.generation_fields.iter().any(differs),
     };
     if has_changed {
         let generation = current["metadata"]["generation"].as_i64().unwrap_or(0);
         object["metadata"]["generation"] = json!(generation.saturating_add(1));
     }
-}
-
-/// Whether a client has changed the annotations of a Deployment. Kubernetes treats this like a change of the spec,
-/// because the ReplicaSets inherit the annotations. Changes by the Deployment controller do not count.
-fn has_deployment_annotation_change(ctx: &Context<'_>, object: &Value, current: &Value) -> bool {
-    fn annotations(object: &Value) -> Option<&Map<String, Value>> {
-        let annotations = object["metadata"]["annotations"].as_object();
-        annotations.filter(|annotations| !annotations.is_empty())
-    }
-    ctx.kind.built_in_kind() == "Deployment"
-        && !ctx.request.is_internal()
-        && annotations(object) != annotations(current)
 }
 
 fn restore_metadata(object: &mut Value, current: &Value) {
@@ -223,7 +274,7 @@ fn restore_metadata(object: &mut Value, current: &Value) {
     remove(&mut object["metadata"], "resourceVersion");
 }
 
-fn forbid_new_finalizers(object: &Value, current: &Value, causes: &mut Causes) {
+pub(super) fn forbid_new_finalizers(object: &Value, current: &Value, causes: &mut Causes) {
     if current["metadata"]["deletionTimestamp"].is_null() {
         return;
     }

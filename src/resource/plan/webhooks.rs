@@ -112,20 +112,22 @@ fn has_matching_hook(view: &View, target: &Target<'_>) -> bool {
 
 /// A target for each operation that a request may turn out to be.
 fn targets<'a>(request: &'a Request, kind: &'a KindInfo<'a>) -> impl Iterator<Item = Target<'a>> {
-    operations(request).iter().map(move |operation| Target {
-        operation,
-        kind,
-        subresource: request.subresource.as_deref().unwrap_or_default(),
-        name: None,
-    })
+    operations(request, kind)
+        .iter()
+        .map(move |operation| Target {
+            operation,
+            kind,
+            subresource: request.subresource.as_deref().unwrap_or_default(),
+            name: None,
+        })
 }
 
-/// The admission operations that a request may turn out to be. A patch may also create the object.
-fn operations(request: &Request) -> &'static [&'static str] {
+/// The admission operations that a request may turn out to be. A patch or a PUT may also create the object.
+fn operations(request: &Request, kind: &KindInfo<'_>) -> &'static [&'static str] {
     match &request.verb {
         Verb::Create(_) => &["CREATE"],
-        Verb::Update(_) => &["UPDATE"],
-        Verb::Patch(..) => &["UPDATE", "CREATE"],
+        Verb::Update(_) if !kind.rules.creates_on_update => &["UPDATE"],
+        Verb::Update(_) | Verb::Patch(..) => &["UPDATE", "CREATE"],
         Verb::Delete(_) | Verb::DeleteCollection { .. } => &["DELETE"],
         Verb::Connect(_) => &["CONNECT"],
     }
@@ -466,6 +468,7 @@ impl Context<'_> {
         }
         let options_kind = match &request.verb {
             Verb::Create(_) => "CreateOptions",
+            Verb::Update(_) if change.before.is_null() => "CreateOptions",
             Verb::Update(_) => "UpdateOptions",
             Verb::Patch(..) => "PatchOptions",
             Verb::Delete(_) | Verb::DeleteCollection { .. } => "DeleteOptions",

@@ -1,7 +1,9 @@
 //! Converts the values of an object to their normal form, which is the form that they have after Kubernetes has decoded
-//! them into Go structs: no nulls in lists and maps, quantities as canonical strings, times in UTC, and base64 on one
-//! line.
+//! them into Go structs: empty values for nulls in lists and maps, quantities as canonical strings, times in UTC, and
+//! canonical base64 on one line.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -32,18 +34,48 @@ fn normalize(value: &mut Value, shape: Shape) {
     match (shape, value) {
         (Shape::One(leaf), value) => normalize_leaf(value, leaf),
         (shape, Value::Array(items)) => {
-            items.retain(|item| !item.is_null());
             for item in items {
-                normalize(item, shape.element());
+                normalize_element(item, shape.element());
             }
         }
         (shape, Value::Object(members)) => {
-            members.retain(|_, value| !value.is_null());
-            for (_, value) in members.iter_mut() {
-                normalize(value, shape.element());
+            for value in members.values_mut() {
+                normalize_element(value, shape.element());
             }
         }
         _ => {}
+    }
+}
+
+/// Normalises an item of a list or a value of a map. A null there keeps its place: a template writes it for an empty
+/// password or argument.
+fn normalize_element(value: &mut Value, shape: Shape) {
+    if value.is_null() {
+        *value = empty_value(shape);
+    }
+    normalize(value, shape);
+}
+
+/// The zero value of the Go type. Times and arbitrary JSON stay null.
+fn empty_value(shape: Shape) -> Value {
+    match shape {
+        Shape::One(Leaf::String | Leaf::Bytes) => json!(""),
+        Shape::One(Leaf::Bool) => json!(false),
+        Shape::One(Leaf::Int32 | Leaf::Int64 | Leaf::Number | Leaf::IntOrString) => json!(0),
+        Shape::One(Leaf::Quantity) => json!("0"),
+        Shape::One(Leaf::Object(_)) | Shape::Map(_) | Shape::MapOfLists(_) => json!({}),
+        Shape::List(_) => json!([]),
+        Shape::One(_) => Value::Null,
+    }
+}
+
+/// Removes line breaks, and clears the unused bits of the last character, because stricter decoders refuse them.
+fn normalize_base64(text: &mut String) {
+    text.retain(|c| c != '\n' && c != '\r');
+    let last_group = text.len().saturating_sub(4);
+    if let Some(Ok(bytes)) = text.get(last_group..).map(strict::decode_base64) {
+        text.truncate(last_group);
+        STANDARD.encode_string(bytes, text);
     }
 }
 
@@ -65,7 +97,7 @@ fn normalize_leaf(value: &mut Value, leaf: Leaf) {
                 .map_or_else(|| value.to_string(), str::to_owned);
             *value = Quantity::canonical(&text).unwrap_or(text).into();
         }
-        (Leaf::Bytes, Value::String(text)) => text.retain(|c| c != '\n' && c != '\r'),
+        (Leaf::Bytes, Value::String(text)) => normalize_base64(text),
         (Leaf::Time | Leaf::MicroTime, Value::String(text)) if !text.ends_with('Z') => {
             if let Ok(time) = text.parse::<Timestamp>() {
                 *text = time.to_string();

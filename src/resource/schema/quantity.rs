@@ -93,6 +93,11 @@ impl Quantity {
         self.in_units_of(NANOS_PER_UNIT)
     }
 
+    /// The value in billionths.
+    pub fn nanos(self) -> i128 {
+        self.nanos
+    }
+
     /// The value divided by `divisor`, rounded up, as `resourceFieldRef` needs it. A divisor that is not positive
     /// counts as one. Negative values give 0; the maximum is `u64::MAX`.
     pub fn divided_by(self, divisor: Self) -> u64 {

@@ -41,7 +41,8 @@ impl Verdict {
                 warnings: Vec::new(),
             };
         }
-        let (name, url) = (&hook.name, hook.server.url());
+        let name = &hook.name;
+        let url = format!("{}?timeout={}s", hook.server.url(), hook.timeout_seconds);
         Self::Denied(Status::internal(format!(
             "failed calling webhook {name:?}: failed to call webhook: Post {url:?}: {why}"
         )))

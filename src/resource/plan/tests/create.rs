@@ -273,7 +273,7 @@ fn nulls_numeric_quantities_and_time_zones_are_normalised() {
     object["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": 2}});
     object["spec"]["volumes"] = json!(null);
     let stored = cluster.create("pods", object);
-    assert_eq!(stored["metadata"]["labels"], json!({"b": "c"}));
+    assert_eq!(stored["metadata"]["labels"], json!({"a": "", "b": "c"}));
     let resources = json!({"limits": {"cpu": "2"}, "requests": {"cpu": "2"}});
     assert_eq!(stored["spec"]["containers"][0]["resources"], resources);
     assert!(stored["spec"].get("volumes").is_none());
@@ -464,8 +464,9 @@ fn objects_sent_by_kubectl_pass_strict_validation() {
             *groups = json!([1_000]);
         }
         // Another fixture has a priority copied from another pod. A pod's priority may come only from its
-        // PriorityClass.
+        // PriorityClass. And its readiness probe has a grace period, which only the other probes may have.
         if command.contains("--copy-to") {
+            body["spec"]["containers"][0]["readinessProbe"] = Value::Null;
             body["spec"].as_object_mut().unwrap().remove("priority");
         }
         request.verb = Verb::Create(body);

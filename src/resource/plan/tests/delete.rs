@@ -359,7 +359,7 @@ fn a_collection_is_deleted_by_selector_with_one_revision_per_object() {
             "metadata.name!=b",
         ))
         .unwrap();
-    assert_eq!(body(&reply)["status"], "Success");
+    assert_eq!(body(&reply)["items"][0]["metadata"]["name"], "a");
     assert_eq!(cluster.revision(), revision_before + 1);
     let exists = ["a", "b", "c"].map(|name| cluster.get("configmaps", name).is_some());
     assert_eq!(exists, [false, true, true]);
