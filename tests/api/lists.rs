@@ -6,6 +6,8 @@ use std::pin::Pin;
 use actix_web::body::MessageBody;
 use actix_web::dev::Service;
 use actix_web::test::TestRequest;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kagero::actors::protocol::messages::WATCH_BATCHES_MAX;
 use kagero_test_support::client::{
     Api, CONFIG_MAPS, TABLE, WatchStream, config_map, create_config_maps, event, get,
@@ -19,8 +21,15 @@ use serde_json::{Value, json};
 /// Conformance: `list-chunks`.
 #[actix_web::test]
 async fn all_pages_of_a_list_come_from_the_same_revision() {
-    let (backend, api) = start().await;
-    create_config_maps(&backend, 10).await;
+    let (_backend, api) = start().await;
+    for number in 0..10 {
+        post(
+            &api,
+            CONFIG_MAPS,
+            &config_map(&format!("c-{number:05}"), &json!({})),
+        )
+        .await;
+    }
     let first = get(&api, &format!("{CONFIG_MAPS}?limit=4")).await.json();
     assert_eq!(first["kind"], "ConfigMapList");
     assert_eq!(first["metadata"]["remainingItemCount"], 6);
@@ -64,6 +73,15 @@ async fn an_expired_continue_token_is_answered_with_a_new_token() {
     }
     post(&api, CONFIG_MAPS, &config_map("e", &json!({}))).await;
     let uri = format!("{CONFIG_MAPS}?limit=2&continue={}", token.as_str().unwrap());
+    // The state is rebuilt from the watch history, for five minutes after the first page.
+    assert_eq!(names(&get(&api, &uri).await.json()), ["c-00002", "c-00003"]);
+    let decoded = URL_SAFE_NO_PAD.decode(token.as_str().unwrap()).unwrap();
+    let mut aged: Value = serde_json::from_slice(&decoded).unwrap();
+    aged["expires"] = json!(aged["expires"].as_i64().unwrap() - 301);
+    let aged = URL_SAFE_NO_PAD.encode(aged.to_string());
+    let too_old = get(&api, &format!("{CONFIG_MAPS}?continue={aged}")).await;
+    too_old.assert_fails(410, "Expired");
+    backend.send(ForgetHistory).await.unwrap();
     let expired = get(&api, &uri).await.assert_fails(410, "Expired");
     let token = expired["metadata"]["continue"].as_str().unwrap();
     let rest = get(&api, &format!("{CONFIG_MAPS}?continue={token}"))
@@ -126,13 +144,50 @@ async fn lists_honour_selectors_and_resource_versions() {
     let exact_revision_uri = |revision: &str| {
         format!("{CONFIG_MAPS}?resourceVersion={revision}&resourceVersionMatch=Exact")
     };
-    assert_eq!(
-        get(&api, &exact_revision_uri(current_revision)).await.code,
-        200
-    );
-    get(&api, &exact_revision_uri("1"))
+    let all = get(&api, &exact_revision_uri(current_revision))
+        .await
+        .json();
+    update(&api, "c-00000", &json!({}), "changed").await;
+    update(&api, "c-00000", &json!({}), "changed again").await;
+    remove(&api, "c-00001").await;
+    post(&api, CONFIG_MAPS, &config_map("d", &json!({}))).await;
+    let with_limit = format!("{CONFIG_MAPS}?resourceVersion={current_revision}&limit=9");
+    for uri in [exact_revision_uri(current_revision), with_limit] {
+        assert_eq!(get(&api, &uri).await.json(), all, "{uri}");
+    }
+    backend.send(ForgetHistory).await.unwrap();
+    get(&api, &exact_revision_uri(current_revision))
         .await
         .assert_fails(410, "Expired");
+}
+
+#[actix_web::test]
+async fn lists_are_served_in_yaml_and_as_tables_of_the_beta_version() {
+    let (backend, api) = start().await;
+    create_config_maps(&backend, 2).await;
+    let yaml = get_with_accept(&api, CONFIG_MAPS, "application/yaml").await;
+    assert!(yaml.text().contains("\nkind: ConfigMapList\n"));
+    let read = kagero::resource::schema::document::from_yaml(yaml.text().as_bytes());
+    assert_eq!(read.unwrap().value, get(&api, CONFIG_MAPS).await.json());
+    let beta = "application/json;as=Table;v=v1beta1;g=meta.k8s.io";
+    let table = get_with_accept(&api, CONFIG_MAPS, beta).await.json();
+    assert_eq!(table["apiVersion"], "meta.k8s.io/v1beta1");
+    assert_eq!(
+        table["rows"][0]["object"]["apiVersion"],
+        table["apiVersion"]
+    );
+}
+
+#[actix_web::test]
+async fn the_index_lists_paths_and_each_health_check_has_a_path() {
+    let (_backend, api) = start().await;
+    let index = get(&api, "/").await.json();
+    let paths = index["paths"].as_array().unwrap();
+    assert!(paths.contains(&json!("/apis/apps/v1")));
+    for path in ["/readyz/ping", "/livez/ping", "/healthz/etcd"] {
+        assert_eq!(get(&api, path).await.text(), "ok", "{path}");
+    }
+    assert_eq!(get(&api, "/readyz/other").await.code, 404);
 }
 
 #[actix_web::test]

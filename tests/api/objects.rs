@@ -152,7 +152,7 @@ async fn errors_are_status_objects() {
     let dry_run_uri = format!("{CONFIG_MAPS}?dryRun=Some");
     post(&api, &dry_run_uri, &config_map("a", &json!({})))
         .await
-        .assert_fails(400, "BadRequest");
+        .assert_fails(422, "Invalid");
     get(&api, &format!("{CONFIG_MAPS}?resourceVersion=x"))
         .await
         .assert_fails(400, "BadRequest");
@@ -483,8 +483,12 @@ async fn assert_all_verbs_work(collection: &str, object: Value, has_status: bool
         created["metadata"]["name"].as_str().unwrap()
     );
     assert_eq!(get(&api, &uri).await.json(), created);
+    let by_name = format!(
+        "{collection}?fieldSelector=metadata.name%3D{}",
+        created["metadata"]["name"].as_str().unwrap()
+    );
     assert_eq!(
-        get(&api, collection).await.json()["items"][0]["spec"],
+        get(&api, &by_name).await.json()["items"][0]["spec"],
         created["spec"]
     );
 
@@ -518,11 +522,11 @@ async fn assert_all_verbs_work(collection: &str, object: Value, has_status: bool
     assert_eq!(post(&api, collection, &object).await.code, 201);
     let deleted = send(
         &api,
-        TestRequest::delete().uri(&format!("{collection}?labelSelector=!a")),
+        TestRequest::delete().uri(&format!("{by_name}&labelSelector=!a")),
     )
     .await;
     assert_eq!(deleted.code, 200);
-    assert_eq!(get(&api, collection).await.json()["items"], json!([]));
+    assert_eq!(get(&api, &by_name).await.json()["items"], json!([]));
 }
 
 /// Ingresses support all verbs, and have a `/status`.

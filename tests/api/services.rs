@@ -38,8 +38,9 @@ async fn assert_every_verb_works(
         ""
     };
     let uri = format!("{group}{namespace}/{plural}");
-    let mut watch = WatchStream::open(api, &format!("{uri}?watch=true")).await;
     let name = object["metadata"]["name"].as_str().unwrap().to_owned();
+    let by_name = format!("{uri}?fieldSelector=metadata.name%3D{name}");
+    let mut watch = WatchStream::open(api, &format!("{by_name}&watch=true")).await;
     let created = post(api, &uri, &object).await;
     assert_eq!(created.code, 201, "{}", created.text());
     assert_eq!(watch.event().await, event("ADDED", &name));
@@ -62,7 +63,7 @@ async fn assert_every_verb_works(
     let labels = json!({"metadata": {"labels": {"one": "of-these"}}});
     patch(api, &object_uri, MERGE_PATCH, &labels).await;
     assert_eq!(watch.event().await, event("MODIFIED", &name));
-    assert_eq!(names(&get(api, &uri).await.json()), [name.as_str()]);
+    assert_eq!(names(&get(api, &by_name).await.json()), [name.as_str()]);
     let selector_uri = format!("{uri}?labelSelector=one%3Dof-these");
     assert_eq!(
         send(api, TestRequest::delete().uri(&selector_uri))
@@ -129,7 +130,8 @@ async fn ip_addresses_and_service_cidrs_support_all_verbs() {
 #[actix_web::test]
 async fn the_status_of_a_service_can_be_patched_and_updated() {
     let (_backend, api) = start().await;
-    let mut watch = WatchStream::open(&api, &format!("{SERVICES}?watch=true")).await;
+    let watch = format!("{SERVICES}?watch=true&fieldSelector=metadata.name%3Da");
+    let mut watch = WatchStream::open(&api, &watch).await;
     post(&api, SERVICES, &service("a", &json!({}))).await;
     assert_eq!(watch.event().await, event("ADDED", "a"));
     let uri = format!("{SERVICES}/a/status");
@@ -171,17 +173,31 @@ async fn one_request_lists_the_services_of_all_namespaces() {
         &json!({"metadata": {"name": "other"}}),
     )
     .await;
-    let object = service("kubernetes", &json!({}));
+    let object = service("web", &json!({"test": "yes"}));
     for namespace in ["default", "other"] {
         let uri = format!("/api/v1/namespaces/{namespace}/services");
         assert_eq!(post(&api, &uri, &object).await.code, 201);
     }
-    let all = get(&api, "/api/v1/services").await.json();
+    let all = get(&api, "/api/v1/services?labelSelector=test")
+        .await
+        .json();
     let all = all["items"].as_array().unwrap().iter();
     let namespaces: Vec<_> = all
         .map(|item| item["metadata"]["namespace"].clone())
         .collect();
     assert_eq!(namespaces, ["default", "other"]);
+}
+
+/// The cluster IPs that are allocated to the Services of a test.
+async fn allocated_addresses(api: &impl Api) -> Vec<String> {
+    let mut all = get(api, "/apis/networking.k8s.io/v1/ipaddresses")
+        .await
+        .json();
+    all["items"].as_array_mut().unwrap().retain(|address| {
+        let service = &address["spec"]["parentRef"];
+        service["namespace"] == "default" && service["name"] != "kubernetes"
+    });
+    names(&all)
 }
 
 /// Creates a Service, and then changes its type. `from` and `to` are merge patches of the spec. Returns
@@ -197,11 +213,10 @@ async fn change_type(from: Value, to: Value) -> [Value; 2] {
     let uri = format!("{SERVICES}/web");
     let after = send(&api, TestRequest::put().uri(&uri).set_json(&changed)).await;
     assert_eq!(after.code, 200, "{}", after.text());
-    let addresses = get(&api, "/apis/networking.k8s.io/v1/ipaddresses").await;
     let after = after.json()["spec"].clone();
     let ips_in_use = usize::from(after["clusterIP"].is_string());
     assert_eq!(
-        names(&addresses.json()).len(),
+        allocated_addresses(&api).await.len(),
         ips_in_use,
         "an unused cluster IP must be released"
     );
@@ -261,11 +276,12 @@ async fn deleting_services_by_label_releases_their_cluster_ips() {
             .code,
         200
     );
-    let all = get(&api, "/api/v1/services").await.json();
+    let all = get(&api, "/api/v1/services?labelSelector=group")
+        .await
+        .json();
     assert_eq!(names(&all), ["c"]);
-    let addresses = get(&api, "/apis/networking.k8s.io/v1/ipaddresses").await;
     assert_eq!(
-        names(&addresses.json()),
+        allocated_addresses(&api).await,
         [all["items"][0]["spec"]["clusterIP"].as_str().unwrap()]
     );
 }

@@ -1,9 +1,9 @@
 //! Pagination of lists: continue tokens, and the views that keep the pages of a list consistent.
 //!
 //! A view is a snapshot of the store. It only uses memory for the values that have changed since it was taken. A node
-//! keeps the last few views for which it has issued tokens. If a token's view is gone or is on another node, the
-//! response is 410, as in Kubernetes after a compaction. That response has a new token, which continues from the newest
-//! state.
+//! keeps the last few views for which it has issued tokens. If a token's view is gone or is on another node, it is
+//! rebuilt from the watch history (`list_start.rs`). If that fails too, or the token is too old, the response is 410, as
+//! in Kubernetes after a compaction. That response has a new token, which continues from the newest state.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -16,6 +16,8 @@ use kagero_resource::limits::CONTINUE_BYTES_MAX;
 use kagero_store::{Revision, View};
 use serde::{Deserialize, Serialize};
 
+/// How long after its first page a list can be continued in an older state. Kubernetes compacts at this interval.
+pub(crate) const TOKEN_SECONDS_MAX: i64 = 300;
 /// How long a view is kept after it was last used (kubectl reads 500 objects per page).
 const VIEW_TTL: Duration = Duration::from_secs(60);
 /// The most views that are kept at once.
@@ -33,15 +35,19 @@ pub(crate) struct ContinueToken {
     pub(crate) rv: Revision,
     /// The first key of the next page.
     pub(crate) start: String,
+    /// When the token expires, as Unix time. Earlier releases do not set it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) expires: Option<i64>,
 }
 
 impl ContinueToken {
     /// A token for the page that starts at a key.
-    pub(crate) fn new(revision: Revision, start: String) -> Self {
+    pub(crate) fn new(revision: Revision, start: String, expires: Option<i64>) -> Self {
         Self {
             v: "kagero.dev/v1".to_owned(),
             rv: revision,
             start,
+            expires,
         }
     }
 
@@ -122,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_token_round_trips_and_is_refused_for_another_prefix() {
-        let token = ContinueToken::new(7, "pods/default/web-1\0".to_owned());
+        let token = ContinueToken::new(7, "pods/default/web-1\0".to_owned(), Some(9));
         let text = token.encode();
         assert_eq!(
             ContinueToken::decode(&text, "pods/default/").unwrap(),

@@ -14,7 +14,6 @@ use actix_web::error::ErrorInternalServerError;
 use actix_web::{HttpResponse, web};
 use bytes::Bytes;
 use futures::stream;
-use kagero_actors::protocol::messages::Consistency;
 use kagero_env::waits::Wait;
 use kagero_resource::Status;
 use kagero_store::{Revision, View};
@@ -23,12 +22,12 @@ use tokio::time::Instant;
 
 use super::continuation::ContinueToken;
 use super::convert::convert_and_cache;
-use super::read;
+use super::list_start::{self, ListStart};
 use crate::context::Context;
 use crate::limits::budget::Reservation;
 use crate::limits::flow::Flow;
 use crate::request::accept;
-use crate::request::call::Call;
+use crate::request::call::{Call, Verb};
 use crate::request::selection::Selection;
 use crate::response::answer;
 use crate::response::render::Renderer;
@@ -39,31 +38,32 @@ use crate::transport::connection::{STALL_TIMEOUT, WriteTimeoutGuard};
 /// field `remainingItemCount` is left out.
 const COUNT_RECORDS_MAX: usize = 1_000;
 
-/// Kubernetes' message for a continue token whose revision is gone.
-const CONTINUE_EXPIRED_MESSAGE: &str = "The provided continue parameter is too old to display a consistent list result. You can start \
-    a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of \
-    the results. Continuing with the provided token results in an inconsistent list - objects that were created, \
-    modified, or deleted between the time the first chunk was returned and now may show up in the list.";
-
 /// Answers a list request.
 pub(crate) async fn list(call: &Call) -> Result<HttpResponse, Status> {
-    let form = accept::form(call.accept())?;
-    let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
+    call.query.check_list(Verb::List)?;
+    let format = accept::list_form(call.accept())?;
+    let renderer = Renderer::new(&call.path.kind, format, &call.query)?;
     let selection = Arc::new(Selection::new(call).await?);
-    let limit = call.query.number("limit")?.filter(|limit| *limit > 0);
-    let (view, start) = match find_start(call, &selection).await? {
-        ListStart::At(view, key) => (view, key),
+    let limit = call.query.signed_number("limit")?;
+    let limit = limit.and_then(|limit| usize::try_from(limit).ok());
+    let limit = limit.filter(|limit| *limit > 0);
+    let start = match list_start::find(call, &selection, limit.is_some()).await? {
+        ListStart::At(start) => start,
         ListStart::Expired(response) => return Ok(response),
     };
-    let wait = Wait::begin();
-    let limit = limit.map_or(usize::MAX, |limit| {
-        usize::try_from(limit).unwrap_or(usize::MAX)
-    });
-    let page = select_page(call, &view, &selection, start, limit).await?;
-    if page.next.is_some() {
+    let (wait, view) = (Wait::begin(), start.view);
+    let page = select_page(
+        call,
+        &view,
+        &selection,
+        start.key,
+        limit.unwrap_or(usize::MAX),
+    )
+    .await?;
+    if page.next.is_some() && start.is_whole_store {
         call.context.list_views.insert(&view, call.context.now());
     }
-    let (head, tail) = renderer.list_envelope(&page.metadata(view.revision()));
+    let (head, tail) = renderer.list_envelope(&page.metadata(view.revision(), start.expires));
     let writer = ListWriter {
         context: call.context.clone(),
         renderer,
@@ -75,78 +75,6 @@ pub(crate) async fn list(call: &Call) -> Result<HttpResponse, Status> {
         write_timeout: None,
     };
     respond(call, writer, head).await
-}
-
-enum ListStart {
-    /// List from this view, starting at this key.
-    At(View, String),
-    /// The continue token's view is gone; this is the response to send.
-    Expired(HttpResponse),
-}
-
-/// Finds the view to list from, and the key to start at.
-async fn find_start(call: &Call, selection: &Selection) -> Result<ListStart, Status> {
-    let required_revision = exact_revision(call)?;
-    let token = call.query.text("continue");
-    if token.is_empty() {
-        let view = call.view(read::consistency(&call.query)?).await?;
-        let view = match required_revision {
-            Some(revision) if view.revision() != revision => older_view(&call.context, revision)?,
-            _ => view,
-        };
-        return Ok(ListStart::At(view, selection.scan_prefix().to_owned()));
-    }
-    if !["", "0"].contains(&call.query.text("resourceVersion")) {
-        let message = "specifying resource version is not allowed when using continue";
-        return Err(Status::bad_request(message));
-    }
-    let token = ContinueToken::decode(token, &selection.prefix)?;
-    let view = call.context.view(Consistency::Linearizable).await?;
-    let view = if token.rv == 0 || token.rv == view.revision() {
-        Some(view)
-    } else {
-        call.context.list_views.find(token.rv, call.context.now())
-    };
-    if let Some(view) = view {
-        return Ok(ListStart::At(view, token.start));
-    }
-    let status = Status::expired(CONTINUE_EXPIRED_MESSAGE);
-    let mut body = status.to_json();
-    // A token with revision 0 continues from the newest state.
-    body["metadata"]["continue"] = ContinueToken::new(0, token.start).encode().into();
-    Ok(ListStart::Expired(answer::failure_with_body(&status, body)))
-}
-
-/// The revision that `resourceVersionMatch=Exact` requires.
-fn exact_revision(call: &Call) -> Result<Option<Revision>, Status> {
-    let version_match = call.query.text("resourceVersionMatch");
-    let revision = read::requested_revision(&call.query)?;
-    match (version_match, revision) {
-        ("", _) | ("NotOlderThan", Some(_)) => Ok(None),
-        ("Exact", Some(revision)) if revision > 0 => Ok(Some(revision)),
-        ("Exact", Some(_)) => Err(Status::bad_request(
-            "resourceVersionMatch: Forbidden: resourceVersionMatch \"Exact\" is forbidden for \
-             resourceVersion \"0\"",
-        )),
-        ("Exact" | "NotOlderThan", None) => Err(Status::bad_request(
-            "resourceVersionMatch: Forbidden: resourceVersionMatch is forbidden unless \
-             resourceVersion is provided",
-        )),
-        (other, _) => Err(Status::bad_request(format!(
-            "resourceVersionMatch: Unsupported value: {other:?}: supported values: \"Exact\", \
-             \"NotOlderThan\", \"\""
-        ))),
-    }
-}
-
-/// Returns an older view, if it is still cached for a paginated list.
-fn older_view(context: &Context, revision: Revision) -> Result<View, Status> {
-    let view = context.list_views.find(revision, context.now());
-    view.ok_or_else(|| {
-        Status::expired(format!(
-            "The resourceVersion for the provided list is too old: {revision}"
-        ))
-    })
 }
 
 /// The revision and the value of a selected record.
@@ -164,10 +92,11 @@ struct Page {
 }
 
 impl Page {
-    fn metadata(&self, revision: Revision) -> Value {
+    fn metadata(&self, revision: Revision, expires: i64) -> Value {
         let mut metadata = json!({"resourceVersion": revision.to_string()});
         if let Some(next) = &self.next {
-            metadata["continue"] = ContinueToken::new(revision, next.clone()).encode().into();
+            let token = ContinueToken::new(revision, next.clone(), Some(expires));
+            metadata["continue"] = token.encode().into();
         }
         if let Some(remaining) = self.remaining {
             metadata["remainingItemCount"] = remaining.into();

@@ -17,7 +17,7 @@ use crate::response::text::Text;
 
 /// Answers a `GET` of one object.
 pub(crate) async fn get(call: &Call) -> Result<HttpResponse, Status> {
-    let form = accept::form(call.accept())?;
+    let format = accept::form(call.accept())?;
     let view = call.view(consistency(&call.query)?).await?;
     let record = find(&view, &call.path)?.clone();
     drop(view); // it keeps replaced objects in memory, and the request may wait for a webhook
@@ -32,14 +32,14 @@ pub(crate) async fn get(call: &Call) -> Result<HttpResponse, Status> {
         let scale = extract(call, record, work_bytes, scale).await?;
         return Ok(answer::json(call.context.budget.hold_text(scale)?));
     }
-    let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
+    let renderer = Renderer::new(&call.path.kind, format, &call.query)?;
     let (value, revision) = (record.value, record.mod_revision);
     let work_bytes = if renderer.needs_decoding() {
         work_bytes
     } else {
         0
     };
-    let (has_column_definitions, now) = (form == Form::Table, call.context.wall_time());
+    let (has_column_definitions, now) = (format.form == Form::Table, call.context.wall_time());
     let render = move || {
         let mut out = Text::default();
         renderer.put_single(&mut out, &value, revision, now, has_column_definitions);

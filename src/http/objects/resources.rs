@@ -24,11 +24,11 @@ use crate::limits::budget::CompleteBody;
 use crate::limits::flow::BodyBytes;
 use crate::operations::metrics::RequestLabels;
 use crate::operations::usage;
-use crate::request::body;
 use crate::request::call::{Call, Verb};
 use crate::request::query::Query;
 use crate::request::route::{self, OriginalUri, ResourcePath, Route};
-use crate::response::answer;
+use crate::request::{accept, body};
+use crate::response::{answer, yaml};
 use crate::streams::{exec, logs, port_forward, proxy};
 
 /// Answers a request below `/api/` or `/apis/`. If the client disconnects first, `audit_guard` writes the request to
@@ -191,7 +191,14 @@ async fn respond_while_allowed(
         None => matches!(verb, Verb::Watch),
     };
     if !is_long_running {
-        return respond(call, verb, request, body).await;
+        // The handler reports an `Accept` header that cannot be served.
+        let wants_yaml = accept::form(call.accept()).is_ok_and(|format| format.is_yaml);
+        let context = call.context.clone();
+        let response = respond(call, verb, request, body).await?;
+        if wants_yaml {
+            return yaml::rewrite(&context, response).await;
+        }
+        return Ok(response);
     }
     if verb != Verb::Watch {
         // Release the request's concurrency slot, because the request now only waits for a pod.

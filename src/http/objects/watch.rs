@@ -30,7 +30,7 @@ use crate::limits::budget::Reservation;
 use crate::limits::flow::Flow;
 use crate::operations::metrics::StreamGuard;
 use crate::request::accept::{self, Form};
-use crate::request::call::Call;
+use crate::request::call::{Call, Verb};
 use crate::request::selection::Selection;
 use crate::response::answer;
 use crate::response::render::Renderer;
@@ -64,8 +64,9 @@ const DECODING_WATCHES_MAX: usize = 32;
 
 /// Answers a watch request.
 pub(crate) async fn watch(call: Call) -> Result<HttpResponse, Status> {
-    let form = accept::form(call.accept())?;
-    let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
+    call.query.check_list(Verb::Watch)?;
+    let format = accept::watch_form(call.accept())?;
+    let renderer = Renderer::new(&call.path.kind, format, &call.query)?;
     let selection = Arc::new(Selection::new(&call).await?);
     selection.check_watch_limits()?;
     let timeout = watch_timeout(&call)?;
@@ -113,7 +114,7 @@ pub(crate) async fn watch(call: Call) -> Result<HttpResponse, Status> {
         encoder: EventEncoder {
             selection,
             renderer,
-            has_columns: form == Form::Table,
+            has_columns: format.form == Form::Table,
         },
         after_revision,
         revision: subscription.revision.max(after_revision),
@@ -149,17 +150,6 @@ impl StartPlan {
     fn of(call: &Call) -> Result<Self, Status> {
         let revision = read::requested_revision(&call.query)?;
         let send_initial = call.query.optional_flag("sendInitialEvents");
-        let version_match = call.query.text("resourceVersionMatch");
-        if send_initial.is_some() && version_match != "NotOlderThan" {
-            return Err(Status::bad_request(
-                "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
-            ));
-        }
-        if send_initial.is_none() && !version_match.is_empty() {
-            return Err(Status::bad_request(
-                "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
-            ));
-        }
         let should_mark_initial_end = send_initial == Some(true);
         let latest = Consistency::Linearizable;
         let (consistency, after_revision, should_send_initial) = match revision {

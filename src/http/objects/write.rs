@@ -26,8 +26,8 @@ pub(crate) async fn write(
     verb: Verb,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
-    let form = accept::form(call.accept())?;
-    let mut options = call.query.write_options(call.user_agent())?;
+    let format = accept::form(call.accept())?;
+    let mut options = call.query.write_options(verb, call.user_agent())?;
     let context = call.context.clone();
     let needs = take_write_needs(&mut call, verb, &body);
     // Wait until the limits on concurrent writes allow this write to run.
@@ -71,10 +71,12 @@ pub(crate) async fn write(
     drop(call); // its headers and query may be large, and the write may wait
     let mut reply = context.submit(request, permits, &needs).await?;
     reply.body = translate_body(reply.body, translation);
-    if form == Form::PartialMetadata {
+    if format.form == Form::PartialMetadata {
         let (workers, full_body) = (&context.state.workers, reply.body);
         reply.body = workers
-            .run(full_body.len(), || body_to_partial_metadata(full_body))
+            .run(full_body.len(), move || {
+                body_to_partial_metadata(full_body, format.meta_version)
+            })
             .await?;
     }
     drop(reservation);
@@ -98,13 +100,14 @@ fn take_write_needs(call: &mut Call, verb: Verb, body: &CompleteBody) -> WriteNe
     }
 }
 
-/// Converts a response body from the stored API version to the requested one. A `Status` is left unchanged.
+/// Converts a response body from the stored API version to the requested one. A `Status` is left unchanged, and so
+/// is a list, whose items the planner has converted.
 fn translate_body(body: Bytes, translate: Option<fn(&mut Value)>) -> Bytes {
     let Some(translate) = translate else {
         return body;
     };
     match serde_json::from_slice::<Value>(&body) {
-        Ok(mut object) if object["kind"] != "Status" => {
+        Ok(mut object) if object["metadata"]["name"].is_string() => {
             translate(&mut object);
             object.to_string().into()
         }
@@ -114,10 +117,10 @@ fn translate_body(body: Bytes, translate: Option<fn(&mut Value)>) -> Bytes {
 
 /// Converts a response body to `PartialObjectMetadata`. A body without a name, such as a `Status` or a list, is left
 /// unchanged.
-fn body_to_partial_metadata(body: Bytes) -> Bytes {
+fn body_to_partial_metadata(body: Bytes, meta_version: &str) -> Bytes {
     match serde_json::from_slice::<Value>(&body) {
         Ok(object) if object["metadata"]["name"].is_string() => {
-            to_partial_metadata(object).to_string().into()
+            to_partial_metadata(object, meta_version).to_string().into()
         }
         _ => body,
     }
@@ -147,11 +150,7 @@ fn check_duplicates(
     is_full_object: bool,
     options: &Options,
 ) -> Result<Vec<String>, Status> {
-    let messages: Vec<String> = document
-        .duplicates
-        .iter()
-        .map(|field| format!("duplicate field {field:?}"))
-        .collect();
+    let messages = document.duplicate_messages();
     match options.field_validation.as_str() {
         "Ignore" => Ok(Vec::new()),
         "Strict" if !messages.is_empty() => {

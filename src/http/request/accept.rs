@@ -1,22 +1,42 @@
 //! Content negotiation: selects the format of a response from the `Accept` header.
 //!
-//! Only JSON is served, except for `/openapi/v2`. A client that accepts only protobuf, CBOR or YAML gets 406. Weights
-//! (`q=`) are ignored, as in Kubernetes; the first media type in the header that can be served is used.
+//! Objects are served as JSON or YAML. A client that accepts only protobuf gets JSON: Go's clients choose their decoder
+//! by the response's content type. Weights (`q=`) are ignored, as in Kubernetes; the first media type in the header that
+//! can be served is used.
 
 use kagero_resource::Status;
 use kagero_resource::limits::ACCEPT_BYTES_MAX;
+use kagero_resource::schema::protobuf;
 
-use crate::response::failure;
+use crate::response::{failure, yaml};
 
 /// The form in which a response shows an object or a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     /// The stored object.
     Object,
-    /// A `meta.k8s.io/v1 Table`.
+    /// A `Table` of `meta.k8s.io`.
     Table,
-    /// A `meta.k8s.io/v1 PartialObjectMetadata` or its list.
+    /// A `PartialObjectMetadata` of `meta.k8s.io`, or its list.
     PartialMetadata,
+}
+
+/// How a response is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Format {
+    pub(crate) form: Form,
+    /// The `apiVersion` of a `Table` or a `PartialObjectMetadata`.
+    pub(crate) meta_version: &'static str,
+    pub(crate) is_yaml: bool,
+}
+
+impl Format {
+    /// The stored object, as JSON.
+    const PLAIN: Self = Self {
+        form: Form::Object,
+        meta_version: "meta.k8s.io/v1",
+        is_yaml: false,
+    };
 }
 
 /// The form of the responses at `/api` and `/apis`.
@@ -54,6 +74,32 @@ impl<'a> Clause<'a> {
         let found = self.parameters.iter().find(|(key, _)| *key == name);
         found.map_or("", |(_, value)| value)
     }
+
+    /// The format that the clause asks for; `None` if its parameters name an unknown form.
+    fn format(&self) -> Option<Format> {
+        let is_yaml = self.media_type == yaml::CONTENT_TYPE;
+        let form = match self.parameter("as") {
+            "" => {
+                return Some(Format {
+                    is_yaml,
+                    ..Format::PLAIN
+                });
+            }
+            "Table" => Form::Table,
+            "PartialObjectMetadata" | "PartialObjectMetadataList" => Form::PartialMetadata,
+            _ => return None,
+        };
+        let meta_version = match (self.parameter("g"), self.parameter("v")) {
+            ("meta.k8s.io", "v1") => "meta.k8s.io/v1",
+            ("meta.k8s.io", "v1beta1") => "meta.k8s.io/v1beta1",
+            _ => return None,
+        };
+        Some(Format {
+            form,
+            meta_version,
+            is_yaml,
+        })
+    }
 }
 
 fn clauses(accept: &str) -> Result<impl Iterator<Item = Clause<'_>>, Status> {
@@ -65,36 +111,39 @@ fn clauses(accept: &str) -> Result<impl Iterator<Item = Clause<'_>>, Status> {
     Ok(accept.split(',').map(Clause::parse))
 }
 
-/// Selects the form of an object, a list or a watch.
-pub(crate) fn form(accept: &str) -> Result<Form, Status> {
-    if accept.trim().is_empty() {
-        return Ok(Form::Object);
-    }
-    clauses(accept)?
-        .filter(Clause::is_json)
-        .find_map(|clause| match clause.parameter("as") {
-            "" => Some(Form::Object),
-            "Table" if is_meta_v1(&clause) => Some(Form::Table),
-            "PartialObjectMetadata" | "PartialObjectMetadataList" if is_meta_v1(&clause) => {
-                Some(Form::PartialMetadata)
-            }
-            _ => None,
-        })
-        .ok_or_else(failure::not_acceptable)
+/// Selects the format of a response with one object.
+pub(crate) fn form(accept: &str) -> Result<Format, Status> {
+    choose(accept, |_| true)
 }
 
-/// Checks that a client accepts plain JSON. Objects that are never stored, such as reviews, are only served in this
-/// format.
+/// Selects the format of a list.
+pub(crate) fn list_form(accept: &str) -> Result<Format, Status> {
+    choose(accept, |clause| {
+        clause.parameter("as") != "PartialObjectMetadata"
+    })
+}
+
+/// Selects the format of a watch, whose events are lines of JSON.
+pub(crate) fn watch_form(accept: &str) -> Result<Format, Status> {
+    choose(accept, |clause| clause.media_type != yaml::CONTENT_TYPE)
+}
+
+/// Checks that a client accepts the whole object. Objects that are never stored, such as reviews, are only served in
+/// this form.
 pub(crate) fn require_json(accept: &str) -> Result<(), Status> {
-    let mut clauses = clauses(accept)?;
-    if accept.trim().is_empty() || clauses.any(|c| c.is_json() && c.parameter("as").is_empty()) {
-        return Ok(());
-    }
-    Err(failure::not_acceptable())
+    choose(accept, |clause| clause.parameter("as").is_empty()).map(drop)
 }
 
-fn is_meta_v1(clause: &Clause<'_>) -> bool {
-    clause.parameter("g") == "meta.k8s.io" && clause.parameter("v") == "v1"
+/// The format of the first clause that `fits` the response. Protobuf counts last.
+fn choose(accept: &str, fits: fn(&Clause<'_>) -> bool) -> Result<Format, Status> {
+    if accept.trim().is_empty() {
+        return Ok(Format::PLAIN);
+    }
+    let texts = clauses(accept)?.filter(|c| c.is_json() || c.media_type == yaml::CONTENT_TYPE);
+    let binaries = clauses(accept)?.filter(|c| c.media_type == protobuf::CONTENT_TYPE);
+    let mut candidates = texts.chain(binaries).filter(fits);
+    let format = candidates.find_map(|clause| clause.format());
+    format.ok_or_else(failure::not_acceptable)
 }
 
 /// Selects the form of the responses at `/api` and `/apis`.
@@ -137,6 +186,7 @@ mod tests {
 
     #[test]
     fn the_first_clause_that_can_be_served_is_used() {
+        let form = |accept| form(accept).map(|format| format.form);
         let kubectl_header = "application/json;as=Table;v=v1;g=meta.k8s.io,\
                        application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
         assert_eq!(form(kubectl_header).unwrap(), Form::Table);
@@ -155,6 +205,15 @@ mod tests {
             Form::PartialMetadata
         );
         assert_eq!(form("").unwrap(), Form::Object);
+    }
+
+    #[test]
+    fn yaml_is_served_except_in_a_watch_and_protobuf_is_answered_with_json() {
+        let yaml_first = "application/yaml, application/json";
+        assert!(list_form(yaml_first).unwrap().is_yaml);
+        assert_eq!(watch_form(yaml_first).unwrap(), Format::PLAIN);
+        assert_eq!(watch_form("application/yaml").unwrap_err().code, 406);
+        assert_eq!(form(protobuf::CONTENT_TYPE).unwrap(), Format::PLAIN);
     }
 
     #[test]

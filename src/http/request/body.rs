@@ -11,9 +11,10 @@ use futures::StreamExt;
 use kagero_env::worker_threads::LONG_BYTES_MIN;
 use kagero_resource::limits::BODY_BYTES_MAX;
 use kagero_resource::schema::document::{self, Document, DocumentError};
-use kagero_resource::schema::json::memory_bytes;
+use kagero_resource::schema::json::{items, memory_bytes};
 use kagero_resource::schema::protobuf;
 use kagero_resource::schema::strict::{self, ProblemKind};
+use kagero_resource::validate::Causes;
 use kagero_resource::{Deletion, PatchType, Status, schema};
 use serde_json::json;
 
@@ -196,10 +197,18 @@ fn decode_deletion(media_type: &str, body: &[u8]) -> Result<(Deletion, bool), St
     if let Some(problem) = problems.find(|p| p.kind == ProblemKind::WrongType) {
         return Err(Status::bad_request(problem.message));
     }
-    let dry_runs = parsed["dryRun"].as_array().map_or(&[][..], Vec::as_slice);
-    for value in dry_runs {
-        query::check_dry_run(value.as_str().unwrap_or_default())?;
+    let mut causes = Causes::default();
+    let dry_runs = items(&parsed["dryRun"]).iter();
+    query::check_dry_run(
+        dry_runs.map(|value| value.as_str().unwrap_or_default()),
+        &mut causes,
+    );
+    let policy = &parsed["propagationPolicy"];
+    if !policy.is_null() && !parsed["orphanDependents"].is_null() {
+        let detail = "orphanDependents and deletionPropagation cannot be both set";
+        causes.invalid("propagationPolicy", policy, detail);
     }
+    query::check_options("DeleteOptions", &causes)?;
     Ok(Deletion::from_options(&parsed))
 }
 
@@ -244,7 +253,7 @@ fn protobuf(body: &[u8]) -> Result<Document, Status> {
     })?;
     Ok(Document {
         value,
-        duplicates: Vec::new(),
+        ..Document::default()
     })
 }
 
@@ -293,8 +302,10 @@ mod tests {
             decode_deletion("", br#"{"dryRun":["x"]}"#)
                 .unwrap_err()
                 .code,
-            400
+            422
         );
+        let both = br#"{"orphanDependents":true,"propagationPolicy":"Orphan"}"#;
+        assert_eq!(decode_deletion("", both).unwrap_err().code, 422);
     }
 
     #[test]

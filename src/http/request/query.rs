@@ -6,6 +6,9 @@ use actix_web::web;
 use kagero_resource::limits::{QUERY_BYTES_MAX, QUERY_PARAMETERS_MAX, truncated};
 use kagero_resource::validate::Causes;
 use kagero_resource::{Options, PatchType, Status};
+use serde_json::json;
+
+use super::call::Verb;
 
 /// The longest `fieldManager` in bytes, as in Kubernetes.
 const FIELD_MANAGER_BYTES_MAX: usize = 128;
@@ -107,32 +110,75 @@ impl Query {
         if !is_apply && self.get("force").is_some() {
             causes.forbidden("force", "may not be specified for non-apply patch");
         }
-        if causes.is_empty() {
-            return Ok(());
+        check_options("PatchOptions", &causes)
+    }
+
+    /// Checks the parameters that say which revision a list or a watch begins with.
+    pub(crate) fn check_list(&self, verb: Verb) -> Result<(), Status> {
+        const MATCH: &str = "resourceVersionMatch";
+        self.signed_number("timeoutSeconds")?;
+        let (version, version_match) = (self.text("resourceVersion"), self.text(MATCH));
+        let (has_match, is_watch) = (!version_match.is_empty(), verb == Verb::Watch);
+        let sends_initial = self.get("sendInitialEvents").is_some();
+        let mut causes = Causes::default();
+        for (is_broken, detail) in [
+            (
+                is_watch && sends_initial && version_match != "NotOlderThan",
+                "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
+            ),
+            (
+                is_watch && !sends_initial && has_match,
+                "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
+            ),
+            (
+                !is_watch && has_match && version.is_empty(),
+                "resourceVersionMatch is forbidden unless resourceVersion is provided",
+            ),
+            (
+                has_match && !self.text("continue").is_empty(),
+                "resourceVersionMatch is forbidden when continue is provided",
+            ),
+            (
+                version_match == "Exact" && version == "0",
+                "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"",
+            ),
+        ] {
+            if is_broken {
+                causes.forbidden(MATCH, detail);
+            }
         }
-        Err(Status::invalid_as(
-            "meta.k8s.io",
-            "PatchOptions",
-            "",
-            &causes,
-        ))
+        let supported = ["Exact", "NotOlderThan", ""];
+        if !supported.contains(&version_match) {
+            causes.not_supported(MATCH, &json!(truncated(version_match)), &supported);
+        }
+        if sends_initial && !is_watch {
+            causes.forbidden(
+                "sendInitialEvents",
+                "sendInitialEvents is forbidden for list",
+            );
+        }
+        check_options("ListOptions", &causes)
     }
 
     /// The options of a write.
     ///
     /// If `fieldManager` is absent, it defaults to the part of `user_agent` before the first `/`, as in Kubernetes.
-    pub(crate) fn write_options(&self, user_agent: &str) -> Result<Options, Status> {
-        for (_, value) in self.0.iter().filter(|(name, _)| name == "dryRun") {
-            check_dry_run(value)?;
-        }
+    pub(crate) fn write_options(&self, verb: Verb, user_agent: &str) -> Result<Options, Status> {
+        let mut causes = Causes::default();
+        check_dry_run(self.all("dryRun"), &mut causes);
         let manager = self.text("fieldManager");
-        if manager.len() > FIELD_MANAGER_BYTES_MAX || manager.chars().any(char::is_control) {
-            return Err(Status::bad_request(format!(
-                "fieldManager: Invalid value: {:?}: must be printable and of at most \
-                 {FIELD_MANAGER_BYTES_MAX} bytes",
-                truncated(manager)
-            )));
+        if manager.len() > FIELD_MANAGER_BYTES_MAX {
+            causes.too_long("fieldManager", FIELD_MANAGER_BYTES_MAX);
+        } else if manager.chars().any(char::is_control) {
+            causes.invalid("fieldManager", &json!(manager), "must be printable");
         }
+        let options_kind = match verb {
+            Verb::Create => "CreateOptions",
+            Verb::Update => "UpdateOptions",
+            Verb::Patch => "PatchOptions",
+            _ => "DeleteOptions",
+        };
+        check_options(options_kind, &causes)?;
         Ok(Options {
             dry_run: self.get("dryRun").is_some(),
             field_validation: self.text("fieldValidation").to_owned(),
@@ -150,15 +196,19 @@ fn longest_parameter_name(text: &str) -> String {
     truncated(longest.split('=').next().unwrap_or_default())
 }
 
-/// Checks a value of `dryRun`. Only `All` is valid.
-pub(crate) fn check_dry_run(value: &str) -> Result<(), Status> {
-    if value == "All" {
+/// Checks the values of `dryRun`. Only `All` is valid.
+pub(crate) fn check_dry_run<'a>(mut values: impl Iterator<Item = &'a str>, causes: &mut Causes) {
+    if let Some(value) = values.find(|value| *value != "All") {
+        causes.not_supported("dryRun", &json!(truncated(value)), &["All"]);
+    }
+}
+
+/// Fails with 422 if there are `causes`. `kind` names the options, such as `ListOptions`.
+pub(crate) fn check_options(kind: &str, causes: &Causes) -> Result<(), Status> {
+    if causes.is_empty() {
         return Ok(());
     }
-    Err(Status::bad_request(format!(
-        "dryRun: Unsupported value: {:?}: supported values: \"All\"",
-        truncated(value)
-    )))
+    Err(Status::invalid_as("meta.k8s.io", kind, "", causes))
 }
 
 fn field_manager_or_default(manager: &str, user_agent: &str) -> String {
@@ -194,18 +244,44 @@ mod tests {
         let options = |text: &str| {
             Query::parse(text)
                 .unwrap()
-                .write_options("kubectl/v1.33 (linux)")
+                .write_options(Verb::Create, "kubectl/v1.33 (linux)")
         };
-        assert_eq!(options("dryRun=Some").unwrap_err().code, 400);
+        assert_eq!(options("dryRun=Some").unwrap_err().code, 422);
         let long = "m".repeat(FIELD_MANAGER_BYTES_MAX + 1);
         assert_eq!(
             options(&format!("fieldManager={long}")).unwrap_err().code,
-            400
+            422
         );
         let options = options("dryRun=All&fieldValidation=Strict").unwrap();
         assert!(options.dry_run);
         assert_eq!(options.field_validation, "Strict");
         assert_eq!(options.field_manager, "kubectl");
+    }
+
+    #[test]
+    fn list_options_that_contradict_each_other_are_invalid() {
+        let initial = "sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
+        // The codes are those of a list and of a watch.
+        for (text, codes) in [
+            ("resourceVersion=1", [None, None]),
+            (
+                "resourceVersion=1&resourceVersionMatch=Exact",
+                [None, Some(422)],
+            ),
+            (
+                "resourceVersion=0&resourceVersionMatch=Exact",
+                [Some(422); 2],
+            ),
+            ("resourceVersion=1&resourceVersionMatch=a", [Some(422); 2]),
+            ("resourceVersionMatch=NotOlderThan", [Some(422); 2]),
+            ("sendInitialEvents=true", [Some(422); 2]),
+            (initial, [Some(422), None]),
+            ("timeoutSeconds=a", [Some(400); 2]),
+        ] {
+            let query = Query::parse(text).unwrap();
+            let code = |verb| query.check_list(verb).err().map(|status| status.code);
+            assert_eq!([Verb::List, Verb::Watch].map(code), codes, "{text}");
+        }
     }
 
     #[test]

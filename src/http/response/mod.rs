@@ -4,3 +4,4 @@ pub(crate) mod answer;
 pub(crate) mod failure;
 pub(crate) mod render;
 pub(crate) mod text;
+pub(crate) mod yaml;

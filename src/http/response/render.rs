@@ -10,7 +10,7 @@ use kagero_store::Revision;
 use serde_json::{Value, json};
 
 use super::text::Text;
-use crate::request::accept::Form;
+use crate::request::accept::{Form, Format};
 use crate::request::query::Query;
 
 /// Renders objects of one kind in one form.
@@ -18,12 +18,14 @@ use crate::request::query::Query;
 pub(crate) struct Renderer {
     kind: AnyKind,
     form: Form,
+    /// The `apiVersion` of a `Table` or a `PartialObjectMetadata`.
+    meta_version: &'static str,
     include_object: IncludeObject,
 }
 
 impl Renderer {
-    /// A renderer for a form, with the query's `includeObject`.
-    pub(crate) fn new(kind: &AnyKind, form: Form, query: &Query) -> Result<Self, Status> {
+    /// A renderer for a format, with the query's `includeObject`.
+    pub(crate) fn new(kind: &AnyKind, format: Format, query: &Query) -> Result<Self, Status> {
         let requested = query.text("includeObject");
         let include_object = IncludeObject::parse(requested).ok_or_else(|| {
             Status::bad_request(format!(
@@ -33,7 +35,8 @@ impl Renderer {
         })?;
         Ok(Self {
             kind: kind.clone(),
-            form,
+            form: format.form,
+            meta_version: format.meta_version,
             include_object,
         })
     }
@@ -91,7 +94,10 @@ impl Renderer {
             }
             (Form::Table, _) => out.put_json(&self.table_row(value, revision, now)),
             (Form::PartialMetadata, _) => {
-                out.put_json(&to_partial_metadata(decode_stored(value, revision)));
+                out.put_json(&to_partial_metadata(
+                    decode_stored(value, revision),
+                    self.meta_version,
+                ));
             }
         }
     }
@@ -121,7 +127,7 @@ impl Renderer {
         }
         let kind_info = self.kind.info();
         let (kind, api_version) = match self.form {
-            Form::PartialMetadata => ("PartialObjectMetadata", "meta.k8s.io/v1".to_owned()),
+            Form::PartialMetadata => ("PartialObjectMetadata", self.meta_version.to_owned()),
             _ => (kind_info.kind, kind_info.api_version()),
         };
         let mut metadata =
@@ -144,12 +150,12 @@ impl Renderer {
             ),
             Form::PartialMetadata => (
                 "PartialObjectMetadataList".to_owned(),
-                "meta.k8s.io/v1".to_owned(),
+                self.meta_version.to_owned(),
                 "\"items\":[".to_owned(),
             ),
             Form::Table => (
                 "Table".to_owned(),
-                "meta.k8s.io/v1".to_owned(),
+                self.meta_version.to_owned(),
                 format!(
                     "\"columnDefinitions\":{},\"rows\":[",
                     table::column_definitions(&kind_info)
@@ -164,14 +170,18 @@ impl Renderer {
 
     fn table_row(&self, value: &[u8], revision: Revision, now: jiff::Timestamp) -> Value {
         let object = decode(&self.kind, value, revision);
-        table::row(&self.kind.info(), &object, now, self.include_object)
+        let mut row = table::row(&self.kind.info(), &object, now, self.include_object);
+        if self.include_object == IncludeObject::Metadata {
+            row["object"]["apiVersion"] = self.meta_version.into();
+        }
+        row
     }
 
     fn table(&self, rows: &[Value], revision: Revision, has_columns: bool) -> Value {
         let columns = has_columns.then(|| table::column_definitions(&self.kind.info()));
         json!({
             "kind": "Table",
-            "apiVersion": "meta.k8s.io/v1",
+            "apiVersion": self.meta_version,
             "metadata": {"resourceVersion": revision.to_string()},
             "columnDefinitions": columns,
             "rows": rows,
@@ -193,10 +203,10 @@ fn decode_stored(value: &[u8], revision: Revision) -> Value {
 }
 
 /// Reduces an object to its metadata, as a `PartialObjectMetadata`.
-pub(crate) fn to_partial_metadata(mut object: Value) -> Value {
+pub(crate) fn to_partial_metadata(mut object: Value, meta_version: &str) -> Value {
     json!({
         "kind": "PartialObjectMetadata",
-        "apiVersion": "meta.k8s.io/v1",
+        "apiVersion": meta_version,
         "metadata": object["metadata"].take(),
     })
 }
