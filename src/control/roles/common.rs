@@ -1,7 +1,8 @@
 //! The roles and bindings that every cluster has.
 //!
 //! `cluster-admin`, `admin`, `edit`, `view` and `system:…` are copied from Kubernetes. Rules for resources that Kagero
-//! does not serve are omitted. The roles of Kubernetes' components, such as kube-scheduler, are omitted too.
+//! does not serve are omitted. Of the roles of Kubernetes' components, only those exist that add-ons are bound to, such
+//! as a second scheduler.
 
 use kagero_resource::rbac::{
     AUTHENTICATED, GROUP as RBAC_API_GROUP, MASTERS, Rule, UNAUTHENTICATED,
@@ -23,6 +24,7 @@ pub(super) struct Role {
     /// Whether this role collects the rules of all ClusterRoles with the label `aggregate-to-<name>`.
     is_aggregated: bool,
     /// Each rule is `(verbs, API group, resources)`, or `(verbs, "/", URL paths)`. List items are separated by spaces.
+    /// `resources=names` limits a rule to the objects with these names.
     rules: &'static [(&'static str, &'static str, &'static str)],
 }
 
@@ -206,6 +208,66 @@ pub(super) static ROLES: &[Role] = &[
         )],
     ),
     role(
+        "system:kube-scheduler",
+        &[
+            ("create patch update", "", "events"),
+            ("create patch update", "events.k8s.io", "events"),
+            ("create", "coordination.k8s.io", "leases"),
+            (
+                "get list update watch",
+                "coordination.k8s.io",
+                "leases=kube-scheduler",
+            ),
+            (
+                READ,
+                "",
+                "namespaces nodes persistentvolumeclaims persistentvolumes pods replicationcontrollers services",
+            ),
+            ("delete", "", "pods"),
+            ("create", "", "bindings pods/binding"),
+            ("patch update", "", "pods/status"),
+            (READ, "apps", "replicasets statefulsets"),
+            (READ, "policy", "poddisruptionbudgets"),
+            (
+                READ,
+                "storage.k8s.io",
+                "csidrivers csinodes csistoragecapacities volumeattachments",
+            ),
+            ("create", "authentication.k8s.io", "tokenreviews"),
+            ("create", "authorization.k8s.io", "subjectaccessreviews"),
+        ],
+    ),
+    role(
+        "system:volume-scheduler",
+        &[
+            (
+                "get list patch update watch",
+                "",
+                "persistentvolumeclaims persistentvolumes",
+            ),
+            (READ, "storage.k8s.io", "storageclasses"),
+        ],
+    ),
+    role(
+        "system:node-problem-detector",
+        &[
+            ("get", "", "nodes"),
+            ("patch", "", "nodes/status"),
+            ("create patch update", "", "events"),
+            ("create patch update", "events.k8s.io", "events"),
+        ],
+    ),
+    role(
+        "system:persistent-volume-provisioner",
+        &[
+            ("create delete get list watch", "", "persistentvolumes"),
+            ("get list update watch", "", "persistentvolumeclaims"),
+            (READ, "storage.k8s.io", "storageclasses"),
+            ("create patch update watch", "", "events"),
+            ("create patch update", "events.k8s.io", "events"),
+        ],
+    ),
+    role(
         "system:monitoring",
         &[(
             "get",
@@ -263,12 +325,16 @@ impl Role {
                 urls: words(targets),
                 ..Rule::default()
             },
-            group => Rule {
-                verbs: words(verbs),
-                api_groups: vec![group.to_owned()],
-                resources: words(targets),
-                ..Rule::default()
-            },
+            group => {
+                let (resources, names) = targets.split_once('=').unwrap_or((targets, ""));
+                Rule {
+                    verbs: words(verbs),
+                    api_groups: vec![group.to_owned()],
+                    resources: words(resources),
+                    resource_names: words(names),
+                    ..Rule::default()
+                }
+            }
         };
         self.rules.iter().map(rule).collect()
     }
@@ -294,5 +360,38 @@ impl Binding {
             |name: &&str| json!({"apiGroup": RBAC_API_GROUP, "kind": "Group", "name": name});
         binding["subjects"] = self.groups.iter().map(group_subject).collect();
         binding
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kagero_resource::rbac::{Access, Policy, User};
+
+    use super::super::Roles;
+    use super::*;
+    use crate::world::{Reconcile, World};
+
+    #[test]
+    fn a_second_scheduler_may_bind_pods_and_hold_only_its_own_lease() {
+        let mut world = World::new();
+        for role in ["system:kube-scheduler", "system:volume-scheduler"] {
+            let binding = json!({"metadata": {"name": role}, "roleRef": {"kind": "ClusterRole", "name": role},
+                "subjects": [{"kind": "Group", "name": "schedulers"}]});
+            world.create("clusterrolebindings.rbac.authorization.k8s.io", binding);
+        }
+        world.settle(&[&Roles]);
+        let (view, user) = (world.view(), User::new("u", &["schedulers"]));
+        let allows = |verb, group, resource, name| {
+            Policy::of(&view).allows(&user, &Access::to(verb, group, resource, "a").named(name))
+        };
+        assert!(allows("create", "", "pods/binding", "a"));
+        assert!(allows("update", "", "persistentvolumeclaims", "a"));
+        assert!(allows(
+            "update",
+            "coordination.k8s.io",
+            "leases",
+            "kube-scheduler"
+        ));
+        assert!(!allows("update", "coordination.k8s.io", "leases", "other"));
     }
 }
