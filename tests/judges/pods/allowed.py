@@ -15,6 +15,12 @@ def about(d, pattern):
     return re.fullmatch(re.sub(r"\bC\b", r"\\S+", pattern), d.key) is not None
 
 
+def starts_only_here(d, warning):
+    """Whether the kubelet refuses the pod with this warning, and Kagero is not stuck with it either."""
+    is_stuck = d.kagero in ("ContainerCreating", "CreateContainerError", "CreateContainerConfigError")
+    return about(d, FATE) and re.search(warning, d.warnings) and not is_stuck
+
+
 def containers(d):
     """The container that the difference is about; all for the pod's fate."""
     every = d.spec["initContainers"] + d.spec["containers"]
@@ -56,7 +62,7 @@ def image_group(d):
 
 def mount_points(d):
     if about(d, FATE):
-        return re.search("(read-only file system|not a directory): ", d.warnings)
+        return starts_only_here(d, "(read-only file system|not a directory): ")
     if about(d, "C file .*") and d.kagero is None:
         # The kubelet has already made the mount point of a later container.
         return d.key.startswith("init-") and re.match("drwxr-[xs]r-x 0:", d.kubelet) and is_rendered(d, str.startswith)
@@ -97,11 +103,11 @@ RULES = {
     "image-group": image_group,
     "kernel-mounts": lambda d: about(d, "C (propagation (/|/sys/fs/cgroup/.*)|\\S+ /proc/(keys|kcore|timer_list))"),
     "mount-points": mount_points,
-    "named-node": lambda d: about(d, FATE) and re.search("(?m)^(NodeAffinity|OutOfcpu):", d.warnings),
+    "named-node": lambda d: starts_only_here(d, "NodeAffinity: |OutOfcpu: "),
     "oom-score": lambda d: about(d, r"C \w+ oom_score_adj") and d.kagero in ("-800", "200"),
     "pod-status": pod_status,
     "process-limit": lambda d: about(d, "C cgroup (pids/)?pids.max") and d.kubelet == "max",
-    "unsafe-sysctls": lambda d: about(d, FATE) and "SysctlForbidden:" in d.warnings,
+    "unsafe-sysctls": lambda d: starts_only_here(d, "SysctlForbidden: "),
 }
 
 

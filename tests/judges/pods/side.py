@@ -103,7 +103,9 @@ def start(side, archives):
     # `dev` keeps everything in one directory. A real node has its data on a disk, and its pods' Secrets in memory.
     directory = FILES / "kagero"
     directory.mkdir(mode=0o700)
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, env=os.environ | {"XDG_RUNTIME_DIR": str(directory)})
+    variables = os.environ | {"XDG_RUNTIME_DIR": str(directory)}
+    # The umask is that of the systemd unit.
+    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, env=variables, umask=0o077)
     wait_for("kagero dev", lambda: kubeconfig.exists() or process.poll() is not None)
     (node,) = directory.glob("*/n1")
     (node / "pods").mkdir(exist_ok=True)
@@ -174,12 +176,11 @@ def is_settled(api, pod, warnings, quiet_seconds):
         return not running and quiet_seconds > 2
     if {"name": "THEN", "value": "stay"} in pod["spec"]["containers"][0]["env"] and "main" in running:
         return quiet_seconds > 2 and "@end" in logs(api, pod)["main"]
-    is_restarting = {"name": "THEN", "value": "fail-once"} in [
-        variable
-        for each in pod["spec"].get("initContainers", []) + pod["spec"]["containers"]
-        for variable in each["env"]
-    ]
-    return bool(warnings) and quiet_seconds > QUIET_SECONDS * (4 if is_restarting or running else 1)
+    # A busy kubelet writes a container's warning long before the status that goes with it.
+    waits = [status["state"].get("waiting", {}) for status in statuses(pod)]
+    is_explained = any("message" in wait for wait in waits) or any(each.startswith("FailedMount") for each in warnings)
+    is_final = is_explained and not running and pod["spec"]["restartPolicy"] == "Never"
+    return bool(warnings) and quiet_seconds > QUIET_SECONDS * (1 if is_final else 8)
 
 
 def run(api, cases, node):
