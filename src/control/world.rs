@@ -15,7 +15,7 @@ use super::{Controller, Outcome};
 const ROUNDS_MAX: usize = 300;
 
 /// All keys that a controller reconciles: its initial keys, and the keys of all objects of its kind.
-fn all_keys_of(controller: &dyn Controller, cache: &Cache) -> BTreeSet<ObjectKey> {
+pub fn all_keys_of(controller: &dyn Controller, cache: &Cache) -> BTreeSet<ObjectKey> {
     let mut keys: BTreeSet<_> = controller.initial_keys().into_iter().collect();
     each_kind!(T => if T::KIND_PREFIX == controller.kind_prefix() {
         keys.extend(cache.list::<T>().map(|(key, _)| key.clone()));

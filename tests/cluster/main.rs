@@ -6,6 +6,7 @@
 
 mod backup;
 mod cli;
+mod conformance;
 mod demo;
 mod everyday;
 mod evict;

@@ -1,10 +1,13 @@
 //! A client for tests of the API. It calls the actix-web application in the same process, without a connection.
+//! [`crate::remote`] sends the requests to another cluster instead.
 
+use std::net::SocketAddr;
 use std::pin::Pin;
+use std::rc::Rc;
 
-use actix::Addr;
+use actix::{Addr, AsyncContext, Context};
 use actix_http::Request as HttpRequest;
-use actix_service::Service;
+use actix_service::{Service, boxed, fn_service};
 use actix_web::Error;
 use actix_web::body::{BoxBody, MessageBody};
 use actix_web::dev::ServiceResponse;
@@ -15,7 +18,8 @@ use kagero_actors::protocol::messages::Submit;
 use kagero_resource::{Options, Request, ResourceName, Verb};
 use serde_json::{Value, json};
 
-use super::{Backend, state};
+use super::remote::RemoteCluster;
+use super::{Backend, serve, state};
 
 /// The `Accept` header that asks for a table, as kubectl does.
 pub const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
@@ -113,7 +117,50 @@ pub fn config_map(name: &str, labels: &Value) -> Value {
 }
 
 /// Starts the API and a [`Backend`], the test actor that holds the objects. Also creates the namespace `default`.
+/// With [another cluster](crate::remote), each message to the backend fails.
 pub async fn start() -> (Addr<Backend>, impl Api) {
+    let Some(cluster) = RemoteCluster::connect().await else {
+        let (backend, api) = start_in_process().await;
+        return (backend, boxed::service(api));
+    };
+    let cluster = Rc::new(cluster);
+    let api = fn_service(move |request: HttpRequest| {
+        let cluster = cluster.clone();
+        async move { cluster.call(request).await }
+    });
+    (stopped_backend(), boxed::service(api))
+}
+
+/// An API on a loopback port, without TLS.
+pub struct Listening {
+    /// The actor that holds the objects.
+    pub backend: Addr<Backend>,
+    /// Where the API listens.
+    pub address: SocketAddr,
+    _cluster: Option<RemoteCluster>,
+}
+
+/// Like [`start`], for a client in another process.
+pub async fn listen() -> Listening {
+    let cluster = RemoteCluster::connect().await;
+    let (address, backend) = if let Some(cluster) = &cluster {
+        (cluster.serve().await, stopped_backend())
+    } else {
+        let (backend, _) = start_in_process().await;
+        (serve(&backend).await, backend)
+    };
+    Listening {
+        backend,
+        address,
+        _cluster: cluster,
+    }
+}
+
+fn stopped_backend() -> Addr<Backend> {
+    Context::<Backend>::new().address()
+}
+
+async fn start_in_process() -> (Addr<Backend>, impl Api) {
     let backend = Backend::start_new();
     let api = init_service(kagero_http::app(state(&backend))).await;
     let namespace =

@@ -6,6 +6,7 @@
 mod backend;
 pub mod churn;
 pub mod client;
+pub mod remote;
 
 pub use backend::{
     Backend, CLOSED_PORT, EndWatches, ForgetHistory, KeepLogsOpen, LoopbackListener, RestoreState,

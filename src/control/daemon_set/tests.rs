@@ -278,8 +278,6 @@ fn a_rollback_does_not_restart_pods_that_were_not_updated() {
 }
 
 /// Each template has one ControllerRevision. Old revisions are deleted, and a kept revision can be restored.
-///
-/// Conformance: `controllerrevision-lifecycle`.
 #[test]
 fn each_template_has_one_controller_revision() {
     let mut world = world(1, json!({"revisionHistoryLimit": 1}));

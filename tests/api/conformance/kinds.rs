@@ -1,12 +1,16 @@
 //! Tests the API for kinds that Kagero stores but rarely acts on. Each kind must support every verb and patch type.
 
 use actix_web::test::TestRequest;
-use kagero_test_support::client::{Api, WatchStream, event, get, names, patch, post, send, start};
+use kagero_test_support::client::{Api, get, names, patch, post, send, start};
 use serde_json::{Value, json};
 
-use super::{MERGE_PATCH, assert_created};
+use super::{
+    LABELLED, MERGE_PATCH, STRATEGIC_PATCH, assert_created, assert_ok, await_event, delete,
+    has_label, is_named, update, watch_labelled,
+};
 
 const RESOURCE_API: &str = "/apis/resource.k8s.io/v1";
+const CERTIFICATE: &str = include_str!("../../../src/resource/validate/testdata/authority.pem");
 const FLOW_CONTROL_API: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
 
 /// Asserts that discovery lists the kind, and that it lists the `/status` subresource only if `has_status` is true.
@@ -39,75 +43,68 @@ async fn assert_all_writes_work(uri: &str, object: Value, status: Value) {
         object["metadata"] = json!({"name": name, "labels": {"test": "yes"}});
         object
     };
-    let mut watch =
-        WatchStream::open_with_accept(&api, &format!("{uri}?watch=true"), "application/json").await;
+    let mut watch = watch_labelled(&api, uri).await;
     for name in ["a", "b", "c"] {
         assert_created(&post(&api, uri, &object_named(name)).await);
-        assert_eq!(watch.event().await, event("ADDED", name));
+        await_event(&mut watch, "ADDED", is_named(name)).await;
     }
     let object_uri = format!("{uri}/a");
-    let mut stored = get(&api, &object_uri).await.json();
-    stored["metadata"]["annotations"] = json!({"updated": "yes"});
-    let updated = send(&api, TestRequest::put().uri(&object_uri).set_json(&stored)).await;
-    assert_eq!(updated.code, 200, "{}", updated.text());
-    assert_eq!(watch.event().await, event("MODIFIED", "a"));
-    let label = |name: &str| json!({"metadata": {"labels": {name: "yes"}}});
+    let add_label = |object: &mut Value| object["metadata"]["labels"]["updated"] = json!("yes");
+    let updated = update(&api, &object_uri, add_label).await;
+    await_event(&mut watch, "MODIFIED", has_label("updated")).await;
+    let label = |name: &str| json!({"metadata": {"name": "a", "labels": {name: "yes"}}});
     let json_patch = json!([{"op": "add", "path": "/metadata/labels/json", "value": "yes"}]);
     let mut apply_body = label("applied");
     for field in ["apiVersion", "kind"] {
-        apply_body[field] = stored[field].clone();
+        apply_body[field] = updated[field].clone();
     }
-    for (patch_type, patch_uri, change) in [
-        (MERGE_PATCH, object_uri.clone(), label("merged")),
-        (
-            "application/json-patch+json",
-            object_uri.clone(),
-            json_patch,
-        ),
-        (
-            "application/strategic-merge-patch+json",
-            object_uri.clone(),
-            label("strategic"),
-        ),
-        (
-            "application/apply-patch+yaml",
-            format!("{object_uri}?fieldManager=me"),
-            apply_body,
-        ),
+    for (name, patch_type, change) in [
+        ("merged", MERGE_PATCH, label("merged")),
+        ("json", "application/json-patch+json", json_patch),
+        ("strategic", STRATEGIC_PATCH, label("strategic")),
+        ("applied", "application/apply-patch+yaml", apply_body),
     ] {
-        let answer = patch(&api, &patch_uri, patch_type, &change).await;
-        assert_eq!(answer.code, 200, "{patch_type}: {}", answer.text());
-        assert_eq!(watch.event().await, event("MODIFIED", "a"), "{patch_type}");
+        assert_ok(
+            &patch(
+                &api,
+                &format!("{object_uri}?fieldManager=me"),
+                patch_type,
+                &change,
+            )
+            .await,
+        );
+        await_event(&mut watch, "MODIFIED", has_label(name)).await;
     }
     let stored = get(&api, &object_uri).await.json();
-    assert_eq!(stored["metadata"]["annotations"]["updated"], "yes");
-    for name in ["applied", "json", "merged", "strategic", "test"] {
-        assert_eq!(stored["metadata"]["labels"][name], "yes", "{name}");
+    for name in ["applied", "json", "merged", "strategic", "test", "updated"] {
+        assert!(has_label(name)(&stored), "{name}");
     }
     if status["conditions"].is_array() {
         assert_status_writes(&api, &object_uri, &status).await;
-        assert_eq!(watch.event().await, event("MODIFIED", "a"));
-        assert_eq!(watch.event().await, event("MODIFIED", "a"));
+        for message in ["m", "patched"] {
+            let has_message =
+                |object: &Value| object["status"]["conditions"][0]["message"] == message;
+            await_event(&mut watch, "MODIFIED", has_message).await;
+        }
     }
-    assert_eq!(names(&get(&api, uri).await.json()), ["a", "b", "c"]);
-    let delete_one = TestRequest::delete().uri(&object_uri);
-    assert_eq!(send(&api, delete_one).await.code, 200);
-    assert_eq!(watch.event().await, event("DELETED", "a"));
+    let selector_uri = format!("{uri}?{LABELLED}");
+    assert_eq!(
+        names(&get(&api, &selector_uri).await.json()),
+        ["a", "b", "c"]
+    );
+    assert_ok(&delete(&api, &object_uri).await);
+    await_event(&mut watch, "DELETED", is_named("a")).await;
     get(&api, &object_uri).await.assert_fails(404, "NotFound");
-    let delete_rest = TestRequest::delete().uri(&format!("{uri}?labelSelector=test%3Dyes"));
-    assert_eq!(send(&api, delete_rest).await.code, 200);
-    assert!(names(&get(&api, uri).await.json()).is_empty());
+    assert_ok(&delete(&api, &selector_uri).await);
+    assert!(names(&get(&api, &selector_uri).await.json()).is_empty());
 }
 
 /// Asserts that `/status` accepts an update and a patch, and that only the status changes.
 async fn assert_status_writes(api: &impl Api, uri: &str, status: &Value) {
     let uri = format!("{uri}/status");
-    let mut stored = get(api, &uri).await.json();
-    let spec = stored["spec"].clone();
-    stored["status"] = status.clone();
-    let updated = send(api, TestRequest::put().uri(&uri).set_json(&stored)).await;
-    assert_eq!(updated.code, 200, "{}", updated.text());
-    assert_eq!(updated.json()["status"], *status);
+    let spec = get(api, &uri).await.json()["spec"].take();
+    let updated = update(api, &uri, |object| object["status"] = status.clone()).await;
+    assert_eq!(updated["status"], *status);
     let mut condition = status["conditions"][0].clone();
     condition["message"] = json!("patched");
     let change = json!({"status": {"conditions": [condition]}});
@@ -143,14 +140,14 @@ write_tests! {
         {"spec": {"driver": "d.example.com", "nodeName": "n", "pool": {"name": "p", "generation": 1, "resourceSliceCount": 1}}}, null;
     flowschema_api: format!("{FLOW_CONTROL_API}/flowschemas"),
         {"spec": {"matchingPrecedence": 9000, "priorityLevelConfiguration": {"name": "global-default"}}},
-        {"conditions": [condition("Dangling")]};
+        {"conditions": [condition("Odd")]};
     prioritylevel_api: format!("{FLOW_CONTROL_API}/prioritylevelconfigurations"),
         {"spec": {"type": "Limited", "limited": {"nominalConcurrencyShares": 2, "limitResponse": {"type": "Reject"}}}},
         {"conditions": [condition("Odd")]};
     storageversionmigration_crud: "/apis/storagemigration.k8s.io/v1/storageversionmigrations",
         {"spec": {"resource": {"group": "example.com", "resource": "frogs"}}}, {"conditions": [condition("Succeeded")]};
     trustbundle_crud: "/apis/certificates.k8s.io/v1/clustertrustbundles",
-        {"spec": {"trustBundle": include_str!("../../../src/resource/validate/testdata/authority.pem")}}, null;
+        {"spec": {"trustBundle": CERTIFICATE}}, null;
     podcertificaterequest_api: "/apis/certificates.k8s.io/v1/namespaces/default/podcertificaterequests",
         {"spec": {"signerName": "example.com/a", "podName": "p", "podUID": "1", "serviceAccountName": "s",
             "serviceAccountUID": "2", "nodeName": "n", "nodeUID": "3", "stubPKCS10Request": "MAA="}},
@@ -228,7 +225,7 @@ async fn the_series_of_an_event_can_change_but_not_its_note() {
         |uri: &str, field: &str| format!("{uri}?fieldSelector={field}%3Dtest-controller");
     let core_events = "/api/v1/namespaces/default/events";
     for uri in [
-        "/apis/events.k8s.io/v1/events".to_owned(),
+        "/apis/events.k8s.io/v1/events?labelSelector=set%3Dyes".to_owned(),
         with_controller_selector(EVENTS, "reportingController"),
         with_controller_selector(core_events, "source"),
     ] {
@@ -248,26 +245,36 @@ async fn the_series_of_an_event_can_change_but_not_its_note() {
     );
     let series =
         |count: i32| json!({"count": count, "lastObservedTime": "2017-09-19T13:49:11.000000Z"});
-    let strategic = "application/strategic-merge-patch+json";
     let change = |field: &str, value: Value| json!({field: value});
-    let patched = patch(&api, &event_uri, strategic, &change("series", series(2))).await;
+    let patched = patch(
+        &api,
+        &event_uri,
+        STRATEGIC_PATCH,
+        &change("series", series(2)),
+    )
+    .await;
     assert_eq!(patched.code, 200, "{}", patched.text());
     stored["series"] = series(2);
     let mut current = get(&api, &event_uri).await.json();
-    stored["metadata"]["resourceVersion"] = current["metadata"]["resourceVersion"].clone();
+    stored["metadata"] = current["metadata"].clone();
     assert_eq!(current, stored);
     current["series"] = series(100);
     let updated = send(&api, TestRequest::put().uri(&event_uri).set_json(&current)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     assert_eq!(get(&api, &event_uri).await.json()["series"], series(100));
-    patch(&api, &event_uri, strategic, &change("note", json!("no")))
-        .await
-        .assert_fails(422, "Invalid");
+    patch(
+        &api,
+        &event_uri,
+        STRATEGIC_PATCH,
+        &change("note", json!("no")),
+    )
+    .await
+    .assert_fails(422, "Invalid");
     assert_eq!(
         send(&api, TestRequest::delete().uri(&event_uri)).await.code,
         200
     );
-    assert!(names(&get(&api, EVENTS).await.json()).is_empty());
+    get(&api, &event_uri).await.assert_fails(404, "NotFound");
 }
 
 /// Conformance: `events-v1-delete-many`.
@@ -280,7 +287,7 @@ async fn events_can_be_deleted_by_label() {
     let uri = format!("{EVENTS}?labelSelector=set%3Dyes");
     assert_eq!(names(&get(&api, &uri).await.json()), ["a", "b", "c"]);
     assert_eq!(send(&api, TestRequest::delete().uri(&uri)).await.code, 200);
-    assert!(names(&get(&api, EVENTS).await.json()).is_empty());
+    assert!(names(&get(&api, &uri).await.json()).is_empty());
 }
 
 /// Conformance: `discovery-group-resources`.
@@ -365,7 +372,17 @@ async fn a_signing_request_is_approved_and_signed_through_its_subresources() {
     request["spec"]["username"] = json!("somebody else");
     let created = post(&api, uri, &request).await;
     assert_created(&created);
-    assert_eq!(created.json()["spec"]["username"], "system:admin");
+    let review = post(
+        &api,
+        "/apis/authentication.k8s.io/v1/selfsubjectreviews",
+        &json!({}),
+    )
+    .await;
+    assert_created(&review);
+    assert_eq!(
+        created.json()["spec"]["username"],
+        review.json()["status"]["userInfo"]["username"]
+    );
     let condition =
         |kind: &str| json!({"type": kind, "status": "True", "reason": "E2E", "message": "m"});
     let condition_types = |object: &Value| -> Vec<String> {
@@ -373,19 +390,25 @@ async fn a_signing_request_is_approved_and_signed_through_its_subresources() {
             .as_array()
             .into_iter()
             .flatten();
-        conditions
+        let mut types: Vec<_> = conditions
             .map(|condition| condition["type"].as_str().unwrap().to_owned())
-            .collect()
+            .collect();
+        types.sort();
+        types
     };
     let (approval_uri, status_uri) = (format!("{uri}/r/approval"), format!("{uri}/r/status"));
     let patched = patch(
         &api,
         &approval_uri,
         MERGE_PATCH,
-        &json!({"status": {"conditions": [condition("Checked")]}}),
+        &json!({"metadata": {"annotations": {"approval": "patched"}}, "status": {"conditions": [condition("Checked")]}}),
     )
     .await;
-    assert_eq!(patched.code, 200, "{}", patched.text());
+    assert_ok(&patched);
+    assert_eq!(
+        patched.json()["metadata"]["annotations"]["approval"],
+        "patched"
+    );
     let mut stored = get(&api, &approval_uri).await.json();
     stored["status"]["conditions"]
         .as_array_mut()
@@ -396,20 +419,24 @@ async fn a_signing_request_is_approved_and_signed_through_its_subresources() {
     let updated = send(&api, approve).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     let current = get(&api, &status_uri).await.json();
-    assert_eq!(condition_types(&current), ["Checked", "Approved"]);
+    assert_eq!(condition_types(&current), ["Approved", "Checked"]);
     assert!(current["status"]["certificate"].is_null());
     assert!(current["status"]["conditions"][1]["lastUpdateTime"].is_string());
 
-    let certificate = k8s_openapi::ByteString(b"-----BEGIN CERTIFICATE-----".to_vec());
-    let certificate_patch =
-        json!({"status": {"certificate": certificate, "conditions": [condition("Denied")]}});
+    let certificate = k8s_openapi::ByteString(CERTIFICATE.into());
+    let certificate_patch = json!({"metadata": {"annotations": {"status": "patched"}},
+        "status": {"certificate": certificate}});
     let patched = patch(&api, &status_uri, MERGE_PATCH, &certificate_patch).await;
     assert_eq!(patched.code, 200, "{}", patched.text());
+    let denial =
+        json!([{"op": "add", "path": "/status/conditions/-", "value": condition("Denied")}]);
+    patch(&api, &status_uri, "application/json-patch+json", &denial).await;
     let mut stored = get(&api, &status_uri).await.json();
     assert_eq!(stored["status"]["certificate"], json!(certificate));
+    assert_eq!(stored["metadata"]["annotations"]["status"], "patched");
     assert_eq!(
         condition_types(&stored),
-        ["Approved"],
+        ["Approved", "Checked"],
         "`/status` must not change the approval"
     );
     stored["status"]["conditions"]
@@ -417,10 +444,13 @@ async fn a_signing_request_is_approved_and_signed_through_its_subresources() {
         .unwrap()
         .push(condition("Updated"));
     let updated = send(&api, TestRequest::put().uri(&status_uri).set_json(&stored)).await;
-    assert_eq!(condition_types(&updated.json()), ["Approved", "Updated"]);
+    assert_eq!(
+        condition_types(&updated.json()),
+        ["Approved", "Checked", "Updated"]
+    );
     let clear_approval = json!({"status": {"conditions": []}});
     patch(&api, &approval_uri, MERGE_PATCH, &clear_approval)
         .await
-        .assert_fails(403, "Forbidden");
+        .assert_fails(422, "Invalid");
     assert_all_writes_work(uri, json!({ "spec": spec }), json!({})).await;
 }

@@ -1,30 +1,33 @@
 //! Conformance tests that use an unmodified kubectl. Each test repeats its steps for every program in
-//! `kubectl_programs()`. No controllers run here.
+//! `kubectl_programs()`.
 
 use std::path::Path;
 
+use kagero::control::WholeEndpoints;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::absent_node;
+use super::controllers::{self, ready_status, until};
 use crate::fixtures::kubectl::{Kubectl, kubectl_programs};
 
 /// Starts an API server with a ReplicationController and its two pods. Returns a `Kubectl` that runs `program` against
-/// that server. This function creates the pods itself, because no controller runs.
+/// that server. The pods come first, so that a controller, if one runs, adopts them and creates no others.
 async fn kubectl_with_pods(program: &Path) -> Kubectl {
     let kubectl = Kubectl::new(program).await;
-    let spec = json!({"containers": [{"name": "store", "image": "store:1", "ports": [{"containerPort": 6379}]}]});
+    let spec = json!({"nodeName": absent_node(), "containers": [{"name": "store", "image": "store:1", "ports": [{"containerPort": 6379}]}]});
     let labels = json!({"app": "store"});
     let template = json!({"metadata": {"labels": labels}, "spec": spec});
     let controller = json!({
         "apiVersion": "v1", "kind": "ReplicationController", "metadata": {"name": "store", "labels": labels},
         "spec": {"replicas": 2, "selector": labels, "template": template},
     });
-    kubectl.apply(&controller).await.prints("store created");
     for name in ["store-a", "store-b"] {
         let meta = json!({"name": name, "labels": labels});
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec});
         kubectl.apply(&pod).await.prints("created");
     }
+    kubectl.apply(&controller).await.prints("store created");
     kubectl
 }
 
@@ -124,6 +127,7 @@ async fn kubectl_diff() {
             .succeeds();
         let mut object = kubectl.get("deploy web").await;
         object["spec"]["template"]["spec"]["containers"][0]["image"] = json!("i:2");
+        object["metadata"] = json!({"name": "web"});
         let result = kubectl
             .run_with_input(&["diff", "-f", "-"], &object.to_string())
             .await;
@@ -133,11 +137,16 @@ async fn kubectl_diff() {
     }
 }
 
-/// `kubectl expose` creates a Service from a ReplicationController, and from another Service.
+/// `kubectl expose` creates a Service from a ReplicationController, and from another Service. The pods are the
+/// endpoints of both.
 #[actix::test]
 async fn kubectl_expose() {
     for program in kubectl_programs() {
         let kubectl = kubectl_with_pods(&program).await;
+        controllers::run(&kubectl.backend, &[&WholeEndpoints]);
+        for (pod, address) in [("pod store-a", "10.42.0.1"), ("pod store-b", "10.42.0.2")] {
+            kubectl.set_status(pod, &ready_status(address)).await;
+        }
         for command in [
             "expose rc store --name=one --port=1234 --target-port=6379",
             "expose service one --name=two --port=2345 --target-port=6379",
@@ -149,6 +158,20 @@ async fn kubectl_expose() {
             assert_eq!(spec["ports"][0]["port"], port);
             assert_eq!(spec["ports"][0]["targetPort"], 6379);
             assert_eq!(spec["selector"], json!({"app": "store"}));
+            let read = async || {
+                let all = kubectl
+                    .get(&format!("endpoints --field-selector=metadata.name={name}"))
+                    .await;
+                all["items"][0]["subsets"][0].clone()
+            };
+            let subset = until(read, |subset| subset["addresses"][1].is_object()).await;
+            let addresses = subset["addresses"].as_array().unwrap().iter();
+            let mut pods: Vec<_> = addresses
+                .map(|address| address["targetRef"]["name"].as_str().unwrap())
+                .collect();
+            pods.sort_unstable();
+            assert_eq!(pods, ["store-a", "store-b"]);
+            assert_eq!(subset["ports"], json!([{"port": 6379, "protocol": "TCP"}]));
         }
     }
 }
@@ -194,7 +217,8 @@ async fn kubectl_changes_labels_and_annotations() {
 async fn kubectl_runs_a_pod_and_replaces_its_image() {
     for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
-        let run_command = "run one --restart=Never --image=i:1";
+        let run_command =
+            r#"run one --restart=Never --image=i:1 --overrides={"spec":{"schedulerName":"none"}}"#;
         kubectl.run(run_command).await.prints("pod/one created");
         let mut pod = kubectl.get("pod one").await;
         assert_eq!(pod["spec"]["containers"].as_array().unwrap().len(), 1);
@@ -209,6 +233,7 @@ async fn kubectl_runs_a_pod_and_replaces_its_image() {
         assert_eq!(first_image(&kubectl.get("pod one").await), "i:1");
 
         pod["spec"]["containers"][0]["image"] = json!("i:2");
+        pod["metadata"]["resourceVersion"].take();
         let replaced = kubectl
             .run_with_input(&["replace", "-f", "-"], &pod.to_string())
             .await;

@@ -1,25 +1,103 @@
 //! Our versions of Kubernetes' conformance tests that need only the API. A test has the name of the original, or names
 //! the original in a `Conformance:` line. `tests/node/conformance` has the tests that run a pod. The module
 //! `lists` tests watches and long lists.
+//!
+//! `tests/judges/conformance` also runs these tests against real Kubernetes. So a test must allow for other objects, and
+//! for controllers that write to its own; or `left-out.tsv` must name it.
 
+mod controllers;
 mod conversion;
+mod definitions;
 mod kinds;
 mod kubectl;
 mod pods;
 mod policies;
 mod webhooks;
+mod workloads;
 
 use actix_web::test::TestRequest;
-use kagero_test_support::client::{Answer, WatchStream, get, names, patch, post, send, start};
+use kagero_test_support::client::{Answer, Api, WatchStream, get, names, patch, post, send, start};
 use serde_json::{Value, json};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const MERGE_PATCH: &str = "application/merge-patch+json";
+const STRATEGIC_PATCH: &str = "application/strategic-merge-patch+json";
+/// The query that selects the objects with the label `test=yes`.
+const LABELLED: &str = "labelSelector=test%3Dyes";
+/// How often an update is tried, if a controller writes between its read and its write.
+const UPDATE_ATTEMPTS_MAX: usize = 10;
 
+#[track_caller]
 fn assert_created(answer: &Answer) {
     assert_eq!(answer.code, 201, "{}", answer.text());
+}
+
+#[track_caller]
+fn assert_ok(answer: &Answer) {
+    assert_eq!(answer.code, 200, "{}", answer.text());
+}
+
+async fn delete(api: &impl Api, uri: &str) -> Answer {
+    send(api, TestRequest::delete().uri(uri)).await
+}
+
+/// Reads an object, changes it and puts it back. Returns the answer to the PUT, which must succeed.
+async fn update(api: &impl Api, uri: &str, change: impl Fn(&mut Value)) -> Value {
+    for _ in 0..UPDATE_ATTEMPTS_MAX {
+        let mut object = get(api, uri).await.json();
+        change(&mut object);
+        let answer = send(api, TestRequest::put().uri(uri).set_json(&object)).await;
+        if answer.code != 409 {
+            assert_ok(&answer);
+            return answer.json();
+        }
+    }
+    panic!("each update of {uri} has a conflict");
+}
+
+/// Watches the objects with the label `test=yes`.
+async fn watch_labelled(api: &impl Api, uri: &str) -> WatchStream {
+    WatchStream::open_with_accept(
+        api,
+        &format!("{uri}?watch=true&{LABELLED}"),
+        "application/json",
+    )
+    .await
+}
+
+/// Skips events until one has this type and the expected object. Returns the object.
+async fn await_event(
+    watch: &mut WatchStream,
+    event_type: &str,
+    is_expected: impl Fn(&Value) -> bool,
+) -> Value {
+    loop {
+        let mut event = watch.next().await.expect("the watch should go on");
+        if event["type"] == event_type && is_expected(&event["object"]) {
+            return event["object"].take();
+        }
+    }
+}
+
+fn is_named(name: &str) -> impl Fn(&Value) -> bool {
+    move |object| object["metadata"]["name"] == name
+}
+
+fn has_label(label: &str) -> impl Fn(&Value) -> bool {
+    move |object| object["metadata"]["labels"][label] == "yes"
+}
+
+/// The spec of a pod that no scheduler binds, so that no node writes its status.
+fn pod_spec() -> Value {
+    json!({"schedulerName": "none", "containers": [{"name": "c", "image": "i"}]})
+}
+
+/// The name of a node that does not exist. Kubernetes deletes the pods of such a node a minute after it first sees the
+/// name, so each run has its own.
+fn absent_node() -> String {
+    format!("node-{}", std::process::id())
 }
 
 const DEFAULT_NAMESPACE: &str = "/api/v1/namespaces/default";
@@ -34,62 +112,37 @@ async fn assert_lifecycle(uri: &str, object: Value) {
         object["metadata"] = json!({"name": name, "labels": {"test": "yes"}});
         object
     };
-    let mut watch =
-        WatchStream::open_with_accept(&api, &format!("{uri}?watch=true"), "application/json").await;
+    let mut watch = watch_labelled(&api, uri).await;
     for name in ["a", "b"] {
         assert_created(&post(&api, uri, &object(name)).await);
-        assert_eq!(watch.event().await, ("ADDED".to_owned(), name.to_owned()));
+        await_event(&mut watch, "ADDED", is_named(name)).await;
     }
-    let (object_uri, selector_uri) = (
-        format!("{uri}/a"),
-        format!("{uri}?labelSelector=test%3Dyes"),
+    let (object_uri, selector_uri) = (format!("{uri}/a"), format!("{uri}?{LABELLED}"));
+    let label = json!({"metadata": {"labels": {"patched": "yes"}}});
+    assert_ok(&patch(&api, &object_uri, MERGE_PATCH, &label).await);
+    await_event(&mut watch, "MODIFIED", has_label("patched")).await;
+    let add_label = |object: &mut Value| object["metadata"]["labels"]["updated"] = json!("yes");
+    let updated = update(&api, &object_uri, add_label).await;
+    assert!(
+        has_label("patched")(&updated) && has_label("updated")(&updated),
+        "{updated}"
     );
-    let patched = patch(
-        &api,
-        &object_uri,
-        MERGE_PATCH,
-        &json!({"metadata": {"labels": {"patched": "yes"}}}),
-    )
-    .await;
-    assert_eq!(patched.code, 200, "{}", patched.text());
-    assert_eq!(watch.event().await.0, "MODIFIED");
-    let mut stored = get(&api, &object_uri).await.json();
-    assert_eq!(stored["metadata"]["labels"]["patched"], "yes");
-    stored["metadata"]["labels"]["updated"] = json!("yes");
-    let updated = send(&api, TestRequest::put().uri(&object_uri).set_json(&stored)).await;
-    assert_eq!(updated.code, 200, "{}", updated.text());
-    assert_eq!(updated.json()["metadata"]["labels"]["updated"], "yes");
     let all_namespaces_uri = selector_uri.replace("/namespaces/default", "");
     for uri in [&selector_uri, &all_namespaces_uri] {
         assert_eq!(names(&get(&api, uri).await.json()), ["a", "b"]);
     }
-    // Remove the finalizers by hand, because no controller runs here to remove them from PersistentVolumes and their
-    // claims.
-    let remove_finalizers = json!({"metadata": {"finalizers": null}});
-    for name in ["a", "b"] {
-        patch(
-            &api,
-            &format!("{uri}/{name}"),
-            MERGE_PATCH,
-            &remove_finalizers,
-        )
-        .await;
+    for (name, deletion_uri) in [("a", &object_uri), ("b", &selector_uri)] {
+        assert_ok(&delete(&api, deletion_uri).await);
+        // PersistentVolumes and their claims have finalizers, and there may be no controller that removes them.
+        let (uri, release) = (
+            format!("{uri}/{name}"),
+            json!({"metadata": {"finalizers": null}}),
+        );
+        patch(&api, &uri, MERGE_PATCH, &release).await;
+        await_event(&mut watch, "DELETED", is_named(name)).await;
+        get(&api, &uri).await.assert_fails(404, "NotFound");
     }
-    assert_eq!(
-        send(&api, TestRequest::delete().uri(&object_uri))
-            .await
-            .code,
-        200
-    );
-    assert_eq!(get(&api, &object_uri).await.code, 404);
-    assert_eq!(
-        send(&api, TestRequest::delete().uri(&selector_uri))
-            .await
-            .code,
-        200
-    );
-    assert!(names(&get(&api, uri).await.json()).is_empty());
-    while watch.event().await != ("DELETED".to_owned(), "b".to_owned()) {}
+    assert!(names(&get(&api, &selector_uri).await.json()).is_empty());
 }
 
 /// Generates one test of [`assert_lifecycle`] for each row: the test's name, the collection's URI, and the object.
@@ -110,9 +163,9 @@ lifecycle_tests! {
     storageclass_lifecycle: format!("{STORAGE_API}/storageclasses"), {"provisioner": "example.com/p"};
     volumeattachment_lifecycle: format!("{STORAGE_API}/volumeattachments"), {"spec": {"attacher": "a", "nodeName": "n", "source": {"persistentVolumeName": "v"}}};
     csi_inline_pod_api: PODS, {"spec": {
-        "containers": [{"name": "c", "image": "i"}], "volumes": [{"name": "v", "csi": {"driver": "example.com/d"}}],
+        "schedulerName": "none", "containers": [{"name": "c", "image": "i"}], "volumes": [{"name": "v", "csi": {"driver": "d.example.com"}}],
     }};
-    /// Conformance: `configmap-lifecycle`, `configmap-update`.
+    /// Conformance: `configmap-lifecycle`.
     config_maps_can_be_created_changed_and_deleted: CONFIG_MAPS, {"data": {"k": "v"}};
     secret_patch: SECRETS, {"data": {"k": "dg=="}};
     /// Conformance: `core-events-lifecycle`, `core-events-delete-many`.
@@ -122,7 +175,58 @@ lifecycle_tests! {
     lease_api: "/apis/coordination.k8s.io/v1/namespaces/default/leases", {"spec": {"holderIdentity": "h", "leaseDurationSeconds": 30}};
     node_lifecycle: "/api/v1/nodes", {"spec": {"podCIDR": "10.1.0.0/24"}};
     /// Conformance: `pod-update-label`, `pod-delete-many`.
-    pods_can_be_created_changed_and_deleted: PODS, {"spec": {"containers": [{"name": "c", "image": "i"}]}};
+    pods_can_be_created_changed_and_deleted: PODS, {"spec": pod_spec()};
+}
+
+#[actix::test]
+async fn configmap_update() {
+    let (_backend, api) = start().await;
+    assert_created(&post(&api, CONFIG_MAPS, &json!({"metadata": {"name": "a"}})).await);
+    let uri = format!("{CONFIG_MAPS}/a");
+    for data in [json!({"k": "first"}), json!({"other": "second"})] {
+        update(&api, &uri, |map| map["data"] = data.clone()).await;
+        assert_eq!(get(&api, &uri).await.json()["data"], data);
+    }
+}
+
+/// The description of a PriorityClass can be patched and updated, but not its value.
+#[actix::test]
+async fn priorityclass_api() {
+    let (_backend, api) = start().await;
+    let classes = "/apis/scheduling.k8s.io/v1/priorityclasses";
+    for name in ["patched", "updated"] {
+        let class = json!({"metadata": {"name": name, "labels": {"test": "yes"}}, "value": 1});
+        assert_created(&post(&api, classes, &class).await);
+    }
+    let (patched, updated) = (format!("{classes}/patched"), format!("{classes}/updated"));
+    let refused = patch(&api, &patched, STRATEGIC_PATCH, &json!({"value": 10})).await;
+    refused.assert_fails(422, "Invalid");
+    let mut class = get(&api, &updated).await.json();
+    class["value"] = json!(10);
+    let refused = send(&api, TestRequest::put().uri(&updated).set_json(&class)).await;
+    refused.assert_fails(422, "Invalid");
+
+    assert_ok(
+        &patch(
+            &api,
+            &patched,
+            STRATEGIC_PATCH,
+            &json!({"description": "new"}),
+        )
+        .await,
+    );
+    update(&api, &updated, |class| class["description"] = json!("new")).await;
+    let selector_uri = format!("{classes}?{LABELLED}");
+    let list = get(&api, &selector_uri).await.json();
+    assert_eq!(names(&list), ["patched", "updated"]);
+    for class in list["items"].as_array().unwrap() {
+        assert_eq!(
+            (&class["value"], &class["description"]),
+            (&json!(1), &json!("new"))
+        );
+    }
+    assert_ok(&delete(&api, &selector_uri).await);
+    assert!(names(&get(&api, &selector_uri).await.json()).is_empty());
 }
 
 const VOLUMES: &str = "/api/v1/persistentvolumes";
@@ -145,43 +249,41 @@ async fn volumes_and_claims_can_be_created_listed_changed_and_deleted() {
     }
 }
 
-/// Creates the object, patches its status with `first`, and then replaces the status with `second`. Checks the stored
-/// status after each write.
+/// Creates the object, patches its status with `first`, and then updates the status with the fields of `second`. The
+/// answer and a watch must show each write.
 async fn assert_status_writes(uri: &str, mut object: Value, first: Value, second: Value) {
     let (_backend, api) = start().await;
-    object["metadata"] = json!({"name": "a"});
+    let mut watch = watch_labelled(&api, uri).await;
+    object["metadata"] = json!({"name": "a", "labels": {"test": "yes"}});
     assert_created(&post(&api, uri, &object).await);
+    let has_status = |object: &Value, expected: &Value| {
+        let mut fields = expected.as_object().unwrap().iter();
+        fields.all(|(field, value)| object["status"][field] == *value)
+    };
     let status_uri = format!("{uri}/a/status");
     let patched = patch(&api, &status_uri, MERGE_PATCH, &json!({ "status": first })).await;
-    assert_eq!(patched.code, 200, "{}", patched.text());
-    let mut stored = get(&api, &status_uri).await.json();
-    for (field, value) in first.as_object().unwrap() {
-        assert_eq!(stored["status"][field], *value);
-    }
-    stored["status"] = second.clone();
-    let updated = send(&api, TestRequest::put().uri(&status_uri).set_json(&stored)).await;
-    assert_eq!(updated.code, 200, "{}", updated.text());
-    assert_eq!(
-        get(&api, &format!("{uri}/a")).await.json()["status"],
-        second
-    );
+    assert!(has_status(&patched.json(), &first), "{}", patched.text());
+    await_event(&mut watch, "MODIFIED", |object| has_status(object, &first)).await;
+    let updated = update(&api, &status_uri, |object| {
+        json_patch::merge(&mut object["status"], &second);
+    })
+    .await;
+    assert!(has_status(&updated, &second), "{updated}");
+    await_event(&mut watch, "MODIFIED", |object| has_status(object, &second)).await;
 }
 
 /// Conformance: `pv-pvc-status`.
 #[actix::test]
 async fn the_status_of_volumes_and_claims_can_be_patched_and_updated() {
     let [(volumes, volume), (claims, claim)] = volume_and_claim();
-    let (first, second) = (
-        json!({"reason": "r", "message": "m"}),
-        json!({"phase": "Failed", "reason": "s"}),
-    );
-    assert_status_writes(volumes, volume, first, second).await;
-    let condition = json!({"type": "a/b", "status": "True", "reason": "r", "message": "m"});
-    let (first, second) = (
-        json!({"conditions": [condition]}),
-        json!({"phase": "Pending"}),
-    );
-    assert_status_writes(claims, claim, first, second).await;
+    let status = |reason: &str| json!({"reason": reason, "message": "m"});
+    assert_status_writes(volumes, volume, status("Patched"), status("Updated")).await;
+    let time = "2026-01-01T00:00:00Z";
+    let status = |reason: &str| {
+        let condition = json!({"type": "a/b", "status": "True", "reason": reason, "lastProbeTime": time, "lastTransitionTime": time});
+        json!({"conditions": [condition]})
+    };
+    assert_status_writes(claims, claim, status("Patched"), status("Updated")).await;
 }
 
 /// The status of a VolumeAttachment can be patched and updated.
@@ -239,41 +341,46 @@ empty_key_tests! {
     secret_empty_key: SECRETS;
 }
 
+/// Creates a namespace, and returns its URI.
+async fn create_namespace(api: &impl Api) -> &'static str {
+    assert_created(
+        &post(
+            api,
+            "/api/v1/namespaces",
+            &json!({"metadata": {"name": "mine"}}),
+        )
+        .await,
+    );
+    "/api/v1/namespaces/mine"
+}
+
 /// A Namespace can be updated and patched, and `/finalize` adds and removes a finalizer.
 ///
 /// Conformance: `namespace-update`, `namespace-patch`, `namespace-finalizer`.
 #[actix::test]
 async fn a_namespace_and_its_finalizers_can_be_changed() {
     let (_backend, api) = start().await;
-    let mut namespace = get(&api, DEFAULT_NAMESPACE).await.json();
-    namespace["metadata"]["labels"]["updated"] = json!("yes");
-    let put = async |uri: &str, object: &Value| {
-        let answer = send(&api, TestRequest::put().uri(uri).set_json(object)).await;
-        assert_eq!(answer.code, 200, "{}", answer.text());
-        answer.json()
-    };
-    assert_eq!(
-        put(DEFAULT_NAMESPACE, &namespace).await["metadata"]["labels"]["updated"],
-        "yes"
-    );
+    let uri = create_namespace(&api).await;
+    update(&api, uri, |namespace| {
+        namespace["metadata"]["labels"]["updated"] = json!("yes");
+    })
+    .await;
     let label = json!({"metadata": {"labels": {"patched": "yes"}}});
-    assert_eq!(
-        patch(&api, DEFAULT_NAMESPACE, MERGE_PATCH, &label)
-            .await
-            .code,
-        200
+    assert_ok(&patch(&api, uri, MERGE_PATCH, &label).await);
+    let mut namespace = get(&api, uri).await.json();
+    assert!(
+        has_label("patched")(&namespace) && has_label("updated")(&namespace),
+        "{namespace}"
     );
-    let mut namespace = get(&api, DEFAULT_NAMESPACE).await.json();
-    assert_eq!(namespace["metadata"]["labels"]["patched"], "yes");
 
-    let finalize = format!("{DEFAULT_NAMESPACE}/finalize");
     for finalizers in [
         json!(["kubernetes", "example.com/f"]),
         json!(["kubernetes"]),
     ] {
         namespace["spec"]["finalizers"] = finalizers.clone();
-        namespace = put(&finalize, &namespace).await;
-        assert_eq!(namespace["spec"]["finalizers"], finalizers);
+        let finalize = TestRequest::put().uri(&format!("{uri}/finalize"));
+        namespace = send(&api, finalize.set_json(&namespace)).await.json();
+        assert_eq!(namespace["spec"]["finalizers"], finalizers, "{namespace}");
     }
 }
 
@@ -281,18 +388,18 @@ async fn a_namespace_and_its_finalizers_can_be_changed() {
 #[actix::test]
 async fn namespace_status() {
     let (_backend, api) = start().await;
-    let uri = format!("{DEFAULT_NAMESPACE}/status");
+    let uri = format!("{}/status", create_namespace(&api).await);
     assert_eq!(get(&api, &uri).await.json()["status"]["phase"], "Active");
     let condition =
         |kind: &str| json!({"type": kind, "status": "True", "reason": "r", "message": "m"});
     let status_patch = json!({"status": {"conditions": [condition("Patched")]}});
-    let mut namespace = patch(&api, &uri, MERGE_PATCH, &status_patch).await.json();
-    assert_eq!(namespace["status"]["conditions"][0]["type"], "Patched");
-    let conditions = namespace["status"]["conditions"].as_array_mut().unwrap();
-    conditions.push(condition("Updated"));
-    let updated = send(&api, TestRequest::put().uri(&uri).set_json(&namespace))
-        .await
-        .json();
+    let patched = patch(&api, &uri, MERGE_PATCH, &status_patch).await.json();
+    assert_eq!(patched["status"]["conditions"][0]["type"], "Patched");
+    let updated = update(&api, &uri, |namespace| {
+        let conditions = namespace["status"]["conditions"].as_array_mut().unwrap();
+        conditions.push(condition("Updated"));
+    })
+    .await;
     assert_eq!(
         updated["status"]["conditions"][1]["type"], "Updated",
         "{updated}"

@@ -4,7 +4,10 @@ use actix_web::test::TestRequest;
 use kagero_test_support::client::{Api, WatchStream, get, names, patch, post, send, start};
 use serde_json::{Value, json};
 
-use super::{MERGE_PATCH, PODS, assert_created};
+use super::{
+    MERGE_PATCH, PODS, STRATEGIC_PATCH, absent_node, assert_created, assert_ok, await_event,
+    delete, is_named, update,
+};
 
 const POD_URI: &str = "/api/v1/namespaces/default/pods/p";
 
@@ -13,12 +16,13 @@ fn pod(container_fields: Value) -> Value {
     let mut container = container_fields;
     container["name"] = json!("c");
     container["image"] = json!("i:1");
-    json!({"metadata": {"name": "p", "labels": {"a": "1"}}, "spec": {"containers": [container]}})
+    json!({"metadata": {"name": "p", "labels": {"a": "1"}}, "spec": {"schedulerName": "none", "containers": [container]}})
 }
 
 /// Binds the pod to a node.
 async fn bind(api: &impl Api) {
-    let binding = json!({"target": {"kind": "Node", "name": "n1"}});
+    let binding =
+        json!({"metadata": {"name": "p"}, "target": {"kind": "Node", "name": absent_node()}});
     assert_created(&post(api, &format!("{POD_URI}/binding"), &binding).await);
 }
 
@@ -45,17 +49,17 @@ async fn spec_changes_and_deletion_increase_the_generation_of_a_pod() {
     let mut pod = pod(json!({}));
     pod["metadata"]["generation"] = json!(100);
     assert_created(&post(&api, PODS, &pod).await);
-    bind(&api).await;
     let generation = async || get(&api, POD_URI).await.json()["metadata"]["generation"].clone();
     assert_eq!(generation().await, 1);
     for number in 2..=500 {
         let spec_patch =
             json!({"spec": {"containers": [{"name": "c", "image": format!("i:{number}")}]}});
-        let strategic = "application/strategic-merge-patch+json";
-        assert_eq!(patch(&api, POD_URI, strategic, &spec_patch).await.code, 200);
+        assert_ok(&patch(&api, POD_URI, STRATEGIC_PATCH, &spec_patch).await);
     }
     let label = json!({"metadata": {"labels": {"a": "2"}}});
     assert_eq!(patch(&api, POD_URI, MERGE_PATCH, &label).await.code, 200);
+    // Only a bound pod is deleted gracefully.
+    bind(&api).await;
     assert_eq!(generation().await, 500);
     assert_eq!(
         send(&api, TestRequest::delete().uri(POD_URI)).await.code,
@@ -98,8 +102,7 @@ async fn a_watch_sees_each_step_of_a_pods_creation_and_graceful_deletion() {
     bind(&api).await;
     assert_eq!(watch.event().await.0, "MODIFIED");
     let deletion = json!({"gracePeriodSeconds": 30});
-    let delete = TestRequest::delete().uri(POD_URI).set_json(&deletion);
-    assert_eq!(send(&api, delete).await.code, 200);
+    assert_ok(&send(&api, TestRequest::delete().uri(POD_URI).set_json(&deletion)).await);
     let terminating = watch.next().await.unwrap();
     let meta = &terminating["object"]["metadata"];
     assert_eq!(terminating["type"], "MODIFIED");
@@ -110,66 +113,36 @@ async fn a_watch_sees_each_step_of_a_pods_creation_and_graceful_deletion() {
         .uri(POD_URI)
         .set_json(json!({"gracePeriodSeconds": 0}));
     assert_eq!(send(&api, final_delete).await.code, 200);
-    assert_eq!(watch.event().await.0, "DELETED");
+    await_event(&mut watch, "DELETED", is_named("p")).await;
     assert!(names(&get(&api, &selector_uri).await.json()).is_empty());
 }
 
-/// A pod and its status can be patched and updated, and a watch sees each change.
+/// The status of a pod can be patched and updated, and a watch sees each change.
 ///
-/// Conformance: `pod-lifecycle-status`, `pod-status-patch`.
+/// Conformance: `pod-status-patch`.
 #[actix::test]
-async fn a_pod_and_its_status_can_be_patched_and_updated() {
+async fn the_status_of_a_pod_can_be_patched_and_updated() {
     let (_backend, api) = start().await;
-    let mut watch = WatchStream::open(&api, &format!("{PODS}?watch=1")).await;
+    let selector_uri = format!("{PODS}?labelSelector=a%3D1");
+    let mut watch = WatchStream::open(&api, &format!("{selector_uri}&watch=1")).await;
     assert_created(&post(&api, PODS, &pod(json!({}))).await);
     bind(&api).await;
-    let spec_patch = json!({"metadata": {"labels": {"b": "2"}}, "spec": {"containers": [{"name": "c", "image": "i:2"}]}});
-    let strategic = "application/strategic-merge-patch+json";
-    assert_eq!(patch(&api, POD_URI, strategic, &spec_patch).await.code, 200);
     let status_uri = format!("{POD_URI}/status");
-    let status_patch = json!({"status": {"message": "patched"}});
-    assert_eq!(
-        patch(&api, &status_uri, MERGE_PATCH, &status_patch)
-            .await
-            .code,
-        200
-    );
-    let mut stored = get(&api, POD_URI).await.json();
-    assert_eq!(stored["status"]["message"], "patched");
-    assert_eq!(stored["spec"]["containers"][0]["image"], "i:2");
-    stored["status"] =
-        json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "False"}]});
-    let put = TestRequest::put().uri(&status_uri).set_json(&stored);
-    assert_eq!(send(&api, put).await.code, 200);
-    let force_delete = TestRequest::delete().uri(&format!("{PODS}?labelSelector=b%3D2"));
-    assert_eq!(
-        send(
-            &api,
-            force_delete.set_json(json!({"gracePeriodSeconds": 0}))
-        )
-        .await
-        .code,
-        200
-    );
-    let mut events = Vec::new();
-    while events
-        .last()
-        .is_none_or(|(event_type, _): &(String, _)| event_type != "DELETED")
-    {
-        let event = watch.next().await.unwrap();
-        let event_type = event["type"].as_str().unwrap().to_owned();
-        events.push((event_type, event["object"]["status"]["phase"].clone()));
-    }
-    let event_types: Vec<&str> = events
-        .iter()
-        .map(|(event_type, _)| event_type.as_str())
-        .collect();
-    assert_eq!(
-        event_types,
-        [
-            "ADDED", "MODIFIED", "MODIFIED", "MODIFIED", "MODIFIED", "DELETED"
-        ]
-    );
-    let (_, phase_after_status_update) = &events[4];
-    assert_eq!(*phase_after_status_update, "Running");
+    let change = json!({"status": {"message": "patched", "reason": "Test"}});
+    assert_ok(&patch(&api, &status_uri, STRATEGIC_PATCH, &change).await);
+    let seen = await_event(&mut watch, "MODIFIED", |pod| {
+        pod["status"]["message"] == "patched"
+    })
+    .await;
+    assert_eq!(seen["status"]["reason"], "Test");
+    update(&api, &status_uri, |pod| {
+        pod["status"]["phase"] = json!("Running");
+    })
+    .await;
+    await_event(&mut watch, "MODIFIED", |pod| {
+        pod["status"]["phase"] == "Running"
+    })
+    .await;
+    assert_ok(&delete(&api, &format!("{selector_uri}&gracePeriodSeconds=0")).await);
+    await_event(&mut watch, "DELETED", is_named("p")).await;
 }

@@ -4,7 +4,7 @@
 use kagero_test_support::client::{Api, get, patch, post, start};
 use serde_json::{Value, json};
 
-use super::{MERGE_PATCH, assert_created, assert_lifecycle};
+use super::{MERGE_PATCH, assert_created, assert_lifecycle, pod_spec};
 
 const ADMISSION_API: &str = "/apis/admissionregistration.k8s.io/v1";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
@@ -18,14 +18,14 @@ fn match_deployments() -> Value {
 
 fn deployment(name: &str, replicas: u32) -> Value {
     let labels = json!({"app": name});
-    let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let template = json!({"metadata": {"labels": labels}, "spec": pod_spec()});
     let spec =
         json!({"replicas": replicas, "selector": {"matchLabels": labels}, "template": template});
     json!({"metadata": {"name": name}, "spec": spec})
 }
 
-/// Creates a policy for Deployments, and binds it to namespaces with the label `bound=yes`. Adds that label to the
-/// namespace `default`. `kind_prefix` is `validatingadmission` or `mutatingadmission`. `actions` becomes the binding's
+/// Creates a policy for Deployments, and binds it to the namespace `default`.
+/// `kind_prefix` is `validatingadmission` or `mutatingadmission`. `actions` becomes the binding's
 /// `validationActions`. Pass null for a mutating policy.
 async fn create_bound_policy(api: &impl Api, kind_prefix: &str, mut spec: Value, actions: Value) {
     spec["matchConstraints"] = match_deployments();
@@ -38,10 +38,8 @@ async fn create_bound_policy(api: &impl Api, kind_prefix: &str, mut spec: Value,
         )
         .await,
     );
-    let labels = json!({"metadata": {"labels": {"bound": "yes"}}});
-    let label_response = patch(api, "/api/v1/namespaces/default", MERGE_PATCH, &labels).await;
-    assert_eq!(label_response.code, 200);
-    let match_resources = json!({"namespaceSelector": {"matchLabels": {"bound": "yes"}}});
+    let labels = json!({"kubernetes.io/metadata.name": "default"});
+    let match_resources = json!({"namespaceSelector": {"matchLabels": labels}});
     let mut spec = json!({"policyName": "p", "matchResources": match_resources});
     if !actions.is_null() {
         spec["validationActions"] = actions;
@@ -82,17 +80,18 @@ async fn validating_policies_support_all_verbs_and_have_a_status() {
         .await,
     );
     let status_uri = format!("{uri}/p/status");
-    let status_patch = json!({"status": {"observedGeneration": 1}});
-    assert_eq!(
-        patch(&api, &status_uri, MERGE_PATCH, &status_patch)
-            .await
-            .json()["status"],
-        status_patch["status"]
-    );
-    assert_eq!(
-        get(&api, &status_uri).await.json()["status"],
-        status_patch["status"]
-    );
+    let condition = json!({"type": "Patched", "status": "True", "reason": "R", "message": "m",
+        "lastTransitionTime": "2026-01-01T00:00:00Z"});
+    let status_patch = json!({"status": {"conditions": [condition]}});
+    let patched = patch(&api, &status_uri, MERGE_PATCH, &status_patch).await;
+    for answer in [patched, get(&api, &status_uri).await] {
+        assert_eq!(
+            answer.json()["status"]["conditions"],
+            json!([condition]),
+            "{}",
+            answer.text()
+        );
+    }
 }
 
 /// Conformance: `vap-binding-api`.

@@ -1,14 +1,14 @@
 //! Kubernetes' conformance tests of admission webhooks.
 //!
-//! The webhook server is in `support/hooks.rs`. The path of a webhook decides what it does. For example, `/` denies
+//! The webhook server is in `fixtures/hooks.rs`. The path of a webhook decides what it does. For example, `/` denies
 //! objects that are marked with `webhook-disallow`, `/never` denies everything, and `/stage-1` adds a key to a
 //! ConfigMap.
 
 use actix_web::test::TestRequest;
-use kagero_test_support::client::{Answer, Api, get, names, patch, post, send, start};
+use kagero_test_support::client::{get, names, patch, post, send, start};
 use serde_json::{Value, json};
 
-use super::{CONFIG_MAPS, MERGE_PATCH, PODS, assert_created};
+use super::{CONFIG_MAPS, MERGE_PATCH, PODS, absent_node, assert_created, delete};
 use crate::fixtures::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 use crate::fixtures::hooks::{
     MUTATING, VALIDATING, allowed_config_map, config_map_hook, denied_config_map, hook,
@@ -16,10 +16,6 @@ use crate::fixtures::hooks::{
 };
 
 const ADMISSION_API: &str = "/apis/admissionregistration.k8s.io/v1";
-
-async fn delete(api: &impl Api, uri: &str) -> Answer {
-    send(api, TestRequest::delete().uri(uri)).await
-}
 
 /// Conformance: `webhook-discovery`.
 #[actix::test]
@@ -119,7 +115,7 @@ async fn a_webhook_can_deny_pods_and_config_maps() {
 #[actix::test]
 async fn a_webhook_can_deny_attach_without_affecting_exec() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
-    let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]});
+    let spec = json!({"nodeName": absent_node(), "containers": [{"name": "c", "image": "i"}]});
     assert_created(
         &post(
             &api,
@@ -150,7 +146,13 @@ async fn a_webhook_can_deny_attach_without_affecting_exec() {
     assert_eq!(request["object"]["kind"], "PodAttachOptions");
     assert_eq!(request["object"]["stdin"], true);
     let response = open_websocket(&api, &format!("{PODS}/p/exec?command=ls")).await;
-    assert_eq!(response.code, 101);
+    // Whether the command then runs depends on the node.
+    assert!(
+        !response.text().contains("not allowed"),
+        "{}",
+        response.text()
+    );
+    assert_eq!(hooks.paths(), ["/never"]);
 }
 
 /// Conformance: `webhook-deny-crd`.
@@ -168,7 +170,8 @@ async fn a_webhook_can_deny_a_custom_resource_definition() {
     let mut denied_definition = definition(&schema());
     denied_definition["metadata"]["labels"] = json!({"webhook-e2e-test": "webhook-disallow"});
     assert_eq!(post(&api, DEFINITIONS, &denied_definition).await.code, 403);
-    assert!(names(&get(&api, DEFINITIONS).await.json()).is_empty());
+    let uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
+    get(&api, &uri).await.assert_fails(404, "NotFound");
     assert_created(&post(&api, DEFINITIONS, &definition(&schema())).await);
 }
 
@@ -227,6 +230,25 @@ async fn a_request_fails_if_its_webhook_cannot_be_called() {
         hooks.paths().is_empty(),
         "an untrusted webhook must not be called"
     );
+}
+
+/// The webhooks of one configuration are called in the order of their list, and each sees the changes of those before.
+#[actix::test]
+async fn webhook_mutation_order() {
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
+    // The names sort the other way round.
+    let stages =
+        [("z.example.com", "/stage-1"), ("a.example.com", "/stage-2")].map(|(name, path)| {
+            let mut stage = config_map_hook(hooks.client_config(path));
+            stage["name"] = json!(name);
+            stage
+        });
+    register_hooks(&api, MUTATING, "a", json!(stages)).await;
+    let created = post(&api, CONFIG_MAPS, &allowed_config_map("m")).await;
+    let expected =
+        json!({"mutation-start": "yes", "mutation-stage-1": "yes", "mutation-stage-2": "yes"});
+    assert_eq!(created.json()["data"], expected);
+    assert_eq!(hooks.paths(), ["/stage-1", "/stage-2"]);
 }
 
 /// A mutating webhook with `reinvocationPolicy: IfNeeded` is called again after another webhook changes the object.
@@ -511,12 +533,15 @@ async fn the_failure_policy_decides_what_happens_after_a_timeout() {
     register_hooks(&api, VALIDATING, "slow", slow_hooks.into()).await;
     let write = async |name: &str| {
         let metadata = json!({"name": name, "labels": {"for": name}});
-        post(&api, CONFIG_MAPS, &json!({"metadata": metadata}))
-            .await
-            .code
+        post(&api, CONFIG_MAPS, &json!({"metadata": metadata})).await
     };
-    let codes = futures::join!(write("fail"), write("ignore"), write("wait"));
-    assert_eq!(codes, (500, 201, 201));
+    let (failed, ignored, waited) = futures::join!(write("fail"), write("ignore"), write("wait"));
+    assert_eq!((failed.code, ignored.code, waited.code), (500, 201, 201));
+    assert!(
+        failed.text().contains("/slow?timeout=1s"),
+        "{}",
+        failed.text()
+    );
 }
 
 /// Webhooks are not called for webhook configurations, so a webhook can neither change a configuration nor prevent its

@@ -68,8 +68,8 @@ async fn a_volume_selects_bundles_by_name_or_by_signer_and_labels() {
             json!({"path": "missing", "name": "gone", "optional": true}),
             source_by_signer("live", live_selector),
         ];
-        let printed = cluster.script_output(projected_volume(&sources), &format!("{PRINT_COUNTS}; cat named"), json!({})).await;
-        assert_eq!(printed, format!("live 2\nmissing 0\nnamed 1\n{}", ca_certificate(1)));
+        let printed = cluster.script_output(projected_volume(&sources), &format!("{PRINT_COUNTS}; stat -L -c %a *; cat named"), json!({})).await;
+        assert_eq!(printed, format!("live 2\nmissing 0\nnamed 1\n644\n644\n644\n{}", ca_certificate(1)));
     });
 }
 
