@@ -147,7 +147,10 @@ fn a_service_without_pods_has_an_empty_slice_and_empty_endpoints() {
     settle(&mut world);
     let all = slices(&world);
     assert_eq!((all.len(), all[0].endpoints.len()), (1, 0));
-    assert!(world.get("endpoints/default/web").unwrap()["subsets"].is_null());
+    let endpoints = world.get("endpoints/default/web").unwrap();
+    assert!(endpoints["subsets"].is_null());
+    let annotations = json!({"endpoints.kubernetes.io/last-change-trigger-time": world.now});
+    assert_eq!(endpoints["metadata"]["annotations"], annotations);
     world.delete("services/default/web", "Background");
     settle(&mut world);
     assert!(slices(&world).is_empty());

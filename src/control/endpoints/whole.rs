@@ -18,7 +18,7 @@ use kagero_resource::cache::{Cached, Change};
 use kagero_resource::request::time;
 use kagero_resource::{Cache, ObjectKey, ResourceName, Writer};
 use rand::RngCore;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     endpoint_labels, is_live, members, merge_patch_for_map, selector, services_selecting_pod,
@@ -227,11 +227,14 @@ impl DesiredEndpoints<'_> {
     pub(crate) fn write(mut self, cache: &Cache, now: Timestamp, outcome: &mut Outcome) {
         self.labels.extend(endpoint_labels(self.service));
         let Some(current) = cache.get::<Endpoints>(self.key) else {
+            // In a new object, a null would become an empty annotation.
+            let mut annotations = self.annotations(now);
+            annotations.retain(|_, value| value.is_some());
             let metadata = json!({
                 "name": self.key.name,
                 "namespace": self.key.namespace,
                 "labels": self.labels,
-                "annotations": self.annotations(now),
+                "annotations": annotations,
             });
             let object = json!({
                 "apiVersion": "v1", "kind": "Endpoints", "metadata": metadata, "subsets": self.subsets,
@@ -251,15 +254,19 @@ impl DesiredEndpoints<'_> {
             return;
         }
         let mut metadata = version_precondition(meta);
-        metadata.insert("annotations".into(), self.annotations(now));
+        metadata.insert("annotations".into(), json!(self.annotations(now)));
         metadata.extend(labels.map(|labels| ("labels".to_owned(), labels)));
         let patch = json!({"metadata": metadata, "subsets": self.subsets});
         outcome.write(WRITER.patch::<Endpoints>(self.key, patch));
     }
 
-    fn annotations(&self, now: Timestamp) -> Value {
-        let over_capacity = (!self.is_complete).then_some("truncated");
-        json!({OVER_CAPACITY: over_capacity, LAST_CHANGE_TIME: time::text(now)})
+    /// The annotations as a merge patch: `None` removes one.
+    fn annotations(&self, now: Timestamp) -> BTreeMap<&'static str, Option<String>> {
+        let over_capacity = (!self.is_complete).then(|| "truncated".to_owned());
+        BTreeMap::from([
+            (OVER_CAPACITY, over_capacity),
+            (LAST_CHANGE_TIME, Some(time::text(now))),
+        ])
     }
 }
 
