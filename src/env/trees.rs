@@ -1,17 +1,22 @@
-//! Removes directories that containers have written to, whatever their depth. Never follows a symbolic link.
+//! Removes directories that containers have written to, whatever their depth. Never follows a symbolic link, and
+//! never enters a mount: what a container has mounted there (`mountPropagation: Bidirectional`) is unmounted.
 //!
 //! `std::fs::remove_dir_all` keeps a file descriptor open for each level, so a pod could create a directory that is too
 //! deep to be removed. This module first moves a directory's subdirectories to the top of the tree, and then removes
 //! the directory. So only a few file descriptors are open at any time.
 
-use std::ffi::CStr;
+use std::ffi::{CStr, OsStr};
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, Dir, Mode, OFlags, openat, renameat, unlinkat};
+use rustix::fs::{
+    AtFlags, CWD, Dir, Mode, OFlags, StatxAttributes, StatxFlags, openat, renameat, statx, unlinkat,
+};
 use rustix::io::Errno;
+use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_change, unmount};
 
 /// The unit of `st_blocks` (stat(2)).
 const BLOCK_BYTES: u64 = 512;
@@ -19,24 +24,33 @@ const BLOCK_BYTES: u64 = 512;
 /// Removes a directory and everything in it; succeeds if it does not exist. Blocks until it is done, which takes a
 /// second for several hundred thousand files.
 pub fn remove(path: &Path) -> io::Result<()> {
-    let top = match open_dir(rustix::fs::CWD, path) {
-        Err(Errno::NOENT) => return Ok(()),
-        opened => opened?,
-    };
+    match remove_entry(CWD, path) {
+        Ok(()) | Err(Errno::NOENT) => return Ok(()),
+        Err(Errno::NOTEMPTY | Errno::EXIST) => {}
+        Err(error) => return Err(error.into()),
+    }
+    let top = open_dir(CWD, path)?;
     let mut move_count = 0;
     // Repeat until no subdirectory is left, because one pass may miss the directories that it moves to the top.
     while remove_files(&top, |name| flatten_into(&top, name, &mut move_count))? {}
     std::fs::remove_dir(path)
 }
 
-/// The disk space that a directory and its content use, in bytes. Files that change meanwhile may not be counted.
+/// The disk space that a directory and its content use, in bytes. Files that change meanwhile may not be counted,
+/// and other file systems that are mounted in it are not.
 pub fn size(path: &Path) -> u64 {
     let mut pending = vec![path.to_owned()];
-    let mut blocks = 0;
+    let (mut blocks, mut device) = (0, None);
     while let Some(path) = pending.pop() {
         let Ok(metadata) = path.symlink_metadata() else {
             continue;
         };
+        if metadata.is_dir()
+            && *device.get_or_insert(metadata.dev()) != metadata.dev()
+            && is_mount(&path)
+        {
+            continue;
+        }
         blocks += metadata.blocks();
         if metadata.is_dir() {
             let entries = std::fs::read_dir(&path).into_iter().flatten().flatten();
@@ -46,12 +60,18 @@ pub fn size(path: &Path) -> u64 {
     blocks * BLOCK_BYTES
 }
 
-fn open_dir(dir: impl std::os::fd::AsFd, path: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
+/// Whether something is mounted on a path. A subvolume of Btrfs is no mount, though it has its own device number.
+fn is_mount(path: &Path) -> bool {
+    let file = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
+    file.is_ok_and(|file| file.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+}
+
+fn open_dir(dir: impl AsFd, path: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     openat(dir, path, flags, Mode::empty())
 }
 
-/// Removes a directory's files, and passes its subdirectories to `on_dir`. Returns whether any subdirectory was found.
+/// Removes a directory's files, and passes each subdirectory with content to `on_dir`. Returns whether there was one.
 fn remove_files(
     dir: &OwnedFd,
     mut on_dir: impl FnMut(&CStr) -> Result<(), Errno>,
@@ -63,9 +83,9 @@ fn remove_files(
         if name == c"." || name == c".." {
             continue;
         }
-        match unlinkat(dir, name, AtFlags::empty()) {
+        match remove_entry(dir.as_fd(), Path::new(OsStr::from_bytes(name.to_bytes()))) {
             Ok(()) | Err(Errno::NOENT) => {}
-            Err(Errno::ISDIR) => {
+            Err(Errno::NOTEMPTY | Errno::EXIST) => {
                 has_subdirs = true;
                 on_dir(name)?;
             }
@@ -73,6 +93,28 @@ fn remove_files(
         }
     }
     Ok(has_subdirs)
+}
+
+/// Removes a file or an empty directory. First unmounts whatever is mounted on it, also if the directory is not empty.
+fn remove_entry(dir: BorrowedFd<'_>, name: &Path) -> Result<(), Errno> {
+    loop {
+        let removed = match unlinkat(dir, name, AtFlags::empty()) {
+            Err(Errno::ISDIR) => unlinkat(dir, name, AtFlags::REMOVEDIR),
+            removed => removed,
+        };
+        if removed != Err(Errno::BUSY) {
+            return removed;
+        }
+        let path = if dir.as_raw_fd() == CWD.as_raw_fd() {
+            name.to_owned()
+        } else {
+            Path::new(&format!("/proc/self/fd/{}", dir.as_raw_fd())).join(name)
+        };
+        // Otherwise the kernel would also unmount the originals of the mounts below it.
+        let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
+        mount_change(&path, private)?;
+        unmount(&path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
+    }
 }
 
 /// Moves the subdirectories of the directory `name` into `top`. They are renamed to `~1`, `~2` and so on; `move_count`
@@ -100,6 +142,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn what_is_mounted_in_a_tree_is_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, remote) = (dir.path().join("volume"), dir.path().join("remote"));
+        fs::create_dir(&remote).unwrap();
+        fs::write(remote.join("film"), "kept").unwrap();
+        for path in ["top", "a/b/deep", "a/b/deep"] {
+            fs::create_dir_all(root.join(path)).unwrap();
+            rustix::mount::mount_bind(&remote, root.join(path)).expect("this test needs root");
+        }
+        fs::write(root.join("a/file"), "").unwrap();
+        rustix::mount::mount_bind(remote.join("film"), root.join("a/file")).unwrap();
+        rustix::mount::mount_bind(&remote, &root).unwrap();
+        remove(&root).unwrap();
+        assert!(!root.exists());
+        assert_eq!(fs::read_to_string(remote.join("film")).unwrap(), "kept");
+    }
+
+    #[test]
     fn removes_a_tree_deeper_than_the_open_file_limit() {
         let dir = tempfile::tempdir().unwrap();
         let (root, host) = (dir.path().join("volume"), dir.path().join("host"));
@@ -108,7 +168,7 @@ mod tests {
         fs::write(host.join("kept"), "").unwrap();
         // The first moved directory would get this name.
         fs::write(root.join("~1"), "").unwrap();
-        let mut deepest = open_dir(rustix::fs::CWD, &root).unwrap();
+        let mut deepest = open_dir(CWD, &root).unwrap();
         for _ in 0..5_000 {
             rustix::fs::mkdirat(&deepest, "d", Mode::RWXU).unwrap();
             deepest = open_dir(&deepest, "d").unwrap();
