@@ -7,11 +7,12 @@
 //! | `config.json` | agent | the container's configuration (OCI runtime-spec) |
 //! | `plan.json` | agent | the layers and volumes to mount as the container's file system |
 //! | `group.json` | agent | the limits that the container shares with other containers |
-//! | `layers/<n>`, `upper`, `work` | agent | directories of the overlay |
+//! | `layers/<n>`, `work` | agent | directories of the overlay |
+//! | `upper` | agent | what the container writes: the overlay's top layer `root`, and a directory `<n>` for each `VOLUME` |
 //! | `process.json` | keeper | the container's first process; written once the command was executed |
 //! | `exit.json` | keeper | exit code and time |
 //! | `stdin` | keeper | a named pipe for the container's standard input, if the input stays open |
-//! | `log`, `log.1` | keeper | the container's output, if the output goes to a file |
+//! | `log`, `log.1` | keeper | the container's output, if it goes to a file; or links, see [`crate::pod_log`] |
 
 use std::fs;
 use std::io::{self, Write};
@@ -34,6 +35,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const STDIN: &str = "stdin";
 pub(crate) const LAYERS: &str = "layers";
 pub(crate) const UPPER: &str = "upper";
+pub(crate) const TOP_LAYER: &str = "upper/root";
 pub(crate) const WORK: &str = "work";
 
 /// The content of `plan.json`: the settings for which `config.json` has no fields. Most of them say how to mount the
@@ -42,13 +44,16 @@ pub(crate) const WORK: &str = "work";
 pub(crate) struct Plan {
     /// Unpacked layers, lowest first.
     pub(crate) layers: Vec<PathBuf>,
-    /// The `subPath` mounts. Each of them is prepared in [`crate::config::VOLUMES_DIR`], in an entry that is named after
+    /// The `subPath` mounts and the shared mounts. Each of them is prepared in [`crate::config::VOLUMES_DIR`], in an entry that is named after
     /// the mount's `number`.
     pub(crate) volumes: Vec<SubPathVolume>,
     /// Images that are mounted as volumes.
     #[serde(default)]
     pub(crate) images: Vec<ImageVolume>,
-    /// Whether device files can be opened. True for a privileged container.
+    /// The directories of the image that are copied to [`UPPER`], and mounted from there.
+    #[serde(default)]
+    pub(crate) copies: Vec<ImageCopy>,
+    /// Whether the container gets all devices of the host. True for a privileged container.
     pub(crate) devices: bool,
     /// The host uid that root in the container maps to.
     pub(crate) root_user: u32,
@@ -58,12 +63,25 @@ pub(crate) struct Plan {
     pub(crate) runtime: Option<PathBuf>,
 }
 
-/// A `subPath` mount. See [`crate::MountSource::SubPath`].
+/// A `subPath` mount (see [`crate::MountSource::SubPath`]), or a shared mount of a whole file or directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SubPathVolume {
     /// The index of this mount in the container's list of mounts.
     pub(crate) number: usize,
     pub(crate) directory: PathBuf,
+    /// Empty for `directory` itself.
+    pub(crate) path: PathBuf,
+    /// Whether the container's mounts below it are passed to the host.
+    #[serde(default)]
+    pub(crate) is_shared: bool,
+}
+
+/// A `VOLUME` of the image. See [`crate::MountSource::CopyOfImage`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ImageCopy {
+    /// The index of this mount in the container's list of mounts.
+    pub(crate) number: usize,
+    /// The path in the image.
     pub(crate) path: PathBuf,
 }
 

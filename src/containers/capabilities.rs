@@ -70,9 +70,10 @@ const DEFAULT_NAMES: [&str; 14] = [
 #[error("no such capability: {0:?}")]
 pub struct UnknownCapability(pub String);
 
-/// The number of a capability. The name may be given with or without `CAP_`.
+/// The number of a capability. The name may be given in any case, with or without `CAP_`.
 pub(crate) fn number_of(name: &str) -> Result<u8, UnknownCapability> {
-    let short_name = name.strip_prefix("CAP_").unwrap_or(name);
+    let upper_case = name.to_ascii_uppercase();
+    let short_name = upper_case.strip_prefix("CAP_").unwrap_or(&upper_case);
     let index = NAMES.iter().position(|candidate| *candidate == short_name);
     let unknown_error = || UnknownCapability(name.to_owned());
     index
@@ -80,9 +81,8 @@ pub(crate) fn number_of(name: &str) -> Result<u8, UnknownCapability> {
         .ok_or_else(unknown_error)
 }
 
-/// Returns a container's capabilities as `CAP_…`, in the kernel's order. As in Docker, an explicit name in `add` or
-/// `drop` takes precedence over `ALL`. A capability that is dropped by name is not granted even if `ALL` is added. A
-/// capability that is added by name is granted even if `ALL` is dropped.
+/// Returns a container's capabilities as `CAP_…`, in the kernel's order. As in containerd, the steps are: add `ALL`,
+/// drop `ALL`, add by name, drop by name.
 pub(crate) fn granted(
     privileged: bool,
     add: &[String],
@@ -99,15 +99,15 @@ pub(crate) fn granted(
             .collect()
     };
     let (added, dropped) = (resolve_names(add)?, resolve_names(drop)?);
-    let mut granted = if add.iter().any(|name| is_all(name)) {
-        all_names()
-    } else if drop.iter().any(|name| is_all(name)) {
+    let mut granted = if drop.iter().any(|name| is_all(name)) {
         BTreeSet::new()
+    } else if add.iter().any(|name| is_all(name)) {
+        all_names()
     } else {
         DEFAULT_NAMES.into_iter().collect()
     };
-    granted.retain(|name| !dropped.contains(name));
     granted.extend(added);
+    granted.retain(|name| !dropped.contains(name));
     let ordered = NAMES.iter().filter(|name| granted.contains(*name));
     Ok(ordered.map(|name| format!("CAP_{name}")).collect())
 }
@@ -133,6 +133,11 @@ mod tests {
             Ok(strings(&["CAP_NET_ADMIN"]))
         );
         assert_eq!(granted(&["ALL"], &["SYS_ADMIN"]).unwrap().len(), 40);
+        assert_eq!(granted(&["ALL"], &["all"]), Ok(Vec::new()));
+        assert_eq!(
+            granted(&["sys_time", "NET_RAW"], &["ALL", "NET_RAW"]),
+            Ok(strings(&["CAP_SYS_TIME"]))
+        );
         assert_eq!(
             granted(&["SYS_ADMNI"], &[]),
             Err(UnknownCapability("SYS_ADMNI".to_owned()))

@@ -24,6 +24,9 @@ use crate::{config, description, devices};
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// The cgroup v1 controllers in which a container gets a cgroup.
 const CONTROLLERS: [&str; 5] = ["cpu", "cpuacct", "memory", "pids", "devices"];
+/// The controller that counts disk I/O, in cgroup v1 and in v2. It sets no limit, so containers also start without it.
+const IO_CONTROLLER_V1: &str = "blkio";
+const IO_CONTROLLER_V2: &str = "io";
 /// How long a cgroup may stay busy after its last process has ended. The kernel first notifies the parent of an ended
 /// process, and removes the process from the cgroup a moment later.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -89,8 +92,9 @@ fn create_with_controller(path: &str, controller: &str) -> io::Result<()> {
 /// The directories of a cgroup. They need not exist yet.
 #[derive(Clone, Debug)]
 pub(crate) enum Cgroup {
-    /// A directory in each controller's tree, in the order of [`CONTROLLERS`].
-    V1([PathBuf; 5]),
+    /// A directory in each controller's tree, in the order of [`CONTROLLERS`], and then in that of
+    /// [`IO_CONTROLLER_V1`].
+    V1([PathBuf; 6]),
     /// One directory.
     V2(PathBuf),
 }
@@ -103,6 +107,19 @@ fn write(file: PathBuf, value: &str) -> io::Result<()> {
             format!("{} = {value}: {error}", file.display()),
         )
     })
+}
+
+/// Like [`write()`], but does nothing if the kernel has no such file.
+fn write_if_present(file: PathBuf, value: &str) -> io::Result<()> {
+    if file.exists() {
+        write(file, value)?;
+    }
+    Ok(())
+}
+
+/// Whether this machine has only cgroup v2.
+pub(crate) fn is_v2() -> bool {
+    Path::new(CGROUP_ROOT).join("cgroup.controllers").exists()
 }
 
 /// The number after `name` in a file of `name number` lines.
@@ -120,11 +137,13 @@ impl Cgroup {
     pub(crate) fn at(path: &str) -> Self {
         let path = path.trim_start_matches('/');
         let root = Path::new(CGROUP_ROOT);
-        if root.join("cgroup.controllers").exists() {
-            Self::V2(root.join(path))
-        } else {
-            Self::V1(CONTROLLERS.map(|controller| root.join(controller).join(path)))
+        if is_v2() {
+            return Self::V2(root.join(path));
         }
+        Self::V1(std::array::from_fn(|index| {
+            let controller = CONTROLLERS.get(index).unwrap_or(&IO_CONTROLLER_V1);
+            root.join(controller).join(path)
+        }))
     }
 
     fn directories(&self) -> &[PathBuf] {
@@ -136,20 +155,63 @@ impl Cgroup {
 
     /// Creates the cgroup with these limits, or updates the limits if the cgroup exists.
     pub(crate) fn create(&self, limits: &Resources) -> io::Result<()> {
-        for directory in self.directories() {
-            fs::create_dir_all(directory)?;
-        }
-        if let Self::V2(cgroup_dir) = self {
-            enable_controllers(cgroup_dir, &["cpu", "memory", "pids"])?;
+        let root = Path::new(CGROUP_ROOT);
+        match self {
+            Self::V1([required @ .., io_dir]) => {
+                required.iter().try_for_each(fs::create_dir_all)?;
+                if root.join(IO_CONTROLLER_V1).join("cgroup.procs").exists() {
+                    fs::create_dir_all(io_dir)?;
+                }
+            }
+            Self::V2(cgroup_dir) => {
+                fs::create_dir_all(cgroup_dir)?;
+                let available = fs::read_to_string(root.join("cgroup.controllers"))?;
+                let mut controllers = vec!["cpu", "memory", "pids"];
+                let mut names = available.split_whitespace();
+                controllers.extend(names.find(|name| *name == IO_CONTROLLER_V2));
+                enable_controllers(cgroup_dir, &controllers)?;
+            }
         }
         self.set_limits(limits)
+    }
+
+    /// Creates the cgroup of one container.
+    pub(crate) fn create_for_container(&self, limits: &Resources) -> io::Result<()> {
+        self.create(limits)?;
+        self.set_memory_policy(limits)
+    }
+
+    /// Changes the limits of one container. Limits that are `None` stay unchanged.
+    pub(crate) fn resize_container(&self, limits: &Resources) -> io::Result<()> {
+        if let (Self::V1([_, _, memory, ..]), Some(_)) = (self, limits.memory) {
+            // The kernel refuses a memory limit above the limit for memory and swap together.
+            write_if_present(memory.join("memory.memsw.limit_in_bytes"), "-1")?;
+        }
+        self.set_limits(limits)?;
+        self.set_memory_policy(limits)
+    }
+
+    /// Does what the kubelet does by default. A container cannot use swap; with cgroup v1, that needs a memory limit.
+    /// With cgroup v2, the OOM killer ends all its processes together, so that it does not go on without some of them.
+    fn set_memory_policy(&self, limits: &Resources) -> io::Result<()> {
+        match (self, limits.memory) {
+            (Self::V1([_, _, memory, ..]), Some(limit)) => write_if_present(
+                memory.join("memory.memsw.limit_in_bytes"),
+                &limit.limit.to_string(),
+            ),
+            (Self::V1(_), None) => Ok(()),
+            (Self::V2(cgroup_dir), _) => {
+                write_if_present(cgroup_dir.join("memory.swap.max"), "0")?;
+                write(cgroup_dir.join("memory.oom.group"), "1")
+            }
+        }
     }
 
     /// Sets the cgroup's limits. Limits that are `None` stay unchanged.
     pub(crate) fn set_limits(&self, limits: &Resources) -> io::Result<()> {
         let restricts_devices = limits.devices.iter().any(|rule| !rule.allow);
         match self {
-            Self::V1([cpu, _, memory, pids, devices]) => {
+            Self::V1([cpu, _, memory, pids, devices, _]) => {
                 if let Some(limit) = limits.cpu {
                     write(cpu.join("cpu.shares"), &limit.shares.to_string())?;
                     if let (Some(quota), Some(period)) = (limit.quota, limit.period) {
@@ -184,16 +246,21 @@ impl Cgroup {
 
     /// Moves the calling process into the cgroup. In `cgroup.procs`, the pid 0 stands for the writing process.
     pub(crate) fn enter(&self) -> io::Result<()> {
-        for directory in self.directories() {
-            write(directory.join("cgroup.procs"), "0")?;
+        match self {
+            Self::V1([required @ .., io_dir]) => {
+                for directory in required {
+                    write(directory.join("cgroup.procs"), "0")?;
+                }
+                write_if_present(io_dir.join("cgroup.procs"), "0")
+            }
+            Self::V2(cgroup_dir) => write(cgroup_dir.join("cgroup.procs"), "0"),
         }
-        Ok(())
     }
 
     /// Returns the cgroup's resource usage; `None` if the cgroup no longer exists.
     pub(crate) fn usage(&self) -> Option<Usage> {
         let (cpu_nanos, memory_dir, usage_file, inactive_key, pids_dir) = match self {
-            Self::V1([_, cpuacct, memory, pids, _]) => {
+            Self::V1([_, cpuacct, memory, pids, ..]) => {
                 let nanos = read_number(&cpuacct.join("cpuacct.usage"))?;
                 (
                     nanos,
@@ -299,7 +366,7 @@ const SYSTEMD_TREES: [&str; 2] = ["systemd", "unified"];
 /// The directories of all cgroup trees. With cgroup v1, the result includes the [`SYSTEMD_TREES`].
 fn trees() -> io::Result<Vec<PathBuf>> {
     let root = Path::new(CGROUP_ROOT);
-    if root.join("cgroup.controllers").exists() {
+    if is_v2() {
         return Ok(vec![root.to_owned()]);
     }
     let mut trees = Vec::new();

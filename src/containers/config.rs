@@ -1,27 +1,30 @@
 //! Turns an image's defaults and a container's description into the `config.json` of the OCI runtime specification.
 //!
-//! The defaults are Docker's. This code is pure: it opens and creates nothing.
+//! The defaults are those of containerd under a kubelet. This code is pure: it opens and creates nothing.
+
+mod mounts;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::capabilities::{self, UnknownCapability};
 use crate::description::{
-    CPU_PERIOD_US, ContainerDescription, ImageConfig, MountSource, NamespaceChoice, Resources,
+    CPU_PERIOD_US, ContainerDescription, ImageConfig, NamespaceChoice, Resources,
 };
 use crate::oci::{
-    Capabilities, Config, Cpu, DeviceRule, Linux, Memory, Mount, Namespace, NamespaceKind, Pids,
-    Process, Rlimit, Root, VERSION,
+    Capabilities, Config, Cpu, DeviceRule, Linux, Memory, Namespace, NamespaceKind, Pids, Process,
+    Rlimit, Root, VERSION,
 };
 use crate::seccomp;
 use crate::users::User;
 
+pub(crate) use mounts::REPLACEABLE_PROC_FILES;
+
 /// The value of `PATH` if the image sets none. Docker uses the same value.
 const PATH_DEFAULT: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// The soft and hard limit of open files, as in systemd and Docker 25 or newer. Higher limits slow down programs that
-/// close every possible file descriptor.
-const OPEN_FILES_SOFT_LIMIT: u64 = 1_024;
-const OPEN_FILES_HARD_LIMIT: u64 = 524_288;
+/// The soft and hard limit of open files, as under k3s. A pod has no field for it, and many servers do not raise their
+/// soft limit. With a limit of a billion, programs that close every possible file descriptor would hang.
+const OPEN_FILES_LIMIT: u64 = 1 << 20;
 /// The kernel's default for `cpu.shares`.
 const CPU_SHARES_DEFAULT: u64 = 1_024;
 /// Kernel files that reveal information about the host. They are hidden from containers, as under Docker.
@@ -78,8 +81,8 @@ pub enum ConfigError {
 
 /// The name of the root file system's mount point in a container's directory.
 pub(crate) const ROOTFS_DIR: &str = "rootfs";
-/// The directory where mounts of [`MountSource::SubPath`] and [`MountSource::Image`] are prepared. Each such mount has
-/// an entry there, which is named after its index in the container's list of mounts.
+/// The directory where mounts of a `subPath`, of an image, and shared mounts are prepared. Each such mount has an entry
+/// there, which is named after its index in the container's list of mounts.
 pub(crate) const VOLUMES_DIR: &str = "volumes";
 
 /// The annotation that holds the image's stop signal (image-spec, `conversion.md`).
@@ -92,6 +95,8 @@ pub(crate) struct ContainerPaths<'a> {
     pub(crate) directory: &'a Path,
     /// The path of the container's cgroup, starting at the root of the hierarchy.
     pub(crate) cgroup: &'a str,
+    /// Whether that hierarchy is cgroup v2.
+    pub(crate) is_cgroup_v2: bool,
 }
 
 /// Generates the content of a container's `config.json`.
@@ -134,8 +139,8 @@ pub(crate) fn generate(
             },
             rlimits: vec![Rlimit {
                 kind: "RLIMIT_NOFILE".to_owned(),
-                soft: OPEN_FILES_SOFT_LIMIT,
-                hard: OPEN_FILES_HARD_LIMIT,
+                soft: OPEN_FILES_LIMIT,
+                hard: OPEN_FILES_LIMIT,
             }],
             no_new_privileges: description.no_new_privileges,
             oom_score_adj: description.oom_score,
@@ -150,12 +155,14 @@ pub(crate) fn generate(
             .hostname
             .clone()
             .filter(|_| description.namespaces.uts == NamespaceChoice::New),
-        mounts: mounts(description, container_paths.directory)?,
+        mounts: mounts::all(description, container_paths.directory)?,
         annotations: annotations(image, description),
         linux: Linux {
-            namespaces: namespaces(description),
+            namespaces: namespaces(description, container_paths.is_cgroup_v2),
             cgroups_path: container_paths.cgroup.to_owned(),
             resources: oci_resources(&description.resources, description.privileged),
+            devices: Vec::new(),
+            rootfs_propagation: None,
             sysctl: description.sysctls.clone(),
             seccomp: has_seccomp.then(|| seccomp::default_profile(&granted)),
             masked_paths: paths_if_confined(&MASKED_PATHS),
@@ -229,6 +236,9 @@ fn environment(
             order.push(name);
         }
     }
+    if values["HOME"].is_empty() {
+        values.insert("HOME", home);
+    }
     Ok(order
         .iter()
         .map(|name| format!("{name}={}", values[name]))
@@ -261,143 +271,7 @@ fn working_dir(
     require_absolute("the working directory", &path)
 }
 
-fn mount(destination: &str, kind: &str, source: &str, options: &[&str]) -> Mount {
-    Mount {
-        destination: destination.to_owned(),
-        kind: kind.to_owned(),
-        source: PathBuf::from(source),
-        options: options.iter().map(|option| (*option).to_owned()).collect(),
-    }
-}
-
-/// The mount point of the shared memory of a pod's containers.
-const DEV_SHM: &str = "/dev/shm";
-
-/// All mounts of a container: first the kernel's file systems, then the requested mounts. These are sorted by depth,
-/// so that no volume hides a mount inside it.
-fn mounts(description: &ContainerDescription, directory: &Path) -> Result<Vec<Mount>, ConfigError> {
-    let mut mounts = kernel_mounts(description);
-    let is_at_dev_shm = |requested: &crate::description::Mount| {
-        Path::new(&requested.destination)
-            .components()
-            .eq(Path::new(DEV_SHM).components())
-    };
-    if description.mounts.iter().any(is_at_dev_shm) {
-        // Remove the default mount. Otherwise, tools such as `df` would show it instead of the requested mount.
-        mounts.retain(|mount| mount.destination != DEV_SHM);
-    }
-    let mut by_depth: Vec<_> = description.mounts.iter().enumerate().collect();
-    by_depth.sort_by_key(|(_, requested)| Path::new(&requested.destination).components().count());
-    for (number, requested) in by_depth {
-        let staging_path = directory.join(VOLUMES_DIR).join(number.to_string());
-        mounts.push(convert_mount(
-            requested,
-            staging_path,
-            description.privileged,
-        )?);
-    }
-    Ok(mounts)
-}
-
-/// The file systems of the kernel, as Docker mounts them.
-fn kernel_mounts(description: &ContainerDescription) -> Vec<Mount> {
-    const RESTRICTED_OPTIONS: [&str; 3] = ["nosuid", "noexec", "nodev"];
-    let restricted_with = |more: &[&'static str]| [RESTRICTED_OPTIONS.as_slice(), more].concat();
-    let access = if description.privileged { "rw" } else { "ro" };
-    let mut mounts = vec![mount("/proc", "proc", "proc", &RESTRICTED_OPTIONS)];
-    if description.privileged {
-        mounts.push(mount(
-            "/dev",
-            "bind",
-            "/dev",
-            &["rbind", "rslave", "nosuid"],
-        ));
-    } else {
-        let options = ["nosuid", "strictatime", "mode=755", "size=65536k"];
-        mounts.push(mount("/dev", "tmpfs", "tmpfs", &options));
-        let options = [
-            "nosuid",
-            "noexec",
-            "newinstance",
-            "ptmxmode=0666",
-            "mode=0620",
-            "gid=5", // the group `tty`
-        ];
-        mounts.push(mount("/dev/pts", "devpts", "devpts", &options));
-    }
-    // A privileged container with the host's IPC namespace already gets `/dev/mqueue` and `/dev/shm` from the host's
-    // `/dev`.
-    if description.namespaces.ipc != NamespaceChoice::Host || !description.privileged {
-        mounts.push(mount(
-            "/dev/mqueue",
-            "mqueue",
-            "mqueue",
-            &RESTRICTED_OPTIONS,
-        ));
-        mounts.push(match &description.namespaces.shared_memory {
-            Some(shared) => Mount {
-                source: shared.clone(),
-                ..mount(DEV_SHM, "bind", "", &restricted_with(&["bind"]))
-            },
-            None => mount(
-                DEV_SHM,
-                "tmpfs",
-                "shm",
-                &restricted_with(&["mode=1777", "size=65536k"]),
-            ),
-        });
-    }
-    mounts.push(mount("/sys", "sysfs", "sysfs", &restricted_with(&[access])));
-    mounts.push(mount(
-        "/sys/fs/cgroup",
-        "cgroup",
-        "cgroup",
-        &restricted_with(&["relatime", access]),
-    ));
-    mounts
-}
-
-/// Converts one mount of the description. For [`MountSource::SubPath`] and [`MountSource::Image`], the runtime first
-/// mounts the source at `staging_path`, and the container gets a bind mount of that path.
-fn convert_mount(
-    requested: &crate::description::Mount,
-    staging_path: PathBuf,
-    privileged: bool,
-) -> Result<Mount, ConfigError> {
-    let destination = require_absolute("the mount", &requested.destination)?;
-    if Path::new(&destination).starts_with("/proc") {
-        return Err(ConfigError::Proc(destination));
-    }
-    let is_image = matches!(requested.source, MountSource::Image { .. });
-    let access = if requested.read_only || is_image {
-        "ro"
-    } else {
-        "rw"
-    };
-    let bind = |source: PathBuf| {
-        let mut bind = mount(&destination, "bind", "", &["rbind", "rprivate", access]);
-        if !privileged {
-            bind.options.push("nodev".to_owned());
-        }
-        if is_image {
-            bind.options.push("noexec".to_owned()); // Kubernetes mounts image volumes with `noexec`
-        }
-        Mount { source, ..bind }
-    };
-    Ok(match &requested.source {
-        MountSource::Host(path) => bind(path.clone()),
-        MountSource::SubPath { .. } | MountSource::Image { .. } => bind(staging_path),
-        MountSource::Memory { bytes } => {
-            let options = ["nosuid", "nodev", access, "mode=1777"];
-            let mut tmpfs = mount(&destination, "tmpfs", "tmpfs", &options);
-            let size = bytes.map(|bytes| format!("size={bytes}"));
-            tmpfs.options.extend(size);
-            tmpfs
-        }
-    })
-}
-
-fn namespaces(description: &ContainerDescription) -> Vec<Namespace> {
+fn namespaces(description: &ContainerDescription, is_cgroup_v2: bool) -> Vec<Namespace> {
     let choices = [
         (NamespaceKind::Network, &description.namespaces.network),
         (NamespaceKind::Ipc, &description.namespaces.ipc),
@@ -414,15 +288,17 @@ fn namespaces(description: &ContainerDescription) -> Vec<Namespace> {
                 path: Some(path.clone()),
             }),
         });
-    let always_new = [NamespaceKind::Mount, NamespaceKind::Cgroup];
-    let always_new = always_new
-        .into_iter()
+    // As under containerd, programs that watch or manage the host find the host's cgroups.
+    let sees_host_cgroups = description.privileged && is_cgroup_v2;
+    let cgroups = (!sees_host_cgroups).then_some(NamespaceKind::Cgroup);
+    let new = std::iter::once(NamespaceKind::Mount)
+        .chain(cgroups)
         .map(|kind| Namespace { kind, path: None });
     let user = description.namespaces.users.clone().map(|users| Namespace {
         kind: NamespaceKind::User,
         path: Some(users.file),
     });
-    user.into_iter().chain(chosen).chain(always_new).collect()
+    user.into_iter().chain(chosen).chain(new).collect()
 }
 
 /// Converts limits to their form in `config.json`.

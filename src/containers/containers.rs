@@ -67,6 +67,8 @@ pub struct Settings {
 pub enum Output {
     /// To the file `log` in the container's directory, see [`Containers::log`].
     Log,
+    /// To a file where log shippers look for it. [`Containers::log`] finds it too.
+    PodLog(crate::PodLog),
     /// To files that the caller has opened.
     Files {
         /// The container's standard output.
@@ -359,6 +361,7 @@ impl Containers {
             cgroup.kill();
             cgroup.remove()?;
             self.remove_group_if_empty(self.group_of(id).as_ref())?;
+            crate::pod_log::remove(&directory)?;
             bundle::remove(&directory)
         };
         remove().context(|| format!("cannot remove {id}"))
@@ -382,7 +385,7 @@ impl Containers {
                 memory: limits.memory,
                 ..Resources::default()
             };
-            Cgroup::at(&self.cgroup_path(id)).set_limits(&new_limits)?;
+            Cgroup::at(&self.cgroup_path(id)).resize_container(&new_limits)?;
             // Store the new limits, because `list` reads them from `config.json`.
             bundle::write(&directory, bundle::CONFIG, &config)
         };
@@ -398,18 +401,6 @@ impl Containers {
     /// Returns a container's resource usage; `None` if it does not exist.
     pub fn usage(&self, id: &str) -> Option<Usage> {
         Cgroup::at(&self.cgroup_path(id)).usage()
-    }
-
-    /// The path of a container's log file, which has CRI's format. At 10 MiB, the file is renamed to `log.1`.
-    pub fn log(&self, id: &str) -> Result<PathBuf, Error> {
-        Ok(self.directory(id)?.join(bundle::LOG))
-    }
-
-    /// The paths where a container uses disk space: its writable layer and its two log files.
-    pub fn written_paths(&self, id: &str) -> Result<[PathBuf; 3], Error> {
-        let directory = self.directory(id)?;
-        let rotated_log = format!("{}.1", bundle::LOG);
-        Ok([bundle::UPPER, bundle::LOG, &rotated_log].map(|name| directory.join(name)))
     }
 
     /// Connects to a running container's output and input. If `stdin_once` is true, closing the returned `stdin` also

@@ -2,7 +2,7 @@
 //! settings ([`ContainerDescription`]).
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -42,7 +42,7 @@ pub struct ContainerDescription {
     pub user: Option<String>,
     /// The ids of supplementary groups. They are added to the user's groups from the image's `/etc/group`.
     pub additional_gids: Vec<u32>,
-    /// The volumes to mount into the container, in the order of mounting.
+    /// The volumes to mount into the container, in any order.
     pub mounts: Vec<Mount>,
     /// The container's limits of CPU, memory and processes.
     pub resources: Resources,
@@ -124,8 +124,40 @@ pub struct Mount {
     pub destination: String,
     /// What is mounted.
     pub source: MountSource,
-    /// Whether the mount is read-only.
+    /// Whether the mount is read-only, with the mounts that are below its source when the container starts.
     pub read_only: bool,
+    /// Which later mounts below a source on the host are passed on.
+    pub propagation: Propagation,
+}
+
+impl Mount {
+    /// A mount that passes no later mounts on.
+    pub fn new(destination: impl Into<String>, source: MountSource, read_only: bool) -> Self {
+        Self {
+            destination: destination.into(),
+            source,
+            read_only,
+            propagation: Propagation::Private,
+        }
+    }
+
+    /// Whether another mount at `path` would be passed to the host through this one. It would hide the host's file
+    /// there, such as `/dev/shm`, even after the container has ended.
+    pub fn passes_to_host(&self, path: &str) -> bool {
+        self.propagation == Propagation::Shared && Path::new(path).starts_with(&self.destination)
+    }
+}
+
+/// The direction in which later mounts are passed between the host and a container (mount_namespaces(7)).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Propagation {
+    /// In neither direction.
+    #[default]
+    Private,
+    /// From the host to the container. The source must be on a mount that is shared, or that receives mounts itself.
+    FromHost,
+    /// In both directions. The source must be on a shared mount.
+    Shared,
 }
 
 /// The source of a mount.
@@ -149,6 +181,9 @@ pub enum MountSource {
         /// refused.
         path: PathBuf,
     },
+    /// A directory on the host's disk that starts as a copy of what the container's image has at the destination, and
+    /// is removed with the container. It is made for an image's `VOLUME`, and hides no mount of another kind.
+    CopyOfImage,
     /// An empty tmpfs, which is removed with the container.
     Memory {
         /// The maximum size in bytes; `None` for half of the machine's memory.

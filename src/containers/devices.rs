@@ -1,23 +1,108 @@
-//! Restricts which devices a container may open. The container's cgroup allows the same devices as Docker does.
+//! The devices of a container: which files it has in `/dev`, and which devices it may open.
 //!
-//! Mounting with `nodev` is not enough, because a container with `CAP_SYS_ADMIN` can mount a file system of its own.
+//! A container may create any device file, and its file systems are not mounted with `nodev`. Only its cgroup keeps it
+//! from opening a disk of the host. The cgroup allows the same devices as runc does.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
 
+use crate::oci::Device;
+
+/// The character devices that every container has in `/dev`, as (name, major number, minor number).
+const USUAL_DEVICES: [(&str, u32, u32); 6] = [
+    ("full", 1, 7),
+    ("null", 1, 3),
+    ("random", 1, 8),
+    ("tty", 5, 0),
+    ("urandom", 1, 9),
+    ("zero", 1, 5),
+];
+/// The entries of the host's `/dev` that a privileged container does not get, because it has its own, or because they
+/// belong to the host's managers of devices and containers.
+const HOST_ONLY_NAMES: [&str; 9] = [
+    ".lxc",
+    ".lxd-mounts",
+    ".udev",
+    "console",
+    "fd",
+    "mqueue",
+    "ptmx",
+    "pts",
+    "shm",
+];
 /// The allowed character devices, as (major number, minor numbers). The devices with major number 1 are `null`, `zero`,
-/// `full`, `random` and `urandom`. Those with major number 5 are `tty`, `console` and `ptmx`.
-const ALLOWED_DEVICES: [(u32, &[u32]); 2] = [(1, &[3, 5, 7, 8, 9]), (5, &[0, 1, 2])];
+/// `full`, `random` and `urandom`. Those with major number 5 are `tty`, `console` and `ptmx`. The last is `net/tun`,
+/// which VPN clients open; it does nothing without `CAP_NET_ADMIN`.
+const ALLOWED_DEVICES: [(u32, &[u32]); 3] = [(1, &[3, 5, 7, 8, 9]), (5, &[0, 1, 2]), (10, &[200])];
 /// The major number of all terminals of `/dev/pts`.
 const TERMINALS_MAJOR: u32 = 136;
+
+/// The devices that every container has. They belong to `root_id`, the host id of the container's root.
+pub(crate) fn usual(root_id: u32) -> impl Iterator<Item = Device> {
+    USUAL_DEVICES
+        .into_iter()
+        .map(move |(name, major, minor)| Device {
+            path: Path::new("/dev").join(name),
+            kind: 'c',
+            major,
+            minor,
+            file_mode: 0o666,
+            uid: root_id,
+            gid: root_id,
+        })
+}
+
+/// The other devices that the host has now, for a privileged container.
+pub(crate) fn of_host() -> io::Result<Vec<Device>> {
+    let is_gone = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
+    let (mut devices, mut pending) = (Vec::new(), vec![PathBuf::from("/dev")]);
+    while let Some(directory) = pending.pop() {
+        let entries = match fs::read_dir(&directory) {
+            Err(error) if is_gone(&error) => continue,
+            entries => entries?,
+        };
+        for entry in entries {
+            let path = entry?.path();
+            let usual_names = USUAL_DEVICES.iter().map(|(name, ..)| name);
+            let mut skipped_names = HOST_ONLY_NAMES.iter().chain(usual_names);
+            if skipped_names.any(|name| path == Path::new("/dev").join(name)) {
+                continue;
+            }
+            let file = match path.symlink_metadata() {
+                Err(error) if is_gone(&error) => continue,
+                file => file?,
+            };
+            let is_block_device = file.file_type().is_block_device();
+            if file.is_dir() {
+                pending.push(path);
+            } else if is_block_device || file.file_type().is_char_device() {
+                devices.push(Device {
+                    path,
+                    kind: if is_block_device { 'b' } else { 'c' },
+                    major: rustix::fs::major(file.rdev()),
+                    minor: rustix::fs::minor(file.rdev()),
+                    file_mode: file.mode() & 0o7777,
+                    uid: file.uid(),
+                    gid: file.gid(),
+                });
+            }
+        }
+    }
+    Ok(devices)
+}
 
 /// Restricts devices with cgroup v1, by writing rules to `devices.deny` and `devices.allow`.
 pub(crate) fn limit_v1(cgroup: &Path) -> io::Result<()> {
     // A rule is `TYPE MAJOR:MINOR ACCESS`. The types are `a` (all), `b` (block) and `c` (character). The kinds of
     // access are `r` (read), `w` (write) and `m` (mknod).
-    fs::write(cgroup.join("devices.deny"), "a")?;
+    // Never create the file: if the controller is not mounted, an ordinary file would restrict nothing.
+    let mut denied = fs::File::options()
+        .write(true)
+        .open(cgroup.join("devices.deny"))?;
+    denied.write_all(b"a")?;
     let minor_rules = ALLOWED_DEVICES.iter().flat_map(|(major, minors)| {
         minors
             .iter()
@@ -170,9 +255,10 @@ mod tests {
             "/dev/ttyprintk"
         );
         assert!(
-            !allows(CHARACTER_DEVICE, read_access, 10, 200),
+            allows(CHARACTER_DEVICE, read_access, 10, 200),
             "/dev/net/tun"
         );
+        assert!(!allows(CHARACTER_DEVICE, read_access, 10, 229), "/dev/fuse");
         assert!(!allows(block_device, read_access, 1, 3), "a disk");
         assert!(allows(block_device, MKNOD, 8, 0), "creating /dev/sda");
     }

@@ -26,7 +26,8 @@ pub enum StartError {
     /// The user or group cannot be found in the image.
     #[error(transparent)]
     User(#[from] UserError),
-    /// The command is not in the image, or cannot be executed.
+    /// The command is not in the image or cannot be executed, or a mount point or the working directory cannot be made.
+    /// Another attempt would fail in the same way.
     #[error("{0}")]
     Command(String),
     /// Setting up the container failed, for example because a volume could not be mounted.

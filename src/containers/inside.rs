@@ -5,7 +5,10 @@
 //! The order matters for security: all mounts are made before any program of the image runs. Each mount point is looked
 //! up below the container's root, and is held open until the mount is made, so that it cannot be replaced in between.
 
+mod cgroups;
 mod confine;
+mod copy;
+mod dev;
 mod enter;
 mod mounts;
 mod root;
@@ -30,14 +33,14 @@ use crate::oci::{Config, NamespaceKind};
 use crate::processes::set_oom_score;
 use crate::wire::Wire;
 
+pub(crate) use dev::open_null_input;
 pub(crate) use enter::{ExecReport, ExecRequest, exec_in_container};
-pub(crate) use mounts::open_null_input;
 pub(crate) use root::{attach, clone_tree, open_path, read_image_file};
 
 /// Why a container's command does not run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The command does not exist, or cannot be executed.
+    /// The command does not exist or cannot be executed, or the container's own paths do not fit together.
     #[error("{0}")]
     Command(String),
     /// A step before executing the command failed.
@@ -98,7 +101,9 @@ fn set_up_and_execute(
 ) -> Result<std::convert::Infallible, Failure> {
     let (config, plan) = bundle::read_config_and_plan(directory)
         .context(|| format!("cannot read {}", directory.display()))?;
-    rustix::process::umask(Mode::from(0o022));
+    // Process groups reach across pid namespaces: in the keeper's group, `kill 0` would end all containers.
+    rustix::process::setsid().context(|| "cannot start a session".to_owned())?;
+    confine::reset_inherited_settings(&config)?;
     set_oom_score(config.process.oom_score_adj)
         .context(|| "cannot set the score for memory shortage".to_owned())?;
     Cgroup::at(&config.linux.cgroups_path)
@@ -125,11 +130,22 @@ fn set_up_and_execute(
             connection,
         )?;
     } else {
-        confine::chown_stdio(config.process.user.uid + plan.root_user)?;
+        let stdio = [
+            rustix::stdio::stdin(),
+            rustix::stdio::stdout(),
+            rustix::stdio::stderr(),
+        ];
+        confine::chown_pipes(stdio, &config, &plan)?;
     }
     if let Some(user_namespace) = &user_namespace {
         move_into_link_name_space(user_namespace.as_fd(), None)
             .context(|| "cannot enter the user namespace".to_owned())?;
+        let capabilities = &config.process.capabilities.bounding;
+        if capabilities.iter().any(|name| name == "CAP_SYS_ADMIN") {
+            // Only the owner of a mount namespace can mount in it. In this copy, the kernel locks the existing mounts.
+            kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWNS)
+                .context(|| "cannot make the user's mount namespace".to_owned())?;
+        }
     }
     confine::confine(&config)?;
     let mut command = build_command(&config.process.args, &config.process.env);
@@ -232,6 +248,7 @@ pub(crate) fn become_external_runtime(directory: &Path, command: &[OsString]) ->
             .context(|| "cannot close files".to_owned())?;
         kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWNS)
             .context(|| "cannot make namespaces".to_owned())?;
+        rustix::process::umask(Mode::from(confine::UMASK));
         root::mount(directory, &plan, None).map(drop)
     };
     match mount_root() {

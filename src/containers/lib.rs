@@ -44,7 +44,9 @@ mod loopback;
 mod oci;
 mod pause;
 mod plain;
+mod pod_log;
 mod processes;
+mod propagation;
 mod sandbox;
 mod seccomp;
 mod state;
@@ -59,12 +61,13 @@ pub use containers::exec::{Exec, ExecDescription, resize};
 pub use containers::{AttachedStreams, Containers, Output, Settings};
 pub use description::{
     CPU_PERIOD_US, ContainerDescription, Group, ImageConfig, Mount, MountSource, NamespaceChoice,
-    Namespaces, Resources, UserNamespace,
+    Namespaces, Propagation, Resources, UserNamespace,
 };
 pub use error::{Error, StartError};
 pub use helper_main::run_helper;
 pub use loopback::connect;
 pub use plain::{PlainCommand, PlainProcesses};
+pub use pod_log::{PodLog, rotated_log};
 pub use sandbox::{Sandbox, SandboxDescription};
 pub use state::{ContainerInfo, Exit, State};
 pub use users::UserError;

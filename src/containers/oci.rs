@@ -2,7 +2,8 @@
 //!
 //! Field names and meanings are the specification's (github.com/opencontainers/runtime-spec, `config.md` and
 //! `config-linux.md`). A file with any other field is refused, because ignoring a setting could weaken
-//! the container's isolation.
+//! the container's isolation. The keeper of an older release reads these files too, so a field that it does not know is
+//! written only for an external runtime that needs it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -140,6 +141,12 @@ pub struct Linux {
     pub cgroups_path: String,
     /// The resource limits.
     pub resources: Resources,
+    /// The device files that an external runtime creates in addition to the usual ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<Device>,
+    /// The propagation type that an external runtime gives to the container's mount tree.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rootfs_propagation: Option<String>,
     /// The sysctls to set in the container's namespaces.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sysctl: BTreeMap<String, String>,
@@ -152,6 +159,27 @@ pub struct Linux {
     /// Paths that cannot be written.
     #[serde(default)]
     pub readonly_paths: Vec<String>,
+}
+
+/// A device file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Device {
+    /// Its absolute path.
+    pub path: PathBuf,
+    /// `b` for a block device, `c` for a character device.
+    #[serde(rename = "type")]
+    pub kind: char,
+    /// The major number.
+    pub major: u32,
+    /// The minor number.
+    pub minor: u32,
+    /// Its permission bits.
+    pub file_mode: u32,
+    /// Its owner.
+    pub uid: u32,
+    /// Its group.
+    pub gid: u32,
 }
 
 /// A namespace: a new one, or one that exists.

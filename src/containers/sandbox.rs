@@ -27,19 +27,29 @@ const HOST_SHARED_MEMORY: &str = "/dev/shm";
 const DESCRIPTION_FILE: &str = "sandbox.json";
 /// The OOM score of a pause process, as in containerd. It is low because the pod ends if this process is killed.
 const PAUSE_OOM_SCORE: i32 = -998;
-/// If a sandbox has its own network namespace, every user may ping and listen on low ports such as 80, as in Docker.
+/// If a sandbox has its own network namespace, every user may ping and listen on low ports such as 80, as in
+/// containerd 2.
 const DEFAULT_SYSCTLS: [(&str, &str); 2] = [
     ("net.ipv4.ip_unprivileged_port_start", "0"),
-    ("net.ipv4.ping_group_range", "0 65535"),
+    (PING_GROUPS_SYSCTL, "0 2147483647"),
 ];
+/// The range of groups that may ping.
+const PING_GROUPS_SYSCTL: &str = "net.ipv4.ping_group_range";
 
 /// A sandbox to make.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each switch is independent of the others"
+)]
 pub struct SandboxDescription {
     /// The host name.
     pub hostname: String,
     /// Whether the sandbox uses the host's network namespace.
     pub host_network: bool,
+    /// Whether the sandbox's containers use the host's UTS namespace, and so the host's name instead of `hostname`.
+    #[serde(default)]
+    pub host_uts: bool,
     /// Whether the sandbox uses the host's IPC namespace.
     pub host_ipc: bool,
     /// Whether the sandbox's containers see each other's processes.
@@ -104,7 +114,7 @@ impl Sandbox {
         Namespaces {
             network: join_or_host("net", self.description.host_network),
             ipc: join_or_host("ipc", self.description.host_ipc),
-            uts: NamespaceChoice::Join(self.directory.join("uts")),
+            uts: join_or_host("uts", self.description.host_uts),
             pid: if self.description.share_processes {
                 NamespaceChoice::Join(self.directory.join("pid"))
             } else {
@@ -332,7 +342,11 @@ fn create_namespaces(description: &SandboxDescription, connection: &Wire) -> io:
         .map(|(name, value)| (name.as_str(), value.as_str()));
     for (name, value) in defaults.copied().chain(requested) {
         let file = format!("/proc/sys/{}", name.replace('.', "/"));
-        fs::write(&file, value).map_err(|error| {
+        let value = match description.first_host_id {
+            Some(_) if name == PING_GROUPS_SYSCTL => cap_range(value, description.id_count - 1),
+            _ => value.to_owned(),
+        };
+        fs::write(&file, &value).map_err(|error| {
             io::Error::new(
                 error.kind(),
                 format!("cannot set sysctl {name} = {value}: {error}"),
@@ -340,4 +354,14 @@ fn create_namespaces(description: &SandboxDescription, connection: &Wire) -> io:
         })?;
     }
     Ok(())
+}
+
+/// Lowers the end of a range `FIRST LAST` to `id_max`. The kernel refuses an id that the user namespace does not have.
+fn cap_range(range: &str, id_max: u32) -> String {
+    match range.split_whitespace().collect::<Vec<_>>()[..] {
+        [first, last] if last.parse().is_ok_and(|last: u32| last > id_max) => {
+            format!("{first} {id_max}")
+        }
+        _ => range.to_owned(),
+    }
 }

@@ -53,10 +53,10 @@ pub(crate) fn find(
         None => entry.as_ref().map_or(0, |line| line.gid),
     };
     // The primary group must also be a supplementary group. Otherwise a process could drop the group, and so bypass
-    // file permissions that deny access to the group (CVE-2022-36109). If a group is given, the user's memberships in
-    // `/etc/group` are ignored, as in Docker.
+    // file permissions that deny access to the group (CVE-2022-36109). The user's memberships in
+    // `/etc/group` count even if a group is given, as in containerd.
     let mut additional_gids = vec![gid];
-    if let (Some(line), None) = (&entry, wanted_group) {
+    if let Some(line) = &entry {
         additional_gids.extend(groups_of(line.name, group_file).filter(|other| *other != gid));
     }
     let home = entry.map(|line| line.home).filter(|home| !home.is_empty());
@@ -137,7 +137,7 @@ mod tests {
         let home = "/var/cache/nginx".to_owned();
         assert_eq!(find("nginx"), (101, 102, vec![102, 110], home.clone()));
         assert_eq!(find("101"), (101, 102, vec![102, 110], home.clone()));
-        assert_eq!(find("nginx:adm"), (101, 4, vec![4], home));
+        assert_eq!(find("nginx:adm"), (101, 4, vec![4, 110], home));
         assert_eq!(find(""), (0, 0, vec![0], "/root".to_owned()));
         assert_eq!(find("5000"), (5000, 0, vec![0], "/".to_owned()));
         assert_eq!(find("5000:6"), (5000, 6, vec![6], "/".to_owned()));

@@ -1,7 +1,10 @@
 //! Tests of the `config.json` that is generated for a container.
 
 use super::*;
+use crate::description::{Mount, MountSource, Propagation};
 use crate::users;
+
+const DEV_SHM: &str = "/dev/shm";
 
 fn config_of(description: &ContainerDescription) -> Result<Config, ConfigError> {
     // An empty user name means root.
@@ -10,6 +13,7 @@ fn config_of(description: &ContainerDescription) -> Result<Config, ConfigError> 
     let paths = ContainerPaths {
         directory: Path::new("/state/one"),
         cgroup: "/kagero/one",
+        is_cgroup_v2: true,
     };
     generate(&ImageConfig::default(), description, &user, paths)
 }
@@ -89,11 +93,11 @@ fn sysctl_that_would_change_the_host_is_refused() {
 #[test]
 fn a_mount_inside_proc_is_refused() {
     let mut description = container_with_command("true");
-    description.mounts.push(crate::description::Mount {
-        destination: "/proc/sys".to_owned(),
-        source: MountSource::Memory { bytes: None },
-        read_only: false,
-    });
+    description.mounts.push(Mount::new(
+        "/proc/sys",
+        MountSource::Memory { bytes: None },
+        false,
+    ));
     assert_eq!(
         config_of(&description),
         Err(ConfigError::Proc("/proc/sys".to_owned()))
@@ -109,11 +113,11 @@ fn a_volume_at_dev_shm_replaces_the_default_mount() {
         at_dev_shm.map(|mount| mount.kind).collect::<Vec<_>>()
     };
     assert_eq!(shm_mount_types(&description), ["tmpfs"]);
-    description.mounts.push(crate::description::Mount {
-        destination: DEV_SHM.to_owned(),
-        source: MountSource::Host("/volume".into()),
-        read_only: false,
-    });
+    description.mounts.push(Mount::new(
+        DEV_SHM,
+        MountSource::Host("/volume".into()),
+        false,
+    ));
     assert_eq!(shm_mount_types(&description), ["bind"]);
 }
 
@@ -127,5 +131,45 @@ fn only_unprivileged_containers_get_the_app_armor_profile() {
         };
         let config = serde_json::to_value(config_of(&description).unwrap()).unwrap();
         assert_eq!(config["process"]["apparmorProfile"].as_str(), expected);
+    }
+}
+
+#[test]
+fn an_empty_home_is_replaced_by_the_users_home() {
+    let mut description = container_with_command("env");
+    description.env.push(("HOME".to_owned(), String::new()));
+    let variables = config_of(&description).unwrap().process.env;
+    assert!(variables.contains(&"HOME=/".to_owned()), "{variables:?}");
+}
+
+#[test]
+fn only_a_privileged_container_sees_the_hosts_cgroups() {
+    for privileged in [false, true] {
+        let description = ContainerDescription {
+            privileged,
+            ..container_with_command("cadvisor")
+        };
+        let config = config_of(&description).unwrap();
+        assert_eq!(
+            config.namespace(NamespaceKind::Cgroup).is_none(),
+            privileged
+        );
+    }
+}
+
+#[test]
+fn the_pods_shared_memory_is_not_passed_to_the_hosts_dev() {
+    for (propagation, expected) in [(Propagation::FromHost, true), (Propagation::Shared, false)] {
+        let mut description = container_with_command("csi-node");
+        description.namespaces.shared_memory = Some("/pod/shm".into());
+        description.mounts.push(Mount {
+            propagation,
+            ..Mount::new("/dev", MountSource::Host("/dev".into()), false)
+        });
+        let mounts = config_of(&description).unwrap().mounts;
+        assert_eq!(
+            mounts.iter().any(|mount| mount.destination == DEV_SHM),
+            expected
+        );
     }
 }

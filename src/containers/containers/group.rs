@@ -14,7 +14,7 @@ use crate::error::{Context, Error};
 
 impl Containers {
     /// The path of a container's cgroup.
-    pub(super) fn cgroup_path(&self, id: &str) -> String {
+    pub fn cgroup_path(&self, id: &str) -> String {
         let parent = &self.settings.cgroup;
         match self.group_of(id) {
             Some(group) => format!("{parent}/{}/{id}", group.name),

@@ -4,22 +4,24 @@
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{DirBuilderExt, chown, symlink};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, getrlimit};
 
 use super::{Containers, Output, PROGRAM_FILE};
-use crate::bundle::{self, ImageVolume, Plan, SubPathVolume};
-use crate::cgroup::Cgroup;
+use crate::bundle::{self, ImageCopy, ImageVolume, Plan, SubPathVolume};
+use crate::cgroup::{self, Cgroup};
 use crate::config::{self, ContainerPaths, ROOTFS_DIR, VOLUMES_DIR};
-use crate::description::{ContainerDescription, ImageConfig, MountSource, NamespaceChoice};
+use crate::description::{
+    ContainerDescription, ImageConfig, MountSource, NamespaceChoice, Propagation,
+};
 use crate::error::{Context, StartError};
 use crate::inside::{self, Failure};
 use crate::keeper::{self, Answer, PidNamespace, Request, StartRequest};
 use crate::oci::Config;
 use crate::state::State;
-use crate::{helper, users};
+use crate::{devices, helper, propagation, users};
 
 /// The highest id of a user or group in a user namespace, see [`crate::UserNamespace`].
 const USER_NAMESPACE_ID_MAX: u32 = 65_535;
@@ -77,22 +79,26 @@ impl Containers {
             ContainerPaths {
                 directory,
                 cgroup: &cgroup,
+                is_cgroup_v2: cgroup::is_v2(),
             },
         )?;
         if description.namespaces.users.is_some() {
-            check_user_namespace_support(description, &config)?;
+            check_ids_are_mapped(&config)?;
         }
+        description.mounts.iter().try_for_each(propagation::check)?;
         let plan = self.build_plan(layers, description);
+        let mut limits = config.linux.resources.clone();
         if let Some(runtime) = &self.settings.runtime {
             check_external_runtime_support(runtime, description)?;
-            cap_open_files_limit(&mut config);
+            adapt_to_external_runtime(&mut config, &plan)
+                .context(|| "cannot list the host's devices".to_owned())?;
+            // That runtime restricts the devices itself.
+            limits.devices.clear();
         }
         write_bundle(directory, &config, &plan)
             .context(|| format!("cannot write {}", directory.display()))?;
-        if plan.runtime.is_none() {
-            let created = Cgroup::at(&cgroup).create(&config.linux.resources);
-            created.context(|| format!("cannot make the cgroup {cgroup}"))?;
-        }
+        let created = Cgroup::at(&cgroup).create_for_container(&limits);
+        created.context(|| format!("cannot make the cgroup {cgroup}"))?;
         if let Some(group) = &description.group {
             // Do this after creating the container's cgroup: removing another container also removes an empty group.
             let created = self.create_or_update_group(group);
@@ -114,6 +120,10 @@ impl Containers {
         };
         let files = match &output {
             Output::Log => Vec::new(),
+            Output::PodLog(log) => {
+                log.create(directory).context(|| log.failure())?;
+                Vec::new()
+            }
             Output::Files { stdout, stderr } => vec![stdout.as_fd(), stderr.as_fd()],
         };
         self.request_start(start, &files)
@@ -141,13 +151,25 @@ impl Containers {
 
     /// Builds the plan: the layers, volumes and other settings for which the OCI `config.json` has no fields.
     fn build_plan(&self, layers: &[PathBuf], description: &ContainerDescription) -> Plan {
-        let (mut volumes, mut images) = (Vec::new(), Vec::new());
+        let (mut volumes, mut images, mut copies) = (Vec::new(), Vec::new(), Vec::new());
         for (number, mount) in description.mounts.iter().enumerate() {
+            let is_shared = mount.propagation == Propagation::Shared;
             match &mount.source {
                 MountSource::SubPath { directory, path } => volumes.push(SubPathVolume {
                     number,
                     directory: directory.clone(),
                     path: path.clone(),
+                    is_shared,
+                }),
+                MountSource::Host(directory) if is_shared => volumes.push(SubPathVolume {
+                    number,
+                    directory: directory.clone(),
+                    path: PathBuf::new(),
+                    is_shared,
+                }),
+                MountSource::CopyOfImage => copies.push(ImageCopy {
+                    number,
+                    path: mount.destination.clone().into(),
                 }),
                 MountSource::Image { layers, path } => images.push(ImageVolume {
                     number,
@@ -161,6 +183,7 @@ impl Containers {
             layers: layers.to_vec(),
             volumes,
             images,
+            copies,
             devices: description.privileged,
             root_user: description
                 .namespaces
@@ -207,6 +230,7 @@ fn write_bundle(directory: &Path, config: &Config, plan: &Plan) -> io::Result<()
         VOLUMES_DIR,
         bundle::LAYERS,
         bundle::UPPER,
+        bundle::TOP_LAYER,
         bundle::WORK,
     ] {
         fs::create_dir(directory.join(name))?;
@@ -221,23 +245,29 @@ fn write_bundle(directory: &Path, config: &Config, plan: &Plan) -> io::Result<()
             symlink(layer, layer_path)?;
         }
     }
-    chown(
-        directory.join(bundle::UPPER),
-        Some(plan.root_user),
-        Some(plan.root_user),
-    )?;
+    // The container's `/` has the owner and mode of the top layer. The node's umask must not close it to other users.
+    let top_layer = directory.join(bundle::TOP_LAYER);
+    chown(&top_layer, Some(plan.root_user), Some(plan.root_user))?;
+    fs::set_permissions(top_layer, fs::Permissions::from_mode(0o755))?;
     bundle::write(directory, bundle::CONFIG, config)?;
     bundle::write(directory, bundle::PLAN, plan)
 }
 
-/// Lowers a container's limit of open files to the limit of this process. runc inherits the limit of this process, and
-/// fails if the container's limit is higher.
-fn cap_open_files_limit(config: &mut Config) {
+/// Adds to `config.json` what Kagero's own runtime takes from the plan, or finds out itself.
+fn adapt_to_external_runtime(config: &mut Config, plan: &Plan) -> io::Result<()> {
+    if plan.devices {
+        config.linux.devices = devices::of_host()?;
+    }
+    if plan.volumes.iter().any(|volume| volume.is_shared) {
+        config.linux.rootfs_propagation = Some("rshared".to_owned());
+    }
+    // runc inherits this process's limit of open files, and fails if it cannot raise it.
     let own_limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     for limit in &mut config.process.rlimits {
         limit.hard = limit.hard.min(own_limit);
         limit.soft = limit.soft.min(own_limit);
     }
+    Ok(())
 }
 
 /// Refuses the features that work only with Kagero's own runtime, and not yet with an external OCI runtime.
@@ -260,23 +290,16 @@ fn check_external_runtime_support(
     )))
 }
 
-/// Refuses settings that cannot work in a user namespace. The kernel's own error would only say "Invalid argument".
-fn check_user_namespace_support(
-    description: &ContainerDescription,
-    config: &Config,
-) -> Result<(), StartError> {
+/// Refuses ids that a user namespace does not have. The kernel's own error would only say "Invalid argument".
+fn check_ids_are_mapped(config: &Config) -> Result<(), StartError> {
     let user = &config.process.user;
     let mut ids = [&user.uid, &user.gid]
         .into_iter()
         .chain(&user.additional_gids);
-    let feature = if description.privileged {
-        "a privileged container".to_owned()
-    } else if let Some(id) = ids.find(|id| **id > USER_NAMESPACE_ID_MAX) {
-        format!("the user or group {id}")
-    } else {
-        return Ok(());
-    };
-    Err(StartError::Setup(format!(
-        "{feature} needs the host's users: set hostUsers: true in the pod"
-    )))
+    match ids.find(|id| **id > USER_NAMESPACE_ID_MAX) {
+        Some(id) => Err(StartError::Setup(format!(
+            "the user or group {id} needs the host's users: set hostUsers: true in the pod"
+        ))),
+        None => Ok(()),
+    }
 }

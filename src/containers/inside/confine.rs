@@ -4,18 +4,29 @@
 use std::io;
 use std::os::fd::BorrowedFd;
 
-use rustix::fs::{FileType, Uid};
+use rustix::fs::{FileType, Mode, Uid};
 use rustix::io::Errno;
 use rustix::process::{Gid, Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{CapabilitySet, CapabilitySets};
 
 use super::{Context, Failure};
+use crate::bundle::Plan;
 use crate::capabilities;
 use crate::oci::Config;
 use crate::seccomp;
 
 /// An upper bound for the number of capabilities that the kernel knows.
 const CAPABILITIES_MAX: u8 = 64;
+/// The umask of a container's processes.
+pub(super) const UMASK: u32 = 0o022;
+
+/// Replaces the settings that depend on how the node was started: the umask, ignored signals and limits. Must be called
+/// before entering the user namespace, where no limit can be raised.
+pub(super) fn reset_inherited_settings(config: &Config) -> Result<(), Failure> {
+    rustix::process::umask(Mode::from(UMASK));
+    kagero_system_calls::reset_signals();
+    set_rlimits(config)
+}
 
 /// Sets the command's AppArmor profile. Must be called before entering the container's namespaces.
 pub(super) fn set_app_armor_profile(config: &Config) -> Result<(), Failure> {
@@ -47,19 +58,21 @@ pub(super) fn enter_working_directory(path: &str) -> Result<(), Failure> {
     }
 }
 
-/// Changes the owner of standard input, output and error if they are pipes, so that the container's user can open
-/// `/dev/stdout`.
-pub(super) fn chown_stdio(owner: u32) -> Result<(), Failure> {
-    let stdio: [BorrowedFd<'_>; 3] = [
-        rustix::stdio::stdin(),
-        rustix::stdio::stdout(),
-        rustix::stdio::stderr(),
-    ];
-    for file in stdio {
+/// Gives those of `files` that are pipes to the container's user, so that it can open `/dev/stdout`. Must be called
+/// before entering the user namespace.
+pub(super) fn chown_pipes<'a>(
+    files: impl IntoIterator<Item = BorrowedFd<'a>>,
+    config: &Config,
+    plan: &Plan,
+) -> Result<(), Failure> {
+    let owner = Uid::from_raw(config.process.user.uid + plan.root_user);
+    // Root of a user namespace can change a file only if the namespace also has the file's group.
+    let group = Gid::from_raw(plan.root_user);
+    for file in files {
         let chown_if_pipe = || -> Result<(), Errno> {
             let kind = FileType::from_raw_mode(rustix::fs::fstat(file)?.st_mode);
             if matches!(kind, FileType::Fifo) {
-                rustix::fs::fchown(file, Some(Uid::from_raw(owner)), None)?;
+                rustix::fs::fchown(file, Some(owner), Some(group))?;
             }
             Ok(())
         };
@@ -71,7 +84,6 @@ pub(super) fn chown_stdio(owner: u32) -> Result<(), Failure> {
 /// Drops all rights that the configuration does not grant. The seccomp filter is loaded before the process switches to
 /// the container's user. After the switch, loading the filter would need `no_new_privs`, which breaks `sudo`.
 pub(super) fn confine(config: &Config) -> Result<(), Failure> {
-    set_rlimits(config)?;
     let kept_capabilities = limit_bounding_set(&config.process.capabilities.bounding)?;
     if config.process.no_new_privileges {
         rustix::thread::set_no_new_privs(true).context(|| "cannot set no_new_privs".to_owned())?;

@@ -75,9 +75,11 @@ fn start(
     let request_file = files.next().or_setup_failure("no command")?;
     let request: ExecRequest = serde_json::from_reader(std::fs::File::from(request_file))
         .context(|| "cannot read the command".to_owned())?;
-    let (mut config, _) = bundle::read_config_and_plan(directory)
+    let (mut config, plan) = bundle::read_config_and_plan(directory)
         .context(|| format!("cannot read {}", directory.display()))?;
     override_environment(&mut config, &request.env);
+    confine::reset_inherited_settings(&config)?;
+    confine::chown_pipes(files.as_slice().iter().map(AsFd::as_fd), &config, &plan)?;
     confine::set_app_armor_profile(&config)?;
     enter_container(directory, &config)?;
     confine::enter_working_directory(&config.process.cwd)?;
@@ -105,6 +107,8 @@ fn start(
             .stdin(next_file()?)
             .stdout(next_file()?)
             .stderr(next_file()?);
+        // In the process group of the node, `kill 0` would end the node.
+        kagero_system_calls::give_session(&mut command);
     }
     kagero_system_calls::kill_on_parent_exit(&mut command);
     confine::confine(&config)?;

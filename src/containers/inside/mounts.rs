@@ -1,39 +1,30 @@
-//! Mounts kernel file systems, devices and volumes into a container's root. The image itself is already mounted.
+//! Mounts kernel file systems and volumes into a container's root. The image itself is already mounted.
 //!
 //! Mount points are resolved below the container's root and held open while they are used, so that neither a link in
 //! the image nor another container can redirect a mount (CVE-2025-31133, CVE-2025-52565).
 
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use kagero_system_calls::{MountChange, change_mount};
-use rustix::fs::{Gid, Mode, OFlags, ResolveFlags, Uid, openat2};
+use rustix::fs::{AtFlags, Gid, Mode, OFlags, ResolveFlags, Uid, chownat};
 use rustix::io::Errno;
 use rustix::mount::{
-    FsMountFlags, FsOpenFlags, MountAttrFlags, UnmountFlags, fsconfig_create, fsconfig_set_flag,
-    fsconfig_set_string, fsmount, fsopen, unmount,
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MountPropagationFlags, UnmountFlags,
+    fsconfig_create, fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, mount_change,
+    unmount,
 };
 use rustix::process::{DumpableBehavior, getegid, geteuid, set_dumpable_behavior};
 use rustix::thread::{capabilities, set_capabilities, set_thread_res_gid, set_thread_res_uid};
 
-use super::root::{attach, clone_tree, is_directory, open_path};
-use super::{Context, Failure};
-use crate::bundle::Plan;
-use crate::config::VOLUMES_DIR;
+use super::root::{attach, clone_tree, is_directory, open_path, open_within};
+use super::{Context, Failure, cgroups, dev};
+use crate::bundle::{Plan, UPPER};
+use crate::config::{REPLACEABLE_PROC_FILES, VOLUMES_DIR};
 use crate::oci::{Config, Mount};
 
-/// The devices in every container.
-const DEVICES: [&str; 6] = ["full", "null", "random", "tty", "urandom", "zero"];
-/// The symbolic links in `/dev`, as (name, target).
-const DEV_LINKS: [(&str, &str); 5] = [
-    ("fd", "/proc/self/fd"),
-    ("ptmx", "pts/ptmx"),
-    ("stderr", "/proc/self/fd/2"),
-    ("stdin", "/proc/self/fd/0"),
-    ("stdout", "/proc/self/fd/1"),
-];
 /// The maximum number of dangling symbolic links that [`open_or_create`] follows in a row. The kernel has the same
 /// limit for symbolic links.
 const DANGLING_LINKS_MAX: u32 = 40;
@@ -42,7 +33,7 @@ const PROC_MAGIC: u64 = 0x9fa0;
 
 /// What to create if a mount point is missing.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum CreateIfMissing {
+pub(super) enum CreateIfMissing {
     Nothing,
     File,
     Directory,
@@ -74,7 +65,7 @@ fn as_owner_of(root: &OwnedFd, create: impl FnOnce() -> Result<(), Errno>) -> Re
 
 /// Opens a path in the container, resolving links within the container's root. Creates missing files and directories,
 /// including the targets of dangling links.
-fn open_or_create(
+pub(super) fn open_or_create(
     root: &OwnedFd,
     path: &str,
     create: CreateIfMissing,
@@ -83,8 +74,7 @@ fn open_or_create(
     let mut path = path.trim_matches('/').to_owned();
     for _ in 0..DANGLING_LINKS_MAX {
         let relative_path = if path.is_empty() { "." } else { &path };
-        let flags = OFlags::PATH | OFlags::CLOEXEC;
-        match openat2(root, relative_path, flags, Mode::empty(), resolve) {
+        match open_within(root, Path::new(relative_path), resolve) {
             Err(Errno::NOENT) if create != CreateIfMissing::Nothing => {}
             opened => return opened,
         }
@@ -134,7 +124,7 @@ fn open_mount_point(
         }
         opened => opened?,
     };
-    if is_proc(rustix::fs::fstatfs(&mount_point)?) {
+    if is_proc(rustix::fs::fstatfs(&mount_point)?) && !REPLACEABLE_PROC_FILES.contains(&path) {
         return Err(io::Error::other("it is inside /proc"));
     }
     Ok(mount_point)
@@ -145,7 +135,7 @@ fn is_proc(file_system: rustix::fs::StatFs) -> bool {
 }
 
 /// The flags for resolving a path so that links in the image cannot lead out of the container's root.
-fn within_root() -> ResolveFlags {
+pub(super) fn within_root() -> ResolveFlags {
     ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS
 }
 
@@ -160,12 +150,9 @@ pub(super) fn mount_all(
     for mount in &config.mounts {
         let error_context = || format!("cannot mount {} ({})", mount.destination, mount.kind);
         match mount.kind.as_str() {
-            // Pass no user namespace for an image volume: its file owners were mapped when its layers were mounted.
-            "bind" if is_image_volume(config, plan, mount) => {
-                bind_mount(root, mount, None).context(error_context)?;
-            }
-            "bind" => bind_mount(root, mount, user_namespace).context(error_context)?,
-            "cgroup" => mount_cgroups(root, mount).context(error_context)?,
+            "bind" if is_from_image(config, plan, mount) => bind_mount(root, mount, None)?,
+            "bind" => bind_mount(root, mount, user_namespace)?,
+            "cgroup" => cgroups::mount(root, config, mount).context(error_context)?,
             kind => {
                 let detached_mount =
                     new_file_system(kind, mount, plan.root_user).context(error_context)?;
@@ -185,9 +172,8 @@ pub(super) fn mount_all(
                     within_root() | link_flags,
                 );
                 attach(detached_mount, target.context(error_context)?).context(error_context)?;
-                // Create the devices now. Later, a volume may cover `/dev`, and they would be created in the volume.
                 if kind == "tmpfs" && mount.destination == "/dev" {
-                    populate_dev(root).context(|| "cannot make /dev".to_owned())?;
+                    dev::populate(root, plan).context(|| "cannot make /dev".to_owned())?;
                 }
             }
         }
@@ -198,7 +184,12 @@ pub(super) fn mount_all(
         CreateIfMissing::Directory,
         within_root(),
     )
-    .context(|| format!("cannot make the working directory {:?}", config.process.cwd))?;
+    .map_err(|error| {
+        let path = &config.process.cwd;
+        Failure::Command(format!(
+            "cannot make the working directory {path:?}: {error}"
+        ))
+    })?;
     mask_paths(root, config).context(|| "cannot hide the kernel's files".to_owned())?;
     if config.root.readonly {
         let read_only = MountChange {
@@ -210,17 +201,21 @@ pub(super) fn mount_all(
     Ok(())
 }
 
-/// Whether a mount is an image volume.
-fn is_image_volume(config: &Config, plan: &Plan, mount: &Mount) -> bool {
-    let volumes_dir = config.root.path.with_file_name(VOLUMES_DIR);
-    let mut images = plan.images.iter();
-    images.any(|image| mount.source == volumes_dir.join(image.number.to_string()))
+/// Whether a mount shows files of an image, whose owners were mapped when the image's layers were mounted.
+fn is_from_image(config: &Config, plan: &Plan, mount: &Mount) -> bool {
+    let images = plan.images.iter().map(|one| (VOLUMES_DIR, one.number));
+    let copies = plan.copies.iter().map(|one| (UPPER, one.number));
+    images.chain(copies).any(|(name, number)| {
+        let directory = config.root.path.with_file_name(name);
+        mount.source == directory.join(number.to_string())
+    })
 }
 
 /// Creates a kernel file system, such as `proc` or `tmpfs`, and returns its detached mount. `mount.options` are those
 /// of mount(8). `root_uid` is the host uid of root in the container.
-fn new_file_system(kind: &str, mount: &Mount, root_uid: u32) -> io::Result<OwnedFd> {
+pub(super) fn new_file_system(kind: &str, mount: &Mount, root_uid: u32) -> io::Result<OwnedFd> {
     let fs_context = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
+    fsconfig_set_string(&fs_context, "source", &mount.source)?;
     let mut attributes = MountAttrFlags::empty();
     for option in &mount.options {
         match option.as_str() {
@@ -244,135 +239,74 @@ fn new_file_system(kind: &str, mount: &Mount, root_uid: u32) -> io::Result<Owned
         // The container's root user owns the tmpfs.
         fsconfig_set_string(&fs_context, "uid", root_uid.to_string())?;
         fsconfig_set_string(&fs_context, "gid", root_uid.to_string())?;
-        if mount.destination == "/dev" {
-            attributes |= MountAttrFlags::MOUNT_ATTR_NODEV;
-        }
     }
     fsconfig_create(&fs_context)?;
-    Ok(fsmount(
-        &fs_context,
-        FsMountFlags::FSMOUNT_CLOEXEC,
-        attributes,
-    )?)
+    let detached_mount = fsmount(&fs_context, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?;
+    if root_uid != 0 && matches!(kind, "devpts" | "mqueue") {
+        // These have no option for the owner of their top directory.
+        let (uid, gid) = (Uid::from_raw(root_uid), Gid::from_raw(root_uid));
+        chownat(
+            &detached_mount,
+            "",
+            Some(uid),
+            Some(gid),
+            AtFlags::EMPTY_PATH,
+        )?;
+    }
+    Ok(detached_mount)
 }
 
 /// Mounts a file or directory of the host.
-fn bind_mount(root: &OwnedFd, mount: &Mount, user_namespace: Option<&OwnedFd>) -> io::Result<()> {
+fn bind_mount(
+    root: &OwnedFd,
+    mount: &Mount,
+    user_namespace: Option<&OwnedFd>,
+) -> Result<(), Failure> {
+    let error_context = || format!("cannot mount {} (bind)", mount.destination);
+    let tree = clone_source(mount, user_namespace).context(error_context)?;
+    let create = if is_directory(&tree).context(error_context)? {
+        CreateIfMissing::Directory
+    } else {
+        CreateIfMissing::File
+    };
+    let target = open_mount_point(root, &mount.destination, create, within_root());
+    let attached = target.and_then(|target| Ok(attach(tree, target)?));
+    attached.map_err(|error| Failure::Command(format!("{}: {error}", error_context())))
+}
+
+/// Clones the source of a bind mount, and applies the mount's options.
+fn clone_source(mount: &Mount, user_namespace: Option<&OwnedFd>) -> io::Result<OwnedFd> {
     let has_option = |name: &str| mount.options.iter().any(|option| option == name);
     let recursive = has_option("rbind");
     let tree = clone_tree(&mount.source, recursive)?;
+    let propagation = if has_option("rshared") {
+        // The source was prepared in the old root. Unmounting that must not reach the host's mounts below the source.
+        let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
+        mount_change(&mount.source, private)?;
+        MountPropagationFlags::SHARED
+    } else if has_option("rslave") {
+        MountPropagationFlags::DOWNSTREAM
+    } else {
+        MountPropagationFlags::PRIVATE
+    };
     let change = MountChange {
         read_only: has_option("ro"),
         no_devices: has_option("nodev"),
         no_set_user_id: has_option("nosuid"),
         no_execute: has_option("noexec"),
         idmap_namespace: user_namespace.map(AsFd::as_fd),
+        propagation: Some(propagation),
         recursive,
     };
-    change_mount(tree.as_fd(), change)?;
-    let create = if is_directory(&tree)? {
-        CreateIfMissing::Directory
-    } else {
-        CreateIfMissing::File
-    };
-    let target = open_mount_point(root, &mount.destination, create, within_root())?;
-    Ok(attach(tree, target)?)
-}
-
-/// Mounts the container's own cgroups, where programs read their limits.
-fn mount_cgroups(root: &OwnedFd, mount: &Mount) -> io::Result<()> {
-    let target = open_or_create(
-        root,
-        &mount.destination,
-        CreateIfMissing::Directory,
-        within_root(),
-    )?;
-    let new_mount = |kind: &str, options: &[&str]| {
-        let all_options = mount
-            .options
-            .iter()
-            .cloned()
-            .chain(options.iter().map(|&option| option.to_owned()));
-        let mount = Mount {
-            options: all_options.collect(),
-            ..mount.clone()
-        };
-        new_file_system(kind, &mount, 0)
-    };
-    if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
-        return Ok(attach(new_mount("cgroup2", &[])?, target)?);
-    }
-    // cgroup v1: create a directory for each controller, with the same name as on the host.
-    let tmpfs_mount = Mount {
-        options: ["nosuid", "nodev", "noexec", "mode=755"]
-            .map(str::to_owned)
-            .to_vec(),
-        ..mount.clone()
-    };
-    let tmpfs = new_file_system("tmpfs", &tmpfs_mount, 0)?;
-    for controller in ["cpu", "cpuacct", "memory", "pids"] {
-        rustix::fs::mkdirat(&tmpfs, controller, Mode::from(0o755))?;
-    }
-    attach(&tmpfs, target)?;
-    for controller in ["cpu", "cpuacct", "memory", "pids"] {
-        let mount_point = openat2(
-            &tmpfs,
-            controller,
-            OFlags::PATH | OFlags::CLOEXEC,
-            Mode::empty(),
-            within_root(),
-        )?;
-        match new_mount("cgroup", &[controller]) {
-            Ok(tree) => attach(tree, mount_point)?,
-            // Skip a controller that the host has mounted together with another one, as in `cpu,cpuacct`.
-            Err(error) if error.raw_os_error() == Some(Errno::BUSY.raw_os_error()) => {}
-            Err(error) => return Err(error),
+    match change_mount(tree.as_fd(), change) {
+        Err(error) if user_namespace.is_some() && error.kind() == io::ErrorKind::InvalidInput => {
+            Err(io::Error::other(
+                "its file system cannot map owners into a user namespace, as NFS, SMB and most FUSE cannot: set hostUsers: \
+                 true in the pod",
+            ))
         }
+        changed => changed.map(|()| tree),
     }
-    change_mount(
-        tmpfs.as_fd(),
-        MountChange {
-            read_only: true,
-            ..MountChange::default()
-        },
-    )
-}
-
-/// Returns a read-only mount of a host device. The device can still be read and written, but `chmod` and `chown` fail.
-fn clone_host_device(name: &str) -> io::Result<OwnedFd> {
-    let recursive = false;
-    let device = clone_tree(&Path::new("/dev").join(name), recursive)?;
-    let change = MountChange {
-        read_only: true,
-        no_set_user_id: true,
-        no_execute: true,
-        ..MountChange::default()
-    };
-    change_mount(device.as_fd(), change)?;
-    Ok(device)
-}
-
-/// Opens `/dev/null` as a container's standard input, through a read-only mount. If the host's writable mount were
-/// used, root in the container could change the device's mode and owner through `/proc/self/fd/0`.
-pub(crate) fn open_null_input() -> io::Result<OwnedFd> {
-    let device = clone_host_device("null")?;
-    let opened = fs::File::open(format!("/proc/self/fd/{}", device.as_raw_fd()))?;
-    Ok(opened.into())
-}
-
-/// Fills an empty `/dev`.
-fn populate_dev(root: &OwnedFd) -> io::Result<()> {
-    let dev = open_or_create(root, "dev", CreateIfMissing::Nothing, within_root())?;
-    for name in DEVICES {
-        attach(
-            clone_host_device(name)?,
-            open_or_create(&dev, name, CreateIfMissing::File, within_root())?,
-        )?;
-    }
-    for (name, target) in DEV_LINKS {
-        rustix::fs::symlinkat(target, &dev, name)?;
-    }
-    Ok(())
 }
 
 /// Mounts over the masked paths, which a container must not read.
@@ -385,7 +319,7 @@ fn mask_paths(root: &OwnedFd, config: &Config) -> io::Result<()> {
         };
         let masking_mount = if is_directory(&masked_path)? {
             let fs_context = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
-            fsconfig_set_string(&fs_context, "size", "0")?;
+            fsconfig_set_string(&fs_context, "source", "tmpfs")?;
             fsconfig_create(&fs_context)?;
             fsmount(
                 &fs_context,
@@ -393,7 +327,7 @@ fn mask_paths(root: &OwnedFd, config: &Config) -> io::Result<()> {
                 MountAttrFlags::MOUNT_ATTR_RDONLY,
             )?
         } else {
-            clone_host_device("null")?
+            dev::clone_host_device(Path::new("/dev/null"))?
         };
         attach(masking_mount, masked_path)?;
     }

@@ -15,12 +15,15 @@ use rustix::mount::{
     open_tree,
 };
 
-use super::{Context, Failure};
-use crate::bundle::{ImageVolume, LAYERS, Plan, UPPER, WORK};
+use super::{Context, Failure, copy};
+use crate::bundle::{ImageVolume, LAYERS, Plan, SubPathVolume, TOP_LAYER, UPPER, WORK};
 use crate::config::{ROOTFS_DIR, VOLUMES_DIR};
 
 /// The maximum number of bytes that are read from a file of an image, such as `/etc/passwd`.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// The kernel gives up a confined lookup through `..`, as in the link `/var/run -> ../run`, if anything on the machine
+/// is mounted or renamed meanwhile. That is common while many pods start.
+const LOOKUP_TRIES_MAX: usize = 1_000;
 
 /// Clones a mount without attaching it. If `recursive` is true, the mounts below it are cloned too.
 pub(crate) fn clone_tree(path: &Path, recursive: bool) -> Result<OwnedFd, Errno> {
@@ -40,6 +43,19 @@ pub(crate) fn open_path(path: &Path) -> Result<OwnedFd, Errno> {
     rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
 }
 
+/// Like [`open_path`], for a path that `resolve` keeps within `directory`.
+pub(super) fn open_within(
+    directory: impl AsFd,
+    path: &Path,
+    resolve: ResolveFlags,
+) -> Result<OwnedFd, Errno> {
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    let tries =
+        (0..LOOKUP_TRIES_MAX).map(|_| openat2(&directory, path, flags, Mode::empty(), resolve));
+    let mut answers = tries.filter(|opened| !matches!(opened, Err(Errno::AGAIN)));
+    answers.next().unwrap_or(Err(Errno::AGAIN))
+}
+
 /// Mounts the root and the volumes that `plan` lists. The mount points are in `directory`, the container's directory.
 /// These mounts exist only in this process's mount namespace and vanish with the container's last process. Returns the
 /// opened root.
@@ -48,6 +64,9 @@ pub(super) fn mount(
     plan: &Plan,
     user_namespace: Option<&OwnedFd>,
 ) -> Result<OwnedFd, Failure> {
+    // Only a clone that is made before the next step passes mounts back to the host.
+    let (shared, others): (Vec<_>, Vec<_>) = plan.volumes.iter().partition(|one| one.is_shared);
+    let shared_trees: Vec<_> = shared.iter().map(|one| clone_volume(one)).collect();
     mount_change(
         "/",
         MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC,
@@ -71,14 +90,10 @@ pub(super) fn mount(
         .collect();
     // The writable layer is deleted with the container, so it never needs to be synced to disk (`volatile`).
     let options = format!(
-        "lowerdir={},upperdir=../{UPPER},workdir=../{WORK},volatile",
+        "lowerdir={},upperdir=../{TOP_LAYER},workdir=../{WORK},volatile",
         lower_dirs.join(":")
     );
-    let flags = if plan.devices {
-        MountFlags::empty()
-    } else {
-        MountFlags::NODEV
-    };
+    let flags = MountFlags::empty();
     mount_overlay(LAYERS, Path::new(ROOTFS_DIR), flags, options).context(|| {
         let layer_count = plan.layers.len();
         format!(
@@ -87,12 +102,11 @@ pub(super) fn mount(
             directory.display()
         )
     })?;
-    for volume in &plan.volumes {
+    let other_trees = others.iter().map(|one| (one, clone_volume(one)));
+    for (volume, tree) in shared.iter().zip(shared_trees).chain(other_trees) {
         let target = Path::new(VOLUMES_DIR).join(volume.number.to_string());
-        let display_path = || volume.directory.join(&volume.path).display().to_string();
-        let source = open_beneath(&volume.directory, &volume.path)
-            .context(|| format!("cannot find {} within its volume", display_path()))?;
-        bind_to_new_path(&source, &target).context(|| format!("cannot show {}", display_path()))?;
+        attach_at_new_path(&tree?, &target)
+            .context(|| format!("cannot show {}", volume.directory.display()))?;
     }
     for image in &plan.images {
         mount_image(image, user_namespace).context(|| {
@@ -102,7 +116,26 @@ pub(super) fn mount(
             )
         })?;
     }
-    open_path(Path::new(ROOTFS_DIR)).context(|| "cannot open the root".to_owned())
+    let root = open_path(Path::new(ROOTFS_DIR)).context(|| "cannot open the root".to_owned())?;
+    for volume in &plan.copies {
+        let target = Path::new(UPPER).join(volume.number.to_string());
+        copy::from_image(&root, &volume.path, &target)
+            .context(|| format!("cannot copy the image's VOLUME {}", volume.path.display()))?;
+    }
+    Ok(root)
+}
+
+/// Clones the mounts at a volume's path.
+fn clone_volume(volume: &SubPathVolume) -> Result<OwnedFd, Failure> {
+    let source = if volume.path.as_os_str().is_empty() {
+        open_path(&volume.directory)
+    } else {
+        open_beneath(&volume.directory, &volume.path)
+    };
+    source.and_then(|source| clone_opened(&source)).context(|| {
+        let path = volume.directory.join(&volume.path);
+        format!("cannot find {} within its volume", path.display())
+    })
 }
 
 /// Mounts an overlay. The paths in its options are relative to `base_dir`, to keep them short. The kernel accepts at
@@ -156,8 +189,8 @@ fn mount_image(image: &ImageVolume, user_namespace: Option<&OwnedFd>) -> std::io
     let flags = MountFlags::NODEV | MountFlags::RDONLY;
     mount_overlay(VOLUMES_DIR, &overlay_path, flags, options)?;
     let source = open_beneath(&overlay_path, &Path::new(".").join(&image.path))?;
-    bind_to_new_path(
-        &source,
+    attach_at_new_path(
+        &clone_opened(&source)?,
         &Path::new(VOLUMES_DIR).join(image.number.to_string()),
     )
 }
@@ -166,23 +199,21 @@ fn mount_image(image: &ImageVolume, user_namespace: Option<&OwnedFd>) -> std::io
 fn open_beneath(directory: &Path, path: &Path) -> Result<OwnedFd, Errno> {
     let directory = open_path(directory)?;
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    openat2(
-        directory,
-        path,
-        OFlags::PATH | OFlags::CLOEXEC,
-        Mode::empty(),
-        resolve,
-    )
+    open_within(directory, path, resolve)
 }
 
-/// Creates the mount point `target`, and bind-mounts an open file or directory on it.
-fn bind_to_new_path(source: &OwnedFd, target: &Path) -> std::io::Result<()> {
+/// Like [`clone_tree`], for an open file or directory, with the mounts below it.
+fn clone_opened(source: &OwnedFd) -> Result<OwnedFd, Errno> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH
         | OpenTreeFlags::AT_RECURSIVE;
-    let tree = open_tree(source, "", flags)?;
-    if is_directory(source)? {
+    open_tree(source, "", flags)
+}
+
+/// Creates the mount point `target`, and attaches a cloned file or directory to it.
+fn attach_at_new_path(tree: &OwnedFd, target: &Path) -> std::io::Result<()> {
+    if is_directory(tree)? {
         fs::create_dir_all(target)?;
     } else {
         fs::write(target, "")?;
@@ -200,9 +231,8 @@ pub(super) fn is_directory(file: impl AsFd) -> Result<bool, Errno> {
 /// that contains or deletes the file determines the result. Links are followed within one layer only.
 pub(crate) fn read_image_file(layers: &[PathBuf], path: &str) -> std::io::Result<String> {
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    let flags = OFlags::PATH | OFlags::CLOEXEC;
     for layer in layers.iter().rev() {
-        let path_fd = match openat2(open_path(layer)?, path, flags, Mode::empty(), resolve) {
+        let path_fd = match open_within(open_path(layer)?, Path::new(path), resolve) {
             Ok(path_fd) => path_fd,
             Err(Errno::NOENT | Errno::NOTDIR) => continue,
             Err(error) => return Err(error.into()),

@@ -35,11 +35,10 @@ pub(super) fn open(owner: u32, id_offset: u32) -> io::Result<(OwnedFd, OwnedFd)>
 }
 
 /// Creates a terminal and makes it this process's controlling terminal and its standard input, output and error. Sends
-/// the master side to the keeper, the parent process of all containers.
+/// the master side to the keeper, the parent process of all containers. This process must lead a session.
 pub(super) fn make_controlling(owner: u32, id_offset: u32, keeper: &Wire) -> Result<(), Failure> {
     let set_up = || -> io::Result<()> {
         let (master, slave) = open(owner, id_offset)?;
-        rustix::process::setsid()?;
         rustix::process::ioctl_tiocsctty(&slave)?;
         rustix::stdio::dup2_stdin(&slave)?;
         rustix::stdio::dup2_stdout(&slave)?;

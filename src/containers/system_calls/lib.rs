@@ -8,6 +8,7 @@ use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use rustix::mount::MountPropagationFlags;
 use rustix::thread::UnshareFlags;
 
 /// The first file descriptor that is not standard input, output or error.
@@ -172,6 +173,8 @@ pub struct MountChange<'a> {
     pub no_execute: bool,
     /// File owners are mapped through this user namespace. This can be set only before the mount is attached.
     pub idmap_namespace: Option<BorrowedFd<'a>>,
+    /// Its new propagation type: private, downstream (slave) or shared. `None` keeps the type.
+    pub propagation: Option<MountPropagationFlags>,
     /// The mounts below it change too.
     pub recursive: bool,
 }
@@ -186,7 +189,7 @@ pub fn change_mount(mount: BorrowedFd<'_>, change: MountChange<'_>) -> io::Resul
             | flag(change.no_execute, libc::MOUNT_ATTR_NOEXEC)
             | flag(change.idmap_namespace.is_some(), libc::MOUNT_ATTR_IDMAP),
         attr_clr: 0,
-        propagation: 0,
+        propagation: change.propagation.map_or(0, |kind| kind.bits().into()),
         userns_fd: change
             .idmap_namespace
             .map_or(0, |namespace| namespace.as_raw_fd().unsigned_abs().into()),
@@ -234,6 +237,30 @@ pub fn auto_reap_children() -> io::Result<()> {
     Ok(())
 }
 
+/// Gives every signal its default action. A signal that a process ignores stays ignored in the programs that it
+/// executes, and a shell cannot even trap it.
+pub fn reset_signals() {
+    /// The size of the kernel's `sigset_t` in bytes.
+    const SET_BYTES: usize = 8;
+    // The kernel's `struct sigaction` with the default action. The C library's function would refuse the two signals
+    // that the library reserves, and ignores in each process that it spawns.
+    let action = [0_u64; 4];
+    let no_old_action = std::ptr::null_mut::<u64>();
+    for signal in 1..=libc::SIGRTMAX() {
+        // SAFETY: the kernel only reads `action`, which outlives the call and names no handler. The call fails only for
+        // signals whose action cannot be changed.
+        unsafe {
+            libc::syscall(
+                libc::SYS_rt_sigaction,
+                signal,
+                action.as_ptr(),
+                no_old_action,
+                SET_BYTES,
+            )
+        };
+    }
+}
+
 /// Sends a signal to the process of a pidfd. Unlike rustix's function, this also sends real-time signals.
 pub fn send_signal(process: BorrowedFd<'_>, signal: i32) -> io::Result<()> {
     let (details, flags) = (std::ptr::null::<libc::siginfo_t>(), 0);
@@ -258,6 +285,14 @@ pub fn give_terminal(command: &mut Command) {
             rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())?;
             Ok(())
         });
+    }
+}
+
+/// Makes the command start a new session, without a controlling terminal.
+pub fn give_session(command: &mut Command) {
+    // SAFETY: between fork and exec, the closure only makes one system call and allocates nothing.
+    unsafe {
+        command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?));
     }
 }
 

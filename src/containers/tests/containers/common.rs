@@ -17,12 +17,15 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use kagero_containers::{
-    ContainerDescription, Containers, ExecDescription, Exit, ImageConfig, Output, Settings,
-    StartError, State,
+    ContainerDescription, Containers, ExecDescription, Exit, ImageConfig, Output,
+    SandboxDescription, Settings, StartError, State,
 };
 use tempfile::TempDir;
 
 pub const TIMEOUT: Duration = Duration::from_secs(20);
+/// The values for the `read_only` argument of [`kagero_containers::Mount::new`].
+pub const READ_ONLY: bool = true;
+pub const WRITABLE: bool = false;
 
 pub struct Node {
     /// `None` only while the node is being dropped.
@@ -196,5 +199,28 @@ pub fn shell(script: &str) -> ContainerDescription {
     ContainerDescription {
         command: ["/bin/sh", "-c", script].map(str::to_owned).to_vec(),
         ..ContainerDescription::default()
+    }
+}
+
+/// Runs `check` without a user namespace and with one. Its second argument describes a container that runs `script`.
+pub fn with_and_without_user_namespace(script: &str, check: impl Fn(&Node, ContainerDescription)) {
+    for first_host_id in [None, Some(300_000)] {
+        let node = Node::new();
+        let description = SandboxDescription {
+            first_host_id,
+            id_count: 65_536,
+            ..SandboxDescription::default()
+        };
+        let sandbox = node
+            .containers()
+            .create_sandbox("pod", &description)
+            .unwrap();
+        check(
+            &node,
+            ContainerDescription {
+                namespaces: sandbox.namespaces(),
+                ..shell(script)
+            },
+        );
     }
 }

@@ -117,6 +117,30 @@ fn memory_and_process_limits_are_enforced_with_cgroup_v2() {
     assert_eq!(read_cgroup_file(&node, "modest/cpu.max"), "50000 100000");
 }
 
+#[test]
+#[ignore = "needs tests/tools/debian-kernel"]
+fn a_container_cannot_swap_and_is_killed_as_a_whole_with_cgroup_v2() {
+    let node = Node::new();
+    // Only `tail` exceeds the limit. Without `memory.oom.group`, the shell would go on.
+    let mut container =
+        shell("cat /sys/fs/cgroup/memory.swap.max; tail -n 1 /dev/zero; sleep 5; echo alive");
+    container.resources.memory_bytes = Some(16 << 20);
+    let (exit, output) = node.run("greedy", &container);
+    assert_eq!((exit.code, exit.out_of_memory), (Some(137), true));
+    assert!(
+        output.starts_with("0\n") && !output.contains("alive"),
+        "{output}"
+    );
+    let privileged = ContainerDescription {
+        privileged: true,
+        ..shell(
+            "cat /proc/self/cgroup; grep -x $$ /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/cgroup.procs",
+        )
+    };
+    let expected = format!("0::{}/privileged\n1\n", node.settings.cgroup);
+    assert_eq!(node.run("privileged", &privileged).1, expected);
+}
+
 /// The test uses the kernel's log (device 1:11) as the forbidden device.
 #[test]
 #[ignore = "needs tests/tools/debian-kernel"]

@@ -1,7 +1,6 @@
 //! Runs the same commands in a Docker container and in a Kagero container. The two outputs must be the same.
 //!
-//! Kagero is deliberately stricter in two ways, which this test does not compare. A container cannot open a device node
-//! that it has created, not even a copy of `/dev/null`. And `/sys/fs/cgroup` is read-only.
+//! Kagero is deliberately stricter in one way, which this test does not compare: `/sys/fs/cgroup` is read-only.
 
 use std::process::Command;
 

@@ -37,16 +37,13 @@ fn an_image_with_the_maximum_number_of_layers_can_be_mounted() {
             ..SandboxDescription::default()
         };
         let sandbox = node.containers().create_sandbox(id, &description).unwrap();
+        let image = MountSource::Image {
+            layers: node.layers.clone(),
+            path: PathBuf::new(),
+        };
         let container = ContainerDescription {
             namespaces: sandbox.namespaces(),
-            mounts: vec![Mount {
-                destination: "/volume".to_owned(),
-                source: MountSource::Image {
-                    layers: node.layers.clone(),
-                    path: PathBuf::new(),
-                },
-                read_only: true,
-            }],
+            mounts: vec![Mount::new("/volume", image, true)],
             ..shell("for root in / /volume; do ls $root/all | wc -l; cat $root/top; done")
         };
         // Each layer except the node's first two adds a file to `all`, and the highest layer provides `top`.
@@ -99,7 +96,7 @@ fn layers_may_be_on_an_overlay_but_the_writable_layer_may_not() {
 
 /// Simulates a kernel without overlayfs for this thread and its children: the mount fails with `ENODEV`. A seccomp
 /// filter cannot read the name of the file system, so this filter checks the mount flags instead. The overlay is the
-/// only mount whose flags are exactly `nodev`.
+/// only mount without flags.
 fn simulate_missing_overlayfs() {
     const LOAD: u16 = 0x20;
     const IF_EQUAL: u16 = 0x15;
@@ -118,7 +115,7 @@ fn simulate_missing_overlayfs() {
         (LOAD, 0, 0), // the number of the system call
         (IF_EQUAL, SYS_MOUNT, 3),
         (LOAD, FLAGS_OFFSET, 0),
-        (IF_EQUAL, MountFlags::NODEV.bits(), 1),
+        (IF_EQUAL, MountFlags::empty().bits(), 1),
         (RETURN, FAIL | Errno::NODEV.raw_os_error().unsigned_abs(), 0),
         (RETURN, ALLOW, 0),
     ];

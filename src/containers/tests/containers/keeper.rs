@@ -159,11 +159,11 @@ fn start_pod(containers: &Containers, layers: &[PathBuf]) {
     }
     let container = ContainerDescription {
         namespaces: sandbox.namespaces(),
-        mounts: vec![Mount {
-            destination: "/runs".to_owned(),
-            source: MountSource::Host(layers[0].with_file_name("runs")),
-            read_only: false,
-        }],
+        mounts: vec![Mount::new(
+            "/runs",
+            MountSource::Host(layers[0].with_file_name("runs")),
+            false,
+        )],
         ..shell("echo ran >>/runs; echo done; exit 7")
     };
     let image = ImageConfig::default();
@@ -256,7 +256,7 @@ fn an_agent_may_be_killed_at_any_step() {
 /// files. A container must get its own OOM score and its own limit of open files.
 #[test]
 fn a_container_does_not_inherit_the_keepers_score_and_limits() {
-    const SCRIPT: &str = "cat /proc/self/oom_score_adj; ulimit -n";
+    const SCRIPT: &str = "cat /proc/self/oom_score_adj; [ $(ulimit -n) -gt 2000 ] && echo more";
     let node = Node::new();
     let keeper = keeper_pid(&node);
     // Even root may lack the right to lower an OOM score, so give the keeper a higher score than the container.
@@ -264,7 +264,7 @@ fn a_container_does_not_inherit_the_keepers_score_and_limits() {
     fs::write(score_file, "900").unwrap();
     let open_files_limit = Rlimit {
         current: Some(2_000),
-        maximum: Some(2_000),
+        maximum: Some(4_000),
     };
     prlimit(Some(keeper), Resource::Nofile, open_files_limit).unwrap();
     let container = ContainerDescription {
@@ -272,8 +272,8 @@ fn a_container_does_not_inherit_the_keepers_score_and_limits() {
         ..shell(&format!("{SCRIPT}; exec sleep 100"))
     };
     node.start("web", &container);
-    node.wait_for_output("web", "800\n1024\n");
-    assert_eq!(node.exec("web", SCRIPT), "800\n1024\n");
+    node.wait_for_output("web", "800\nmore\n");
+    assert_eq!(node.exec("web", SCRIPT), "800\nmore\n");
 }
 
 fn keeper_pid(node: &Node) -> Pid {
@@ -297,11 +297,11 @@ fn containers_keep_running_when_the_keeper_is_killed() {
     fs::create_dir(&shared).unwrap();
     let script = "echo before; until [ -e /shared/go ]; do sleep 0.02; done; echo after; exit 5";
     let container = ContainerDescription {
-        mounts: vec![Mount {
-            destination: "/shared".to_owned(),
-            source: MountSource::Host(shared.clone()),
-            read_only: true,
-        }],
+        mounts: vec![Mount::new(
+            "/shared",
+            MountSource::Host(shared.clone()),
+            true,
+        )],
         ..shell(script)
     };
     node.start("lasting", &container);

@@ -12,5 +12,7 @@ mod host;
 mod keeper;
 mod life;
 mod limits;
+mod mounts;
 mod oci_runtime;
+mod view;
 mod walls;

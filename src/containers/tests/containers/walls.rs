@@ -8,19 +8,7 @@ use kagero_containers::{
     ContainerDescription, ExecDescription, ImageConfig, Mount, MountSource, SandboxDescription,
 };
 
-use crate::common::{Node, TIMEOUT, shell};
-
-/// The values for the `read_only` argument of [`mount_at`].
-const READ_ONLY: bool = true;
-const WRITABLE: bool = false;
-
-fn mount_at(destination: &str, source: MountSource, read_only: bool) -> Mount {
-    Mount {
-        destination: destination.to_owned(),
-        source,
-        read_only,
-    }
-}
+use crate::common::{Node, READ_ONLY, TIMEOUT, WRITABLE, shell, with_and_without_user_namespace};
 
 /// CVE-2024-21626: a container can escape through a leaked file descriptor of a host directory.
 #[test]
@@ -107,7 +95,7 @@ fn the_program_search_uses_the_containers_capabilities() {
     let without_capability = |dropped: &str| ContainerDescription {
         command: vec!["/closed/true".to_owned()],
         capabilities_drop: vec![dropped.to_owned()],
-        mounts: vec![mount_at(
+        mounts: vec![Mount::new(
             "/closed",
             MountSource::Host(forbidden_dir.clone()),
             READ_ONLY,
@@ -132,8 +120,9 @@ fn a_container_cannot_change_the_host() {
     let node = Node::new();
     let before = fs::metadata("/dev/full").unwrap();
     let attempts = [
-        "chmod 777 /dev/full",
-        "chown 1000 /dev/null",
+        // The container's device files are its own. The host's are checked below.
+        "chmod 777 /dev/full; chown 1000 /dev/full; false",
+        "chmod 666 /proc/keys",
         "echo b >/proc/sysrq-trigger",
         "echo 1 >/proc/sys/kernel/panic",
         "echo x >/proc/sys/kernel/core_pattern",
@@ -145,6 +134,8 @@ fn a_container_cannot_change_the_host() {
         "mknod /tmp/disk b 254 0 && head -c 1 /tmp/disk",
         "mknod /dev/disk b 254 0 && head -c 1 /dev/disk",
         "mknod /dev/shm/disk b 254 0 && head -c 1 /dev/shm/disk",
+        "mknod /tmp/log c 1 11 && : >/tmp/log",
+        "mknod /dev/log c 1 11 && : >/dev/log",
         "unshare -U true",
         "hostname other",
         "ls /proc/1/root/etc/shadow",
@@ -205,6 +196,17 @@ fn a_container_that_can_mount_cannot_open_the_hosts_devices() {
     assert_eq!(output, "made\nopened\nwritten\n");
 }
 
+/// Process groups reach across pid namespaces, so `kill 0` must find only the container's own processes in its group.
+#[test]
+fn a_container_and_its_commands_lead_their_own_process_groups() {
+    let node = Node::new();
+    // The fifth and sixth fields are the process group and the session. They are 0 if they are outside the namespace.
+    let script = "[ \"$(cut -d ' ' -f 5,6 /proc/$$/stat)\" = \"$$ $$\" ] && echo own";
+    node.start("web", &shell(&format!("{script}; exec sleep 100")));
+    node.wait_for_output("web", "own\n");
+    assert_eq!(node.exec("web", script), "own\n");
+}
+
 /// CVE-2019-5736: a container that can write to `/proc/<pid>/exe` of the runtime controls the host.
 #[test]
 fn the_runtimes_program_cannot_be_written() {
@@ -239,8 +241,8 @@ fn image_links_cannot_redirect_mounts() {
     };
     let container = ContainerDescription {
         mounts: vec![
-            mount_at("/data", tmpfs(), WRITABLE),
-            mount_at("/up/tmp/../tmp/new", tmpfs(), WRITABLE),
+            Mount::new("/data", tmpfs(), WRITABLE),
+            Mount::new("/up/tmp/../tmp/new", tmpfs(), WRITABLE),
         ],
         ..shell("echo x >/data/x; echo x >/tmp/new/x; mount | grep -c 'size=1024k'")
     };
@@ -249,7 +251,7 @@ fn image_links_cannot_redirect_mounts() {
     assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
     symlink("/proc/sys", node.layers[2].join("kernel")).unwrap();
     let container = ContainerDescription {
-        mounts: vec![mount_at("/kernel", tmpfs(), WRITABLE)],
+        mounts: vec![Mount::new("/kernel", tmpfs(), WRITABLE)],
         ..shell("true")
     };
     let failed = node.try_start("kernel", &ImageConfig::default(), &container);
@@ -285,7 +287,7 @@ fn a_sub_path_cannot_leave_its_volume() {
         path: path.into(),
     };
     let with_sub_path = |path: &str| ContainerDescription {
-        mounts: vec![mount_at("/logs", sub_path(path), READ_ONLY)],
+        mounts: vec![Mount::new("/logs", sub_path(path), READ_ONLY)],
         ..shell("cat /logs/file; touch /logs/new 2>/dev/null || echo read-only")
     };
     let (_, output) = node.run("good", &with_sub_path("logs/today"));
@@ -331,7 +333,7 @@ fn an_image_volume_is_read_only_and_not_executable() {
             path: path.into(),
         };
         ContainerDescription {
-            mounts: vec![mount_at("/v", source, WRITABLE)],
+            mounts: vec![Mount::new("/v", source, WRITABLE)],
             ..shell(script)
         }
     };
@@ -375,7 +377,7 @@ fn no_devices_are_created_in_a_volume_at_dev() {
     fs::write(volume.join("own"), "").unwrap();
     for id in ["first", "again"] {
         let container = ContainerDescription {
-            mounts: vec![mount_at(
+            mounts: vec![Mount::new(
                 "/dev",
                 MountSource::Host(volume.clone()),
                 WRITABLE,
@@ -404,7 +406,7 @@ fn creating_a_terminal_follows_no_links() {
     fs::create_dir(&volume).unwrap();
     let with_volume = |destination: &str, script: &str| ContainerDescription {
         namespaces: sandbox.namespaces(),
-        mounts: vec![mount_at(
+        mounts: vec![Mount::new(
             destination,
             MountSource::Host(volume.clone()),
             WRITABLE,
@@ -424,7 +426,7 @@ fn creating_a_terminal_follows_no_links() {
 }
 
 #[test]
-fn a_user_namespace_refuses_unmapped_ids_and_privileged_containers() {
+fn a_user_namespace_refuses_unmapped_ids() {
     let node = Node::new();
     let description = SandboxDescription {
         first_host_id: Some(300_000),
@@ -435,21 +437,15 @@ fn a_user_namespace_refuses_unmapped_ids_and_privileged_containers() {
         .containers()
         .create_sandbox("own", &description)
         .unwrap();
-    let as_user = |user: &str, privileged| ContainerDescription {
+    let as_user = |user: &str| ContainerDescription {
         namespaces: sandbox.namespaces(),
         user: Some(user.to_owned()),
-        privileged,
         ..shell("id -u")
     };
-    let (unprivileged, privileged) = (false, true);
-    assert_eq!(
-        node.run("last", &as_user("65535", unprivileged)).1,
-        "65535\n"
-    );
+    assert_eq!(node.run("last", &as_user("65535")).1, "65535\n");
     for (container, expected) in [
-        (as_user("65536", unprivileged), "user or group 65536"),
-        (as_user("0:70000", unprivileged), "user or group 70000"),
-        (as_user("0", privileged), "privileged container"),
+        (as_user("65536"), "user or group 65536"),
+        (as_user("0:70000"), "user or group 70000"),
     ] {
         let failed = node.try_start("bad", &ImageConfig::default(), &container);
         let output = failed.unwrap_err().to_string();
@@ -480,7 +476,7 @@ fn root_in_a_user_namespace_is_unprivileged_on_the_host() {
         echo x >/data/file; echo x >/tmp/file; echo x >/dev/null && echo ready; exec sleep 100";
     let container = ContainerDescription {
         namespaces: sandbox.namespaces(),
-        mounts: vec![mount_at(
+        mounts: vec![Mount::new(
             "/data",
             MountSource::Host(volume.clone()),
             WRITABLE,
@@ -520,75 +516,6 @@ fn root_in_a_user_namespace_is_unprivileged_on_the_host() {
     );
 }
 
-/// Runs `check` without a user namespace and with one. Its second argument describes a container that runs `script`.
-#[cfg(test)]
-fn with_and_without_user_namespace(script: &str, check: impl Fn(&Node, ContainerDescription)) {
-    for first_host_id in [None, Some(300_000)] {
-        let node = Node::new();
-        let description = SandboxDescription {
-            first_host_id,
-            id_count: 65_536,
-            ..SandboxDescription::default()
-        };
-        let sandbox = node
-            .containers()
-            .create_sandbox("pod", &description)
-            .unwrap();
-        check(
-            &node,
-            ContainerDescription {
-                namespaces: sandbox.namespaces(),
-                ..shell(script)
-            },
-        );
-    }
-}
-
-#[test]
-fn mounts_inside_a_volume_are_visible_in_any_order() {
-    let script = "cat /app/etc/app.conf; echo rows >/app/db/rows";
-    with_and_without_user_namespace(script, |node, mut container| {
-        for id in ["outer-first", "inner-first"] {
-            let [outer, inner] =
-                ["outer", "inner"].map(|name| node.directory.path().join(id).join(name));
-            fs::create_dir_all(&outer).unwrap();
-            fs::create_dir_all(&inner).unwrap();
-            // Root needs its capabilities to create a mount point in another user's volume.
-            std::os::unix::fs::chown(&outer, Some(1_000), Some(1_000)).unwrap();
-            fs::write(inner.join("key"), "mine\n").unwrap();
-            let file = MountSource::SubPath {
-                directory: inner.clone(),
-                path: "key".into(),
-            };
-            container.mounts = vec![
-                mount_at("/app//", MountSource::Host(outer.clone()), WRITABLE),
-                mount_at("/app/db", MountSource::Host(inner.clone()), WRITABLE),
-                mount_at("/app/etc/app.conf", file, READ_ONLY),
-            ];
-            if id == "inner-first" {
-                container.mounts.reverse();
-            }
-            assert_eq!(node.run(id, &container).1, "mine\n", "{id}");
-            assert_eq!(fs::read_to_string(inner.join("rows")).unwrap(), "rows\n");
-            assert_eq!(fs::metadata(outer.join("etc")).unwrap().uid(), 0);
-        }
-    });
-}
-
-#[test]
-fn created_directories_belong_to_the_containers_root() {
-    let script = "stat -c %u:%g . /srv /srv/app; touch out /srv/app/out; chown -R 1000:1000 /srv";
-    with_and_without_user_namespace(script, |node, mut container| {
-        container.working_dir = Some("/home/ann/work".to_owned());
-        container.mounts = vec![mount_at(
-            "/srv/app/data",
-            MountSource::Memory { bytes: None },
-            WRITABLE,
-        )];
-        assert_eq!(node.run("owner", &container).1, "0:0\n0:0\n0:0\n");
-    });
-}
-
 #[test]
 fn a_link_in_a_volume_cannot_lead_a_mount_point_to_the_host() {
     with_and_without_user_namespace("touch /v/link/new/file", |node, mut container| {
@@ -597,8 +524,8 @@ fn a_link_in_a_volume_cannot_lead_a_mount_point_to_the_host() {
         fs::create_dir(&outside).unwrap();
         symlink(&outside, volume.join("link")).unwrap();
         container.mounts = vec![
-            mount_at("/v", MountSource::Host(volume), WRITABLE),
-            mount_at("/v/link/new", MountSource::Memory { bytes: None }, WRITABLE),
+            Mount::new("/v", MountSource::Host(volume), WRITABLE),
+            Mount::new("/v/link/new", MountSource::Memory { bytes: None }, WRITABLE),
         ];
         assert_eq!(node.run("link", &container).0.code, Some(0));
         assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
@@ -613,8 +540,8 @@ fn a_mount_inside_a_read_only_volume_needs_an_existing_mount_point() {
         let volume = node.directory.path().join("volume");
         fs::create_dir(&volume).unwrap();
         container.mounts = vec![
-            mount_at("/v", MountSource::Host(volume.clone()), READ_ONLY),
-            mount_at("/v/inner", MountSource::Memory { bytes: None }, WRITABLE),
+            Mount::new("/v", MountSource::Host(volume.clone()), READ_ONLY),
+            Mount::new("/v/inner", MountSource::Memory { bytes: None }, WRITABLE),
         ];
         let refused = node.try_start("missing", &ImageConfig::default(), &container);
         let text = refused.unwrap_err().to_string();
