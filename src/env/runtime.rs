@@ -7,6 +7,7 @@
 
 mod freeze;
 mod spool;
+pub mod stats;
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
@@ -176,6 +177,14 @@ pub trait ContainerRuntime {
 
     /// The current usage of each pod. Pods without known usage are absent.
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError>;
+
+    /// Everything that the node's metrics say about running containers. Called only for a request.
+    async fn stats(&self) -> Result<stats::Stats, ListError> {
+        Ok(stats::Stats::from_usage(
+            self.list().await?,
+            &self.usage().await?,
+        ))
+    }
 }
 
 /// The directories and settings of a node's runtime. Each runtime ignores the options that do not apply to it.
@@ -198,6 +207,12 @@ pub struct RuntimeOptions {
     /// How much of the machine's memory is kept free from this node's pods, in bytes. Only the `kagero` runtime
     /// enforces this.
     pub reserved_memory_bytes: u64,
+    /// The directory, normally `/var/log`, in whose `pods` and `containers` the `kagero` runtime keeps logs. With `None`
+    /// they are in `data_dir`.
+    pub log_dir: Option<PathBuf>,
+    /// Whether the `kagero` runtime also gives user namespaces to pods that do not set `hostUsers`, if they need nothing
+    /// of the host. A sandbox that exists keeps what it has.
+    pub automatic_user_namespaces: bool,
 }
 
 /// The default of `--image-dir`.
@@ -214,6 +229,8 @@ impl RuntimeOptions {
             oci_runtime: None,
             over_ipv6: false,
             reserved_memory_bytes: 0,
+            log_dir: None,
+            automatic_user_namespaces: false,
         }
     }
 

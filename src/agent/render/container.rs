@@ -10,7 +10,7 @@ use kagero_resource::cache::pods::pod_level_resources;
 use kagero_resource::schema::quantity::Quantity;
 
 use super::super::types::{
-    Assignment, CPU_PERIOD_US, ContainerSpec, GRACE_DEFAULT, Limits, PodRef, PortMapping,
+    Assignment, CPU_PERIOD_US, ContainerSpec, GRACE_DEFAULT, Limits, Mount, PodRef, PortMapping,
     SandboxSpec, SharedLimits, USER_IDS_PER_POD, UserNamespaceMode,
 };
 use super::{ConfigError, Context, env, oom_score, volumes};
@@ -125,9 +125,8 @@ fn domain(spec: &PodSpec, namespace: &str) -> String {
     subdomain.map(full).unwrap_or_default()
 }
 
-/// Chooses the pod's user namespace from `hostUsers`. If `hostUsers` is unset, the pod gets its own user namespace
-/// unless it needs the host's (see [`needs_host_users`]). This differs from Kubernetes, where a pod without `hostUsers`
-/// never gets a user namespace.
+/// Chooses the pod's user namespace from `hostUsers`. If it is unset, the node decides, unless the pod needs the host's
+/// (see [`needs_host_users`]).
 fn user_namespace(spec: &PodSpec) -> UserNamespaceMode {
     match spec.host_users {
         Some(false) => UserNamespaceMode::Own,
@@ -218,6 +217,10 @@ fn render_with_budget(
     let security = container.security_context.clone().unwrap_or_default();
     let capabilities = security.capabilities.clone().unwrap_or_default();
     let pod_security = context.spec().security_context.as_ref();
+    let mut mounts = volumes::mounts(context, container, &environment.values, budget)?;
+    for mount in &mut mounts {
+        mount.target = absolute_path(&mount.target);
+    }
     Ok(ContainerSpec {
         pod: pod.clone(),
         sandbox_id: sandbox_id.to_owned(),
@@ -228,7 +231,8 @@ fn render_with_budget(
         command,
         args,
         working_dir: container.working_dir.clone().filter(|dir| !dir.is_empty()),
-        mounts: volumes::mounts(context, container, &environment.values, budget)?,
+        message_path: message_path(container, &mounts),
+        mounts,
         env: environment.into_pairs(),
         limits: limits(
             container.resources.as_ref(),
@@ -256,7 +260,6 @@ fn render_with_budget(
         stdin_once: container.stdin_once == Some(true),
         tty: container.tty == Some(true),
         grace_seconds: grace_seconds(context),
-        message_path: message_path(container),
         message_from_log: container.termination_message_policy.as_deref()
             == Some("FallbackToLogsOnError"),
     })
@@ -302,12 +305,25 @@ fn is_app_armor_unconfined(pod: &Pod, container: &Container) -> bool {
 }
 
 /// The container's termination message file; `None` if a volume is mounted at its path.
-fn message_path(container: &Container) -> Option<String> {
+fn message_path(container: &Container, mounts: &[Mount]) -> Option<String> {
     let path = container.termination_message_path.as_deref();
-    let path = path.unwrap_or(MESSAGE_PATH_DEFAULT);
-    let mut mounts = container.volume_mounts.iter().flatten();
-    let is_path_free = !path.is_empty() && mounts.all(|mount| mount.mount_path != path);
-    is_path_free.then(|| path.to_owned())
+    let path = absolute_path(path.unwrap_or(MESSAGE_PATH_DEFAULT));
+    let is_path_free = path != "/" && mounts.iter().all(|mount| mount.target != path);
+    is_path_free.then_some(path)
+}
+
+/// The one spelling of a path in a container: from the root, without `.`, `..` and needless slashes. The API accepts
+/// any spelling, and runtimes compare and sort mount points by their text.
+pub fn absolute_path(path: &str) -> String {
+    let mut names = Vec::new();
+    for name in path.split('/') {
+        match name {
+            "" | "." => {}
+            ".." => names.truncate(names.len().saturating_sub(1)),
+            name => names.push(name),
+        }
+    }
+    format!("/{}", names.join("/"))
 }
 
 /// The user as `uid[:gid]` or `:gid`. The container's own settings override the pod's.
@@ -387,7 +403,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_gets_a_user_namespace_unless_it_needs_the_users_of_the_host() {
+    fn a_pod_may_get_a_user_namespace_unless_it_needs_the_users_of_the_host() {
         use UserNamespaceMode::{Host, Own, OwnIfPossible};
         let with_pod_security = |security| json!({"securityContext": security});
         let with_container_security =
@@ -433,6 +449,13 @@ mod tests {
         ] {
             let pod_spec = serde_json::from_value(spec.clone()).unwrap();
             assert_eq!(user_namespace(&pod_spec), expected, "{spec}");
+        }
+    }
+
+    #[test]
+    fn every_spelling_of_a_path_becomes_the_same() {
+        for path in ["/a/b", "a/b", "//a//b/", "./a/./b/.", "/../a/c/../b"] {
+            assert_eq!(absolute_path(path), "/a/b", "{path}");
         }
     }
 

@@ -19,7 +19,9 @@ mod tests;
 
 pub use super::hash::{fingerprint, spec_hash};
 pub use check::{hook, probe};
-pub use container::{container, init_containers, is_sidecar, limits, main_containers, sandbox};
+pub use container::{
+    absolute_path, container, init_containers, is_sidecar, limits, main_containers, sandbox,
+};
 pub use volumes::volumes;
 
 use std::net::IpAddr;

@@ -4,7 +4,7 @@
 use k8s_openapi::api::core::v1::{Container, ResourceRequirements};
 use kagero_resource::schema::quantity::Quantity;
 
-use super::Context;
+use super::{Context, is_sidecar};
 
 /// The score for pods of the class `Guaranteed`. Kubernetes uses −997. Kagero uses a higher score, so that the kernel
 /// kills these pods before the node's own process, whose score is −900 (`deploy/kagero.service`).
@@ -28,9 +28,13 @@ pub(super) fn oom_score(context: &Context<'_>, container: &Container) -> i32 {
     if class == Some("BestEffort") {
         return BEST_EFFORT_SCORE;
     }
-    let container_request = memory_request(container.resources.as_ref());
+    let mut container_request = memory_request(container.resources.as_ref());
     let containers = spec.containers.iter();
     let requests = containers.map(|container| memory_request(container.resources.as_ref()));
+    if is_sidecar(container) {
+        // A sidecar must not be killed before the containers that it serves.
+        container_request = container_request.max(requests.clone().min().unwrap_or_default());
+    }
     let all_containers_request = requests.fold(0, u64::saturating_add);
     // If the pod requests more memory than its containers together, each container gets an equal share of the rest.
     let unassigned_bytes =

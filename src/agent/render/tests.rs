@@ -126,17 +126,19 @@ fn errors_for_missing_references_are_worded_as_in_the_kubelet() {
 
 #[test]
 fn volumes_render_to_files() {
-    let assignment = assignment(json!({"containers": [], "volumes": [
-        {"name": "all", "configMap": {"name": "cfg"}},
-        {"name": "one", "secret": {"secretName": "sec", "defaultMode": 256,
-                                   "items": [{"key": "password", "path": "db/pw"}]}},
-        {"name": "down", "downwardAPI": {"items": [{"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}}]}},
-        {"name": "mix", "projected": {"sources": [
-            {"configMap": {"name": "cfg", "items": [{"key": "mode", "path": "m", "mode": 384}]}},
-            {"secret": {"name": "none", "optional": true}}]}},
-        {"name": "scratch", "emptyDir": {"medium": "Memory"}},
-        {"name": "host", "hostPath": {"path": "/srv"}},
-    ]}));
+    let assignment = assignment(crate::tests::mounting_all(
+        json!({"containers": [], "volumes": [
+            {"name": "all", "configMap": {"name": "cfg"}},
+            {"name": "one", "secret": {"secretName": "sec", "defaultMode": 256,
+                                       "items": [{"key": "password", "path": "db/pw"}]}},
+            {"name": "down", "downwardAPI": {"items": [{"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}}]}},
+            {"name": "mix", "projected": {"sources": [
+                {"configMap": {"name": "cfg", "items": [{"key": "mode", "path": "m", "mode": 384}]}},
+                {"secret": {"name": "none", "optional": true}}]}},
+            {"name": "scratch", "emptyDir": {"medium": "Memory"}},
+            {"name": "host", "hostPath": {"path": "/srv"}},
+        ]}),
+    ));
     let node = node();
     let context = Context {
         assignment: &assignment,
@@ -179,8 +181,10 @@ fn volumes_render_to_files() {
 
 #[test]
 fn a_path_that_leaves_its_volume_is_refused() {
-    let assignment = assignment(json!({"containers": [], "volumes": [
-        {"name": "v", "configMap": {"name": "cfg", "items": [{"key": "mode", "path": "../x"}]}}]}));
+    let assignment = assignment(crate::tests::mounting_all(
+        json!({"containers": [], "volumes": [
+        {"name": "v", "configMap": {"name": "cfg", "items": [{"key": "mode", "path": "../x"}]}}]}),
+    ));
     let node = node();
     let context = Context {
         assignment: &assignment,
@@ -287,6 +291,7 @@ fn an_image_volume_is_mounted_by_image_name() {
         source: MountSource::Image("data:1".to_owned()),
         sub_path: "data".to_owned(),
         read_only: true,
+        propagation: crate::Propagation::None,
     };
     assert_eq!(render(spec.clone()).unwrap().mounts, [mount]);
     let assignment = assignment(spec);

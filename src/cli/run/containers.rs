@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
+use kagero_env::runtime::RuntimeOptions;
 use kagero_node::RegistryOptions;
 use url::Url;
 
@@ -28,9 +29,32 @@ pub struct ContainersArgs {
     /// with a compatible command line
     #[arg(long, env = "KAGERO_OCI_RUNTIME", value_name = "PATH")]
     pub oci_runtime: Option<PathBuf>,
+    /// With --runtime kagero: which pods get a user namespace, so that their root is not the machine's
+    #[arg(long, env = "KAGERO_USER_NAMESPACES", value_enum, value_name = "PODS", default_value_t = UserNamespaces::Requested)]
+    pub user_namespaces: UserNamespaces,
+}
+
+/// Values of `--user-namespaces`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum UserNamespaces {
+    /// Pods with `hostUsers: false`, as in Kubernetes
+    Requested,
+    /// Also pods without `hostUsers` that need nothing of the machine
+    Auto,
 }
 
 impl ContainersArgs {
+    /// The runtime options that these flags set. The caller replaces the others, such as the node's directories.
+    pub(super) fn runtime_options(&self) -> RuntimeOptions {
+        RuntimeOptions {
+            image_dir: self.image_dir.clone(),
+            registry_mirrors: mirrors_by_registry(&self.registry_mirrors),
+            oci_runtime: self.oci_runtime.clone(),
+            automatic_user_namespaces: self.user_namespaces == UserNamespaces::Auto,
+            ..RuntimeOptions::in_directory(Path::new(""))
+        }
+    }
+
     /// The options of the built-in registry; `None` without `--registry-port`.
     pub(super) fn registry(&self, data_dir: &Path) -> Option<RegistryOptions> {
         Some(RegistryOptions {
@@ -41,12 +65,15 @@ impl ContainersArgs {
 
     /// Checks that these flags can be used with `runtime`.
     pub(super) fn check(&self, runtime: RuntimeChoice) -> Result<(), String> {
-        let runtimes_without_mirrors = [RuntimeChoice::Docker, RuntimeChoice::Process];
-        if !self.registry_mirrors.is_empty() && runtimes_without_mirrors.contains(&runtime) {
+        let other_runtimes = [RuntimeChoice::Docker, RuntimeChoice::Process];
+        if !self.registry_mirrors.is_empty() && other_runtimes.contains(&runtime) {
             return Err(
                 "--registry-mirrors needs --runtime kagero. Docker has its own setting for them in /etc/docker/daemon.json"
                     .into(),
             );
+        }
+        if self.user_namespaces == UserNamespaces::Auto && other_runtimes.contains(&runtime) {
+            return Err("--user-namespaces auto needs --runtime kagero".into());
         }
         let Some(program) = &self.oci_runtime else {
             return Ok(());

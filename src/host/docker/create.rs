@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use bollard::models::{
-    ContainerCreateBody, HostConfig, HostConfigLogConfig, Mount as EngineMount, MountImageOptions,
-    MountType, PortBinding, PortMap,
+    ContainerCreateBody, HostConfig, HostConfigLogConfig, Mount as EngineMount, MountBindOptions,
+    MountBindOptionsPropagationEnum, MountImageOptions, MountType, PortBinding, PortMap,
 };
-use kagero_agent::{CPU_PERIOD_US, ContainerSpec, Mount, MountSource, SandboxSpec};
+use kagero_agent::{CPU_PERIOD_US, ContainerSpec, Mount, MountSource, Propagation, SandboxSpec};
 
 use super::labels::Identity;
+use crate::native::pod_files;
 
 /// The maximum size of a log file. The engine keeps two files, so a container's log takes at most twice this size.
 const LOG_SIZE_MAX: &str = "10m";
@@ -78,13 +79,25 @@ pub(super) fn container_body(
         .partition(|(mount, source)| should_engine_create_source(mount, source));
     let binds = mounts_to_create.iter().map(|(mount, source)| {
         let access = if mount.read_only { "ro" } else { "rw" };
-        format!("{}:{}:{access}", source.display(), mount.target)
+        let propagation = propagation(mount).map(|kind| format!(",{kind}"));
+        let propagation = propagation.unwrap_or_default();
+        format!(
+            "{}:{}:{access}{propagation}",
+            source.display(),
+            mount.target
+        )
     });
     let mounts = other_mounts
         .iter()
         .map(|(mount, source)| match &mount.source {
             MountSource::Image(name) => image_mount(mount, name),
-            _ => bind_mount(&mount.target, source, mount.read_only),
+            _ => EngineMount {
+                bind_options: propagation(mount).map(|kind| MountBindOptions {
+                    propagation: Some(kind),
+                    ..MountBindOptions::default()
+                }),
+                ..bind_mount(&mount.target, source, mount.read_only)
+            },
         });
     let message_paths = spec.message_path.as_deref().zip(message_file);
     let message_mount = message_paths.map(|(target, source)| bind_mount(target, source, false));
@@ -146,6 +159,15 @@ pub(super) fn bind_mount(target: &str, source: &Path, read_only: bool) -> Engine
     }
 }
 
+/// The propagation of a mount; `None` for the engine's default, which passes no mounts on.
+fn propagation(mount: &Mount) -> Option<MountBindOptionsPropagationEnum> {
+    match mount.propagation {
+        Propagation::None => None,
+        Propagation::HostToContainer => Some(MountBindOptionsPropagationEnum::RSLAVE),
+        Propagation::Bidirectional => Some(MountBindOptionsPropagationEnum::RSHARED),
+    }
+}
+
 /// A mount of an image's files. This needs Docker 28 or later.
 fn image_mount(mount: &Mount, name: &str) -> EngineMount {
     let subpath = Some(mount.sub_path.clone()).filter(|path| !path.is_empty());
@@ -198,7 +220,7 @@ fn security_options(spec: &ContainerSpec) -> Vec<String> {
 pub(super) fn check_sandbox(spec: &SandboxSpec) -> Result<String, String> {
     spec.users
         .check_host_users_allowed("that needs --runtime kagero")?;
-    spec.kernel_hostname()
+    pod_files::hostname(spec)
 }
 
 #[cfg(test)]

@@ -49,6 +49,7 @@ use kagero_agent::{
     PodUsage, SandboxRecord, SandboxSpec, Volume,
 };
 use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
+use kagero_env::runtime::stats::Stats;
 use kagero_env::runtime::{
     ContainerRuntime, FreezeError, Frozen, FrozenContainers, Gateway, ListError, LogError,
     LogPieces, LogQuery, NetworkError, PullError, RemoveError, ResizeError, RuntimeVersion,
@@ -602,6 +603,10 @@ impl ContainerRuntime for DockerRuntime {
 
     async fn connect(&self, sandbox_id: &str, port: u16) -> Result<Exec, ExecError> {
         exec::connect(&self.docker, &self.port_limiter, sandbox_id, port).await
+    }
+
+    async fn stats(&self) -> Result<Stats, ListError> {
+        Ok(usage::read_stats(self.list_own_containers().await?).await)
     }
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {

@@ -6,8 +6,10 @@
 pub(super) mod exec;
 mod labels;
 mod limits;
+mod mounts;
 mod own_image;
 pub(super) mod pod_files;
+mod pod_logs;
 mod probe;
 mod start;
 mod stop;
@@ -34,6 +36,7 @@ use kagero_containers::{ContainerInfo, Containers, Settings, State};
 use kagero_env::clock::Clock;
 use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use kagero_env::machine::os_image;
+use kagero_env::runtime::stats::Stats;
 use kagero_env::runtime::{
     ContainerRuntime, FreezeError, Frozen, FrozenContainers, Gateway, ListError, LogError,
     LogPieces, LogQuery, NetworkError, PullError, RemoveError, ResizeError, RuntimeOptions,
@@ -93,6 +96,7 @@ struct Inner {
     /// The AppArmor profile of containers, if the host has one.
     app_armor: Option<String>,
     users: UserRanges,
+    pod_logs: pod_logs::PodLogs,
     network: Arc<NodeNetwork>,
 }
 
@@ -197,6 +201,7 @@ impl Inner {
                 None
             }),
             users: UserRanges::new(options, used_ranges.collect()),
+            pod_logs: pod_logs::PodLogs::open(options),
             node_id,
         };
         inner.release_leaked()?;
@@ -234,6 +239,7 @@ impl Inner {
         let addresses = self.network.pods()?;
         let sandboxes = self.containers.sandboxes().map_err(io::Error::other)?;
         let containers = self.containers.list().map_err(io::Error::other)?;
+        self.rotate_logs_for_older_keeper(&containers);
         let sandbox_record = |sandbox: &kagero_containers::Sandbox| {
             let identity = Identity::parse(&sandbox.description.labels)?;
             let ips = addresses.get(&sandbox.id).cloned().unwrap_or_default();
@@ -575,6 +581,10 @@ impl ContainerRuntime for NativeRuntime {
             usage_by_pod.entry(uid).or_default().containers = containers;
         }
         (disk, usage_by_pod)
+    }
+
+    async fn stats(&self) -> Result<Stats, ListError> {
+        self.offload(Inner::stats).await
     }
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {

@@ -14,6 +14,9 @@ use kagero_env::volumes::{CLOSED_MODE, VolumeStore, make_dirs};
 const HOSTS: &str = "hosts";
 const HOSTNAME: &str = "hostname";
 const RESOLV_CONF: &str = "resolv.conf";
+/// The lines of `/etc/hosts` that are the same in every pod with its own network.
+const LOCAL_HOSTS: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\nfe00::0\tip6-localnet\n\
+    fe00::0\tip6-mcastprefix\nfe00::1\tip6-allnodes\nfe00::2\tip6-allrouters\n";
 /// The mode of these files. Any user in the container may read them.
 const MODE: u32 = 0o644;
 /// The file in which systemd-resolved lists its upstream name servers. With systemd-resolved, `/etc/resolv.conf` names
@@ -49,17 +52,8 @@ pub(crate) fn write(
 ) -> io::Result<()> {
     let etc_dir = etc_dir(pod_dir);
     make_dirs(&etc_dir, CLOSED_MODE)?;
-    let mut hosts = match addresses {
-        [] => fs::read_to_string("/etc/hosts").unwrap_or_default(),
-        _ => "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_owned(),
-    };
-    for address in addresses {
-        writeln!(hosts, "{address}\t{}", host_names(spec)).expect("a String write cannot fail");
-    }
-    for (address, names) in &spec.host_aliases {
-        writeln!(hosts, "{address}\t{}", names.join("\t")).expect("a String write cannot fail");
-    }
-    let hostname = spec.kernel_hostname().map_err(io::Error::other)?;
+    let hosts = hosts(spec, addresses);
+    let hostname = hostname(spec).map_err(io::Error::other)?;
     let files = [
         (HOSTS, hosts),
         (HOSTNAME, format!("{hostname}\n")),
@@ -74,6 +68,36 @@ pub(crate) fn write(
         fs::set_permissions(&path, fs::Permissions::from_mode(MODE))?;
     }
     Ok(())
+}
+
+/// The host name that the pod's containers see. On the host's network it is the host's name.
+pub(crate) fn hostname(spec: &SandboxSpec) -> Result<String, String> {
+    if spec.host_network {
+        let system = rustix::system::uname();
+        return Ok(system.nodename().to_string_lossy().into_owned());
+    }
+    spec.kernel_hostname()
+}
+
+/// The text of `/etc/hosts`, as the kubelet writes it. Programs look for its first line to find out that they are in
+/// a pod.
+fn hosts(spec: &SandboxSpec, addresses: &[IpAddr]) -> String {
+    let mut hosts = if addresses.is_empty() {
+        let of_host = fs::read_to_string("/etc/hosts").unwrap_or_default();
+        format!("# Kubernetes-managed hosts file (host network).\n{of_host}")
+    } else {
+        format!("# Kubernetes-managed hosts file.\n{LOCAL_HOSTS}")
+    };
+    for address in addresses {
+        writeln!(hosts, "{address}\t{}", host_names(spec)).expect("a String write cannot fail");
+    }
+    if !spec.host_aliases.is_empty() {
+        hosts.push_str("\n# Entries added by HostAliases.\n");
+    }
+    for (address, names) in &spec.host_aliases {
+        writeln!(hosts, "{address}\t{}", names.join("\t")).expect("a String write cannot fail");
+    }
+    hosts
 }
 
 /// The pod's fully qualified name, if it has one, followed by its host name.
@@ -102,18 +126,22 @@ pub(crate) fn exist_in(pod_dir: &Path) -> bool {
     etc_dir(pod_dir).join(HOSTS).exists()
 }
 
-/// The mounts of a pod's files. Omits each path at which the pod mounts a volume.
+/// The mounts of a pod's files. Omits each path at which the pod mounts a volume. As under the kubelet, `hosts` is
+/// always writable.
 pub(crate) fn mounts(
     pod_dir: &Path,
     has_volume_at: impl Fn(&str) -> bool,
-    read_only: bool,
+    has_read_only_root: bool,
 ) -> Vec<Mount> {
     let etc_dir = etc_dir(pod_dir);
     let files = [HOSTS, HOSTNAME, RESOLV_CONF].into_iter();
-    let mounts = files.map(|name| Mount {
-        destination: format!("/etc/{name}"),
-        source: MountSource::Host(etc_dir.join(name)),
-        read_only,
+    let mounts = files.map(|name| {
+        let source = MountSource::Host(etc_dir.join(name));
+        Mount::new(
+            format!("/etc/{name}"),
+            source,
+            has_read_only_root && name != HOSTS,
+        )
     });
     mounts
         .filter(|mount| !has_volume_at(&mount.destination))

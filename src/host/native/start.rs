@@ -4,15 +4,12 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::path::Path;
 
 use jiff::Timestamp;
-use kagero_agent::{
-    self as agent, ContainerSpec, Limits, SandboxSpec, SharedLimits, USER_IDS_PER_POD,
-};
+use kagero_agent::{ContainerSpec, Limits, SandboxSpec, SharedLimits, USER_IDS_PER_POD};
 use kagero_containers::{
-    ContainerDescription, Group, ImageConfig, Mount, MountSource, NamespaceChoice, Output,
-    Resources, Sandbox, SandboxDescription, StartError as ContainerStartError, State,
+    ConfigError, ContainerDescription, Group, ImageConfig, NamespaceChoice, Resources, Sandbox,
+    SandboxDescription, StartError as ContainerStartError, State,
 };
 use kagero_env::runtime::{
     ResizeError, SandboxError, StartError, StartedContainer, StartedSandbox,
@@ -38,7 +35,7 @@ impl Inner {
         self.remove_sandbox(&id).map_err(sandbox_error)?;
         // Computing the host name can fail. Do it before a range of user ids is allocated, so that a failure cannot
         // leak the range.
-        let hostname = spec.kernel_hostname().map_err(SandboxError::Engine)?;
+        let hostname = pod_files::hostname(spec).map_err(SandboxError::Engine)?;
         let description = SandboxDescription {
             first_host_id: self
                 .users
@@ -47,6 +44,7 @@ impl Inner {
             id_count: USER_IDS_PER_POD,
             hostname,
             host_network: spec.host_network,
+            host_uts: spec.host_network,
             host_ipc: spec.host_ipc,
             share_processes: spec.share_processes,
             sysctls: spec.sysctls.clone(),
@@ -123,9 +121,13 @@ impl Inner {
         let started = description.and_then(|mut description| {
             description.user = image_user::user(spec, &image.config.user)?;
             let config = image_config(&image);
-            let started =
-                self.containers
-                    .start(&id, &config, &image.layers, &description, Output::Log);
+            let started = self.containers.start(
+                &id,
+                &config,
+                &image.layers,
+                &description,
+                self.pod_logs.output(spec),
+            );
             started.map_err(start_error)
         });
         if started.is_err() {
@@ -212,7 +214,7 @@ impl Inner {
             additional_gids: group_ids
                 .collect::<Result<_, _>>()
                 .map_err(io::Error::other)?,
-            mounts: self.mounts(spec)?,
+            mounts: self.mounts(spec, image)?,
             resources: Resources {
                 cpu_shares: Some(limits.cpu_shares),
                 cpu_quota_us: limits.cpu_quota_us,
@@ -239,89 +241,6 @@ impl Inner {
             namespaces,
             labels: Identity::of_container(spec, image.id.to_string(), now).labels(),
             ..ContainerDescription::default()
-        })
-    }
-
-    /// All mounts of a container: the pod's files in `/etc`, the volumes, and the file for the container's termination
-    /// message.
-    fn mounts(&self, spec: &ContainerSpec) -> io::Result<Vec<Mount>> {
-        let uid = &spec.pod.uid;
-        self.volumes.make_mount_points(uid, &spec.mounts)?;
-        let mut mounts = Vec::new();
-        for mount in &spec.mounts {
-            mounts.push(match &mount.source {
-                agent::MountSource::Image(name) => self.mount_image(spec, mount, name)?,
-                _ => self.mount_volume(uid, mount)?,
-            });
-        }
-        if let Some(path) = &spec.message_path {
-            let file = self
-                .volumes
-                .create_message_file(uid, &spec.name, spec.attempt)?;
-            mounts.push(Mount {
-                destination: path.clone(),
-                source: MountSource::Host(file),
-                read_only: false,
-            });
-        }
-        // A read-only volume at `/etc` may have no mount points for the pod's files, so it replaces them.
-        let has_mount_at = |path: &str| {
-            mounts.iter().any(|mount| {
-                mount.destination == path
-                    || (mount.read_only && Path::new(path).starts_with(&mount.destination))
-            })
-        };
-        let pod_dir = pod_files::directory(&self.volumes, uid);
-        let etc_mounts = pod_files::mounts(&pod_dir, has_mount_at, spec.read_only_root);
-        Ok(etc_mounts.into_iter().chain(mounts).collect())
-    }
-
-    /// Mounts the files of an image, and keeps the image as long as the container exists.
-    fn mount_image(
-        &self,
-        spec: &ContainerSpec,
-        mount: &agent::Mount,
-        name: &str,
-    ) -> io::Result<Mount> {
-        let holder = self.image_holder(&container_id(spec));
-        let image = self
-            .images
-            .acquire(name, &holder)
-            .map_err(io::Error::other)?;
-        let missing = || io::Error::other(format!("no such image: {name}"));
-        Ok(Mount {
-            destination: mount.target.clone(),
-            source: MountSource::Image {
-                layers: image.ok_or_else(missing)?.layers,
-                path: mount.sub_path.clone().into(),
-            },
-            read_only: true,
-        })
-    }
-
-    fn mount_volume(&self, uid: &str, mount: &agent::Mount) -> io::Result<Mount> {
-        // `resolve` creates missing directories, and refuses links that lead out of the volume.
-        let resolved = self.volumes.resolve(uid, mount)?;
-        let source = match &mount.source {
-            agent::MountSource::Volume(name) if !mount.sub_path.is_empty() => {
-                MountSource::SubPath {
-                    // The sub-path is resolved again while the container starts, so another container cannot redirect it.
-                    directory: self.volumes.path(uid, name),
-                    path: mount.sub_path.clone().into(),
-                }
-            }
-            agent::MountSource::HostPath { path, .. } if !mount.sub_path.is_empty() => {
-                MountSource::SubPath {
-                    directory: path.into(),
-                    path: mount.sub_path.clone().into(),
-                }
-            }
-            _ => MountSource::Host(resolved),
-        };
-        Ok(Mount {
-            destination: mount.target.clone(),
-            source,
-            read_only: mount.read_only,
         })
     }
 }
@@ -351,10 +270,14 @@ fn image_config(image: &Image) -> ImageConfig {
 fn start_error(error: ContainerStartError) -> StartError {
     let text = error.to_string();
     match error {
-        ContainerStartError::Config(_) | ContainerStartError::User(_) => StartError::Config(text),
-        ContainerStartError::Command(_) => StartError::Command(text),
-        ContainerStartError::Exists(_)
+        // Under the kubelet, runc finds these mistakes, so they count as a failed run.
+        ContainerStartError::Config(ConfigError::Relative { .. } | ConfigError::Proc(_))
+        | ContainerStartError::Command(_) => StartError::Command(text),
+        ContainerStartError::Config(ConfigError::NoCommand)
+        | ContainerStartError::User(_)
+        | ContainerStartError::Exists(_)
         | ContainerStartError::Setup(_)
         | ContainerStartError::Other(_) => StartError::Engine(text),
+        ContainerStartError::Config(_) => StartError::Config(text),
     }
 }

@@ -1,5 +1,5 @@
-//! [`UserRanges`]: gives each pod its own range of the host's user and group ids. So the root user of a pod has no
-//! rights outside of that pod.
+//! [`UserRanges`]: gives a pod with a user namespace its own range of the host's user and group ids. So the root user
+//! of that pod has no rights outside of it.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -26,6 +26,8 @@ pub(super) struct UserRanges {
     allocated: Mutex<BTreeSet<u32>>,
     /// Why this node cannot give pods their own user ids; `None` if it can.
     unsupported_reason: Option<&'static str>,
+    /// Whether pods get a range without asking for one.
+    is_automatic: bool,
 }
 
 impl UserRanges {
@@ -33,9 +35,10 @@ impl UserRanges {
     pub(super) fn new(options: &RuntimeOptions, allocated: BTreeSet<u32>) -> Self {
         let unsupported_reason =
             unsupported_reason(Path::new("/proc"), options.oci_runtime.is_some());
-        if let Some(reason) = unsupported_reason {
+        let is_automatic = options.automatic_user_namespaces;
+        if let Some(reason) = unsupported_reason.filter(|_| is_automatic) {
             tracing::warn!(
-                "root in a pod is the host's root with fewer rights, as with Docker: {reason}"
+                "despite --user-namespaces auto, root in a pod is the host's root with fewer rights: {reason}"
             );
         }
         let node_hash = fingerprint(&options.run_dir);
@@ -45,6 +48,7 @@ impl UserRanges {
             base_id: (1 + node_index) * RANGES_MAX * USER_IDS_PER_POD,
             allocated: Mutex::new(allocated),
             unsupported_reason,
+            is_automatic,
         }
     }
 
@@ -56,8 +60,10 @@ impl UserRanges {
         if let Some(reason) = self.unsupported_reason {
             return requested.check_host_users_allowed(reason).map(|()| None);
         }
-        if requested == UserNamespaceMode::Host {
-            return Ok(None);
+        match requested {
+            UserNamespaceMode::Own => {}
+            UserNamespaceMode::OwnIfPossible if self.is_automatic => {}
+            UserNamespaceMode::OwnIfPossible | UserNamespaceMode::Host => return Ok(None),
         }
         let mut allocated = self
             .allocated
@@ -121,6 +127,7 @@ mod tests {
             base_id: USER_IDS_PER_POD,
             allocated: Mutex::new([USER_IDS_PER_POD].into()),
             unsupported_reason: None,
+            is_automatic: true,
         };
         let allocate = || ranges.allocate(UserNamespaceMode::OwnIfPossible);
         let first_ids: BTreeSet<_> = (1..RANGES_MAX)
@@ -135,6 +142,21 @@ mod tests {
         assert_eq!(ranges.allocate(UserNamespaceMode::Host), Ok(None));
         ranges.release(5 * USER_IDS_PER_POD);
         assert_eq!(allocate(), Ok(Some(5 * USER_IDS_PER_POD)));
+    }
+
+    #[test]
+    fn by_default_only_a_pod_that_asks_gets_a_range() {
+        let ranges = UserRanges {
+            base_id: USER_IDS_PER_POD,
+            allocated: Mutex::default(),
+            unsupported_reason: None,
+            is_automatic: false,
+        };
+        assert_eq!(ranges.allocate(UserNamespaceMode::OwnIfPossible), Ok(None));
+        assert_eq!(
+            ranges.allocate(UserNamespaceMode::Own),
+            Ok(Some(USER_IDS_PER_POD))
+        );
     }
 
     #[test]

@@ -557,11 +557,8 @@ static OTHER_TYPES: &[TypeEntry] = &[
     ),
     (
         "VolumeMount",
-        "mountPath name readOnly subPath subPathExpr",
-        &[
-            ("mountPropagation", Warned(IsNot(&["None"]))),
-            ("recursiveReadOnly", Warned(Is(&["Enabled"]))),
-        ],
+        "mountPath mountPropagation name readOnly subPath subPathExpr",
+        &[("recursiveReadOnly", Warned(Is(&["Enabled"])))],
     ),
     ("VolumeNodeAffinity", "required", &[]),
     (

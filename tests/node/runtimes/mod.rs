@@ -337,6 +337,7 @@ async fn volumes_have_their_files_and_are_shared(runtime: &dyn ContainerRuntime,
         path: path.to_owned(),
         mode,
         content: format!("{path}\n").into(),
+        owner: None,
     };
     let files = vec![file("key", 0o640), file("below/script", 0o755)];
     let volume = |name: &str, content| Volume {
@@ -352,7 +353,7 @@ async fn volumes_have_their_files_and_are_shared(runtime: &dyn ContainerRuntime,
         .write_volumes(&pod(&node.uid), &volumes)
         .await
         .unwrap();
-    let script = "root=$CONTAINER_SANDBOX_MOUNT_POINT; cd $root/etc/conf; cat key below/script; stat -c %a key below/script; \
+    let script = "root=$CONTAINER_SANDBOX_MOUNT_POINT; cd $root/etc/conf; cat key below/script; stat -Lc %a key below/script; \
                   mkdir $root/shared/sub; echo hello >$root/shared/sub/word";
     let mut writer = container_in_pod(runtime, node, script).await;
     writer.mounts = vec![

@@ -21,9 +21,10 @@ async fn pods_get_no_user_namespace_with_another_oci_runtime() {
 async fn host_uid_of_root(
     runtime: &dyn ContainerRuntime,
     node: &Node,
+    name: &str,
     mode: UserNamespaceMode,
 ) -> Result<u32, String> {
-    let pod_uid = format!("{}{mode:?}", node.uid);
+    let pod_uid = format!("{}{name}", node.uid);
     let spec = SandboxSpec {
         users: mode,
         ..pods::sandbox(&pod_uid)
@@ -39,28 +40,31 @@ async fn a_pod_that_needs_a_user_namespace_never_runs_without_one(
     runtime: &dyn ContainerRuntime,
     node: &Node,
 ) {
-    let root_uid_with = async |mode| host_uid_of_root(runtime, node, mode).await;
-    let uid_in_own_mode = root_uid_with(UserNamespaceMode::Own).await;
+    let root_uid_with = async |name: &str, mode| host_uid_of_root(runtime, node, name, mode).await;
+    let uid_in_own_mode = root_uid_with("first", UserNamespaceMode::Own).await;
     if node.kind == RuntimeKind::Kagero {
-        let (uid_in_own_mode, uid_in_default_mode) = (
+        let (first, second) = (
             uid_in_own_mode.unwrap(),
-            root_uid_with(UserNamespaceMode::default()).await.unwrap(),
+            root_uid_with("second", UserNamespaceMode::Own)
+                .await
+                .unwrap(),
         );
         // Each pod has its own range of 65,536 user ids, above the host's ids.
-        assert!(
-            uid_in_own_mode.min(uid_in_default_mode) >= 65_536,
-            "{uid_in_own_mode}, {uid_in_default_mode}"
+        assert!(first.min(second) >= 65_536, "{first}, {second}");
+        assert!(first.abs_diff(second) >= 65_536, "{first}, {second}");
+        assert_eq!(root_uid_with("host", UserNamespaceMode::Host).await, Ok(0));
+        assert_eq!(
+            root_uid_with("usual", UserNamespaceMode::default()).await,
+            Ok(0)
         );
-        assert!(
-            uid_in_own_mode.abs_diff(uid_in_default_mode) >= 65_536,
-            "{uid_in_own_mode}, {uid_in_default_mode}"
-        );
-        assert_eq!(root_uid_with(UserNamespaceMode::Host).await, Ok(0));
         return;
     }
     let error = uid_in_own_mode.unwrap_err();
     let expected_flag = if node.kind == RuntimeKind::Runc {
-        assert_eq!(root_uid_with(UserNamespaceMode::default()).await, Ok(0));
+        assert_eq!(
+            root_uid_with("usual", UserNamespaceMode::default()).await,
+            Ok(0)
+        );
         "--oci-runtime"
     } else {
         "--runtime kagero"

@@ -75,7 +75,7 @@ fn supported_fields_and_defaults_cause_no_warning() {
         json!({"securityContext": {"runAsNonRoot": true, "runAsUser": 7}}),
         json!({"resources": {"limits": {"cpu": "1", "memory": "1Gi", "ephemeral-storage": "1Gi"}}, "stdinOnce": false}),
         json!({"resizePolicy": [{"resourceName": "cpu", "restartPolicy": "NotRequired"}]}),
-        json!({"volumeMounts": [{"name": "v", "mountPath": "/v", "mountPropagation": "None"}]}),
+        json!({"volumeMounts": [{"name": "v", "mountPath": "/v", "mountPropagation": "HostToContainer"}]}),
     ];
     for container in supported_containers {
         assert_eq!(
