@@ -84,6 +84,9 @@ async fn replicaset_status() {
 async fn annotations_are_written_together_with_the_status() {
     let (backend, api) = start().await;
     controllers::run(&backend, &[&Jobs]);
+    // Without its class, Kagero would serve the Ingress, and write its status.
+    let class = json!({"metadata": {"name": "none"}, "spec": {"controller": "example.com/none"}});
+    assert_created(&post(&api, "/apis/networking.k8s.io/v1/ingressclasses", &class).await);
     let mut pod = pod_spec();
     pod["restartPolicy"] = json!("Never");
     let job = json!({"template": {"spec": pod}});
