@@ -139,6 +139,12 @@ pub fn remove_pod(key: &ObjectKey, uid: &str) -> Request {
 /// fields get the reported values. `status` must be a JSON object.
 pub fn patch_pod_status(key: &ObjectKey, uid: &str, mut status: Value) -> Request {
     if let Some(conditions) = status["conditions"].as_array_mut() {
+        // A condition is merged into the stored one, which would keep an outdated reason or message.
+        for condition in conditions.iter_mut().filter_map(Value::as_object_mut) {
+            for field in ["reason", "message"] {
+                condition.entry(field).or_insert(Value::Null);
+            }
+        }
         for name in TRANSIENT_CONDITIONS {
             if conditions.iter().all(|condition| condition["type"] != name) {
                 conditions.push(json!({"type": name, "$patch": "delete"}));
@@ -231,6 +237,17 @@ mod tests {
         let mut replaced = contact(4);
         replaced.machine_id = "another".into();
         assert_eq!(kept_notice(&replaced), None);
+    }
+
+    #[test]
+    fn a_reported_condition_loses_its_old_reason_and_message() {
+        let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        let request = patch_pod_status(&ObjectKey::new("default", "p"), "uid", status);
+        let Verb::Patch(_, patch) = request.verb else {
+            panic!("expected a patch request");
+        };
+        let expected = json!({"type": "Ready", "status": "True", "reason": null, "message": null});
+        assert_eq!(patch["status"]["conditions"][0], expected);
     }
 
     #[test]
