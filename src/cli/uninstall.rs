@@ -15,6 +15,7 @@ use clap::Args;
 use kagero_client::output::print_stderr;
 use kagero_client::recover::ask_confirmation;
 use kagero_env::runtime::RuntimeOptions;
+use kagero_env::trees;
 use kagero_env::volumes::VolumeStore;
 use settings::{configured_node, remove_if_node_owned};
 
@@ -185,10 +186,10 @@ async fn remove_pods_and_mounts(options: &RuntimeOptions) -> anyhow::Result<usiz
     Ok(container_count)
 }
 
-/// Removes a file or a folder. Returns whether it existed.
+/// Removes a file or a folder. Returns whether it existed. What a pod has left mounted in the folder keeps its files.
 fn remove_path(path: &Path) -> anyhow::Result<bool> {
-    let removed = if path.is_dir() {
-        fs::remove_dir_all(path)
+    let removed = if path.is_dir() && !path.is_symlink() {
+        remove_folder(path)
     } else {
         fs::remove_file(path)
     };
@@ -197,4 +198,17 @@ fn remove_path(path: &Path) -> anyhow::Result<bool> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error).with_context(|| format!("removing {}", path.display())),
     }
+}
+
+/// The folder may be a disk of its own, which must be emptied and not just unmounted.
+fn remove_folder(folder: &Path) -> std::io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            trees::remove(&entry.path())?;
+        } else {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    fs::remove_dir(folder)
 }
