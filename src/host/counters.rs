@@ -314,7 +314,7 @@ mod tests {
         let text = "Inter-|   Receive\n face |bytes    packets\n    lo: 9 9 0 0 0 0 0 0 9 9 0 0 0 0 0 0\n  \
                     eth0:100 2 3 4 0 0 0 0 500 6 7 8 0 0 0 0\n  kgp1: 9 9 0 0 0 0 0 0 9 9 0 0 0 0 0 0\n";
         let interfaces = parse_interfaces(text);
-        assert_eq!(Vec::from_iter(interfaces.keys()), ["eth0"]);
+        assert!(interfaces.keys().eq(["eth0"]));
         let numbers: Vec<u64> = interfaces["eth0"].values().copied().collect();
         assert_eq!(numbers, [100, 2, 3, 4, 500, 6, 7, 8]);
     }

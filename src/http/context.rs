@@ -72,6 +72,8 @@ pub(crate) struct Context {
     pub(crate) all_extensions_lock: tokio::sync::Mutex<()>,
     /// Allows one request at a time for each report of this node, such as `/metrics`.
     pub(crate) report_permits: [FairSemaphore; NodeReport::ALL.len()],
+    /// Allows one search at a time for the node that a client has called.
+    pub(crate) node_search_permits: FairSemaphore,
     /// This node; `None` if the API runs without one.
     pub(crate) local_node: Option<LocalNode>,
     /// The cached RBAC policy and flow control configuration.
@@ -93,6 +95,7 @@ impl Context {
             state,
             list_views: ViewCache::default(),
             report_permits: NodeReport::ALL.map(|_| FairSemaphore::new(1)),
+            node_search_permits: FairSemaphore::new(1),
             local_node: None,
             bodies: Bodies::new(shortage.clone()),
             large_body_permits: FairSemaphore::new(LARGE_BODIES_MAX),

@@ -30,6 +30,14 @@ pub fn node_at(
     port: u16,
     own_name: Option<&str>,
 ) -> Result<Option<String>, Status> {
+    // Whatever a node claims, a client that calls the Service `kubernetes` means the API server.
+    let (service, quoted) = (
+        view.get("services/default/kubernetes"),
+        format!("\"{address}\""),
+    );
+    if service.is_some_and(|record| memmem::find(&record.value, quoted.as_bytes()).is_some()) {
+        return Ok(None);
+    }
     let quoted_address = format!("\"address\":\"{address}\"");
     let decode_if_called = |value: &[u8]| {
         memmem::find(value, quoted_address.as_bytes())?;

@@ -60,8 +60,10 @@ async fn try_at_node_port(
     let (identity, path) = (Identity::of(request)?, request.path());
     let report = NodeReport::at(path).ok_or_else(|| Status::unknown_path(path))?;
     let host = header(request.headers(), HOST);
-    let Some(node) = called_node(context, host).await? else {
+    let called = called_node(context, host).await;
+    let Ok(Some(node)) = called else {
         context.authorize_path(&identity, request, path).await?;
+        called?;
         if report == NodeReport::Metrics {
             return Ok(health::metrics(context).await);
         }
@@ -80,6 +82,8 @@ async fn try_at_node_port(
 
 /// The node that a client has called at `host`, if that is the address and the port of one.
 async fn called_node(context: &Context, host: &str) -> Result<Option<String>, Status> {
+    // Any authenticated client gets here, and the search may read all Nodes.
+    let _permit = context.node_search_permits.acquire().await;
     let (Some(view), Some((address, port))) = ((context.state.newest_view)(), parse_host(host))
     else {
         return Ok(None);
