@@ -54,6 +54,8 @@ fn dropped_dns_queries_are_reported_until_they_pass_again() {
             "{message}"
         );
         node.sh(disable_command);
+        // `nft flush ruleset` also removes the rule that leads to the DNS server, which a node then restores.
+        network.repair().unwrap();
         assert_eq!(problem(), None);
     }
 }
