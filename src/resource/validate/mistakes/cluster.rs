@@ -5,15 +5,17 @@ use serde_json::{Value, json};
 
 use super::container::check_amounts;
 use super::table::Rule::{LabelMap, NotNegative, OneOf, Required, Selector, Text, Unique, With};
-use super::table::{Entry, WHOLE};
+use super::table::{Entry, WHOLE, quantity};
 use crate::external_calls::decode_base64;
 use crate::request::names::{self, NameError};
+use crate::schema::quantity::Quantity;
 use crate::validate::fields::{is_set, items_with_paths};
 use crate::validate::{Causes, flow_control, pod};
 
 pub(super) const RULES: &[Entry] = &[
     ("Secret", &[(WHOLE, With(check_secret_data))]),
     ("core.v1.Event", &[(WHOLE, With(check_event_namespace))]),
+    ("LimitRangeItem", &[(WHOLE, With(check_limit_ratios))]),
     (
         "NamespaceSpec",
         &[("finalizers", Text(names::qualified_name_error))],
@@ -147,6 +149,24 @@ fn check_event_namespace(event: &Value, _: &str, causes: &mut Causes) {
     if !is_allowed && !is_set(&event["involvedObject"]["namespace"]) {
         let detail = "does not match event.namespace";
         causes.invalid("involvedObject.namespace", &json!(""), detail);
+    }
+}
+
+/// Refuses a ratio of limit to request that the minimum and the maximum could never reach.
+fn check_limit_ratios(item: &Value, path: &str, causes: &mut Causes) {
+    for (name, ratio) in item["maxLimitRequestRatio"]
+        .as_object()
+        .into_iter()
+        .flatten()
+    {
+        let amounts = [ratio, &item["min"][name], &item["max"][name]].map(quantity);
+        if let [Some(allowed), Some(min), Some(max)] = amounts
+            && min != Quantity::default()
+            && allowed.ratio(Quantity::from_units(1)) > max.ratio(min)
+        {
+            let path = format!("{path}.maxLimitRequestRatio[{name}]");
+            causes.invalid(path, ratio, "must not be greater than max/min");
+        }
     }
 }
 

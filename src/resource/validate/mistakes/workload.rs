@@ -50,24 +50,16 @@ pub(super) const RULES: &[Entry] = &[
             ("type", OneOf(&["AverageValue", "Utilization", "Value"])),
         ],
     ),
-    (
-        "HPAScalingRules",
-        &[(
-            "policies",
-            With(|policies, path, causes| {
-                if items(policies).is_empty() {
-                    causes.required(path, "must specify at least one Policy");
-                }
-            }),
-        )],
-    ),
 ];
 
 /// The longest `managedBy` of a Job, as in Kubernetes.
 const MANAGER_BYTES_MAX: usize = 63;
 
 fn check_update_strategy(strategy: &Value, path: &str, causes: &mut Causes) {
-    if strategy["type"] == "OnDelete" && !strategy["rollingUpdate"].is_null() {
+    // Kagero adds this default in more cases than Kubernetes, and it stays when a client patches only `type`.
+    let settings = &strategy["rollingUpdate"];
+    let is_default = settings.is_null() || *settings == json!({"partition": 0});
+    if strategy["type"] == "OnDelete" && !is_default {
         let detail = "only allowed for updateStrategy 'RollingUpdate'";
         causes.forbidden(format!("{path}.rollingUpdate"), detail);
     }

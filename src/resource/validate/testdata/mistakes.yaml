@@ -136,6 +136,11 @@ groups:
   - [{spec: {updateStrategy: {type: OnDelete, rollingUpdate: {partition: 1}}}}, spec.updateStrategy.rollingUpdate]
   - [{spec: {updateStrategy: {type: OnDelete}, serviceName: "", revisionHistoryLimit: -1}}, ""]
   - [{spec: {volumeClaimTemplates: [&data {metadata: {name: data}, spec: {<<: *claim, storageClassName: ""}}, *data]}}, ""]
+- plural: statefulsets
+  object: {apiVersion: apps/v1, kind: StatefulSet, spec: {<<: *workload, updateStrategy: {type: RollingUpdate}}}
+  update: true
+  changes:
+  - [{spec: {updateStrategy: {type: OnDelete}}}, ""]
 - plural: deployments
   object: {apiVersion: apps/v1, kind: Deployment, spec: *workload}
   at: /spec/template/spec
@@ -267,3 +272,6 @@ groups:
   object: {apiVersion: v1, kind: LimitRange}
   changes:
   - [{spec: {limits: [{type: Pod, min: {cpu: "-1"}}]}}, ""]
+  - [{spec: {limits: [{type: Pod, min: {cpu: 100m}, max: {cpu: 300m}, maxLimitRequestRatio: {cpu: "3"}}]}}, ""]
+  - [{spec: {limits: [{type: Pod, min: {cpu: "0"}, max: {cpu: 300m}, maxLimitRequestRatio: {cpu: "4"}}]}}, ""]
+  - [{spec: {limits: [{type: Pod, min: {cpu: 100m}, max: {cpu: 300m}, maxLimitRequestRatio: {cpu: "4"}}]}}, "spec.limits[0].maxLimitRequestRatio[cpu]"]
