@@ -8,7 +8,9 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use kagero_actors::leader::manifests::Manifest;
-use kagero_client::yaml;
+use kagero_client::text_file;
+use kagero_resource::schema::document::yaml::{self, Scalars};
+use kagero_resource::schema::{self, Leaf, Shape, Type};
 use serde_json::Value;
 
 /// The maximum total size of all files. The limit is low because each object becomes an entry of the Raft log.
@@ -36,7 +38,7 @@ pub fn read(directory: &Path) -> anyhow::Result<Vec<Manifest>> {
         if total_bytes > TOTAL_BYTES_MAX {
             bail!("--manifests {path_text}: more than {TOTAL_BYTES_MAX} bytes in all");
         }
-        let text = fs::read_to_string(&path).with_context(flag_and_path)?;
+        let text = text_file::read(&path).with_context(flag_and_path)?;
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         manifests.extend(parse(&name, &text).with_context(flag_and_path)?);
     }
@@ -46,10 +48,15 @@ pub fn read(directory: &Path) -> anyhow::Result<Vec<Manifest>> {
 /// Parses the objects of one file. An object of kind `List` is replaced by its items.
 fn parse(file_name: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
     let mut manifests = Vec::new();
-    for (index, document) in yaml::documents(text).enumerate() {
+    let documents = yaml::documents(text, Scalars::Typed).into_iter();
+    for (index, (document, as_text)) in documents
+        .zip(yaml::documents(text, Scalars::Text))
+        .enumerate()
+    {
         let origin = format!("{file_name}, document {}", index + 1);
         let document_label = || format!("document {}", index + 1);
-        let value = document.with_context(document_label)?;
+        let mut value = document.with_context(document_label)?.value;
+        keep_texts(&mut value, &as_text.with_context(document_label)?.value);
         let objects = match (&value["kind"], &value["items"]) {
             // An empty document, for example between two `---` lines.
             _ if value.is_null() => Vec::new(),
@@ -61,6 +68,47 @@ fn parse(file_name: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
         }
     }
     Ok(manifests)
+}
+
+/// Gives each field that needs text the text that was written, such as `1.10` or `no`. kubectl would send a number or a
+/// boolean and show the API's refusal, but nobody watches when a cluster forms. `as_text` is the same document, with
+/// text for each value.
+fn keep_texts(object: &mut Value, as_text: &Value) {
+    let name = |key| as_text[key].as_str().unwrap_or_default();
+    if name("kind") == "List" {
+        let items = object["items"].as_array_mut().into_iter().flatten();
+        items
+            .enumerate()
+            .for_each(|(index, item)| keep_texts(item, &as_text["items"][index]));
+    } else if let Some(root) = schema::root(name("apiVersion"), name("kind")) {
+        keep_texts_of_fields(object, as_text, root);
+    }
+}
+
+fn keep_texts_of_fields(object: &mut Value, as_text: &Value, fields: &Type) {
+    for (key, value) in object.as_object_mut().into_iter().flatten() {
+        if let Some(field) = fields.field(key) {
+            keep_text(value, &as_text[key], field.shape);
+        }
+    }
+}
+
+fn keep_text(value: &mut Value, as_text: &Value, shape: Shape) {
+    match (shape, value) {
+        (Shape::One(Leaf::String | Leaf::Bytes), value) => value.clone_from(as_text),
+        (Shape::One(Leaf::Object(id)), value) => keep_texts_of_fields(value, as_text, id.get()),
+        (Shape::List(_), Value::Array(items)) => {
+            for (index, item) in items.iter_mut().enumerate() {
+                keep_text(item, &as_text[index], shape.element());
+            }
+        }
+        (Shape::Map(_) | Shape::MapOfLists(_), Value::Object(members)) => {
+            for (key, member) in members {
+                keep_text(member, &as_text[key], shape.element());
+            }
+        }
+        _ => {}
+    }
 }
 
 #[cfg(test)]
@@ -103,6 +151,25 @@ mod tests {
             "b.yaml, document 3",
         ];
         assert_eq!(origins, expected);
+    }
+
+    #[test]
+    fn a_value_is_a_number_or_text_as_its_field_needs() {
+        let pod = "{apiVersion: v1, kind: Pod, metadata: {name: 007, labels: {a: 1.10}}, spec: {hostPID: yes,
+            containers: [{args: [no, 0400]}], volumes: [{secret: {defaultMode: 0400}}]}}";
+        let expected = serde_json::json!({"hostPID": true, "containers": [{"args": ["no", "0400"]}],
+            "volumes": [{"secret": {"defaultMode": 256}}]});
+        for text in [pod.to_owned(), format!("{{kind: List, items: [{pod}]}}")] {
+            let read = |scalars| yaml::file(&text, scalars).unwrap().value;
+            let mut value = read(Scalars::Typed);
+            keep_texts(&mut value, &read(Scalars::Text));
+            let object = value.pointer("/items/0").unwrap_or(&value);
+            assert_eq!(
+                object["metadata"],
+                serde_json::json!({"name": "007", "labels": {"a": "1.10"}})
+            );
+            assert_eq!(object["spec"], expected);
+        }
     }
 
     #[test]

@@ -5,12 +5,16 @@
 //! the command line is parsed again. So a value in the file is checked by the same parser as the flag, and the code
 //! needs no separate list of the file's keys.
 
+use std::any::TypeId;
 use std::ffi::OsString;
 use std::path::Path;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
-use kagero_client::yaml;
+use kagero_client::output::print_stderr;
+use kagero_client::text_file;
+use kagero_resource::schema::document::DocumentError;
+use kagero_resource::schema::document::yaml::{self, Scalars};
 use serde_json::{Map, Value};
 
 use super::Cli;
@@ -35,7 +39,7 @@ pub enum SettingsError {
         /// The file.
         path: String,
         /// The reason, with line and column.
-        error: yaml::YamlError,
+        error: DocumentError,
     },
     /// The file is not a mapping, or has an invalid key or value.
     #[error("--config {path}: {problem}")]
@@ -94,15 +98,19 @@ fn arguments_from_file(
         path: path_text.clone(),
         problem,
     };
-    let text = std::fs::read_to_string(path).map_err(|error| SettingsError::Read {
+    let text = text_file::read(path).map_err(|error| SettingsError::Read {
         path: path_text.clone(),
         error,
     })?;
-    let file = yaml::parse_with_unique_keys(&text).map_err(|error| SettingsError::Yaml {
+    // Each value is text for the flag's parser, so the label `1.10` and the name `no` stay as they are written.
+    let file = yaml::file(&text, Scalars::Text).map_err(|error| SettingsError::Yaml {
         path: path_text.clone(),
         error,
     })?;
-    let file = match file {
+    if let Some(duplicate) = file.duplicate_lines.first() {
+        return Err(content_error(format!("{duplicate}; keep one of them")));
+    }
+    let file = match file.value {
         Value::Null => Map::new(),
         Value::Object(file) => file,
         _ => return Err(content_error("expected a mapping of settings".into())),
@@ -122,8 +130,13 @@ fn arguments_from_file(
         ) {
             continue;
         }
-        let takes_value = argument.get_action().takes_values();
-        let flag = to_argument(key, value, takes_value).map_err(content_error)?;
+        if value.is_null() {
+            print_stderr(format_args!(
+                "warning: --config {path_text}: `{key}` is empty, so its default applies"
+            ));
+            continue;
+        }
+        let flag = to_argument(key, value, argument).map_err(content_error)?;
         arguments.extend(flag.map(OsString::from));
     }
     Ok(arguments)
@@ -149,13 +162,14 @@ fn describe_known_settings(command: &Command) -> String {
 
 /// Converts `key: value` to `--key=value`. A list becomes `a,b`, and a mapping becomes `a=1,b=2`. A flag that takes no
 /// value (a *switch*) becomes `--key` for `true`, and `None` for `false`.
-fn to_argument(key: &str, value: &Value, takes_value: bool) -> Result<Option<String>, String> {
+fn to_argument(key: &str, value: &Value, flag: &clap::Arg) -> Result<Option<String>, String> {
     let invalid = |expected: &str| Err(format!("`{key}`: expected {expected}"));
-    if !takes_value {
-        return match value {
-            Value::Bool(true) => Ok(Some(format!("--{key}"))),
-            Value::Bool(false) => Ok(None),
-            _ => invalid("true or false"),
+    let takes_value = flag.get_action().takes_values();
+    if !takes_value || flag.get_value_parser().type_id() == TypeId::of::<bool>() {
+        return match value.as_str().and_then(yaml::boolean) {
+            Some(is_on) if takes_value => Ok(Some(format!("--{key}={is_on}"))),
+            Some(is_on) => Ok(is_on.then(|| format!("--{key}"))),
+            None => invalid("true or false"),
         };
     }
     let text = match value {
@@ -180,8 +194,7 @@ fn to_argument(key: &str, value: &Value, takes_value: bool) -> Result<Option<Str
 fn scalar_text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
-        Value::Number(number) => Some(number.to_string()),
-        Value::Bool(boolean) => Some(boolean.to_string()),
+        Value::Null => Some(String::new()),
         _ => None,
     }
 }
@@ -215,6 +228,28 @@ mod tests {
         assert_eq!(run.seeds, ["a:1", "b:2"]);
         assert_eq!(run.labels()["disk"], "none");
         assert!(run.init);
+    }
+
+    #[test]
+    fn the_file_is_read_as_people_write_it() {
+        let file = "\u{feff}---\r\nname: no\r\nvoters:\r\ninit: yes\r\nlocal-snapshots: Off\r\nnode-labels: {a: 1.10, b: , c: True}\r\n---\r\n";
+        let run = parse_run(file, &[]).unwrap();
+        assert_eq!(
+            (run.name.as_deref(), run.voters, run.init),
+            (Some("no"), 3, true)
+        );
+        let labels = run.labels();
+        assert_eq!(
+            [&labels["a"], &labels["b"], &labels["c"]],
+            ["1.10", "", "True"]
+        );
+        let error = parse_run("name: a\nname: b\n", &[])
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains(r#"line 2: key "name" already set"#),
+            "{error}"
+        );
     }
 
     #[test]
@@ -284,7 +319,9 @@ mod tests {
             .filter(|argument| !argument.is_hide_set());
         let names = visible_arguments
             .filter_map(|argument| find_flag(command, argument.get_long()?)?.get_long());
-        let file = yaml::parse(&uncommented_sample()).unwrap();
+        let file = yaml::file(&uncommented_sample(), Scalars::Text)
+            .unwrap()
+            .value;
         for name in names {
             assert!(
                 file.get(name).is_some(),
@@ -297,7 +334,9 @@ mod tests {
     fn the_sample_shows_the_defaults() {
         let root_command = Cli::command();
         let command = root_command.find_subcommand("run").unwrap();
-        let file = yaml::parse(&uncommented_sample()).unwrap();
+        let file = yaml::file(&uncommented_sample(), Scalars::Text)
+            .unwrap()
+            .value;
         for (key, value) in file.as_object().unwrap() {
             let argument = find_flag(command, key).unwrap();
             let first_item = value.as_array().and_then(|items| items.first());

@@ -2,7 +2,6 @@
 //!
 //! A user who has the cluster's secret is an administrator. Other users need a kubeconfig.
 
-use std::fs;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -12,8 +11,8 @@ use kagero_trust::ClusterSecret;
 use super::addresses::is_loopback;
 use super::client::Client;
 pub use super::credentials::Credentials;
-use super::kubeconfig;
 use super::secret_source::SecretSource;
+use super::{kubeconfig, text_file};
 use kagero_env::tcp::Tcp;
 
 /// The advice for a user without credentials.
@@ -95,6 +94,6 @@ impl Access {
 /// Reads the cluster's secret from a file.
 pub fn read_secret(path: &Path) -> anyhow::Result<ClusterSecret> {
     let path_text = path.display();
-    let text = fs::read_to_string(path).with_context(|| format!("--secret {path_text}"))?;
+    let text = text_file::read(path).with_context(|| format!("--secret {path_text}"))?;
     ClusterSecret::parse(&text).with_context(|| format!("--secret {path_text}"))
 }

@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kagero_resource::schema::document::yaml::{Scalars, file as parse_yaml};
 use serde_json::{Value, json};
 
 use super::credentials::Credentials;
-use super::yaml;
+use super::{text_file, yaml};
 
 /// The keys of a kubeconfig whose values are lists of named entries.
 const ENTRY_LISTS: [&str; 3] = ["clusters", "contexts", "users"];
@@ -281,8 +282,10 @@ fn find_entry<'a>(config: &'a Value, list: &str, name: &str) -> Option<&'a Value
 
 fn read(path: &Path) -> anyhow::Result<Value> {
     let path_text = path.display();
-    let text = fs::read_to_string(path).with_context(|| format!("reading {path_text}"))?;
-    let config: Value = yaml::parse(&text).with_context(|| format!("{path_text} is not YAML"))?;
+    let text = text_file::read(path).with_context(|| format!("reading {path_text}"))?;
+    let config = parse_yaml(&text, Scalars::Typed)
+        .with_context(|| format!("{path_text} is not YAML"))?
+        .value;
     match config {
         Value::Null => Ok(empty_config()),
         Value::Object(_) => Ok(config),

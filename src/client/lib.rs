@@ -18,4 +18,5 @@ pub mod roll;
 pub mod rotate;
 pub mod secret_source;
 pub mod status;
+pub mod text_file;
 pub mod yaml;

@@ -25,7 +25,7 @@ use kagero_env::network::Network;
 use kagero_env::tcp::Tcp;
 use kagero_env::tls::{ServerNames, TlsNetwork};
 use kagero_resource::cache::storage::RESTORE;
-use kagero_trust::ClusterSecret;
+use kagero_trust::{BYTE_ORDER_MARK, ClusterSecret};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
@@ -105,6 +105,10 @@ impl RotateArgs {
         let (secret, stored_text) = store.read_with_text().await?;
         // During a rotation, the store holds two secrets: the new one, then the old one.
         let (new_secret_text, checks) = match (&secret.split()[..], self.finish) {
+            // Otherwise the secret without its mark would be taken for a new one, although it may have leaked.
+            (_, false) if stored_text.starts_with(BYTE_ORDER_MARK) => bail!(
+                "{store} begins with a byte order mark. Remove it first, as deploy/docs/guides/secret.md describes"
+            ),
             ([new, old], _) => (None, SecretChecks::new(old, new)?),
             ([_], true) => bail!("{store} has only one secret, so there is none to remove"),
             ([old], false) => {
@@ -346,6 +350,8 @@ fn print_how_nodes_get_secret(store: &SecretStore, nodes: &BTreeMap<String, Cont
 
 /// The first line that is not empty. During a rotation, this line has the new secret.
 fn first_line(text: &str) -> String {
+    // Only at the very start is a mark no part of the secret.
+    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
     let line = text.lines().find(|line| !line.trim().is_empty());
     format!("{}\n", line.unwrap_or_default().trim())
 }
@@ -459,6 +465,8 @@ mod tests {
     #[test]
     fn the_new_secret_is_the_first_line() {
         assert_eq!(first_line("\n new \nold\n"), "new\n");
+        assert_eq!(first_line("\u{feff}new\r\n"), "new\n");
+        assert_eq!(first_line("\n\u{feff}new\nold\n"), "\u{feff}new\n");
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! [`SecretSource`]: the value of `--secret`. It says where the cluster's secret is stored: in a file or in a cloud's
 //! vault. A secret from a vault is never written to a disk.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::str::FromStr;
 use std::time::Duration;
-use std::{fmt, fs};
 
 use anyhow::Context;
 use kagero_env::clock::SystemClock;
@@ -15,6 +15,8 @@ use kagero_env::entropy::Entropy;
 use kagero_trust::ClusterSecret;
 
 use super::kubeconfig::write_private;
+use super::output::print_stderr;
+use super::text_file;
 
 /// How often a node reads the secret's file again, to notice a new secret.
 pub const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -54,7 +56,12 @@ impl FromStr for SecretSource {
 impl SecretSource {
     /// Reads the secret once.
     pub async fn read(&self) -> anyhow::Result<ClusterSecret> {
-        self.open()?.read().await
+        let store = self.open()?;
+        let secret = store.read().await?;
+        if let Some(warning) = store.warning(&secret) {
+            print_stderr(format_args!("warning: {warning}"));
+        }
+        Ok(secret)
     }
 
     /// Creates the store for this source, but does not read the secret yet.
@@ -77,11 +84,21 @@ impl SecretStore {
         Ok(self.read_with_text().await?.0)
     }
 
+    /// What the operator must know about a secret that was read from this store.
+    pub fn warning(&self, secret: &ClusterSecret) -> Option<String> {
+        secret.has_byte_order_mark().then(|| {
+            format!(
+                "--secret {self} has a byte order mark, which an editor added. The cluster may have been formed with the mark as \
+                 part of its secret, so that secret is accepted too. Do not just delete the mark: see deploy/docs/guides/secret.md"
+            )
+        })
+    }
+
     /// Returns the parsed secret, and its text as it is stored.
     pub(crate) async fn read_with_text(&self) -> anyhow::Result<(ClusterSecret, String)> {
         let error_context = || format!("--secret {self}");
         let text = match self {
-            Self::File(path) => fs::read_to_string(path).with_context(error_context)?,
+            Self::File(path) => text_file::read(path).with_context(error_context)?,
             Self::Vault(vault) => vault.read().await.with_context(error_context)?,
         };
         Ok((

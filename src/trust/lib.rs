@@ -24,7 +24,7 @@ pub use jwt::{PublicKey, TokenKeys, signer_fingerprint};
 pub use pod_key::PodKey;
 pub use request::{CertificateRequest, RequestError};
 pub use seal::Seals;
-pub use secret::{ClusterSecret, SecretError};
+pub use secret::{BYTE_ORDER_MARK, ClusterSecret, SecretError};
 pub use worker::{
     INGRESS_LABEL, JoinRequest, JoinToken, JoinTokenIssuer, TokenError, TokenScope,
     WorkerCertificate, WorkerKey,

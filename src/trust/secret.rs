@@ -17,6 +17,9 @@ const CHARACTERS_MAX: usize = 1_024;
 /// the version of the key derivation.
 const SALT: &[u8] = b"kagero 1";
 
+/// An invisible character that some editors put at the start of a file.
+pub const BYTE_ORDER_MARK: char = '\u{feff}';
+
 /// The cluster's secret. While the secret is being replaced, this type also holds the previous secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterSecret {
@@ -51,12 +54,40 @@ pub enum SecretError {
         "line {0} has fewer than {DISTINCT_CHARACTERS_MIN} different characters; `kagero secret` makes a good one"
     )]
     TooFewDistinct(usize),
+    /// There are two secrets, and the first one can be read with or without a byte order mark.
+    #[error(
+        "it has two lines and begins with a byte order mark, which an editor added; save it as UTF-8 without one. \
+         If the nodes already use the mark as part of the secret, put an empty line before it"
+    )]
+    ByteOrderMark,
 }
 
 impl ClusterSecret {
     /// Parses the text of a secret file. The first line is the current secret. While the secret is being replaced, a
     /// second line holds the previous secret.
+    ///
+    /// A byte order mark at the start is no part of the secret. But a cluster of the release `51897ac5` derived its keys
+    /// from the line with the mark, so that line counts as the previous secret.
     pub fn parse(text: &str) -> Result<Self, SecretError> {
+        let Some(unmarked) = text.strip_prefix(BYTE_ORDER_MARK) else {
+            return Self::parse_lines(text);
+        };
+        let secret = Self::parse_lines(unmarked)?;
+        if secret.previous.is_some() {
+            return Err(SecretError::ByteOrderMark);
+        }
+        let marked = text.lines().next().map(str::trim);
+        let previous = marked.filter(|line| line.ends_with(&secret.current));
+        Ok(Self::from_texts(&secret.current, previous))
+    }
+
+    /// Whether a byte order mark is part of one of the secrets.
+    pub fn has_byte_order_mark(&self) -> bool {
+        let mut texts = std::iter::once(&self.current).chain(&self.previous);
+        texts.any(|text| text.starts_with(BYTE_ORDER_MARK))
+    }
+
+    fn parse_lines(text: &str) -> Result<Self, SecretError> {
         let lines = text.lines().map(str::trim);
         let lines: Vec<_> = lines.filter(|line| !line.is_empty()).collect();
         for (index, line) in lines.iter().enumerate() {
@@ -174,6 +205,26 @@ mod tests {
         assert!(error_of("password123").contains("11 characters"));
         assert!(error_of(&[&*secret; 3].join("\n")).contains("3 lines"));
         assert!(error_of(&format!("{secret}\nold")).contains("line 2"));
+    }
+
+    #[test]
+    fn a_byte_order_mark_keeps_the_secret_and_still_opens_what_was_sealed_with_the_mark() {
+        let text = "0123456789abcdef".repeat(2);
+        let secret = ClusterSecret::parse(&format!("\u{feff}{text}\r\n")).unwrap();
+        let marked_key = derive(format!("\u{feff}{text}").as_bytes(), "a");
+        assert_eq!(
+            secret.derive_all("a"),
+            [derive(text.as_bytes(), "a"), marked_key]
+        );
+        assert!(secret.has_byte_order_mark());
+        assert!(!ClusterSecret::parse(&text).unwrap().has_byte_order_mark());
+        let two_lines = format!("\u{feff}{text}\n{text}0\n");
+        assert_eq!(
+            ClusterSecret::parse(&two_lines),
+            Err(SecretError::ByteOrderMark)
+        );
+        let as_advised = ClusterSecret::parse(&format!("\n{two_lines}")).unwrap();
+        assert_eq!(as_advised.derive("a"), marked_key);
     }
 
     #[test]

@@ -138,7 +138,7 @@ impl WorkerKey {
 impl JoinToken {
     /// Reads the text of a token's file.
     pub fn parse(text: &str) -> Result<Self, TokenError> {
-        let text = text.trim();
+        let text = text.trim_start_matches(crate::BYTE_ORDER_MARK).trim();
         let mut parts = text.rsplitn(4, '.');
         let authority = parts.next().and_then(|part| BASE64.decode(part).ok());
         let is_complete = parts.nth(1).is_some() && parts.next() == Some(TOKEN_PREFIX);

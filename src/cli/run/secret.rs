@@ -167,6 +167,9 @@ impl RunArgs {
             Some(secret) => secret,
             None => store.read().await?,
         };
+        if let Some(warning) = store.warning(&secret) {
+            warn!("{warning}");
+        }
         let (network, clock) = (env.network.clone(), env.clock.clone());
         let tls_network = TlsNetwork::new(
             network,

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use kagero_actors::membership::certificate::CertificateRenewer;
+use kagero_client::text_file;
 use kagero_env::Env;
 use kagero_trust::{JoinRequest, JoinToken};
 
@@ -12,7 +13,7 @@ use super::local_snapshots::StateFolder;
 /// Reads a join token from a file.
 pub(super) fn read_token(path: &Path) -> Result<JoinToken, String> {
     let path_text = path.display();
-    let text = std::fs::read_to_string(path);
+    let text = text_file::read(path);
     let text = text.map_err(|error| format!("--token {path_text}: {error}"))?;
     JoinToken::parse(&text).map_err(|error| format!("--token {path_text}: {error}"))
 }

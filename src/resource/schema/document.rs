@@ -5,6 +5,8 @@
 //! document exceeds a limit, so a document that is too large takes no more time or memory than the largest valid
 //! document.
 
+pub mod yaml;
+
 use std::cell::RefCell;
 use std::fmt;
 
@@ -12,21 +14,33 @@ use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
-use crate::limits::{
-    self, DEPTH_MAX, Exceeded, KEY_BYTES_MAX, Limit, SizeCounter, VALUES_MAX,
-    YAML_ALIAS_EVENTS_MIN, YAML_ALIAS_EVENTS_PER_BYTE, YAML_ANCHORS_MAX,
-};
+use crate::limits::{self, Exceeded, Limit, SizeCounter};
 
 /// Maximum number of duplicate keys that are reported for one document. A longer list would not help the client.
 const DUPLICATES_REPORTED_MAX: usize = 20;
 
 /// A document that was read.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Default, PartialEq)]
 pub struct Document {
     /// Its content.
     pub value: Value,
     /// Paths of keys that appear more than once, e.g. `spec.replicas`.
     pub duplicates: Vec<String>,
+    /// For YAML, the same keys in Kubernetes' words, e.g. `line 9: key "replicas" already set in map`.
+    pub duplicate_lines: Vec<String>,
+}
+
+impl Document {
+    /// A message for each duplicate key, in Kubernetes' words for the document's format.
+    pub fn duplicate_messages(&self) -> Vec<String> {
+        if !self.duplicate_lines.is_empty() {
+            return self.duplicate_lines.clone();
+        }
+        let paths = self.duplicates.iter();
+        paths
+            .map(|path| format!("duplicate field {path:?}"))
+            .collect()
+    }
 }
 
 /// Why bytes cannot be read as a document.
@@ -60,38 +74,7 @@ pub fn from_json_part(bytes: &[u8], counter: &SizeCounter) -> Result<Document, D
 
 /// Reads one YAML document.
 pub fn from_yaml(bytes: &[u8]) -> Result<Document, DocumentError> {
-    // The parser's limits are set to small multiples of Kagero's limits or slightly above them. So Kagero's limits are
-    // reached first, and their errors name the field. A few limits, such as the number of anchors, can be checked only
-    // by the parser. The parser expands an alias by replaying the events of its anchor. The number of replayed events
-    // is limited too, so that a small text cannot expand into a large object.
-    let replayed_events_max =
-        (YAML_ALIAS_EVENTS_PER_BYTE * bytes.len()).clamp(YAML_ALIAS_EVENTS_MIN, 6 * VALUES_MAX);
-    let options = serde_saphyr::options! {
-        budget: serde_saphyr::budget! {
-            max_depth: DEPTH_MAX + 2,
-            flow_nesting_limit: DEPTH_MAX + 2,
-            simple_key_max_lookahead: 2 * KEY_BYTES_MAX,
-            max_nodes: 3 * VALUES_MAX,
-            max_events: 6 * VALUES_MAX,
-            max_aliases: VALUES_MAX,
-            max_anchors: YAML_ANCHORS_MAX,
-            max_recorded_anchor_events: 3 * VALUES_MAX,
-            enforce_alias_anchor_ratio: false,
-        },
-        alias_limits: serde_saphyr::alias_limits! {
-            max_total_replayed_events: replayed_events_max,
-        },
-        duplicate_keys: serde_saphyr::DuplicateKeyPolicy::PassThrough,
-        merge_keys: serde_saphyr::MergeKeyPolicy::AsOrdinary,
-        strict_booleans: true,
-        with_snippet: false,
-    };
-    let counter = SizeCounter::default();
-    let state = ReadState::new(&counter);
-    let value = serde_saphyr::with_deserializer_from_slice_with_options(bytes, options, |yaml| {
-        state.read(yaml)
-    });
-    state.finish(value)
+    yaml::body(bytes)
 }
 
 /// Checks the limits for a value that this module did not parse, such as the result of a patch. The check stops at the
@@ -162,6 +145,7 @@ impl<'a> ReadState<'a> {
         Ok(Document {
             value,
             duplicates: self.duplicates.into_inner(),
+            duplicate_lines: Vec::new(),
         })
     }
 }
@@ -247,15 +231,6 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
         Ok(value.into())
     }
 
-    // An integer with more than 64 bits becomes a float, as it does in the JSON parser.
-    fn visit_i128<E: Error>(self, value: i128) -> Result<Value, E> {
-        self.visit_f64(value as f64)
-    }
-
-    fn visit_u128<E: Error>(self, value: u128) -> Result<Value, E> {
-        self.visit_f64(value as f64)
-    }
-
     fn visit_f64<E: Error>(self, value: f64) -> Result<Value, E> {
         let number = Number::from_f64(value);
         number
@@ -275,14 +250,6 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
 
     fn visit_unit<E: Error>(self) -> Result<Value, E> {
         Ok(Value::Null)
-    }
-
-    fn visit_none<E: Error>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        self.deserialize(deserializer)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Value, A::Error> {
@@ -323,6 +290,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::{DEPTH_MAX, VALUES_MAX};
     use serde_json::json;
 
     #[test]
@@ -338,7 +306,7 @@ mod tests {
     fn yaml_gives_the_same_values_and_duplicates_as_json() {
         let document =
             from_yaml(b"kind: Pod\nspec: {a: 1, a: 2, on: yes, f: 1.5, n: ~}\n").unwrap();
-        let expected = json!({"kind":"Pod","spec":{"a":2,"on":"yes","f":1.5,"n":null}});
+        let expected = json!({"kind":"Pod","spec":{"a":2,"on":true,"f":1.5,"n":null}});
         assert_eq!(document.value, expected);
         assert_eq!(document.duplicates, ["spec.a"]);
     }
