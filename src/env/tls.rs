@@ -16,6 +16,7 @@ mod handshake_listener;
 mod handshake_stream;
 mod keys;
 mod recheck;
+mod self_signed;
 mod verifiers;
 
 #[cfg(test)]

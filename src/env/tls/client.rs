@@ -12,6 +12,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 
 use super::provider;
+use super::self_signed::TrustedOrSigned;
 use super::verifiers::FixedTime;
 use crate::network::{BoxStream, Listener, Network};
 
@@ -46,19 +47,22 @@ impl TlsClient {
             let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
             certificates.map_err(|error| error_in(what, &error))
         };
-        let mut roots = if authorities.is_empty() {
-            RootCertStore::clone(&SYSTEM_ROOTS)
-        } else {
-            RootCertStore::empty()
-        };
-        for root in parse_certificates(authorities, "the certificate authority")? {
-            let added = roots.add(root);
-            added.map_err(|error| error_in("the certificate authority", &error))?;
-        }
         let config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
-            .map_err(io::Error::other)?
-            .with_root_certificates(roots);
+            .map_err(io::Error::other)?;
+        let config = if authorities.is_empty() {
+            config.with_root_certificates(RootCertStore::clone(&SYSTEM_ROOTS))
+        } else {
+            let verifier = TrustedOrSigned::new(parse_certificates(
+                authorities,
+                "the certificate authority",
+            )?);
+            let verifier =
+                verifier.map_err(|error| error_in("the certificate authority", &error))?;
+            config
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(verifier))
+        };
         let config = match certificate_and_key {
             None => config.with_no_client_auth(),
             Some((certificate, key)) => {
