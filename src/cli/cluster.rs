@@ -299,8 +299,8 @@ impl LocalCluster {
             ("local-snapshots", "false".to_owned()),
             ("log", self.settings.log.clone()),
             ("ingress", node.ingress.join(",")),
-            // Allow privileged pods, so that users can try any Kubernetes manifest on their own machine.
-            ("pod-security", "privileged".to_owned()),
+            // Users can try any Kubernetes manifest on their own machine, and learn what `run` would refuse.
+            ("pod-security", "warn".to_owned()),
         ];
         let options = options.map(|(flag, value)| format!("--{flag}={value}"));
         let first_arguments = ["run".to_owned(), "--die-with-parent".to_owned()];

@@ -21,6 +21,8 @@ pub enum Level {
     /// The pod may do everything, even take over its node.
     #[default]
     Privileged,
+    /// The pod may do everything, with a warning about what `Baseline` forbids. This can only be a cluster's default.
+    Warn,
     /// The pod may do what ordinary pods need. The known ways to take over a node are forbidden.
     Baseline,
     /// The pod must also be hardened: for example, it must not run as root.
@@ -32,6 +34,16 @@ const LEVELS: [(Level, &str); 3] = [
     (Level::Baseline, "baseline"),
     (Level::Restricted, "restricted"),
 ];
+
+impl Level {
+    /// Parses a cluster's default: a level of Kubernetes, or `warn`.
+    pub fn parse_default(text: &str) -> Result<Self, String> {
+        match text {
+            "warn" => Ok(Self::Warn),
+            _ => text.parse().map_err(|error| format!("{error}, warn")),
+        }
+    }
+}
 
 impl FromStr for Level {
     type Err = String;
@@ -45,7 +57,8 @@ impl FromStr for Level {
 
 impl fmt::Display for Level {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(LEVELS[*self as usize].1)
+        let found = LEVELS.into_iter().find(|(level, _)| level == self);
+        f.write_str(found.map_or("warn", |(_, name)| name))
     }
 }
 
@@ -100,6 +113,8 @@ const AUDIT: &str = "pod-security.kubernetes.io/audit";
 pub(crate) struct Policy {
     pub(crate) enforce: VersionedLevel,
     pub(crate) warn: VersionedLevel,
+    /// The level that the cluster's default `warn` warns about, if that default applies.
+    pub(crate) advised: Option<VersionedLevel>,
 }
 
 impl Policy {
@@ -114,6 +129,12 @@ impl Policy {
         let default = match namespace["metadata"]["name"].as_str() {
             Some("kube-system") => Level::Privileged,
             _ => default,
+        };
+        let is_advised = default == Level::Warn && labels[ENFORCE].is_null();
+        let default = if default == Level::Warn {
+            Level::Privileged
+        } else {
+            default
         };
         let at_latest_version = |level: Level| VersionedLevel {
             level,
@@ -142,7 +163,12 @@ impl Policy {
             at_latest_version(default)
         };
         let warn = read_level(labels, WARN, default_warn, Level::Privileged, causes);
-        Self { enforce, warn }
+        let advised = is_advised.then(|| at_latest_version(Level::Baseline));
+        Self {
+            enforce,
+            warn,
+            advised,
+        }
     }
 }
 

@@ -172,14 +172,30 @@ fn check_pod_security(
     let is_pod = ctx.kind.built_in_kind() == "Pod";
     let violations_of =
         |rule| Some(Violations::of(rule, spec, annotations)).filter(|v| !v.is_empty());
-    if is_pod && let Some(violations) = violations_of(policy.enforce) {
+    let remedy = || {
         let sufficient_level = required_level(spec, annotations);
+        format!(
+            "to allow it: kubectl label --overwrite namespace {name} {ENFORCE}={sufficient_level}"
+        )
+    };
+    if let Some(violations) = violations_of(policy.enforce) {
         let why = format!(
-            "violates PodSecurity \"{}\": {violations}; to allow it: kubectl label --overwrite namespace {name} \
-             {ENFORCE}={sufficient_level}",
-            policy.enforce
+            "PodSecurity \"{}\": {violations}; {}",
+            policy.enforce,
+            remedy()
         );
-        return Err(forbidden(ctx, object, &why));
+        if is_pod {
+            return Err(forbidden(ctx, object, &format!("violates {why}")));
+        }
+        return Ok(Some(format!("would violate {why}")));
+    }
+    if let Some(advised) = policy.advised
+        && let Some(violations) = violations_of(advised)
+    {
+        return Ok(Some(format!(
+            "allowed here, but by default `kagero run` refuses what violates PodSecurity \"{advised}\": {violations}; {}",
+            remedy()
+        )));
     }
     let warn_violations = violations_of(policy.warn);
     Ok(warn_violations.map(|violations| {

@@ -277,7 +277,8 @@ fn a_privileged_pod_needs_a_namespace_that_allows_it() {
     let mut workload = deployment("d");
     workload["spec"]["template"]["spec"]["hostPID"] = json!(true);
     let reply = cluster.send(&post("deployments", workload)).unwrap();
-    let expected = "would violate PodSecurity \"baseline:latest\": host namespaces (hostPID=true)";
+    let expected = "would violate PodSecurity \"baseline:latest\": host namespaces (hostPID=true); to allow it: \
+                    kubectl label --overwrite namespace default pod-security.kubernetes.io/enforce=privileged";
     assert!(
         reply.warnings.iter().any(|warning| warning == expected),
         "{:?}",
@@ -288,6 +289,20 @@ fn a_privileged_pod_needs_a_namespace_that_allows_it() {
         reply.unwrap().warnings.is_empty(),
         "an unchanged template should give no warning"
     );
+    // `kagero dev` runs the pod, and says what `kagero run` would need.
+    cluster.pod_security = PodSecurity::Warn;
+    let mut tried_pod = host_pod.clone();
+    tried_pod["metadata"]["name"] = json!("tried");
+    let warnings = cluster.send(&post("pods", tried_pod)).unwrap().warnings;
+    assert_eq!(
+        warnings,
+        [expected.replace(
+            "would violate",
+            "allowed here, but by default `kagero run` refuses what violates"
+        )]
+    );
+    cluster.send(&delete("pods", "tried", json!({}))).unwrap();
+    cluster.pod_security = PodSecurity::Baseline;
     let set_level = |level: &str| {
         let labels = json!({"pod-security.kubernetes.io/enforce": level});
         merge(
