@@ -340,7 +340,7 @@ impl ClaimReconciler<'_> {
             let mut metadata = version_precondition(meta);
             metadata.insert(
                 "annotations".into(),
-                json!({"pv.kubernetes.io/bind-completed": "yes"}),
+                json!({"pv.kubernetes.io/bind-completed": "yes", "pv.kubernetes.io/bound-by-controller": "yes"}),
             );
             let patch = json!({"metadata": metadata, "spec": {"volumeName": volume_key.name}});
             return self
@@ -387,7 +387,12 @@ impl ClaimReconciler<'_> {
                     "no persistent volumes available for this claim and no storage class is set";
                 return self.report_waiting(Level::Normal, "FailedBinding", message);
             }
-            let message = format!("storageclass.storage.k8s.io {name:?} not found");
+            let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": name},
+                "provisioner": LOCAL_PATH, "volumeBindingMode": "WaitForFirstConsumer"});
+            let message = format!(
+                "storageclass.storage.k8s.io {name:?} not found. To keep its volumes in folders on the nodes' disks, \
+                 create it: echo '{class}' | kubectl create -f -"
+            );
             return self.report_waiting(Level::Warning, "ProvisioningFailed", &message);
         };
         let provisioner = class.provisioner.as_str();

@@ -395,7 +395,12 @@ fn a_claim_reports_why_it_gets_no_volume() {
         ),
         (
             "fast",
-            "ProvisioningFailed storageclass.storage.k8s.io \"fast\" not found",
+            concat!(
+                r#"ProvisioningFailed storageclass.storage.k8s.io "fast" not found. To keep its volumes in folders on the "#,
+                r#"nodes' disks, create it: echo '{"apiVersion":"storage.k8s.io/v1","kind":"StorageClass","metadata":"#,
+                r#"{"name":"fast"},"provisioner":"rancher.io/local-path","volumeBindingMode":"WaitForFirstConsumer"}' | "#,
+                "kubectl create -f -"
+            ),
         ),
     ] {
         let mut world = world(&["n1"]);

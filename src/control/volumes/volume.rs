@@ -9,6 +9,7 @@ use kagero_resource::cache::storage::{
     volume_name, volume_phase,
 };
 use kagero_resource::cache::{Cached, Change};
+use kagero_resource::request::time;
 use kagero_resource::{Cache, ObjectKey};
 use rand::RngCore;
 use serde_json::json;
@@ -91,7 +92,8 @@ impl Controller for Volumes {
             return Ok(outcome);
         }
         if phase != stored_phase {
-            outcome.write(WRITER.patch_status::<PersistentVolume>(key, json!({ "phase": phase })));
+            let status = json!({"phase": phase, "lastPhaseTransitionTime": time::text(now)});
+            outcome.write(WRITER.patch_status::<PersistentVolume>(key, status));
         }
         Ok(outcome)
     }
@@ -174,7 +176,8 @@ fn reclaim(
     };
     if volume_phase(volume) != "Failed" {
         let event = events.volume_event(volume, Level::Warning, reason, message);
-        let status = json!({"phase": "Failed", "reason": reason, "message": message});
+        let status = json!({"phase": "Failed", "reason": reason, "message": message,
+            "lastPhaseTransitionTime": time::text(events.now)});
         let mark_failed = WRITER.patch_status::<PersistentVolume>(key, status);
         outcome.write_with_event(mark_failed, event);
     }
