@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use kagero_env::entropy::Entropy;
+use kagero_env::trees;
 use rand::RngCore;
 
 use super::{RuntimeChoice, runtime_name};
@@ -97,7 +98,7 @@ impl ClusterDirectory {
 
     /// Removes the directory.
     pub fn remove(self) -> anyhow::Result<()> {
-        let result = fs::remove_dir_all(&self.path);
+        let result = trees::remove(&self.path);
         result.with_context(|| format!("removing {}", self.path.display()))
     }
 }
@@ -106,7 +107,7 @@ impl Drop for ClusterDirectory {
     fn drop(&mut self) {
         if !self.should_keep {
             // If this fails, the next start of `dev` or `demo` removes the rest.
-            let _ = fs::remove_dir_all(&self.path);
+            let _ = trees::remove(&self.path);
         }
     }
 }

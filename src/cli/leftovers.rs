@@ -140,7 +140,7 @@ async fn remove_orphan(path: &Path) -> anyhow::Result<usize> {
             runtime.clean_up_after_node().await?;
         }
     }
-    fs::remove_dir_all(path)?;
+    kagero_env::trees::remove(path)?;
     Ok(container_count)
 }
 
