@@ -6,7 +6,55 @@ from pathlib import Path
 PAGE = Path(__file__).resolve().parents[3] / "deploy/docs/reference/kubernetes.md"
 
 # A name on that page, and patterns for the lines `verdict TAB part TAB request TAB answers`.
-INTENDED = {}
+INTENDED = {
+    "cel-cost": [r"accepts\t(cel|schemas)\tdefinition with .*estimated rule cost exceeds budget"],
+    "cel-lenient": [r"accepts\tcel\tdefinition with (math\.greatest|cel\.bind)"],
+    "claim-condition": [r"differs\tcontrollers\tclaims: PersistentVolumeClaim\t([^;]*kagero\.dev/Bound[^;]*(; |$))+$"],
+    "daemon-template-generation": [
+        r"differs\t(controllers\tdaemon: \w+|defaults\tDaemonSet#\d)\t([^;]*template.generation[^;]*(; |$))+$"
+    ],
+    "definition-at-once": [r"differs\tdefaults\tCustomResourceDefinition#\d\t(\.status\.[^;]*(; |$))+$"],
+    "empty-means-default": [
+        r'(accepts|differs)\tmistakes\t\S+ \S*(Policy|protocol|Mode|scope) = ""\t',
+        r"accepts\t(mistakes|updates)\tPriorityLevelConfiguration#1 spec\.limited\.limitResponse\.queuing",
+    ],
+    "kept-as-sent": [
+        r"differs\tmistakes\tPersistentVolumeClaim#1 spec\.dataSource\.kind",
+        r"differs\tdefaults\tPod#1\t\.metadata\.annotations\.container\.apparmor[^;]*$",
+        r"differs\tupdates\tCSIDriver#1 .*\t\.metadata\.generation[^;]*$",
+    ],
+    "lenient-requests": [
+        r"accepts\tlists\t(limit=|ReplicaSet by status\.replicas)\t",
+        r"accepts\trequests\tAccept: application/\*",
+        r"accepts\t(mistakes|updates)\tHorizontalPodAutoscaler#1 spec\.behavior\.scaleDown\.(policies|selectPolicy)",
+        r"wording\tlists\t\?watch=1&resourceVersion=a",
+        r"wording\tmistakes\tPod#3 spec\.serviceAccountName",
+    ],
+    "local-api-services": [
+        r"refuses\tdiscovery\t/apis/apiregistration.k8s.io/v1/apiservices/v1.apps",
+        r"differs\tdefaults\tAPIService#0\t(\.status\.conditions[^;]*(; |$))+$",
+    ],
+    "node-pod-range": [
+        r"differs\tdefaults\tNode#1\t(\.spec\.podCIDR[^;]*(; |$))+$",
+        r"\w+\t(updates|mistakes)\tNode#1 spec\.podCIDR",
+    ],
+    "schema-numbers": [r"accepts\tschemas\t1 for .*multipleOf"],
+    "schema-open-maps": [r'differs\tschemas\t.*"additionalProperties": true'],
+    "schema-wrong-type": [
+        r"wording\tmistakes\tCustomResourceDefinition#1 spec.versions.0.schema.*cannot unmarshal",
+        r'wording\tschemas\t.*"labels": {"a": 1}',
+    ],
+    "templates-checked": [
+        r'refuses\t(mistakes|updates)\t\w+#1 \S*template\S*containers\.0\.image = "busybox "',
+        r"refuses\t(mistakes|updates)\tStatefulSet#1 spec\.(template\.spec|volumeClaimTemplates\.0)",
+    ],
+    "unconditional-put": [r"accepts\tupdates\t\S+ replaced by its manifest\t.*metadata.resourceVersion"],
+    "unusable-values": [
+        r'refuses\tmistakes\tAPIService#1 spec\.service\.name(space)? = "Not_Valid!"',
+        r"refuses\tmistakes\t(EndpointSlice#1 ports\.0\.port|Endpoints#1 subsets\.0\.ports) = ",
+    ],
+    "waiting-for-lease": [r"differs\tevents\tstateful: Events\t\.Pod Normal WaitingForLease: null / true$"],
+}
 
 
 def name_of(line):
