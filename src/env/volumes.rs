@@ -209,7 +209,7 @@ impl VolumeStore {
             .large_write_lock
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        reserve::check(&self.run_dir, path, files)?;
+        reserve::check(&self.run_dir, &files::current_dir(path), files)?;
         files::replace(path, files, group)
     }
 
@@ -262,7 +262,7 @@ impl VolumeStore {
         // The same mode as the volume itself, as in Kubernetes.
         let mode = fs::metadata(&base)?.permissions().mode() & 0o7777;
         let resolved = beneath::resolve(&base, &mount.sub_path, mode)?;
-        if !matches!(mount.source, MountSource::Volume(_)) || !files::is_rendered(&base) {
+        if !matches!(mount.source, MountSource::Volume(_)) || !files::has_generations(&base) {
             return Ok(resolved);
         }
         if resolved.is_dir() {

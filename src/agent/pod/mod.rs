@@ -321,7 +321,7 @@ impl PodState {
             return true;
         }
         if render::is_sidecar(init) {
-            return slot.is_started() || self.terminal_phase.is_some();
+            return slot.is_started() || (self.terminal_phase.is_some() && slot.current.is_some());
         }
         let has_succeeded = slot.exit().is_some_and(|exit| exit.code == 0);
         has_succeeded && (self.sandbox.is_none() || self.has_succeeded(&init.name))

@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use kagero_resource::account_token::token_key;
-use kagero_resource::cache::pods::pod_level_resources;
+use kagero_resource::cache::pods::{AmountKind, pod_level_resources, totals};
 use kagero_resource::cache::storage::{self, ClaimReference};
 use kagero_resource::limits::truncated;
 use kagero_resource::node_reads::bundle_key;
@@ -189,10 +189,12 @@ fn pod_memory_max(context: &Context<'_>) -> u64 {
         Some(Quantity::parse(&limits.get("memory")?.0).ok()?.value())
     };
     let containers_total = || {
-        let mut containers = context.spec().containers.iter();
-        containers.try_fold(0, |sum: u64, container| {
-            Some(sum.saturating_add(memory_limit(container.resources.as_ref())?))
-        })
+        let mut containers = regular_containers(context);
+        if !containers.all(|container| memory_limit(container.resources.as_ref()).is_some()) {
+            return None;
+        }
+        let limits = totals(context.spec(), AmountKind::Limits).ok()?;
+        limits.get("memory").copied()
     };
     let pod_limit = memory_limit(pod_level_resources(context.spec())).or_else(containers_total);
     let pod_limit = pod_limit.filter(|bytes| *bytes > 0);
@@ -457,6 +459,8 @@ pub(super) fn mounts(
     variables: &BTreeMap<String, String>,
     budget: &mut Budget,
 ) -> Result<Vec<Mount>, ConfigError> {
+    let security = container.security_context.as_ref();
+    let is_privileged = security.is_some_and(|security| security.privileged == Some(true));
     let mut mounts = Vec::new();
     for mount in container.volume_mounts.iter().flatten() {
         let volume = context
@@ -508,7 +512,8 @@ pub(super) fn mounts(
             read_only: is_always_read_only || is_claim_read_only || mount.read_only == Some(true),
             propagation: match mount.mount_propagation.as_deref() {
                 Some("HostToContainer") => Propagation::HostToContainer,
-                Some("Bidirectional") => Propagation::Bidirectional,
+                // Older releases stored it for any container, and ignored it.
+                Some("Bidirectional") if is_privileged => Propagation::Bidirectional,
                 _ => Propagation::None,
             },
         };

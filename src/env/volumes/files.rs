@@ -10,7 +10,7 @@
 //!
 //! A name at the top that is no link is *plain*: a copy whose files are replaced one by one. A name becomes plain at the
 //! first change after a container has mounted something on it or from it, because removing its generation would end or
-//! empty that mount. In the volumes of older releases all names are plain.
+//! empty that mount. A volume that an older release has made stays as it is: all names are plain, and it has no `..data`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -45,10 +45,15 @@ type Files<'a> = BTreeMap<&'a Path, &'a File>;
 /// Makes `files` the content of the volume at `root`. Of two files with the same path, the later one counts.
 pub(super) fn replace(root: &Path, files: &[File], group: Option<u32>) -> io::Result<()> {
     let files: Files<'_> = files.iter().map(|f| (Path::new(&f.path), f)).collect();
+    if !root.exists() {
+        make_dir(&mounted_names_dir(root), VOLUME_MODE)?;
+    }
     make_dir_with_group(root, VOLUME_MODE, GROUP_READ_DIR_BITS, group)?;
-    make_dir(&mounted_names_dir(root), VOLUME_MODE)?;
     // An earlier process may have ended in the middle of a change.
     remove(&root.join(TEMPORARY))?;
+    if !has_generations(root) {
+        return replace_plain(root, files_below(root)?, &files, group);
+    }
     remove(&root.join(NEW_GENERATION))?;
     if !has_files(&root.join(DATA), &files) {
         let generation = write_generation(root, &files, group)?;
@@ -59,14 +64,20 @@ pub(super) fn replace(root: &Path, files: &[File], group: Option<u32>) -> io::Re
     publish(root, &files, group)
 }
 
-/// Whether the volume at `root` was written by [`replace`]. No container can write to such a volume.
-pub(super) fn is_rendered(root: &Path) -> bool {
+/// The directory whose files the next change of the volume at `root` frees.
+pub(super) fn current_dir(root: &Path) -> PathBuf {
+    let generation = fs::read_link(root.join(DATA));
+    generation.map_or_else(|_| root.to_owned(), |name| root.join(name))
+}
+
+/// Whether the volume at `root` was made by [`replace`]. No container can write to such a volume.
+pub(super) fn has_generations(root: &Path) -> bool {
     mounted_names_dir(root).is_dir()
 }
 
 /// Records that a container mounts something on `path`, or mounts the directory `path`, in the volume at `root`.
 pub(super) fn note_mount(root: &Path, path: &Path) -> io::Result<()> {
-    match top_name(path).filter(|_| is_rendered(root)) {
+    match top_name(path).filter(|_| has_generations(root)) {
         Some(name) => fs::write(mounted_names_dir(root).join(name), ""),
         None => Ok(()),
     }
@@ -218,6 +229,10 @@ fn replace_plain(
         } else {
             make_parents(root, relative, group)?;
             write_file(&temporary, file, group)?;
+            if let Ok(old) = fs::metadata(&path) {
+                // A running program keeps its access, even if an older release chose the mode.
+                fs::set_permissions(&temporary, old.permissions())?;
+            }
             fs::rename(temporary, path)?;
         }
     }

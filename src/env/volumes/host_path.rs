@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
 
 use kagero_agent::HostPathType;
@@ -45,12 +45,15 @@ pub(super) fn ensure(path: &Path, expected: HostPathType, sees_host: bool) -> io
 
 fn make_file(path: &Path) -> io::Result<()> {
     let mut options = fs::OpenOptions::new();
-    let result = options.append(true).create(true).mode(FILE_MODE).open(path);
+    let result = options.append(true).create(true).open(path);
+    // Set the mode explicitly, because the umask of this process would remove some of its bits.
+    let mode = fs::Permissions::from_mode(FILE_MODE);
+    let result = result.and_then(|file| file.set_permissions(mode));
     let add_path_to_error = |error: io::Error| {
         let message = format!("cannot create the file {}: {error}", path.display());
         io::Error::new(error.kind(), message)
     };
-    result.map(drop).map_err(add_path_to_error)
+    result.map_err(add_path_to_error)
 }
 
 /// The error for a path that does not have the expected type. The text is the same as the kubelet's.
@@ -81,6 +84,8 @@ mod tests {
         ensure("made/deep", HostPathType::DirectoryOrCreate).unwrap();
         assert!(path("made/deep").is_dir());
         ensure("new.conf", HostPathType::FileOrCreate).unwrap();
+        let mode = fs::metadata(path("new.conf")).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, FILE_MODE);
         fs::write(path("new.conf"), "kept").unwrap();
         ensure("new.conf", HostPathType::FileOrCreate).unwrap();
         assert_eq!(fs::read(path("new.conf")).unwrap(), b"kept");

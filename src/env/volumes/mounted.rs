@@ -9,7 +9,9 @@ use std::path::Path;
 use std::process::Command;
 
 use kagero_agent::Login;
-use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change, unmount,
+};
 
 /// Mounts an empty tmpfs with a size of `bytes`, and the mode and the group of the directory `path`. If this process has
 /// no permission to mount, `path` remains an ordinary directory without a size limit.
@@ -20,7 +22,7 @@ pub(super) fn mount_tmpfs(path: &Path, bytes: u64) -> io::Result<()> {
     let dir = fs::metadata(path)?;
     let (mode, group) = (dir.mode() & 0o7777, dir.gid());
     let options = std::ffi::CString::new(format!("size={bytes},mode={mode:o},gid={group}"))?;
-    let flags = MountFlags::NOSUID | MountFlags::NODEV;
+    let flags = MountFlags::empty();
     match mount("tmpfs", path, "tmpfs", flags, Some(options.as_c_str())) {
         Err(rustix::io::Errno::PERM) => Ok(()),
         mounted => Ok(mounted?),
@@ -149,6 +151,11 @@ pub(super) fn unmount_all(volumes_dir: &Path) -> io::Result<()> {
 /// Unmounts everything that is mounted on a path. There may be several stacked mounts.
 pub(super) fn unmount_stacked(path: &Path) -> io::Result<()> {
     while is_mounted(path)? {
+        // A pod may have mounted a shared tree of the host here. Its originals would be unmounted with it.
+        mount_change(
+            path,
+            MountPropagationFlags::PRIVATE | MountPropagationFlags::REC,
+        )?;
         unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
     }
     Ok(())

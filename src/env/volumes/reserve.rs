@@ -1,7 +1,8 @@
 //! Reserves part of the run directory for pods with small volume files (ConfigMaps, Secrets, tokens). Each pod may have
 //! 16 MiB of such files. If the run directory were full, no pod could start or get a new token.
 //!
-//! A pod with large files may not use the reserved space. But it may always replace its files if they do not grow.
+//! A pod with large files may not use the reserved space. But it may always replace its files if they do not grow: the
+//! reserve then holds the old and the new files for a moment.
 
 use std::io;
 use std::path::Path;
@@ -33,7 +34,7 @@ pub(super) fn has_large_files(volumes: &[Volume]) -> bool {
     sizes.sum::<u64>() > SMALL_BYTES_MAX
 }
 
-/// Fails if replacing the content of the volume at `path` with `files` would use reserved space.
+/// Fails if replacing the files in `path` with `files` would use reserved space.
 pub(super) fn check(run_dir: &Path, path: &Path, files: &[File]) -> io::Result<()> {
     let growth = memory_bytes(files).saturating_sub(trees::size(path));
     let file_system = statvfs(run_dir)?;

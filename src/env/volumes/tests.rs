@@ -100,9 +100,11 @@ fn a_volume_of_an_older_release_is_still_updated() {
     for path in ["a", "d/b", "d/gone", "gone"] {
         fs::write(root.join(path), "old").unwrap();
     }
+    let old_mode = fs::metadata(root.join("a")).unwrap().mode();
     let files = vec![file("a", "1"), file("d/b", "2"), file("new", "3")];
     store.write_blocking("u", &one_volume_with(files)).unwrap();
-    assert_eq!(names(&root), "..TIME ..data@ a d new@");
+    assert_eq!(names(&root), "a d new");
+    assert_eq!(fs::metadata(root.join("a")).unwrap().mode(), old_mode);
     assert_eq!(names(&root.join("d")), "b");
     let texts = ["a", "d/b", "new"].map(|path| fs::read_to_string(root.join(path)).unwrap());
     assert_eq!(texts, ["1", "2", "3"]);

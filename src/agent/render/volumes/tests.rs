@@ -83,18 +83,60 @@ fn a_read_only_claim_is_not_given_to_the_pods_group() {
 }
 
 #[test]
+fn an_empty_dir_in_memory_is_as_large_as_the_pods_limit() {
+    let limited = json!({"limits": {"memory": "1Mi"}});
+    for (init, expected) in [
+        (json!({"name": "i", "resources": limited}), 1 << 20),
+        (
+            json!({"name": "i", "resources": limited, "restartPolicy": "Always"}),
+            2 << 20,
+        ),
+        (json!({"name": "i"}), node().memory_bytes),
+    ] {
+        let spec = json!({
+            "initContainers": [init], "containers": [{"name": "c", "resources": limited}],
+            "volumes": [{"name": "v", "emptyDir": {"medium": "Memory"}}],
+        });
+        let rendered = with_context(spec, |context| volumes(context).0).unwrap();
+        assert_eq!(
+            rendered[0].content,
+            VolumeContent::Memory { bytes: expected }
+        );
+    }
+}
+
+#[test]
+fn only_a_privileged_container_passes_mounts_to_the_host() {
+    for (privileged, expected) in [
+        (true, Propagation::Bidirectional),
+        (false, Propagation::None),
+    ] {
+        let mount = json!({"name": "v", "mountPath": "/v", "mountPropagation": "Bidirectional"});
+        let security = json!({"privileged": privileged});
+        let container = json!({"name": "c", "volumeMounts": [mount], "securityContext": security});
+        let rendered = mount_of(&container, &BTreeMap::new());
+        assert_eq!(rendered.unwrap().propagation, expected);
+    }
+}
+
+/// Renders the only mount of a container, whose volume is named `v`.
+fn mount_of(container: &Value, variables: &BTreeMap<String, String>) -> Result<Mount, ConfigError> {
+    let spec = json!({"containers": [container], "volumes": [{"name": "v", "emptyDir": {}}]});
+    let rendered = with_context(spec, |context| {
+        let container = &context.spec().containers[0];
+        mounts(context, container, variables, &mut Budget::default())
+    });
+    rendered.map(|mut mounts| mounts.remove(0))
+}
+
+#[test]
 fn each_variable_of_a_sub_path_needs_a_value() {
     let variables = [("FULL", "x"), ("EMPTY", "")];
     let variables = BTreeMap::from(variables.map(|(name, value)| (name.into(), value.into())));
     let sub_path = |expression: &str| {
         let mount = json!({"name": "v", "mountPath": "/v", "subPathExpr": expression});
         let container = json!({"name": "c", "volumeMounts": [mount]});
-        let spec = json!({"containers": [container], "volumes": [{"name": "v", "emptyDir": {}}]});
-        let rendered = with_context(spec, |context| {
-            let container = &context.spec().containers[0];
-            mounts(context, container, &variables, &mut Budget::default())
-        });
-        rendered.map(|mut mounts| mounts.remove(0).sub_path)
+        mount_of(&container, &variables).map(|mount| mount.sub_path)
     };
     assert_eq!(sub_path("$(FULL)/$$(KEPT)"), Ok("x/$(KEPT)".to_owned()));
     for name in ["EMPTY", "UNKNOWN"] {
