@@ -11,6 +11,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -77,7 +78,7 @@ pub fn limit_cgroup(path: &str, limits: &description::Resources) -> Result<(), E
 /// Creates a cgroup with one controller. Succeeds even if the kernel lacks the other controllers.
 fn create_with_controller(path: &str, controller: &str) -> io::Result<()> {
     if let Cgroup::V2(cgroup_dir) = Cgroup::at(path) {
-        fs::create_dir_all(&cgroup_dir)?;
+        make_directory(&cgroup_dir)?;
         return enable_controllers(&cgroup_dir, &[controller]);
     }
     let tree = Path::new(CGROUP_ROOT).join(controller);
@@ -86,7 +87,7 @@ fn create_with_controller(path: &str, controller: &str) -> io::Result<()> {
     if !tree.join("cgroup.procs").exists() {
         return Err(io::Error::other("it is not mounted"));
     }
-    fs::create_dir_all(tree.join(path.trim_start_matches('/')))
+    make_directory(&tree.join(path.trim_start_matches('/')))
 }
 
 /// The directories of a cgroup. They need not exist yet.
@@ -107,6 +108,15 @@ fn write(file: PathBuf, value: &str) -> io::Result<()> {
             format!("{} = {value}: {error}", file.display()),
         )
     })
+}
+
+/// Creates the directory of a cgroup and its missing parents. Every user may read them, whatever the node's umask is: a
+/// JVM that cannot read its limits sizes itself for the whole machine.
+fn make_directory(path: &Path) -> io::Result<()> {
+    let missing: Vec<&Path> = path.ancestors().take_while(|one| !one.exists()).collect();
+    fs::create_dir_all(path)?;
+    let mut created = missing.into_iter();
+    created.try_for_each(|one| fs::set_permissions(one, fs::Permissions::from_mode(0o755)))
 }
 
 /// Like [`write()`], but does nothing if the kernel has no such file.
@@ -158,13 +168,13 @@ impl Cgroup {
         let root = Path::new(CGROUP_ROOT);
         match self {
             Self::V1([required @ .., io_dir]) => {
-                required.iter().try_for_each(fs::create_dir_all)?;
+                required.iter().try_for_each(|path| make_directory(path))?;
                 if root.join(IO_CONTROLLER_V1).join("cgroup.procs").exists() {
-                    fs::create_dir_all(io_dir)?;
+                    make_directory(io_dir)?;
                 }
             }
             Self::V2(cgroup_dir) => {
-                fs::create_dir_all(cgroup_dir)?;
+                make_directory(cgroup_dir)?;
                 let available = fs::read_to_string(root.join("cgroup.controllers"))?;
                 let mut controllers = vec!["cpu", "memory", "pids"];
                 let mut names = available.split_whitespace();
@@ -393,7 +403,7 @@ pub(crate) fn leave_service_cgroup(parent: &str) -> io::Result<()> {
             .any(|name| tree.ends_with(name));
         if is_needed || tree == Path::new(CGROUP_ROOT) {
             let cgroup_dir = tree.join(parent).join(KEEPER_CGROUP);
-            fs::create_dir_all(&cgroup_dir)?;
+            make_directory(&cgroup_dir)?;
             write(cgroup_dir.join("cgroup.procs"), "0")?;
         }
     }

@@ -3,9 +3,11 @@
 
 use std::fs;
 
-use kagero_containers::{ContainerDescription, Group, Resources, load_app_armor};
+use kagero_containers::{
+    ContainerDescription, Group, Mount, MountSource, Resources, load_app_armor,
+};
 
-use crate::common::{Node, TIMEOUT, shell};
+use crate::common::{Node, READ_ONLY, TIMEOUT, WRITABLE, shell};
 
 fn with_sys_admin(script: &str) -> ContainerDescription {
     ContainerDescription {
@@ -139,6 +141,32 @@ fn a_container_cannot_swap_and_is_killed_as_a_whole_with_cgroup_v2() {
     };
     let expected = format!("0::{}/privileged\n1\n", node.settings.cgroup);
     assert_eq!(node.run("privileged", &privileged).1, expected);
+}
+
+/// Debian 12's kernel is too old for a user namespace, so this test has none.
+#[test]
+#[ignore = "needs tests/tools/debian-kernel"]
+fn nested_mounts_work_in_any_order_with_cgroup_v2() {
+    let node = Node::new();
+    let [outer, inner] = ["outer", "inner"].map(|name| node.directory.path().join(name));
+    fs::create_dir(&outer).unwrap();
+    fs::create_dir(&inner).unwrap();
+    fs::write(inner.join("key"), "mine\n").unwrap();
+    let container = ContainerDescription {
+        working_dir: Some("/app/work".to_owned()),
+        mounts: vec![
+            Mount::new(
+                "/app/etc/key",
+                MountSource::Host(inner.join("key")),
+                READ_ONLY,
+            ),
+            Mount::new("/app/db", MountSource::Host(inner.clone()), WRITABLE),
+            Mount::new("/app", MountSource::Host(outer), WRITABLE),
+        ],
+        ..shell("touch out ../etc/beside ../db/rows && cat ../etc/key")
+    };
+    assert_eq!(node.run("nested", &container).1, "mine\n");
+    assert!(inner.join("rows").exists());
 }
 
 /// The test uses the kernel's log (device 1:11) as the forbidden device.

@@ -153,7 +153,7 @@ fn a_container_inherits_no_umask_signals_or_limits_from_the_node() {
         return;
     }
     let node = Node::new();
-    let script = "umask; stat -c %a /; [ $(ulimit -Sn) = $(ulimit -Hn) ] && echo raised
+    let script = "umask; stat -c %a / /sys/fs/cgroup/pids/. /sys/fs/cgroup 2>/dev/null | uniq; [ $(ulimit -Sn) = $(ulimit -Hn) ] && echo raised
         grep SigIgn /proc/self/status | tr -d 0";
     let expected = "0022\n755\nraised\nSigIgn:\t\n";
     assert_eq!(node.run("first", &shell(script)).1, expected);
