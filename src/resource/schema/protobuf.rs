@@ -383,7 +383,7 @@ fn should_keep(field: &Field, leaf: Leaf, value: &Value) -> bool {
         Value::Bool(value) => *value,
         Value::Number(number) => number.as_f64() != Some(0.0),
         Value::String(text) => !(text.is_empty() || leaf == Leaf::Quantity && text == "0"),
-        Value::Object(map) => !map.is_empty(),
+        Value::Object(map) => !map.is_empty() || leaf == Leaf::Raw,
         Value::Array(_) => true,
     }
 }

@@ -263,6 +263,12 @@ proptest! {
     }
 }
 
+#[test]
+fn an_empty_raw_extension_is_kept() {
+    let body = envelope("apps/v1", "ControllerRevision", &field(2, &field(1, b"{}")));
+    assert_eq!(decode(&body).unwrap()["data"], json!({}));
+}
+
 /// Encodes a length-delimited field of any tag and length.
 fn long_field(tag: usize, bytes: &[u8]) -> Vec<u8> {
     let mut encoded = Vec::new();
