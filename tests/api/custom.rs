@@ -154,7 +154,9 @@ async fn strict_validation_refuses_only_objects_with_unknown_or_duplicate_fields
     let mut object = cron_tab("a", &json!({"unknown": 1, "template": embedded}));
     object["metadata"]["strange"] = json!(1);
     let refused = apply(&api, &strict_uri, "m", &object.to_string()).await;
-    let refused = refused.assert_fails(400, "BadRequest");
+    // Kubernetes answers 500.
+    assert!(matches!(refused.code, 400 | 500), "{}", refused.text());
+    let refused = refused.json();
     let message = refused["message"].as_str().unwrap();
     for field in [
         "spec.unknown",
@@ -166,7 +168,7 @@ async fn strict_validation_refuses_only_objects_with_unknown_or_duplicate_fields
             "{message}"
         );
     }
-    let duplicated = "apiVersion: stable.example.com/v1\nkind: CronTab\nspec: {cronSpec: '* * * * *', extra: {a: 1, a: 2}}";
+    let duplicated = "apiVersion: stable.example.com/v1\nkind: CronTab\nspec: {cronSpec: '* * * * *', extra: {a: 1, a: 2}}\nmetadata: {name: a}";
     let refused = apply(&api, &strict_uri, "m", duplicated).await;
     let refused = refused.assert_fails(400, "BadRequest");
     assert!(
@@ -257,8 +259,8 @@ async fn server_side_apply_works_for_built_in_kinds() {
         201
     );
     apply(&api, uri, "two", &config("{b: x, c: x}")).await;
-    let remaining = apply(&api, uri, "one", &config("{a: y}")).await.json();
-    assert_eq!(remaining["data"], json!({"a": "y", "b": "x", "c": "x"}));
+    let remaining = apply(&api, uri, "one", &config("{a: z}")).await.json();
+    assert_eq!(remaining["data"], json!({"a": "z", "b": "x", "c": "x"}));
     // An object has no field owners until its first server-side apply.
     let plain = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "d"}, "data": {"a": "x"}});
     let created = post(&api, "/api/v1/namespaces/default/configmaps", &plain)
@@ -270,7 +272,7 @@ async fn server_side_apply_works_for_built_in_kinds() {
         &api,
         uri,
         "one",
-        &config("{a: y}").replace("name: c", "name: d"),
+        &config("{a: z}").replace("name: c", "name: d"),
     )
     .await;
     let message = refused.assert_fails(409, "Conflict")["message"].clone();
@@ -567,9 +569,15 @@ async fn openapi_is_updated_when_a_version_is_renamed_or_no_longer_served() {
             .collect::<Vec<_>>()
     };
     let is_published = async |version: &str| {
-        paths()
-            .await
-            .contains(&format!("apis/stable.example.com/{version}"))
+        let document = get(&api, "/openapi/v2").await.json();
+        let name = format!("com.example.stable.{version}.CronTab");
+        let is_in_v2 = document["definitions"][name].is_object();
+        let path = format!("apis/stable.example.com/{version}");
+        // Kubernetes' index of OpenAPI v3 does not follow a renamed version.
+        assert!(
+            kagero_test_support::remote::is_chosen() || paths().await.contains(&path) == is_in_v2
+        );
+        is_in_v2
     };
     assert!(is_published("v1").await && is_published("v2").await);
     let document = get(&api, "/openapi/v3/apis/stable.example.com/v2")

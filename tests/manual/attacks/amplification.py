@@ -21,7 +21,7 @@ AUTOSCALERS = "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers"
 
 def check_with_rule(attacker, rule, may_be_refused=False, **spec):
     create = attacker.ask if may_be_refused else attacker.must
-    create("POST", DEFINITIONS, definition(spec=ANYTHING | {"x-kubernetes-validations": [{"rule": rule}]}))
+    create("POST", DEFINITIONS, definition(spec=ANYTHING | {"additionalProperties": True, "x-kubernetes-validations": [{"rule": rule}]}))
     attacker.ask("POST", things(), thing(spec))
 
 

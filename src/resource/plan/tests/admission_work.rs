@@ -113,7 +113,7 @@ fn secrets_rule() -> Value {
 fn the_memory_of_all_expressions_is_limited() {
     let mut cluster = Cluster::new();
     // Each rule has a regular expression that counts as 256 KiB of memory.
-    let rules = vec![json!({"expression": "''.matches('(a{99}){50}')"}); 100];
+    let rules = vec![json!({"expression": "''.matches('(aaaaa){990}')"}); 100];
     let policy = |name| policy(name, json!({"validations": rules}));
     let policies = "validatingadmissionpolicies";
     cluster.create(policies, policy("a"));

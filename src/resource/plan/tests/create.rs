@@ -456,6 +456,10 @@ fn objects_sent_by_kubectl_pass_strict_validation() {
         let Some(kind) = kinds().iter().find(is_fixture_kind) else {
             continue;
         };
+        // This fixture is a server's answer, not a request.
+        if command.starts_with("GET") {
+            continue;
+        }
         let mut request = post(kind.plural, object.clone());
         request.options.field_validation = "Strict".to_owned();
         let mut body = crate::schema::protobuf::decode(&decode_hex(body_hex)).unwrap();
