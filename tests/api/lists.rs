@@ -436,7 +436,7 @@ async fn a_streaming_list_marks_the_end_of_its_initial_objects() {
         &format!("{CONFIG_MAPS}?watch=true&sendInitialEvents=true"),
     )
     .await;
-    refused.assert_fails(400, "BadRequest");
+    refused.assert_fails(422, "Invalid");
 }
 
 #[actix_web::test]

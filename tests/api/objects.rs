@@ -58,7 +58,7 @@ async fn a_body_may_be_yaml_and_may_lack_content_type_and_kind() {
     let (_backend, api) = start().await;
     let yaml = TestRequest::post()
         .uri(CONFIG_MAPS)
-        .set_payload("metadata: {name: y}\ndata: {k: v}\n");
+        .set_payload("metadata: {name: a}\ndata: {k: v}\n");
     let created = send(
         &api,
         yaml.insert_header(("content-type", "application/yaml")),
