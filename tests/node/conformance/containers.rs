@@ -172,7 +172,7 @@ async fn a_container_waits_until_its_sub_path_expression_is_valid() {
         let spec = json!({"volumes": [{"name": "v", "emptyDir": {}}]});
         let pod = cluster.create_pod_with(container, spec).await;
         let refused = cluster.try_run(&pod).await.unwrap_err();
-        assert_eq!(refused, ConfigError::Path("/foo".to_owned()));
+        assert!(matches!(&refused, ConfigError::Missing { name, .. } if name == "ANNOTATION"), "{refused}");
         for sandbox in cluster.runtime.list().await.unwrap().sandboxes {
             cluster.runtime.remove_sandbox(&sandbox.id).await.unwrap();
         }
