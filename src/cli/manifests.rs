@@ -104,6 +104,11 @@ fn keep_text(value: &mut Value, as_text: &Value, shape: Shape) {
         }
         (Shape::Map(_) | Shape::MapOfLists(_), Value::Object(members)) => {
             for (key, member) in members {
+                // After a restore the object is sent as a merge patch, in which null would remove the key.
+                if member.is_null() && matches!(shape, Shape::Map(Leaf::String | Leaf::Bytes)) {
+                    *member = "".into();
+                    continue;
+                }
                 keep_text(member, &as_text[key], shape.element());
             }
         }
@@ -155,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_value_is_a_number_or_text_as_its_field_needs() {
-        let pod = "{apiVersion: v1, kind: Pod, metadata: {name: 007, labels: {a: 1.10}}, spec: {hostPID: yes,
+        let pod = "{apiVersion: v1, kind: Pod, metadata: {name: 007, labels: {a: 1.10, b: }}, spec: {hostPID: yes,
             containers: [{args: [no, 0400]}], volumes: [{secret: {defaultMode: 0400}}]}}";
         let expected = serde_json::json!({"hostPID": true, "containers": [{"args": ["no", "0400"]}],
             "volumes": [{"secret": {"defaultMode": 256}}]});
@@ -166,7 +171,7 @@ mod tests {
             let object = value.pointer("/items/0").unwrap_or(&value);
             assert_eq!(
                 object["metadata"],
-                serde_json::json!({"name": "007", "labels": {"a": "1.10"}})
+                serde_json::json!({"name": "007", "labels": {"a": "1.10", "b": ""}})
             );
             assert_eq!(object["spec"], expected);
         }

@@ -325,9 +325,9 @@ async fn an_access_review_agrees_with_the_real_request() {
         "/apis/authorization.k8s.io/v1/namespaces/other/localsubjectaccessreviews";
     let attributes = json!({"namespace": "default", "verb": "get", "resource": "pods"});
     let review = json!({"spec": {"user": account_user, "resourceAttributes": attributes}});
-    post(&api, other_namespace_uri, &review)
-        .await
-        .assert_fails(400, "BadRequest");
+    let refused = post(&api, other_namespace_uri, &review).await;
+    // Kubernetes answers 422.
+    assert!(matches!(refused.code, 400 | 422), "{}", refused.text());
 }
 
 #[actix_web::test]

@@ -215,11 +215,15 @@ async fn change_type(from: Value, to: Value) -> [Value; 2] {
     assert_eq!(after.code, 200, "{}", after.text());
     let after = after.json()["spec"].clone();
     let ips_in_use = usize::from(after["clusterIP"].is_string());
-    assert_eq!(
-        allocated_addresses(&api).await.len(),
-        ips_in_use,
-        "an unused cluster IP must be released"
-    );
+    // Kubernetes' repair loop may remove the IPAddress of a new cluster IP for a moment.
+    if ips_in_use == 0 || !kagero_test_support::remote::is_chosen() {
+        let allocated = allocated_addresses(&api).await;
+        assert_eq!(
+            allocated.len(),
+            ips_in_use,
+            "an unused cluster IP must be released"
+        );
+    }
     [before.json()["spec"].clone(), after]
 }
 
