@@ -8,6 +8,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use kagero_actors::leader::manifests::Manifest;
+use kagero_client::output::print_stderr;
 use kagero_client::text_file;
 use kagero_resource::schema::document::yaml::{self, Scalars};
 use kagero_resource::schema::{self, Leaf, Shape, Type};
@@ -55,7 +56,13 @@ fn parse(file_name: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
     {
         let origin = format!("{file_name}, document {}", index + 1);
         let document_label = || format!("document {}", index + 1);
-        let mut value = document.with_context(document_label)?.value;
+        let document = document.with_context(document_label)?;
+        for duplicate in &document.duplicate_lines {
+            print_stderr(format_args!(
+                "warning: --manifests {file_name}: {duplicate}; the last one counts"
+            ));
+        }
+        let mut value = document.value;
         keep_texts(&mut value, &as_text.with_context(document_label)?.value);
         let objects = match (&value["kind"], &value["items"]) {
             // An empty document, for example between two `---` lines.

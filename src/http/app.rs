@@ -94,7 +94,10 @@ fn routes(config: &mut web::ServiceConfig) {
         .service(route_get("/healthz", health::live).route(web::head().to(health::live)))
         .service(route_get("/livez", health::live).route(web::head().to(health::live)))
         .service(route_get("/readyz", health::ready).route(web::head().to(health::ready)))
-        .service(route_get("/{probe:healthz|livez|readyz}/{check}", paths::single_check))
+        .service(route_get(
+            "/{probe:healthz|livez|readyz}/{check}",
+            paths::single_check,
+        ))
         .service(route_get("/", paths::index))
         .service(route_get("/kagero/v1/status", health::cluster_status))
         .service(

@@ -389,9 +389,10 @@ impl ClaimReconciler<'_> {
             }
             let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": name},
                 "provisioner": LOCAL_PATH, "volumeBindingMode": "WaitForFirstConsumer"});
+            // The scheduler repeats the message with a period, which must not touch the command.
             let message = format!(
-                "storageclass.storage.k8s.io {name:?} not found. To keep its volumes in folders on the nodes' disks, \
-                 create it: echo '{class}' | kubectl create -f -"
+                "storageclass.storage.k8s.io {name:?} not found. Create it with `echo '{class}' | kubectl create -f -` \
+                 to keep its volumes in folders on the nodes' disks"
             );
             return self.report_waiting(Level::Warning, "ProvisioningFailed", &message);
         };

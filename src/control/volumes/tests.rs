@@ -396,10 +396,10 @@ fn a_claim_reports_why_it_gets_no_volume() {
         (
             "fast",
             concat!(
-                r#"ProvisioningFailed storageclass.storage.k8s.io "fast" not found. To keep its volumes in folders on the "#,
-                r#"nodes' disks, create it: echo '{"apiVersion":"storage.k8s.io/v1","kind":"StorageClass","metadata":"#,
-                r#"{"name":"fast"},"provisioner":"rancher.io/local-path","volumeBindingMode":"WaitForFirstConsumer"}' | "#,
-                "kubectl create -f -"
+                r#"ProvisioningFailed storageclass.storage.k8s.io "fast" not found. Create it with `echo '{"apiVersion":"#,
+                r#""storage.k8s.io/v1","kind":"StorageClass","metadata":{"name":"fast"},"provisioner":"#,
+                r#""rancher.io/local-path","volumeBindingMode":"WaitForFirstConsumer"}' | kubectl create -f -` "#,
+                "to keep its volumes in folders on the nodes' disks"
             ),
         ),
     ] {
