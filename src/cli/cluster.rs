@@ -63,6 +63,8 @@ pub struct ClusterSettings {
     pub log: String,
     /// Whether each node serves Ingresses on its own free ports. If false, all nodes share [`shared_ingress_addresses`].
     pub has_ingress_ports_per_node: bool,
+    /// Whether containers log to `/var/log/pods`, for log shippers. If false, the logs stay in the cluster's directory.
+    pub has_pod_log_files: bool,
 }
 
 impl ClusterSettings {
@@ -298,6 +300,7 @@ impl LocalCluster {
             // The cluster ends with this command.
             ("local-snapshots", "false".to_owned()),
             ("log", self.settings.log.clone()),
+            ("pod-log-files", self.settings.has_pod_log_files.to_string()),
             ("ingress", node.ingress.join(",")),
             // Users can try any Kubernetes manifest on their own machine, and learn what `run` would refuse.
             ("pod-security", "warn".to_owned()),

@@ -92,6 +92,7 @@ impl DevArgs {
                 runtime,
                 log: self.log,
                 has_ingress_ports_per_node: false,
+                has_pod_log_files: true,
             };
             LocalCluster::start(settings, &mut Entropy::from_system()).await
         };
