@@ -27,6 +27,7 @@ INTENDED = {
         r"accepts\tlists\t(limit=|ReplicaSet by status\.replicas)\t",
         r"accepts\trequests\tAccept: application/\*",
         r"accepts\t(mistakes|updates)\tHorizontalPodAutoscaler#1 spec\.behavior\.scaleDown\.(policies|selectPolicy)",
+        r'accepts\trequests\tPOST configmaps .*"finalizers": \["plain"\]',
         r"wording\tlists\t\?watch=1&resourceVersion=a",
         r"wording\tmistakes\tPod#3 spec\.serviceAccountName",
     ],
@@ -37,6 +38,9 @@ INTENDED = {
     "node-pod-range": [
         r"differs\tdefaults\tNode#1\t(\.spec\.podCIDR[^;]*(; |$))+$",
         r"\w+\t(updates|mistakes)\tNode#1 spec\.podCIDR",
+    ],
+    "refused-protections": [
+        r'refuses\trequests\tPOST pods .*("type": "Localhost"|"supplementalGroupsPolicy": "Strict")'
     ],
     "schema-numbers": [r"accepts\tschemas\t1 for .*multipleOf"],
     "schema-open-maps": [r'differs\tschemas\t.*"additionalProperties": true'],

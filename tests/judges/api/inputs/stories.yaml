@@ -15,6 +15,7 @@ rollout: [[Deployment, a, {metadata: {annotations: {kubernetes.io/change-cause: 
 deadline: [[Deployment, a, {spec: {<<: *workload, template: *stuck, progressDeadlineSeconds: 2}}], [until, Deployment, a, ProgressDeadlineExceeded]]
 paused: [[Deployment, a, {spec: {<<: *workload, paused: true}}], [until, Deployment, a, DeploymentPaused]]
 quota: [[ResourceQuota, a, {spec: {hard: {pods: "0", count/deployments.apps: "5", requests.storage: 1Gi}}}], [until, ResourceQuota, a, '"used"'],
+  [get, ResourceQuota, a, null], # a pause, in which Kubernetes' admission learns of the quota
   [Deployment, a, {spec: *workload}], [until, Deployment, a, ReplicaFailure]]
 no-account: [[Deployment, a, {spec: {<<: *workload, template: {<<: *pod, spec: {<<: *spec, serviceAccountName: none}}}}], [until, Deployment, a, ReplicaFailure]]
 stateful: [[StatefulSet, a, {spec: {<<: *workload, serviceName: a, replicas: 2}}], [until, StatefulSet, a, '"availableReplicas": 2'], [patch, StatefulSet, a, {spec: {replicas: 1}}], [until, Pod, a-1, NotFound]]
