@@ -28,5 +28,6 @@ fn main() -> ExitCode {
     // With huge pages, every few KB that a small node touches keep 2 MB resident. `.cargo/config.toml` has mimalloc
     // turn them off, but `cargo install` does not read that file. If the kernel refuses, that costs only memory.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    kagero::cli::main(std::env::args_os().collect())
+    let arguments: Vec<_> = std::env::args_os().collect();
+    kagero_batch::runner::run_if_asked(&arguments).unwrap_or_else(|| kagero::cli::main(arguments))
 }

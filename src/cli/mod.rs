@@ -36,6 +36,7 @@ use std::time::Duration;
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
+use kagero_batch::BatchError;
 use kagero_client::output::{print, print_stderr};
 pub use kagero_client::{access, client, secret_source};
 use kagero_client::{backup, evict, recover, revoke, roll, rotate, status};
@@ -111,6 +112,9 @@ pub enum Command {
     /// Save, list and show backups, and restore deleted objects and volumes from them
     #[command(after_help = backup::EXAMPLES)]
     Backup(backup::BackupArgs),
+    /// Run a local program for many cases on the cluster, and compare the scores
+    #[command(after_help = kagero_batch::EXAMPLES)]
+    Batch(kagero_batch::BatchArgs),
     /// Check whether this machine can be a node, and print how to mend it; also takes all options of `run`
     #[command(after_help = doctor::EXAMPLES, mut_args = doctor::hide_node_option)]
     Doctor(Box<doctor::DoctorArgs>),
@@ -201,6 +205,15 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         Command::Image(arguments) => run_in_actix(arguments.execute()),
         Command::Recover(arguments) => run_if_usable(arguments.check(), arguments.execute()),
         Command::Backup(arguments) => run_in_actix(arguments.execute()),
+        Command::Batch(arguments) => run_in_actix(async {
+            arguments.execute().await.map_err(|error| match error {
+                BatchError::Failed(error) => error,
+                BatchError::Usage(error) => {
+                    print_stderr(format_args!("error: {error:#}"));
+                    AlreadyReported(EXIT_USAGE).into()
+                }
+            })
+        }),
         Command::Doctor(doctor) => doctor.execute(&arguments),
         Command::Reset(arguments) => arguments.execute(),
         Command::Uninstall(arguments) => run_in_actix(arguments.execute()),

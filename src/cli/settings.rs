@@ -70,6 +70,7 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
         let choice = match &mut cli.command {
             super::Command::Status(status) => status.choose_cluster(subcommand_matches),
             super::Command::Backup(backup) => backup.cluster.decide(subcommand_matches),
+            super::Command::Batch(batch) => batch.choose_cluster(subcommand_matches),
             _ => Ok(()),
         };
         choice.map_err(|error| error.format(&mut Cli::command()))?;

@@ -11,3 +11,4 @@ mod log_files;
 pub mod native;
 pub mod node_network;
 pub mod process;
+mod self_image;

@@ -24,7 +24,7 @@ const ROOMS: [&[&str]; 9] = [
     &["env"],
     &["actors", "host"],
     &["http", "client"],
-    &["node"],
+    &["node", "batch", "ui"],
     &["cli"],
 ];
 /// Imports between rooms, as `(importer, imported)`, that are forbidden although the order of `ROOMS` would allow them.

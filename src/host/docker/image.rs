@@ -22,6 +22,8 @@ const HEADERS_BYTES_MAX: u64 = 64 << 10;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Program {
     executable: PathBuf,
+    /// The name in the image, if that is not the executable's own.
+    name: Option<&'static str>,
     /// Shared libraries, including the loader.
     libraries: BTreeSet<PathBuf>,
     /// The path where the executable expects its loader; `None` if it is static.
@@ -37,6 +39,7 @@ impl Program {
         let loader = loader_path(&read_headers(&executable)?);
         Ok(Self {
             executable,
+            name: None,
             libraries,
             loader,
         })
@@ -46,15 +49,21 @@ impl Program {
     pub fn statically_linked(executable: impl Into<PathBuf>) -> Self {
         Self {
             executable: executable.into(),
+            name: None,
             libraries: BTreeSet::new(),
             loader: None,
         }
     }
 
+    pub(crate) fn named(self, name: &'static str) -> Self {
+        let name = Some(name);
+        Self { name, ..self }
+    }
+
     /// The executable's path in the image, for example `/kagero`.
     pub fn path_in_image(&self) -> String {
         let name = self.executable.file_name().unwrap_or_default();
-        format!("/{}", name.to_string_lossy())
+        format!("/{}", self.name.unwrap_or(&name.to_string_lossy()))
     }
 
     /// An image tag that changes whenever the executable file changes.

@@ -555,6 +555,10 @@ impl ContainerRuntime for DockerRuntime {
     }
 
     async fn find_image(&self, image: &str) -> Result<Option<String>, ListError> {
+        if crate::self_image::is_meant(image) {
+            let provided = self.provide_built_in_image().await.map(Some);
+            return provided.map_err(|error| ListError::Unavailable(error.to_string()));
+        }
         if image_reference::parse(image).is_err() {
             return Ok(None);
         }
@@ -569,6 +573,9 @@ impl ContainerRuntime for DockerRuntime {
     }
 
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError> {
+        if crate::self_image::is_meant(image) {
+            return self.provide_built_in_image().await;
+        }
         let parts =
             image_reference::parse(image).map_err(|error| PullError::invalid_name(image, error))?;
         // Without a tag the engine would pull all tags.

@@ -15,7 +15,8 @@ use kagero_agent::render::fingerprint;
 use kagero_env::runtime::PullError;
 use tracing::warn;
 
-use super::{DockerRuntime, errors, labels};
+use super::{DockerRuntime, Program, errors, labels};
+use crate::self_image;
 
 impl DockerRuntime {
     /// Imports a self image with this entry point, unless the engine already has that image. Then removes the older
@@ -25,8 +26,30 @@ impl DockerRuntime {
         name: &str,
         entrypoint: &[String],
     ) -> Result<String, PullError> {
+        self.ensure_image_of(&self.options.program, name, entrypoint)
+            .await
+    }
+
+    /// Makes the built-in image, and returns its id.
+    pub(super) async fn provide_built_in_image(&self) -> Result<String, PullError> {
+        let _importing = self_image::IMPORTING.lock().await;
+        let program = self.options.program.clone().named(self_image::PROGRAM);
+        let entrypoint = [program.path_in_image()];
+        let image = self
+            .ensure_image_of(&program, self_image::NAME, &entrypoint)
+            .await?;
+        self.tag_image(&image, self_image::NAME, "latest").await?;
+        let inspected = self.docker.inspect_image(&image).await;
+        Ok(inspected.map_err(to_pull_error)?.id.unwrap_or(image))
+    }
+
+    async fn ensure_image_of(
+        &self,
+        program: &Program,
+        name: &str,
+        entrypoint: &[String],
+    ) -> Result<String, PullError> {
         let read_error = |error: std::io::Error| PullError::Unavailable(error.to_string());
-        let program = &self.options.program;
         let tag = program.tag(entrypoint).map_err(read_error)?;
         let full_name = format!("{name}:{tag}");
         if self.docker.inspect_image(&full_name).await.is_ok() {

@@ -543,6 +543,10 @@ impl ContainerRuntime for NativeRuntime {
 
     async fn find_image(&self, image: &str) -> Result<Option<String>, ListError> {
         static PERMITS: Semaphore = Semaphore::const_new(LOOKUP_THREADS_MAX);
+        if crate::self_image::is_meant(image) {
+            let provided = self.provide_built_in_image().await.map(Some);
+            return provided.map_err(|error| ListError::Unavailable(error.to_string()));
+        }
         let (inner, image) = (Arc::clone(&self.inner), image.to_owned());
         let found = run_blocking_with_permit(&PERMITS, move || inner.images.find(&image)).await;
         let found = found.map_err(|error| ListError::Unavailable(error.to_string()))?;
@@ -550,6 +554,9 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError> {
+        if crate::self_image::is_meant(image) {
+            return self.provide_built_in_image().await;
+        }
         let images = &self.inner.images;
         let credentials = credentials_of(secrets)?.and(self.credentials.clone());
         let pulled = images.pull_on_other_thread(image, credentials).await;

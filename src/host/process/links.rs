@@ -10,6 +10,7 @@ use kagero_env::volumes::{make_dirs, run_blocking};
 
 use super::ProcessRuntime;
 use super::state::ContainerDirectory;
+use crate::self_image;
 
 impl ProcessRuntime {
     /// Links volumes into a container's directory. Runs on another thread, because there may be hundreds of volumes
@@ -21,8 +22,12 @@ impl ProcessRuntime {
     ) -> io::Result<()> {
         let (volumes, mode, root) = (self.volumes.clone(), self.dirs_mode, directory.root());
         let (uid, mounts) = (spec.pod.uid.clone(), spec.mounts.clone());
+        let program = self_image::is_meant(&spec.image).then(|| self.executable.clone());
         let create_links = move || {
             make_dirs(&root, mode)?;
+            if let Some(program) = program {
+                symlink(program, root.join(self_image::PROGRAM))?;
+            }
             for mount in &mounts {
                 let source = volumes.resolve(&uid, mount)?;
                 let target = path_inside(&root, &mount.target)?;

@@ -1,6 +1,6 @@
 //! [`ProcessRuntime`]: runs containers as plain processes of the host, without a container engine.
 //!
-//! A pod uses the host's network, users and files. Images are ignored, except for [`WEB_IMAGE`]. Without a mount
+//! A pod uses the host's network, users and files. Images are ignored, except for the built-in ones. Without a mount
 //! namespace, a volume cannot be mounted at the path that the pod asks for. So each container has a directory with
 //! symbolic links to its volumes. The environment variable `CONTAINER_SANDBOX_MOUNT_POINT` holds the path of that
 //! directory, as for HostProcess containers on Windows.

@@ -1,0 +1,236 @@
+//! The command's side of one runner: sends it the bundle and cases, and saves what comes back.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use anyhow::{anyhow, ensure};
+use bytes::Bytes;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Run;
+use super::queue::Hand;
+use super::stream::{self, Loss, Reader, Writer};
+use crate::protocol::{Case, End, Order, Outcome, Report, VERSION, encode};
+use crate::runner::command_line;
+
+/// A runner without work waits this long for the cases of a lost one. Then it frees its machine.
+const IDLE_MAX: Duration = Duration::from_secs(15);
+/// How often a runner with a free slot looks for cases that came back.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// The first attempt may come before the runner listens.
+const RECONNECT_MIN: Duration = Duration::from_millis(50);
+const RECONNECT_MAX: Duration = Duration::from_secs(2);
+const WRITE_BYTES: usize = 256 << 10;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Starting,
+    Working,
+    Dismissed,
+}
+
+struct Link<'a> {
+    run: &'a Run,
+    pod: &'a str,
+    node: &'a str,
+    hand: RefCell<Hand>,
+    stage: Cell<Stage>,
+    /// Told of each report after which the runner may take more.
+    has_room: Notify,
+}
+
+/// Keeps a stream to the pod for as long as that runs.
+pub async fn keep(run: &Run, pod: &str, node: &str) -> anyhow::Result<()> {
+    let mut pause = RECONNECT_MIN;
+    while run.pods.borrow().runs(pod) {
+        let link = Link {
+            run,
+            pod,
+            node,
+            hand: RefCell::default(),
+            stage: Cell::new(Stage::Starting),
+            has_room: Notify::new(),
+        };
+        let Err(loss) = link.converse().await;
+        let (reason, has_died) = match loss {
+            Loss::Cut(reason) => (reason, false),
+            Loss::Died(reason) => (reason, true),
+            Loss::Broken(problem) => {
+                link.give_back(&problem, false)?;
+                let mut pods = run.pods.borrow_mut();
+                pods.give_up(pod);
+                ensure!(
+                    pods.any_may_work(),
+                    "no runner can work; on {node}: {problem}"
+                );
+                break;
+            }
+            Loss::Fatal(error) => return Err(error),
+        };
+        match link.stage.get() {
+            Stage::Starting => drop(
+                run.trouble
+                    .replace(format!("the runner on {node}: {reason}")),
+            ),
+            Stage::Working => link.give_back(&reason, has_died)?,
+            Stage::Dismissed => {}
+        }
+        sleep(pause).await;
+        pause = RECONNECT_MAX.min(pause * 2);
+    }
+    Ok(())
+}
+
+impl Link<'_> {
+    fn enter(&self, stage: Stage) {
+        let was_working = self.stage.replace(stage) == Stage::Working;
+        let working = &self.run.working;
+        working
+            .set(working.get() + usize::from(stage == Stage::Working) - usize::from(was_working));
+    }
+
+    fn give_back(&self, reason: &str, has_died: bool) -> anyhow::Result<()> {
+        self.enter(Stage::Starting);
+        let hand = self.hand.take();
+        let (node, count) = (self.node, hand.len());
+        self.run.screen.note(&format!(
+            "lost a runner on {node}, with {count} unfinished cases: {reason}"
+        ));
+        let failed = self.run.queue.borrow_mut().take_back(hand, has_died);
+        for index in failed {
+            let end = End::Failed("each runner died of it, probably out of memory".to_owned());
+            let outcome = Outcome {
+                index,
+                end,
+                seconds: 0.0,
+                score: None,
+                stdout: Bytes::new(),
+                stderr: Bytes::new(),
+            };
+            self.run.record(node, &outcome)?;
+        }
+        Ok(())
+    }
+
+    async fn converse(&self) -> Result<std::convert::Infallible, Loss> {
+        let run = self.run;
+        let path = format!("{}/{}", run.job.pods_path(), self.pod);
+        let relay = command_line("relay", run.setup.has_image);
+        let (mut reader, mut writer) = stream::open(&run.client, &path, &relay).await?;
+        let Report::Hello {
+            version: VERSION,
+            has_bundle,
+        } = reader.next().await?
+        else {
+            return Err(Loss::Fatal(anyhow!(
+                "node {} has another version of Kagero: use the same here",
+                self.node
+            )));
+        };
+        let sending = async {
+            match self.send(&mut writer, has_bundle).await {
+                Err(Loss::Fatal(error)) => Err(Loss::Fatal(error)),
+                // The reader knows better why a stream has ended, and results may still be on their way.
+                _ => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            loss = self.receive(&mut reader) => loss,
+            loss = sending => loss,
+        }
+    }
+
+    async fn receive(&self, reader: &mut Reader) -> Result<std::convert::Infallible, Loss> {
+        loop {
+            match reader.next().await? {
+                Report::Alive => continue,
+                Report::Ready => self.enter(Stage::Working),
+                Report::Finished(outcome) if self.hand.borrow_mut().remove(&outcome.index) => {
+                    self.run.record(self.node, &outcome).map_err(Loss::Fatal)?;
+                }
+                Report::Leaving => return Err(Loss::Cut("its pod was stopped".to_owned())),
+                Report::Broken(problem) => return Err(Loss::Broken(problem)),
+                Report::Hello { .. } | Report::Finished(_) => {
+                    return Err(Loss::Cut("it answered what was not asked".to_owned()));
+                }
+            }
+            self.has_room.notify_one();
+        }
+    }
+
+    async fn send(&self, writer: &mut Writer, has_bundle: bool) -> Result<(), Loss> {
+        let run = self.run;
+        let mut flush = async |bytes: &mut Vec<u8>| {
+            let sent = writer.send(&std::mem::take(bytes)).await;
+            sent.map_err(|error| Loss::Cut(error.to_string()))
+        };
+        let mut bytes = Vec::new();
+        let mut rest = if has_bundle {
+            Bytes::new()
+        } else {
+            run.prepared.bundle.packed.clone()
+        };
+        let turn = run.uploads.acquire_many((!has_bundle).into()).await;
+        while !rest.is_empty() {
+            encode(
+                &Order::BundlePiece(rest.split_to(rest.len().min(WRITE_BYTES))),
+                &mut bytes,
+            );
+            flush(&mut bytes).await?;
+        }
+        encode(&Order::Start(run.setup.clone()), &mut bytes);
+        flush(&mut bytes).await?;
+        self.has_room.notified().await;
+        drop(turn);
+        let mut busy_at = Instant::now();
+        loop {
+            if !self.hand.borrow().is_empty() {
+                busy_at = Instant::now();
+            }
+            self.deal(&mut bytes).map_err(Loss::Fatal)?;
+            if !bytes.is_empty() {
+                flush(&mut bytes).await?;
+                busy_at = Instant::now();
+            } else if busy_at.elapsed() > IDLE_MAX {
+                self.enter(Stage::Dismissed);
+                encode(&Order::Quit, &mut bytes);
+                return flush(&mut bytes).await;
+            } else {
+                let _ = timeout(LOOK_INTERVAL, self.has_room.notified()).await;
+            }
+        }
+    }
+
+    /// Encodes the next cases.
+    fn deal(&self, bytes: &mut Vec<u8>) -> anyhow::Result<()> {
+        let run = self.run;
+        let (mut queue, mut hand) = (run.queue.borrow_mut(), self.hand.borrow_mut());
+        let (slots, cases) = (run.setup.slots, &run.prepared.cases);
+        let mean_seconds = run.summary.borrow().mean_seconds();
+        let size = queue.hand_size(
+            slots,
+            run.job.shape.runners,
+            mean_seconds,
+            run.prepared.largest_input_bytes,
+        );
+        // Short cases go in bunches, because a message costs about as much as such a case.
+        if hand.len() > (size / 2).max(2 * slots) || !run.pods.borrow().runs(self.pod) {
+            return Ok(());
+        }
+        while bytes.len() < WRITE_BYTES
+            && let Some(index) = queue.deal(&mut hand, size)
+        {
+            encode(
+                &Order::Case(Case {
+                    index,
+                    name: cases.name(index),
+                    input: cases.input(index)?,
+                }),
+                bytes,
+            );
+        }
+        Ok(())
+    }
+}

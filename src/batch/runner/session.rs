@@ -1,0 +1,167 @@
+//! A runner's side of one stream. When the session ends, its cases are killed.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::rc::Rc;
+
+use anyhow::Context;
+use bytes::BytesMut;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use kagero_client::output::print_stderr;
+use kagero_env::volumes::run_blocking;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::net::unix::ReadHalf;
+use tokio::signal::unix::Signal;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::slot::{Shared, Slot};
+use super::{RELAY_BYTES, mounted};
+use crate::bundle::{self, BIN};
+use crate::protocol::{HEARTBEAT_INTERVAL, Order, Report, VERSION, decode, encode};
+
+/// Slots wait when so many reports are not yet sent.
+const REPORTS_MAX: usize = 4;
+
+pub enum Ended {
+    Dismissed,
+    Terminated,
+    Disconnected,
+}
+
+pub async fn serve(mut stream: UnixStream, work: &Path, terminate: &mut Signal) -> Ended {
+    let (reader, mut writer) = stream.split();
+    let (reports, mut outbox) = mpsc::channel(REPORTS_MAX);
+    let working = async move {
+        let orders = Orders {
+            reader,
+            buffer: BytesMut::new(),
+        };
+        let (last_report, ended) = tokio::select! {
+            biased;
+            _ = terminate.recv() => (Report::Leaving, Ended::Terminated),
+            () = reports.closed() => return Ended::Disconnected,
+            ended = obey(orders, &reports, work) => match ended {
+                Ok(ended) => return ended,
+                Err(error) => (Report::Broken(format!("{error:#}")), Ended::Disconnected),
+            },
+        };
+        if let Err(unsent) = reports.send(last_report).await {
+            print_stderr(format_args!(
+                "the command is gone, and missed {:?}",
+                unsent.0
+            ));
+        }
+        ended
+    };
+    let sending = async move {
+        loop {
+            let next = timeout(HEARTBEAT_INTERVAL, outbox.recv()).await;
+            let Some(report) = next.unwrap_or(Some(Report::Alive)) else {
+                return;
+            };
+            let mut bytes = Vec::new();
+            encode(&report, &mut bytes);
+            if let Err(error) = writer.write_all(&bytes).await {
+                return print_stderr(format_args!("the stream broke: {error}"));
+            }
+        }
+    };
+    tokio::join!(working, sending).0
+}
+
+struct Orders<'a> {
+    reader: ReadHalf<'a>,
+    buffer: BytesMut,
+}
+
+impl Orders<'_> {
+    /// Cancel-safe.
+    async fn next(&mut self) -> anyhow::Result<Option<Order>> {
+        loop {
+            if let Some(order) = decode(&mut self.buffer)? {
+                return Ok(Some(order));
+            }
+            self.buffer.reserve(RELAY_BYTES);
+            if self.reader.read_buf(&mut self.buffer).await? == 0 {
+                return Ok(None);
+            }
+        }
+    }
+}
+
+async fn obey(
+    mut orders: Orders<'_>,
+    reports: &mpsc::Sender<Report>,
+    work: &Path,
+) -> anyhow::Result<Ended> {
+    // A pod belongs to one run, and a run has one bundle.
+    let has_bundle = work.join(UNPACKED_MARK).exists();
+    reports
+        .send(Report::Hello {
+            version: VERSION,
+            has_bundle,
+        })
+        .await?;
+    let mut packed = File::create(work.join(PACKED))?;
+    let (mut free, mut waiting) = (Vec::<Slot>::new(), VecDeque::new());
+    let mut running = FuturesUnordered::new();
+    loop {
+        while !free.is_empty()
+            && let Some(case) = waiting.pop_front()
+        {
+            let slot = free.swap_remove(0);
+            running.push(async move {
+                reports
+                    .send(Report::Finished(slot.run(case).await?))
+                    .await?;
+                anyhow::Ok(slot)
+            });
+        }
+        tokio::select! {
+            Some(slot) = running.next() => free.push(slot?),
+            order = orders.next() => match order? {
+                None => return Ok(Ended::Disconnected),
+                Some(Order::Quit) => return Ok(Ended::Dismissed),
+                Some(Order::Case(case)) => waiting.push_back(case),
+                Some(Order::BundlePiece(piece)) => packed.write_all(&piece).context("saving the bundle")?,
+                Some(Order::Start(setup)) => {
+                    if !has_bundle {
+                        let (work, has_image) = (work.to_owned(), setup.has_image);
+                        run_blocking(move || unpack(&work, has_image)).await.context("unpacking the bundle")?;
+                    }
+                    let slots = 0..setup.slots;
+                    let shared = Rc::new(Shared::new(setup, work)?);
+                    for number in slots {
+                        free.push(Slot::new(work.join(format!("slot-{number}")), Rc::clone(&shared))?);
+                    }
+                    reports.send(Report::Ready).await?;
+                }
+            },
+        }
+    }
+}
+
+const PACKED: &str = "bundle.tar.zst";
+const UNPACKED_MARK: &str = "unpacked";
+
+fn unpack(work: &Path, has_image: bool) -> std::io::Result<()> {
+    bundle::unpack(File::open(work.join(PACKED))?, work)?;
+    fs::remove_file(work.join(PACKED))?;
+    if !has_image {
+        // Scripts and `system()` name their shell by its path.
+        for program in fs::read_dir(work.join(BIN))? {
+            let program = program?;
+            let link = mounted("/bin").join(program.file_name());
+            if !link.exists() {
+                symlink(program.path(), link)?;
+            }
+        }
+    }
+    fs::write(work.join(UNPACKED_MARK), "")
+}

@@ -1,0 +1,93 @@
+//! [`Summary`]: the figures of a run, in memory that does not grow with its cases.
+
+use serde_json::{Value, json};
+
+use crate::results::Record;
+
+#[derive(Debug, Default)]
+pub struct Summary {
+    /// Includes the failed cases.
+    pub done: u32,
+    pub failed: u32,
+    scored: u32,
+    score_sum: f64,
+    /// Not finite once a score is zero or less.
+    log_sum: f64,
+    seconds: f64,
+    slowest: Option<Record>,
+}
+
+impl Summary {
+    pub fn add(&mut self, record: &Record) {
+        self.done += 1;
+        self.failed += u32::from(record.error.is_some());
+        self.seconds += record.seconds;
+        if let Some(score) = record.score() {
+            self.scored += 1;
+            self.score_sum += score;
+            self.log_sum += score.log10();
+        }
+        if self
+            .slowest
+            .as_ref()
+            .is_none_or(|slowest| slowest.seconds < record.seconds)
+        {
+            self.slowest = Some(record.clone());
+        }
+    }
+
+    pub fn mean(&self) -> Option<f64> {
+        finite(self.score_sum / f64::from(self.scored))
+    }
+
+    pub fn mean_log10(&self) -> Option<f64> {
+        finite(self.log_sum / f64::from(self.scored))
+    }
+
+    pub fn mean_seconds(&self) -> Option<f64> {
+        finite(self.seconds / f64::from(self.done))
+    }
+
+    pub fn to_json(&self) -> Value {
+        json!({
+            "done": self.done,
+            "failed": self.failed,
+            "mean": self.mean(),
+            "meanLog10": self.mean_log10(),
+            "slowest": self.slowest.as_ref().map(|one| json!({"case": one.case, "seconds": one.seconds})),
+        })
+    }
+
+    /// The figures that are known, each with its name.
+    pub fn figures(&self) -> impl Iterator<Item = String> {
+        let slowest = self.slowest.as_ref();
+        [
+            self.mean().map(|mean| format!("mean {}", rounded(mean, 7))),
+            self.mean_log10()
+                .map(|mean| format!("mean log10 {mean:.5}")),
+            slowest.map(|one| format!("slowest {} ({:.3} s)", printable(&one.case), one.seconds)),
+        ]
+        .into_iter()
+        .flatten()
+    }
+}
+
+pub fn finite(number: f64) -> Option<f64> {
+    number.is_finite().then_some(number)
+}
+
+/// Drops the decimals beyond so many significant digits.
+pub fn rounded(number: f64, digits: i32) -> String {
+    let decimals =
+        (f64::from(digits) - 1.0 - number.abs().log10().floor()).clamp(0.0, 15.0) as usize;
+    let text = format!("{number:.decimals$}");
+    match decimals {
+        0 => text,
+        _ => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
+    }
+}
+
+/// The text without characters that a terminal would obey.
+pub fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}

@@ -1,0 +1,214 @@
+//! `kagero batch` on each runtime. `tests/operations/batch` has the runs that lose machines.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::fixtures::dev::{Dev, KAGERO, STEP_TIMEOUT, items, until};
+
+/// The input names what it does.
+const SOLVER: &str = r#"#!/bin/sh
+read word
+[ ! -e left ] || exit 9
+echo >left
+case $word in
+  hang) sleep 600 | cat ;;
+  flood) yes ;;
+  illegal) kill -ILL $$ ;;
+  mute) exit ;;
+esac
+cat "$1" data/shared
+echo "Score = $word" >&2
+"#;
+
+struct Project {
+    folder: TempDir,
+    kubeconfig: PathBuf,
+}
+
+impl Project {
+    fn new(kubeconfig: PathBuf) -> Self {
+        let project = Self {
+            folder: tempfile::tempdir().unwrap(),
+            kubeconfig,
+        };
+        project.write("solve", SOLVER);
+        project.write("data/shared", "shared\n");
+        project
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        let path = self.folder.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, content).unwrap();
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.folder.path().join(name)).unwrap()
+    }
+
+    /// Runs `kagero batch` with the rest of a shell's line.
+    #[track_caller]
+    fn expect(&self, line: &str, code: i32, words: &str) {
+        let output = Command::new("sh")
+            .args(["-c", &format!("\"$0\" batch {line} 2>&1"), KAGERO])
+            .env("KAGERO_KUBECONFIG", &self.kubeconfig)
+            .env("XDG_CACHE_HOME", self.folder.path())
+            .current_dir(&self.folder)
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            output.status.code() == Some(code) && said.contains(words),
+            "{line}: {}\n{said}",
+            output.status
+        );
+    }
+
+    fn results(&self, run: &str) -> BTreeMap<String, Value> {
+        let mut results = BTreeMap::new();
+        for line in self.read(&format!("{run}/results.jsonl")).lines() {
+            let record: Value = serde_json::from_str(line).unwrap();
+            let case = record["case"].as_str().unwrap().to_owned();
+            assert_eq!(results.insert(case, record), None);
+        }
+        results
+    }
+}
+
+#[test]
+fn bad_input_is_refused_without_a_cluster() {
+    let project = Project::new("no-such-kubeconfig".into());
+    project.write("solve.exe", "MZ");
+    project.write("solve.py", "#!/usr/bin/env python3\n");
+    project.write("dos.sh", "#!/bin/sh\r\n");
+    for (line, words) in [
+        ("--each 'in/*' -- ./solve", "no file matches"),
+        ("--each 'data/[' -- ./solve", "invalid range pattern"),
+        ("--seeds 9-0 -- ./solve", "write 0-9"),
+        ("--seeds 1 -- ./slove", "there is no program ./slove"),
+        (
+            "--seeds 1 -- './gen {} | ./solve'",
+            "there is no program ./gen",
+        ),
+        ("--seeds 1 -- './solve | |'", "sh cannot read the command"),
+        ("--seeds 1 -- ./solve.exe", "neither a 64-bit Linux program"),
+        ("--seeds 1 -- ./solve.py", "--image"),
+        ("--seeds 1 -- python3 solve.py", "--image"),
+        ("--seeds 1 -- ./dos.sh", "dos2unix"),
+        (
+            "--seeds 1 --send tools -- ./solve",
+            "--send tools: there is no such",
+        ),
+        ("--seeds 1 --score '(' -- ./solve", "--score"),
+        ("--seeds 1 --score total -- ./solve", "in parentheses"),
+        ("--seeds 1 --timeout 5 -- ./solve", "such as 500ms"),
+    ] {
+        project.expect(&format!("run --out a {line}"), 2, words);
+        assert!(!project.folder.path().join("a").exists());
+    }
+    project.expect("run --seeds 1 --out data -- ./solve", 2, "no empty folder");
+    project.expect("run --resume data", 2, "name the --out folder of a run");
+}
+
+fn each_case_gets_one_result(runtime: &str) {
+    let dev = Dev::start(1, runtime);
+    let project = Project::new(dev.kubeconfig());
+    let failures = [
+        ("hang", "--timeout"),
+        ("flood", "16 MiB"),
+        ("illegal", "-march=native"),
+        ("mute", "no score"),
+        ("nan", "no number"),
+    ];
+    for (word, _) in failures {
+        project.write(&format!("in/{word}"), format!("{word}\n"));
+    }
+    let (odd_name, large) = ("it's $(odd).txt", format!("7\n{}", "x".repeat(300_000)));
+    project.write(&format!("in/{odd_name}"), &large);
+    project.expect(
+        "run --each 'in/*' --timeout 5s --out a -- ./solve {}",
+        1,
+        "5 failed, mean 7,",
+    );
+    assert!(project.read(&format!("a/out/{odd_name}")) == large + "shared\n");
+    let results = project.results("a");
+    for (case, words) in failures {
+        assert!(
+            results[case]["error"].as_str().unwrap().contains(words),
+            "{}",
+            results[case]
+        );
+    }
+    until("the runners are gone", STEP_TIMEOUT, || {
+        let left = dev.get(&["pods,jobs"]);
+        items(&left)
+            .is_empty()
+            .then_some(())
+            .ok_or(left.to_string())
+    });
+    dev.stop();
+}
+
+#[test]
+fn each_case_gets_one_result_in_a_container() {
+    each_case_gets_one_result("kagero");
+}
+
+#[test]
+fn each_case_gets_one_result_in_docker() {
+    each_case_gets_one_result("docker");
+}
+
+#[test]
+fn runs_of_plain_processes_are_resumed_and_compared() {
+    let dev = Dev::start(1, "process");
+    let project = Project::new(dev.kubeconfig());
+    project.expect(
+        "run --seeds 1-9 --max-cost 5 --out a -- ./solve",
+        1,
+        "machine-prices",
+    );
+    project.write(
+        "foreign",
+        b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0\x02\0\xf3\0",
+    );
+    project.expect(
+        "run --seeds 1-9 --out a -- ./foreign",
+        1,
+        "the program is for riscv64",
+    );
+    project.expect(
+        "run --seeds 1-99999 --out broken -- false",
+        1,
+        "the first 10 cases all failed",
+    );
+
+    project.expect("run --seeds 1-9 --out a -- ./solve -", 0, "mean 5,");
+    let lines =
+        project
+            .read("a/results.jsonl")
+            .replacen("\"error\":null", "\"error\":\"bad luck\"", 1);
+    project.write("a/results.jsonl", &lines[..lines.len() - 9]);
+    project.expect("run --resume a", 1, "cases 1,");
+    project.expect("run --resume a --failed --json", 0, "\"mean\":5.0");
+    assert_eq!(project.results("a").len(), 9);
+
+    project.expect(
+        "run --seeds 1-9 --out b -- 'expr {} \\* 2 | ./solve -'",
+        0,
+        "mean 10,",
+    );
+    project.expect("compare a b", 0, "from A to B: +100 percent");
+    project.expect("compare a b --minimize", 0, "B is worse");
+    project.expect("csv a b", 0, "\r\nb,9,18,");
+    project.write("data/shared", "changed");
+    project.expect("run --resume a", 2, "have changed");
+    dev.stop();
+}
