@@ -1,6 +1,7 @@
-//! [`Access`]: the address of a cluster's API, and the credentials that a command uses for it.
+//! [`Access`]: the address of one node's API, and the certificates for it.
 //!
-//! A user who has the cluster's secret is an administrator. Other users need a kubeconfig.
+//! A user who has the cluster's secret is an administrator. Other users need a kubeconfig. For logins without a
+//! certificate, and for a client that outlives its node, see [`crate::cluster_choice`].
 
 use std::path::Path;
 use std::rc::Rc;
@@ -19,7 +20,7 @@ use kagero_env::tcp::Tcp;
 pub(crate) const CREDENTIALS_HINT: &str =
     "use --secret FILE, or a kubeconfig that `kagero kubeconfig` made";
 /// The API's address if none is configured: the default of `kagero run`.
-const API_ADDRESS_DEFAULT: &str = "127.0.0.1:6443";
+pub(crate) const API_ADDRESS_DEFAULT: &str = "127.0.0.1:6443";
 
 /// The address of a cluster's API, and the credentials for that API.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,9 +9,13 @@ pub fn is_loopback(address: &str) -> bool {
 
 /// The IP address in `host:port`; `None` if the host is a name.
 pub fn ip(address: &str) -> Option<IpAddr> {
+    host(address).parse().ok()
+}
+
+/// The host in `host:port`, without the brackets of an IPv6 address.
+pub(crate) fn host(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    host.parse().ok()
+    host.trim_start_matches('[').trim_end_matches(']')
 }
 
 /// Checks that the value of an address flag has the form `host:port`.

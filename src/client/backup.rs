@@ -91,7 +91,7 @@ pub enum BackupCommand {
 impl BackupArgs {
     /// Runs the subcommand, and prints its result.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let client = self.cluster.access().await?.client()?;
+        let client = self.cluster.client().await?;
         let client = client.with_timeout(self.timeout);
         match &self.command {
             BackupCommand::Save => {
@@ -167,7 +167,7 @@ fn decode<T: DeserializeOwned>(
         }
         _ => error.into(),
     });
-    let answer = answer.with_context(|| format!("asking {}", client.address()))?;
+    let answer = answer.with_context(|| format!("asking {}", client.current_address()))?;
     serde_json::from_value(answer).context("not a kagero API")
 }
 

@@ -1,22 +1,35 @@
 //! [`Client`]: a small HTTP client for the Kubernetes API over any [`Network`]. It supports JSON requests and watches.
 //!
-//! The client opens a new connection for each request, so a dead node causes an error at connection time. The client
-//! never retries, and supports neither redirects nor compression. The [`Network`] provides TLS and the user's
-//! certificate (see `credentials.rs`).
+//! The client opens a new connection for each request, so a dead node causes an error at connection time. It supports
+//! neither redirects nor compression. [`Client::new`] asks one node, and never retries. The clients of
+//! [`crate::cluster_choice`] renew their login, and go on with another member. They repeat a write only if it has
+//! certainly not been carried out.
+
+mod exchange;
+pub(crate) mod failover;
+pub(crate) mod login;
+mod plugin;
+mod proxy;
+pub(crate) mod roster;
+pub(crate) mod transport;
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http_body_util::{BodyExt, Full};
+use futures::FutureExt;
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
+use hyper::upgrade::Upgraded;
 use hyper::{Method, Response};
 use hyper_util::rt::TokioIo;
 use kagero_env::network::Network;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
+
+use exchange::{Member, Request};
+use failover::{Failover, Hints, is_fault_of_member};
+use login::Login;
 
 /// The default timeout of a request. It is longer than a leader election, but short enough for interactive use.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
@@ -27,6 +40,9 @@ pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// The maximum size of one line of a watch, in bytes. A line holds one object, and an object has at most 1.5 MB.
 pub const WATCH_LINE_BYTES_MAX: usize = 4 << 20;
+
+/// How often a request is repeated. The member that takes over may be lost too.
+const REPEATS_MAX: usize = 2;
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -107,34 +123,78 @@ impl Patch {
     }
 }
 
-/// A client of one node's API.
+/// A client of a cluster's API. Clones share the login and the choice of a member.
 #[derive(Clone)]
 pub struct Client {
-    network: Rc<dyn Network>,
+    login: Rc<Login>,
+    /// `None` if only `address` is asked.
+    failover: Option<Rc<Failover>>,
     address: String,
+    namespace: Option<String>,
     timeout: Duration,
 }
 
 impl Client {
     /// Creates a client of the API at `address` (`host:port`).
     pub fn new(network: Rc<dyn Network>, address: impl Into<String>) -> Self {
+        Self::logged_in(Login::fixed(network), address.into(), None)
+    }
+
+    pub(crate) fn logged_in(login: Login, address: String, namespace: Option<String>) -> Self {
         Self {
-            network,
-            address: address.into(),
+            login: Rc::new(login),
+            failover: None,
+            address,
+            namespace,
             timeout: TIMEOUT_DEFAULT,
         }
     }
 
-    /// Sets the timeout of each request. It includes the time to connect.
+    /// Lets the client go on with other members. Its network must verify them, unless it has no credentials.
+    pub(crate) fn with_failover(mut self, hints: Hints) -> Self {
+        self.failover = Some(Failover::start(self.login.clone(), &self.address, hints));
+        self
+    }
+
+    /// Asks only the server that the client began with.
+    pub(crate) fn without_failover(mut self) -> Self {
+        self.failover = None;
+        self
+    }
+
+    /// A client that asks only the node at `address`. `None` if this client cannot verify other servers than its own.
+    pub fn of_node(&self, address: &str) -> Option<Self> {
+        (self.failover.is_some() || address == self.address).then(|| Self {
+            failover: None,
+            address: address.to_owned(),
+            ..self.clone()
+        })
+    }
+
+    /// Sets how long a member may take for a request. It includes the time to connect, but not the time to log in or to
+    /// find another member.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// The `host:port` of the server.
+    /// The `host:port` of the server that the client began with.
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    /// The `host:port` of the member that gets the next request.
+    pub fn current_address(&self) -> String {
+        match &self.failover {
+            Some(failover) => failover.current().address.clone(),
+            None => self.address.clone(),
+        }
+    }
+
+    /// The namespace of the kubeconfig's context, or `default`.
+    pub fn namespace(&self) -> &str {
+        self.namespace.as_deref().unwrap_or("default")
     }
 
     /// Gets an object or a list.
@@ -178,23 +238,36 @@ impl Client {
 
     /// Opens a watch. `path` must contain `watch=true`. The client's timeout only applies until the response begins.
     /// After that, each call of [`WatchStream::next`] takes its own timeout.
+    /// The watch breaks when the client leaves its member.
     pub async fn watch(&self, path: &str) -> Result<WatchStream, ClientError> {
-        let deadline = Instant::now() + self.timeout;
-        let response = timeout_at(deadline, self.send(Method::GET, path, None));
-        let response = response.await.map_err(|_| self.timeout_error())??;
-        if !response.status().is_success() {
-            let code = response.status().as_u16();
-            let body = timeout_at(deadline, self.read_body(response.into_body()));
-            return Err(status_error(
-                code,
-                &body.await.map_err(|_| self.timeout_error())??,
-            ));
-        }
-        Ok(WatchStream {
-            address: self.address.clone(),
-            body: response.into_body(),
-            buffer: BytesMut::new(),
-        })
+        let open = async |member: &Member, response: Response<Incoming>| {
+            Ok(WatchStream {
+                address: member.address.clone(),
+                body: response.into_body(),
+                buffer: BytesMut::new(),
+            })
+        };
+        self.send(&Request::get(path), open).await
+    }
+
+    /// Sends a GET that the server must answer with 101, and returns the connection. `headers` must include `Connection`
+    /// and `Upgrade`. The connection ends when either side closes it, or when the client leaves its member.
+    pub async fn upgrade(
+        &self,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<TokioIo<Upgraded>, ClientError> {
+        let request = Request {
+            upgrade: Some(headers),
+            ..Request::get(path)
+        };
+        let take_over = async |member: &Member, response: Response<Incoming>| {
+            let upgraded = hyper::upgrade::on(response).await;
+            upgraded
+                .map(TokioIo::new)
+                .map_err(|error| member.broken(error))
+        };
+        self.send(&request, take_over).await
     }
 
     /// Sends a request, and parses the response as JSON. `body` is the request's content type and content.
@@ -215,77 +288,59 @@ impl Client {
         path: &str,
         body: Option<(&'static str, &Value)>,
     ) -> Result<Bytes, ClientError> {
-        let exchange = async {
-            let response = self.send(method, path, body).await?;
-            let status = response.status();
-            let bytes = self.read_body(response.into_body()).await?;
-            if status.is_success() {
-                Ok(bytes)
-            } else {
-                Err(status_error(status.as_u16(), &bytes))
-            }
+        let request = Request {
+            method,
+            path,
+            body,
+            upgrade: None,
         };
-        let response = tokio::time::timeout(self.timeout, exchange).await;
-        response.map_err(|_| self.timeout_error())?
+        self.send(&request, Member::read_body).await
     }
 
-    async fn send(
+    /// Sends a request to a living member, and passes a successful response to `finish`.
+    async fn send<T>(
         &self,
-        method: Method,
-        path: &str,
-        body: Option<(&'static str, &Value)>,
-    ) -> Result<Response<Incoming>, ClientError> {
-        let mut request = hyper::Request::builder()
-            .method(method)
-            .uri(path)
-            .header(HOST, &self.address)
-            .header(ACCEPT, "application/json");
-        let mut bytes = Bytes::new();
-        if let Some((content_type, value)) = body {
-            request = request.header(CONTENT_TYPE, content_type);
-            bytes = Bytes::from(value.to_string());
+        request: &Request<'_>,
+        finish: impl AsyncFn(&Member, Response<Incoming>) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let ask = async |member: &Rc<Member>| {
+            let answer = self.login.send(async |session| {
+                member
+                    .exchange(session, request, self.timeout, &finish)
+                    .await
+            });
+            // Without its type, the future does not deepen the type of every caller.
+            answer.boxed_local().await
+        };
+        let Some(failover) = &self.failover else {
+            return ask(&Member::new(&self.address)).await;
+        };
+        if !request.is_read() {
+            // Once a member without a leader has the request, it cannot be sent to another.
+            failover.find_ready_member().boxed_local().await;
         }
-        let request = request.body(Full::new(bytes))?;
-        let stream = self.network.connect(&self.address).await;
-        let stream = stream.map_err(|error| ClientError::Connect {
-            address: self.address.clone(),
-            error,
-        })?;
-        let to_client_error = |error| self.connection_error(error);
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(to_client_error)?;
-        // The task ends when the response has been read or dropped. Connection errors appear when the response is read.
-        kagero_env::task::spawn(connection);
-        sender.send_request(request).await.map_err(to_client_error)
-    }
-
-    async fn read_body(&self, mut body: Incoming) -> Result<Bytes, ClientError> {
-        let mut buffer = BytesMut::new();
-        while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| self.connection_error(error))?;
-            let Ok(data) = frame.into_data() else {
-                continue; // the frame has HTTP trailers instead of data
+        let mut repeats = 0;
+        loop {
+            let member = failover.current();
+            let error = match ask(&member).await {
+                Ok(answer) => {
+                    failover.on_success().await;
+                    return Ok(answer);
+                }
+                Err(error) => error,
             };
-            if buffer.len() + data.len() > RESPONSE_BYTES_MAX {
-                return Err(ClientError::TooLong(RESPONSE_BYTES_MAX));
+            let may_repeat = match error {
+                ClientError::Connect { .. } => true,
+                ClientError::Timeout { .. } => request.is_read() && member.is_abandoned(),
+                _ => request.is_read() && is_fault_of_member(&error),
+            };
+            if !may_repeat
+                || repeats == REPEATS_MAX
+                || !failover.find_ready_member().boxed_local().await
+            {
+                return Err(error);
             }
-            buffer.extend_from_slice(&data);
-        }
-        Ok(buffer.freeze())
-    }
-
-    fn connection_error(&self, error: hyper::Error) -> ClientError {
-        ClientError::Broken {
-            address: self.address.clone(),
-            error,
-        }
-    }
-
-    fn timeout_error(&self) -> ClientError {
-        ClientError::Timeout {
-            address: self.address.clone(),
-            timeout: self.timeout,
+            repeats += 1;
         }
     }
 }

@@ -1,25 +1,39 @@
-//! [`ClusterChoice`]: the flags that say which cluster a command talks to, and with which credentials.
+//! [`ClusterChoice`] and [`ApiChoice`]: the flags that say which cluster a command talks to, and with which credentials.
+//!
+//! A node that a flag names must answer the first request itself. Only then does the client know other members.
 
 use std::path::PathBuf;
+use std::rc::Rc;
 
 use anyhow::{Context, bail};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use kagero_env::tcp::Tcp;
+use kagero_trust::ClusterSecret;
 
-use super::access::{Access, CREDENTIALS_HINT};
-use super::kubeconfig;
+use super::access::{API_ADDRESS_DEFAULT, CREDENTIALS_HINT, Credentials};
+use super::addresses::{is_loopback, parse_address};
+use super::client::failover::Hints;
+use super::client::login::Login;
+use super::client::roster::cache_file;
+use super::client::transport::Transport;
+use super::client::{Client, ClientError};
+use super::kubeconfig::{self, profile::Profile};
 use super::secret_source::SecretSource;
 
-/// `--server`, `--kubeconfig` and `--secret`.
-#[derive(Args, Debug)]
+/// `--server`, `--kubeconfig`, `--context` and `--secret`.
+#[derive(Args, Debug, Default)]
 pub struct ClusterChoice {
     /// Any node's API, https://HOST:PORT [default: the kubeconfig's, otherwise this machine's]
     #[arg(long, global = true, env = "KAGERO_SERVER", value_name = "URL")]
     pub server: Option<String>,
-    /// Kubeconfig with the cluster as its current context [default: kubectl's]
+    /// Kubeconfig to use [default: kubectl's]
     #[arg(long, global = true, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
+    /// Context of the kubeconfig [default: its current context]
+    #[arg(long, global = true, value_name = "NAME")]
+    pub context: Option<String>,
     /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
     #[arg(long, global = true, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: Option<SecretSource>,
@@ -37,6 +51,9 @@ impl ClusterChoice {
             }
             self.server = None;
         }
+        if is_flag_given("context") && !is_flag_given("server") {
+            self.server = None;
+        }
         match self.server.as_deref().map(kubeconfig::host_and_port) {
             Some(Err(error)) => {
                 let problem = format!("--server: {error:#}");
@@ -46,27 +63,153 @@ impl ClusterChoice {
         }
     }
 
-    /// The chosen cluster's address, and the credentials for it.
-    pub async fn access(&self) -> anyhow::Result<Access> {
-        let secret = self.secret.as_ref();
-        if let Some(server) = &self.server {
-            let address = kubeconfig::host_and_port(server).context("--server")?;
-            if server.starts_with("http://") {
-                let credentials = None;
-                return Ok(Access {
-                    address,
-                    credentials,
-                });
-            }
-            let access = Access::for_address(&address, secret).await?;
-            if access.credentials.is_none() {
-                bail!("no credentials for {server}: {CREDENTIALS_HINT}");
-            }
-            return Ok(access);
+    /// Logs in. The client goes on with another member when its own fails.
+    pub async fn client(&self) -> anyhow::Result<Client> {
+        let mut choice = ApiChoice {
+            api: None,
+            kubeconfig: self.kubeconfig.clone(),
+            context: self.context.clone(),
+            secret: self.secret.clone(),
+        };
+        let Some(server) = &self.server else {
+            return choice.client().await;
+        };
+        let address = kubeconfig::host_and_port(server).context("--server")?;
+        if server.starts_with("http://") {
+            return Ok(plain_client(&address));
         }
-        if let Some(path) = &self.kubeconfig {
-            return Access::from_kubeconfig(path).context("--kubeconfig");
+        choice.api = Some(address);
+        if choice.secret_to_use().is_some() {
+            return choice.client().await;
         }
-        Access::for_default_address(secret).await
+        match choice.profile()? {
+            Some(profile) if profile.server.is_secure => {
+                log_in(&profile, choice.api.as_deref()).await
+            }
+            _ => bail!("no credentials for {server}: {CREDENTIALS_HINT}"),
+        }
     }
+}
+
+/// Like [`ClusterChoice`], for the commands that name a node with `--api`.
+#[derive(Args, Debug, Default)]
+pub struct ApiChoice {
+    /// A node's API [default: the kubeconfig's; with --secret or without a kubeconfig, 127.0.0.1:6443]
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", value_parser = parse_address)]
+    pub api: Option<String>,
+    /// Kubeconfig to use [default: kubectl's]
+    #[arg(long, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
+    /// Context of the kubeconfig [default: its current context]
+    #[arg(long, value_name = "NAME")]
+    pub context: Option<String>,
+    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
+    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
+    pub secret: Option<SecretSource>,
+}
+
+impl ApiChoice {
+    /// Logs in. The client goes on with another member when its own fails.
+    pub async fn client(&self) -> anyhow::Result<Client> {
+        let api = self.api.as_deref();
+        let address = api.unwrap_or(API_ADDRESS_DEFAULT);
+        if let Some(source) = self.secret_to_use() {
+            return administrator_client(&source.read().await?, address);
+        }
+        let profile = if api.is_some_and(is_loopback) && !self.names_kubeconfig() {
+            // A node on this machine may have no secret. An unrelated or unusable kubeconfig must not stand in the way.
+            self.profile().ok().flatten().filter(|profile| {
+                profile.server.address == address
+                    || profile.siblings.iter().any(|one| one == address)
+            })
+        } else {
+            self.profile()?
+        };
+        match profile {
+            Some(profile) => log_in(&profile, api).await,
+            None => Ok(plain_client(address)),
+        }
+    }
+
+    /// Like [`Self::client`], but if no flag is given, a node without a secret on this machine precedes the kubeconfig.
+    /// A script for such a node must not disrupt whichever cluster kubectl points to.
+    pub(crate) async fn client_preferring_local_node(&self) -> anyhow::Result<Client> {
+        if self.api.is_none() && self.secret.is_none() && !self.names_kubeconfig() {
+            let local = Client::new(Rc::new(Tcp), API_ADDRESS_DEFAULT);
+            if let Ok(_) | Err(ClientError::Timeout { .. }) = local.get("/api").await {
+                return Ok(plain_client(API_ADDRESS_DEFAULT));
+            }
+        }
+        self.client().await
+    }
+
+    fn names_kubeconfig(&self) -> bool {
+        self.kubeconfig.is_some() || self.context.is_some()
+    }
+
+    /// The secret, unless a kubeconfig was named to choose the server.
+    fn secret_to_use(&self) -> Option<&SecretSource> {
+        self.secret
+            .as_ref()
+            .filter(|_| self.api.is_some() || !self.names_kubeconfig())
+    }
+
+    /// `None` if there is no kubeconfig.
+    fn profile(&self) -> anyhow::Result<Option<Profile>> {
+        let context = self.context.as_deref();
+        if let Some(path) = &self.kubeconfig {
+            return Profile::load(std::slice::from_ref(path), context)
+                .map(Some)
+                .context("--kubeconfig");
+        }
+        match (&kubeconfig::default_paths()[..], context) {
+            ([], None) => Ok(None),
+            ([], Some(name)) => {
+                bail!("--context {name}: there is no kubeconfig; use --kubeconfig FILE")
+            }
+            (paths, _) => Profile::load(paths, context).map(Some),
+        }
+    }
+}
+
+/// A client with all rights, which begins with the node at `address`.
+pub(crate) fn administrator_client(
+    secret: &ClusterSecret,
+    address: &str,
+) -> anyhow::Result<Client> {
+    let network = Credentials::administrator(secret)?.network(address)?;
+    Ok(Client::new(network, address).with_failover(Hints::default()))
+}
+
+fn plain_client(address: &str) -> Client {
+    Client::new(Rc::new(Tcp), address).with_failover(Hints::default())
+}
+
+/// A client of the profile's user, which begins with `node`, or else with the profile's server.
+async fn log_in(profile: &Profile, node: Option<&str>) -> anyhow::Result<Client> {
+    let Profile { origin, server, .. } = profile;
+    let address = node.unwrap_or(&server.address);
+    let transport = Transport::of(profile).context(origin.clone())?;
+    // Only the cluster's own authority vouches for other addresses. A server with a path is a gateway, not a member.
+    let may_ask_others =
+        server.prefix.is_empty() && (transport.authority().is_some() || !server.is_secure);
+    if address != server.address && !may_ask_others {
+        bail!("{origin} cannot verify that {address} belongs to its cluster: {CREDENTIALS_HINT}");
+    }
+    let hints = match (node, transport.authority()) {
+        (None, Some(authority)) => Hints {
+            addresses: profile.siblings.clone(),
+            cache_file: cache_file((address, authority, &profile.user_name)),
+        },
+        _ => Hints::default(),
+    };
+    let login = Login::of(profile, transport)
+        .await
+        .context(origin.clone())?;
+    let client = Client::logged_in(login, address.to_owned(), profile.namespace.clone());
+    Ok(if may_ask_others {
+        client.with_failover(hints)
+    } else {
+        client
+    })
 }

@@ -3,25 +3,31 @@
 //! The leader records the costs per machine size (instance type) in a [`Ledger`], which is stored in a ConfigMap. This
 //! command only prints the ledger.
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use kagero_control::machines::{LEDGER_NAME, LEDGER_NAMESPACE, Ledger};
 
 use super::client::Client;
 use super::output::{OutputFormat, table};
 
-/// Gets the ledger, and prints it.
-pub(crate) async fn show(client: &Client, output: OutputFormat) -> anyhow::Result<()> {
+/// This month's costs; `None` if the cluster records none.
+pub async fn ledger(client: &Client) -> anyhow::Result<Option<Ledger>> {
     let path = format!("/api/v1/namespaces/{LEDGER_NAMESPACE}/configmaps/{LEDGER_NAME}");
     let config_map = match client.get(&path).await {
-        Err(error) if error.code() == Some(404) => bail!(
-            "no costs are known yet: they need a cloud that Kagero knows, the setting `machines` on all nodes, and a minute with a leader"
-        ),
-        response => response.with_context(|| format!("asking {}", client.address()))?,
+        Err(error) if error.code() == Some(404) => return Ok(None),
+        response => response.with_context(|| format!("asking {}", client.current_address()))?,
     };
     let ledger_json = config_map["data"]["month"].as_str().unwrap_or_default();
     let ledger: Ledger = serde_json::from_str(ledger_json).with_context(|| {
         format!("the ConfigMap {LEDGER_NAMESPACE}/{LEDGER_NAME} was changed by somebody")
     })?;
+    Ok(Some(ledger))
+}
+
+/// Gets the ledger, and prints it.
+pub(crate) async fn show(client: &Client, output: OutputFormat) -> anyhow::Result<()> {
+    let ledger = ledger(client).await?.context(
+        "no costs are known yet: they need a cloud that Kagero knows, the setting `machines` on all nodes, and a minute with a leader",
+    )?;
     crate::output::print(match output {
         OutputFormat::Json => serde_json::to_string_pretty(&ledger)? + "\n",
         OutputFormat::Table => render(&ledger),

@@ -79,13 +79,20 @@ impl Credentials {
 
     /// A network that connects to the API at `address` over TLS, with these credentials.
     pub fn network(&self, address: &str) -> anyhow::Result<Rc<dyn Network>> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let server_name = self.server_name.as_deref().unwrap_or(host);
+        Ok(Rc::new(self.tls_client(address)?))
+    }
+
+    /// The name that the certificate of the API at `address` must have.
+    pub(crate) fn name_of<'a>(&'a self, address: &'a str) -> &'a str {
+        self.server_name
+            .as_deref()
+            .unwrap_or(crate::addresses::host(address))
+    }
+
+    pub(crate) fn tls_client(&self, address: &str) -> std::io::Result<TlsClient> {
         let identity = self.user.as_ref();
         let identity = identity.map(|(certificate, key)| (certificate.as_bytes(), key.as_bytes()));
         let authorities = self.authorities.as_bytes();
-        let tls_network = TlsClient::new(Rc::new(Tcp), authorities, identity, server_name);
-        Ok(Rc::new(tls_network?))
+        TlsClient::new(Rc::new(Tcp), authorities, identity, self.name_of(address))
     }
 }

@@ -11,10 +11,9 @@ use clap::Args;
 use jiff::SignedDuration;
 use kagero_actors::protocol::messages::{EVICT_MS_MAX, Evict, Evicted};
 
-use super::access::Access;
 use super::client::ClientError;
+use super::cluster_choice::ApiChoice;
 use super::output::OutputFormat;
-use super::secret_source::SecretSource;
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
@@ -40,12 +39,9 @@ pub struct EvictArgs {
     /// Time until the machine is removed, e.g. 30s, 2m or 1m30s
     #[arg(long = "in", value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub within: Duration,
-    /// API of any node, HOST:PORT
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = crate::addresses::parse_address)]
-    pub api: String,
-    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
-    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: Option<SecretSource>,
+    /// The cluster.
+    #[command(flatten)]
+    pub cluster: ApiChoice,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     pub output: OutputFormat,
@@ -54,9 +50,7 @@ pub struct EvictArgs {
 impl EvictArgs {
     /// Sends the announcement.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let client = Access::for_address(&self.api, self.secret.as_ref())
-            .await?
-            .client()?;
+        let client = self.cluster.client_preferring_local_node().await?;
         let request = serde_json::to_value(Evict {
             node: self.node.clone(),
             in_ms: u64::try_from(self.within.as_millis()).context("--in")?,
@@ -67,9 +61,9 @@ impl EvictArgs {
             }) if reason == "NotFound" => anyhow::bail!(
                 "no node {:?} in the cluster of {}: `kagero status` lists them",
                 self.node,
-                self.api
+                client.current_address()
             ),
-            answer => answer.with_context(|| format!("asking {}", self.api))?,
+            answer => answer.with_context(|| format!("asking {}", client.current_address()))?,
         };
         let eviction: Evicted = serde_json::from_value(answer).context("not a kagero API")?;
         crate::output::print(match self.output {

@@ -1,7 +1,9 @@
 //! Reads the current server and user from a kubeconfig, and adds or removes the contexts of a development cluster.
 //!
 //! The kubeconfig file is replaced atomically, and only its owner can read it (mode 0600). Entries of other clusters
-//! are kept. The only supported user credentials are client certificates.
+//! are kept.
+
+pub(crate) mod profile;
 
 use std::fs;
 use std::io::{self, Write};
@@ -16,6 +18,7 @@ use serde_json::{Value, json};
 
 use super::credentials::Credentials;
 use super::{text_file, yaml};
+use profile::Profile;
 
 /// The keys of a kubeconfig whose values are lists of named entries.
 const ENTRY_LISTS: [&str; 3] = ["clusters", "contexts", "users"];
@@ -28,6 +31,16 @@ pub fn default_path() -> Option<PathBuf> {
     from_env.or_else(|| std::env::home_dir().map(|home| home.join(".kube/config")))
 }
 
+/// The files that kubectl would merge: those of `$KUBECONFIG` that exist, or else `~/.kube/config`.
+pub(crate) fn default_paths() -> Vec<PathBuf> {
+    let mut paths: Vec<_> = match std::env::var_os("KUBECONFIG") {
+        Some(list) if !list.is_empty() => std::env::split_paths(&list).collect(),
+        _ => default_path().into_iter().collect(),
+    };
+    paths.retain(|path| path.exists());
+    paths
+}
+
 /// The server of a kubeconfig's current context, and the credentials for it.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CurrentContext {
@@ -37,65 +50,25 @@ pub struct CurrentContext {
     pub credentials: Option<Credentials>,
 }
 
-/// Reads the current context.
+/// Reads the current context, whose user must have a client certificate.
 pub fn current_context(path: &Path) -> anyhow::Result<CurrentContext> {
-    let config = read(path)?;
-    let path_text = path.display();
-    let context_name = config["current-context"].as_str();
-    let context_name = context_name.filter(|name| !name.is_empty());
-    let context_name =
-        context_name.with_context(|| format!("{path_text} has no current-context"))?;
-    let context = find_entry(&config, "contexts", context_name)
-        .with_context(|| format!("{path_text} has no context {context_name}"))?;
-    let cluster = context["context"]["cluster"].as_str().unwrap_or_default();
-    let cluster = find_entry(&config, "clusters", cluster)
-        .with_context(|| format!("{path_text} has no cluster of context {context_name}"))?;
-    let user = context["context"]["user"].as_str().unwrap_or_default();
-    let user = find_entry(&config, "users", user).map_or(&Value::Null, |user| &user["user"]);
-    let read_context = || {
-        let cluster = &cluster["cluster"];
-        let url = cluster["server"].as_str().unwrap_or_default();
-        let is_secure = url.starts_with("https://");
-        let credentials = is_secure.then(|| read_credentials(path, cluster, user));
-        anyhow::Ok(CurrentContext {
-            address: host_and_port(url)?,
-            credentials: credentials.transpose()?,
-        })
-    };
-    read_context().with_context(|| format!("{path_text}, context {context_name}"))
-}
-
-/// Reads the certificates from a cluster's entry and a user's entry.
-fn read_credentials(path: &Path, cluster: &Value, user: &Value) -> anyhow::Result<Credentials> {
-    let read_pem = |entry: &Value, key: &str| {
-        if let Some(data) = entry[format!("{key}-data")].as_str() {
-            let bytes = STANDARD
-                .decode(data)
-                .with_context(|| format!("{key}-data"))?;
-            return Ok(Some(
-                String::from_utf8(bytes).with_context(|| format!("{key}-data"))?,
-            ));
-        }
-        let Some(file) = entry[key].as_str() else {
-            return Ok(None);
-        };
-        // A relative path starts at the kubeconfig's directory, as in kubectl.
-        let file = path.parent().unwrap_or(path).join(file);
-        let text = fs::read_to_string(&file).with_context(|| format!("{key}: {}", file.display()));
-        anyhow::Ok(Some(text?))
-    };
-    let authorities = read_pem(cluster, "certificate-authority")?;
-    let certificate = read_pem(user, "client-certificate")?;
-    let certificate_and_key = certificate.zip(read_pem(user, "client-key")?);
-    if certificate_and_key.is_none() {
+    let profile = Profile::load(&[path.to_owned()], None)?;
+    let origin = &profile.origin;
+    let credentials = profile.credentials().context(origin.clone())?;
+    if credentials
+        .as_ref()
+        .is_some_and(|found| found.user.is_none() || found.authorities.is_empty())
+    {
         bail!(
-            "this command understands only users with a client certificate; `kagero kubeconfig` makes one"
+            "{origin}: expected a certificate-authority and a client certificate; `kagero kubeconfig` makes them"
         );
     }
-    Ok(Credentials {
-        authorities: authorities.context("the cluster has no certificate-authority")?,
-        server_name: cluster["tls-server-name"].as_str().map(str::to_owned),
-        user: certificate_and_key,
+    if !profile.server.prefix.is_empty() {
+        bail!("{origin}: expected a server without a path");
+    }
+    Ok(CurrentContext {
+        address: profile.server.address,
+        credentials,
     })
 }
 

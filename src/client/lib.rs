@@ -7,7 +7,7 @@ pub mod addresses;
 pub mod backup;
 pub mod client;
 pub mod cluster_choice;
-mod cost;
+pub mod cost;
 mod credentials;
 pub mod evict;
 pub mod kubeconfig;

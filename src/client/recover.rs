@@ -15,10 +15,9 @@ use kagero_actors::protocol::former_names;
 use kagero_actors::protocol::messages::{ClusterStatus, Recover, Recovery, RecoveryMember};
 use tokio::time::{Instant, sleep};
 
-use super::access::Access;
 use super::client::Client;
+use super::cluster_choice::ApiChoice;
 use super::output::OutputFormat;
-use super::secret_source::SecretSource;
 use super::status;
 
 /// The end of the command's `--help`.
@@ -48,12 +47,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Arguments of `kagero recover`.
 #[derive(Args, Debug)]
 pub struct RecoverArgs {
-    /// API address of a surviving node
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = crate::addresses::parse_address)]
-    pub api: String,
-    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
-    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: Option<SecretSource>,
+    /// The cluster.
+    #[command(flatten)]
+    pub cluster: ApiChoice,
     /// Nodes to treat as permanently lost
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub dead: Vec<String>,
@@ -80,8 +76,8 @@ impl RecoverArgs {
 
     /// Shows the plan, asks for confirmation, and recovers the cluster.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let access = Access::for_address(&self.api, self.secret.as_ref()).await?;
-        let client = access.client()?.with_timeout(REQUEST_TIMEOUT);
+        let client = self.cluster.client_preferring_local_node().await?;
+        let client = client.without_failover().with_timeout(REQUEST_TIMEOUT);
         let dead: BTreeSet<String> = self.dead.iter().cloned().collect();
         let plan = request_recovery(&client, &dead, None).await?;
         if self.dry_run {

@@ -17,9 +17,8 @@ use kagero_resource::cache::reads::{ReadTarget, objects_read_by};
 use kagero_trust::INGRESS_LABEL;
 use serde_json::{Value, json};
 
-use super::access::Access;
 use super::client::{Client, ClientError, Patch};
-use super::secret_source::SecretSource;
+use super::cluster_choice::ApiChoice;
 use super::status::items;
 use crate::output::print_stderr;
 
@@ -74,27 +73,19 @@ pub struct RevokeArgs {
     /// Subject to revoke: user/NAME, token/NAME or node/NAME
     #[arg(value_name = "SUBJECT")]
     pub whose: Subject,
-    /// API of any node, HOST:PORT [default: the kubeconfig's; with --secret or without a kubeconfig, this machine's]
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", value_parser = crate::addresses::parse_address)]
-    pub api: Option<String>,
-    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
-    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: Option<SecretSource>,
+    /// The cluster.
+    #[command(flatten)]
+    pub cluster: ApiChoice,
 }
 
 impl RevokeArgs {
     /// Writes the name into the ConfigMap, and prints the consequences.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let secret = self.secret.as_ref();
-        let access = match &self.api {
-            Some(address) => Access::for_address(address, secret).await?,
-            None => Access::for_default_address(secret).await?,
-        };
-        let client = access.client()?;
+        let client = self.cluster.client().await?;
         let subject = &self.whose;
         let Subject { data_key, name } = subject;
         let nodes = client.get("/api/v1/nodes").await;
-        let nodes = nodes.with_context(|| format!("asking {}", access.address))?;
+        let nodes = nodes.with_context(|| format!("asking {}", client.current_address()))?;
         let affected_nodes = affected_nodes(items(&nodes), subject)?;
         let mut secrets = BTreeSet::new();
         for (node, _) in &affected_nodes {

@@ -18,8 +18,7 @@ use kagero_resource::cache::nodes::{TERMINATION_NOTICE, TerminationNotice};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
-use super::access::Access;
-use super::secret_source::SecretSource;
+use super::cluster_choice::ApiChoice;
 use crate::output::print_stderr;
 use cluster::{Cluster, NodeState};
 use interruptions::Interruptions;
@@ -82,19 +81,16 @@ pub struct RollArgs {
     /// Move no pods first, even if the command reboots the machine
     #[arg(long, conflicts_with = "drain")]
     pub no_drain: bool,
-    /// API address of the cluster, HOST:PORT; preferably a load balancer, because each node is temporarily unavailable
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = crate::addresses::parse_address)]
-    pub api: String,
-    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
-    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: Option<SecretSource>,
+    /// The cluster.
+    #[command(flatten)]
+    pub cluster: ApiChoice,
 }
 
 impl RollArgs {
     /// Runs the command for one node after the other.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let access = Access::for_address(&self.api, self.secret.as_ref()).await?;
-        let cluster = Cluster::connect(access).await?;
+        let client = self.cluster.client_preferring_local_node().await?;
+        let cluster = Cluster::connect(client).await?;
         let (status, mut nodes) = cluster.describe().await?;
         for name in &self.nodes {
             if !nodes.iter().any(|node| node.name == *name) {
@@ -309,8 +305,7 @@ mod tests {
             nodes: Vec::new(),
             drain,
             no_drain,
-            api: String::new(),
-            secret: None,
+            cluster: ApiChoice::default(),
         };
         for (command, reboots) in [
             ("ssh root@$ADDRESS systemctl restart kagero", false),

@@ -29,7 +29,8 @@ use kagero_trust::{BYTE_ORDER_MARK, ClusterSecret};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use super::access::{Access, Credentials};
+use super::client::Client;
+use super::cluster_choice::administrator_client;
 use super::secret_source::{SecretSource, SecretStore};
 use super::status::items;
 use crate::output::print_stderr;
@@ -93,8 +94,7 @@ struct SecretChecks {
 
 /// Tests whether nodes accept one secret.
 struct SecretCheck {
-    secret: ClusterSecret,
-    /// Opens TLS connections with certificates that are derived from `secret`.
+    /// Opens TLS connections with certificates that are derived from the secret.
     network: Rc<dyn Network>,
 }
 
@@ -104,7 +104,7 @@ impl RotateArgs {
         let store = self.secret.open()?;
         let (secret, stored_text) = store.read_with_text().await?;
         // During a rotation, the store holds two secrets: the new one, then the old one.
-        let (new_secret_text, checks) = match (&secret.split()[..], self.finish) {
+        let (new_text, checks) = match (&secret.split()[..], self.finish) {
             // Otherwise the secret without its mark would be taken for a new one, although it may have leaked.
             (_, false) if stored_text.starts_with(BYTE_ORDER_MARK) => bail!(
                 "{store} begins with a byte order mark. Remove it first, as deploy/docs/guides/secret.md describes"
@@ -114,11 +114,17 @@ impl RotateArgs {
             ([old], false) => {
                 let text = ClusterSecret::generate(Entropy::from_system().bytes());
                 let new = ClusterSecret::parse(&text).context("making a secret")?;
-                (Some(text), SecretChecks::new(old, &new)?)
+                let both = format!("{text}\n{}\n", stored_text.trim());
+                (Some(both), SecretChecks::new(old, &new)?)
             }
             _ => bail!("{store} has no secret"),
         };
-        let nodes = self.list_nodes(&checks).await?;
+        // Credentials from both secrets are valid for a node that has either.
+        let both_secrets = new_text
+            .as_deref()
+            .map_or(Ok(secret), ClusterSecret::parse)?;
+        let client = administrator_client(&both_secrets, &self.api)?;
+        let nodes = Self::list_nodes(&client).await?;
         if self.finish {
             let lagging_names = checks
                 .lagging_nodes(&nodes, &[AcceptedSecrets::Both, AcceptedSecrets::New])
@@ -130,7 +136,7 @@ impl RotateArgs {
                     format_names(&lagging_names)
                 );
             }
-            let volume_claims = self.moving_volume_claims(&checks).await?;
+            let volume_claims = Self::moving_volume_claims(&client).await?;
             if !volume_claims.is_empty() {
                 bail!(
                     "volumes of these claims are in the object store until their pods run, perhaps encrypted with the old secret: {}. Start the \
@@ -143,10 +149,8 @@ impl RotateArgs {
             sleep(2 * RECONNECT_INTERVAL).await;
             store.write(&first_line(&stored_text)).await?;
             print_stderr(format_args!("{store} has only the new secret now."));
-        } else if let Some(new_secret_text) = new_secret_text {
-            store
-                .write(&format!("{new_secret_text}\n{}\n", stored_text.trim()))
-                .await?;
+        } else if let Some(new_text) = new_text {
+            store.write(&new_text).await?;
             print_stderr(format_args!(
                 "{store} has a new secret now, above the old one."
             ));
@@ -157,34 +161,15 @@ impl RotateArgs {
         } else {
             &[AcceptedSecrets::Both, AcceptedSecrets::New]
         };
-        self.wait_for_nodes(&checks, expected_states).await?;
+        Self::wait_for_nodes(&client, &checks, expected_states).await?;
         self.print_result(&store);
         Ok(())
     }
 
-    /// Returns the [`Contact`] (name and address) of each registered node. The key is the node's name.
-    async fn list_nodes(&self, checks: &SecretChecks) -> anyhow::Result<BTreeMap<String, Contact>> {
-        let mut nodes = self.list_nodes_with(&checks.old.secret).await;
-        if nodes.is_err() {
-            // The node at `--api` may already refuse the old secret, so try the new secret. If this request fails too,
-            // keep the first error, which is more useful.
-            nodes = self.list_nodes_with(&checks.new.secret).await.or(nodes);
-        }
-        nodes.with_context(|| format!("asking {}", self.api))
-    }
-
-    async fn get(&self, secret: &ClusterSecret, path: &str) -> anyhow::Result<Value> {
-        let access = Access {
-            address: self.api.clone(),
-            credentials: Some(Credentials::administrator(secret)?),
-        };
-        Ok(access.client()?.get(path).await?)
-    }
-
     /// The PersistentVolumeClaims whose volumes are moving to another node, and are only in the object store now.
-    async fn moving_volume_claims(&self, checks: &SecretChecks) -> anyhow::Result<Vec<String>> {
+    async fn moving_volume_claims(client: &Client) -> anyhow::Result<Vec<String>> {
         let path = "/api/v1/persistentvolumeclaims";
-        let claims = self.get(&checks.new.secret, path).await?;
+        let claims = client.get(path).await?;
         let metadata = items(&claims).iter().map(|claim| &claim["metadata"]);
         let volume_claims = metadata.filter(|meta| meta["annotations"][RESTORE].is_string());
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -193,11 +178,10 @@ impl RotateArgs {
             .collect())
     }
 
-    async fn list_nodes_with(
-        &self,
-        secret: &ClusterSecret,
-    ) -> anyhow::Result<BTreeMap<String, Contact>> {
-        let nodes = self.get(secret, "/api/v1/nodes").await?;
+    /// Returns the [`Contact`] (name and address) of each registered node. The key is the node's name.
+    async fn list_nodes(client: &Client) -> anyhow::Result<BTreeMap<String, Contact>> {
+        let nodes = client.get("/api/v1/nodes").await;
+        let nodes = nodes.with_context(|| format!("asking {}", client.current_address()))?;
         let nodes = items(&nodes).iter().cloned();
         let nodes = nodes.filter_map(|node| read_registration(&serde_json::from_value(node).ok()?));
         Ok(nodes
@@ -207,13 +191,13 @@ impl RotateArgs {
 
     /// Waits until every node is in one of the `expected_states`.
     async fn wait_for_nodes(
-        &self,
+        client: &Client,
         checks: &SecretChecks,
         expected_states: &[AcceptedSecrets],
     ) -> anyhow::Result<()> {
         let mut last_line = String::new();
         loop {
-            let nodes = self.list_nodes(checks).await;
+            let nodes = Self::list_nodes(client).await;
             let line = match &nodes {
                 Ok(nodes) => {
                     let lagging_names = checks.lagging_nodes(nodes, expected_states).await;
@@ -227,7 +211,7 @@ impl RotateArgs {
                         format_names(&lagging_names)
                     )
                 }
-                // The node at `--api` may be restarting.
+                // The cluster may be without a leader.
                 Err(error) => format!("{error:#}"),
             };
             if line != last_line {
@@ -289,7 +273,6 @@ impl SecretChecks {
 impl SecretCheck {
     fn new(secret: &ClusterSecret) -> anyhow::Result<Self> {
         Ok(Self {
-            secret: secret.clone(),
             network: Rc::new(tls_network(secret)?),
         })
     }
@@ -297,7 +280,6 @@ impl SecretCheck {
     /// A check that fails if the node also trusts a second secret.
     fn exclusive(secret: &ClusterSecret) -> anyhow::Result<Self> {
         Ok(Self {
-            secret: secret.clone(),
             network: Rc::new(tls_network(secret)?.refusing_peers_with_two_secrets()),
         })
     }

@@ -5,11 +5,8 @@
 mod transports;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
-use anyhow::{Context, bail};
-use clap::error::ErrorKind;
-use clap::parser::ValueSource;
+use anyhow::Context;
 use clap::{ArgMatches, Args};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -22,11 +19,10 @@ use kagero_resource::cache::nodes::announced_termination_of;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::access::{Access, CREDENTIALS_HINT};
 use super::client::{Client, ClientError};
+use super::cluster_choice::ClusterChoice;
+use super::cost;
 use super::output::{OutputFormat, table};
-use super::secret_source::SecretSource;
-use super::{cost, kubeconfig};
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
@@ -42,15 +38,9 @@ pub const PATH: &str = "/kagero/v1/status";
 /// Arguments of `kagero status`.
 #[derive(Args, Debug)]
 pub struct StatusArgs {
-    /// Any node's API, https://HOST:PORT [default: the kubeconfig's, otherwise this machine's]
-    #[arg(long, env = "KAGERO_SERVER", value_name = "URL")]
-    pub server: Option<String>,
-    /// Kubeconfig with the cluster as its current context [default: kubectl's]
-    #[arg(long, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
-    pub kubeconfig: Option<PathBuf>,
-    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
-    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: Option<SecretSource>,
+    /// The cluster.
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     pub output: OutputFormat,
@@ -107,7 +97,7 @@ impl NodeSummary {
 impl StatusArgs {
     /// Gets the status and prints it.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let client = self.access().await?.client()?;
+        let client = self.cluster.client().await?;
         if self.cost {
             return cost::show(&client, self.output).await;
         }
@@ -122,7 +112,7 @@ impl StatusArgs {
                 "{error}. If this lasts, the majority may be lost: `kagero recover --dry-run` shows which members are missing"
             )
         });
-        let overview = overview.with_context(|| format!("asking {}", client.address()))?;
+        let overview = overview.with_context(|| format!("asking {}", client.current_address()))?;
         match self.output {
             OutputFormat::Json => {
                 let json = former_names::with_both_names(&overview);
@@ -133,57 +123,9 @@ impl StatusArgs {
         Ok(())
     }
 
-    /// Decides whether `server` or `kubeconfig` selects the cluster. A flag takes precedence over an environment
-    /// variable. If both come from the environment, `server` is used. Giving both as flags is an error.
+    /// See [`ClusterChoice::decide`].
     pub fn choose_cluster(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        let is_flag_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
-        match (is_flag_given("server"), is_flag_given("kubeconfig")) {
-            (true, true) => {
-                let problem = "--server and --kubeconfig each name a cluster: use only one of them";
-                Err(clap::Error::raw(ErrorKind::ArgumentConflict, problem))
-            }
-            (false, true) => {
-                self.server = None;
-                Ok(())
-            }
-            (_, false) => self.check_server(),
-        }
-    }
-
-    /// Checks `--server` before any request is sent.
-    fn check_server(&self) -> Result<(), clap::Error> {
-        let Some(server) = &self.server else {
-            return Ok(());
-        };
-        let usage_error = |error| {
-            let problem = format!("--server: {error:#}");
-            clap::Error::raw(ErrorKind::ValueValidation, problem)
-        };
-        kubeconfig::host_and_port(server)
-            .map(drop)
-            .map_err(usage_error)
-    }
-
-    async fn access(&self) -> anyhow::Result<Access> {
-        let secret = self.secret.as_ref();
-        if let Some(server) = &self.server {
-            let address = kubeconfig::host_and_port(server).context("--server")?;
-            if server.starts_with("http://") {
-                return Ok(Access {
-                    address,
-                    credentials: None,
-                });
-            }
-            let access = Access::for_address(&address, secret).await?;
-            if access.credentials.is_none() {
-                bail!("no credentials for {server}: {CREDENTIALS_HINT}");
-            }
-            return Ok(access);
-        }
-        if let Some(path) = &self.kubeconfig {
-            return Access::from_kubeconfig(path).context("--kubeconfig");
-        }
-        Access::for_default_address(secret).await
+        self.cluster.decide(matches)
     }
 }
 

@@ -104,7 +104,7 @@ async fn the_error_for_a_failed_connection_names_the_address() {
     let test = async {
         let (client, _server) = client_and_server();
         // Use up the network's only connection, so that the client's connection is refused.
-        client.network.connect("any").await.unwrap();
+        client.login.latest().network.connect("any").await.unwrap();
         let error = client.get("/").await.unwrap_err().to_string();
         assert!(error.starts_with("cannot connect to api:6443"), "{error}");
     };

@@ -11,7 +11,6 @@ use kagero_resource::cache::nodes::{
 };
 use serde_json::{Value, json};
 
-use crate::access::Access;
 use crate::addresses::ip;
 use crate::client::{Client, ClientError, Patch};
 use crate::status::items;
@@ -56,27 +55,21 @@ impl NodeState {
     }
 }
 
-/// The API of a cluster, through the address that the user gave, or through any member.
+/// The API of a cluster.
 pub(super) struct Cluster {
     /// The cluster's id when the command began.
     pub(super) id: String,
-    access: Access,
-    clients: Vec<Client>,
+    client: Client,
 }
 
 impl Cluster {
-    /// Asks the cluster for its members.
-    pub(super) async fn connect(access: Access) -> anyhow::Result<Self> {
+    /// Asks the cluster for its id.
+    pub(super) async fn connect(client: Client) -> anyhow::Result<Self> {
         let mut cluster = Self {
             id: String::new(),
-            clients: vec![access.client()?],
-            access,
+            client,
         };
-        let status = cluster.status().await?;
-        for member in &status.members {
-            cluster.clients.push(cluster.client_of(&member.api)?);
-        }
-        cluster.id = status.cluster_id;
+        cluster.id = cluster.status().await?.cluster_id;
         Ok(cluster)
     }
 
@@ -106,7 +99,7 @@ impl Cluster {
     async fn runs_current_release(&self, node: &NodeState) -> bool {
         // With another address, such as loopback, a different node could answer.
         let is_own_address = ip(&node.api).is_some_and(|ip| ip.to_string() == node.address);
-        let (true, Ok(client)) = (is_own_address, self.client_of(&node.api)) else {
+        let (true, Some(client)) = (is_own_address, self.client.of_node(&node.api)) else {
             return false;
         };
         let status = client.with_timeout(NODE_TIMEOUT).get(status::PATH).await;
@@ -121,7 +114,7 @@ impl Cluster {
             Ok(node) => NodeState::of(&node)?,
             Err(error) => return Some(format!("{error:#}")),
         };
-        let client = self.client_of(&node.api).ok()?;
+        let client = self.client.of_node(&node.api)?;
         match client.with_timeout(NODE_TIMEOUT).text("/readyz").await {
             Err(
                 error @ ClientError::Refused {
@@ -156,8 +149,8 @@ impl Cluster {
         within: Duration,
     ) -> anyhow::Result<()> {
         let notice = json!({ "node": name, "inMs": within.as_millis() as u64 });
-        let request = self.try_each_client(async |api| api.post(evict::PATH, &notice).await);
-        request.await.map(drop)
+        self.client.post(evict::PATH, &notice).await?;
+        Ok(())
     }
 
     /// Replaces the termination notice of the node's current process, or removes it.
@@ -174,9 +167,8 @@ impl Cluster {
         }
         let text = notice.as_ref().map(TerminationNotice::encode);
         let change = json!({ "metadata": { "annotations": { TERMINATION_NOTICE: text } } });
-        let request =
-            self.try_each_client(async |api| api.patch(&path, Patch::Merge, &change).await);
-        request.await.map(drop)
+        self.client.patch(&path, Patch::Merge, &change).await?;
+        Ok(())
     }
 
     async fn status(&self) -> anyhow::Result<ClusterStatus> {
@@ -184,33 +176,6 @@ impl Cluster {
     }
 
     async fn get(&self, path: &str) -> anyhow::Result<Value> {
-        self.try_each_client(async |api| api.get(path).await).await
-    }
-
-    fn client_of(&self, address: &str) -> anyhow::Result<Client> {
-        let access = Access {
-            address: address.to_owned(),
-            credentials: self.access.credentials.clone(),
-        };
-        access.client()
-    }
-
-    /// Sends a request to one node after the other, until the request succeeds. If all fail, a node's refusal says more
-    /// than another node's silence.
-    async fn try_each_client(
-        &self,
-        send_request: impl AsyncFn(&Client) -> Result<Value, ClientError>,
-    ) -> anyhow::Result<Value> {
-        let mut errors = Vec::new();
-        for client in &self.clients {
-            match send_request(client).await {
-                Ok(answer) => return Ok(answer),
-                Err(error) => errors.push(error),
-            }
-        }
-        let error = errors
-            .into_iter()
-            .min_by_key(|error| error.code().is_none());
-        Err(error.context("no node to ask")?.into())
+        Ok(self.client.get(path).await?)
     }
 }

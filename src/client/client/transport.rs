@@ -1,0 +1,142 @@
+//! [`Transport`]: how a kubeconfig's server is reached and verified.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use anyhow::Context;
+use async_trait::async_trait;
+use kagero_env::network::{BoxStream, Listener, Network};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{
+    WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
+};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use tokio_rustls::TlsConnector;
+
+use super::proxy::Proxy;
+use crate::credentials::Credentials;
+use crate::kubeconfig::profile::Profile;
+
+/// A [`Network`] with a kubeconfig's proxy and TLS settings.
+#[derive(Clone)]
+pub(crate) struct Transport {
+    proxy: Rc<Proxy>,
+    /// `None` for plain HTTP.
+    credentials: Option<Credentials>,
+    skips_verification: bool,
+}
+
+impl Transport {
+    pub(crate) fn of(profile: &Profile) -> anyhow::Result<Self> {
+        let mut transport = Self {
+            proxy: Rc::new(Proxy::of(profile)?),
+            credentials: profile.credentials()?,
+            skips_verification: profile.cluster.fields["insecure-skip-tls-verify"] == true,
+        };
+        transport.skips_verification &= transport.authority().is_none();
+        Ok(transport)
+    }
+
+    /// The kubeconfig's own certificate authority, in PEM.
+    pub(crate) fn authority(&self) -> Option<&str> {
+        Some(self.credentials.as_ref()?.authorities.as_str()).filter(|pem| !pem.is_empty())
+    }
+
+    /// A network that shows this certificate and key, or else the kubeconfig's. Fails if they cannot be used.
+    pub(super) fn network(
+        &self,
+        certificate: Option<(String, String)>,
+    ) -> anyhow::Result<Rc<dyn Network>> {
+        let mut transport = self.clone();
+        if let Some(credentials) = &mut transport.credentials {
+            credentials.user = certificate.or(credentials.user.take());
+            credentials.tls_client("localhost").context(
+                "certificates and keys must be in PEM, without a password, and of RSA (2048 to 4096 bits), P-256, P-384 or Ed25519",
+            )?;
+        }
+        Ok(Rc::new(transport))
+    }
+}
+
+#[async_trait(?Send)]
+impl Network for Transport {
+    async fn listen(&self, _address: &str) -> io::Result<Box<dyn Listener>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    async fn connect(&self, address: &str) -> io::Result<BoxStream> {
+        let stream = self.proxy.connect(address).await?;
+        let Some(credentials) = &self.credentials else {
+            return Ok(stream);
+        };
+        if !self.skips_verification {
+            return credentials.tls_client(address)?.handshake(stream).await;
+        }
+        let name = ServerName::try_from(credentials.name_of(address).to_owned());
+        let connector = unverifying_connector(credentials).map_err(io::Error::other)?;
+        Ok(Box::new(
+            connector
+                .connect(name.map_err(io::Error::other)?, stream)
+                .await?,
+        ))
+    }
+}
+
+fn unverifying_connector(credentials: &Credentials) -> anyhow::Result<TlsConnector> {
+    let provider = ring::default_provider();
+    let verifier = AnyServer(provider.signature_verification_algorithms);
+    let config = ClientConfig::builder_with_provider(Arc::new(provider))
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let config = match &credentials.user {
+        None => config.with_no_client_auth(),
+        Some((chain, key)) => config.with_client_auth_cert(
+            CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<_, _>>()?,
+            PrivateKeyDer::from_pem_slice(key.as_bytes())?,
+        )?,
+    };
+    Ok(Arc::new(config).into())
+}
+
+/// The verifier of `insecure-skip-tls-verify`.
+#[derive(Debug)]
+struct AnyServer(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signed, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signed, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}
