@@ -42,7 +42,7 @@ impl Shape {
             .slots
             .map_or(common, |slots| slots.get().into())
             .min(cases.max(1));
-        let fitting = cpus().map(|count| count / slots).sum();
+        let fitting: usize = cpus().map(|count| count / slots).sum();
         let runners = settings
             .runners
             .map_or(fitting, |runners| runners.get().into());

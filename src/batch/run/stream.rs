@@ -105,7 +105,7 @@ impl Reader {
                     deadline = Instant::now() + SILENCE_MAX;
                 }
                 (FINAL_BINARY, [STDERR, text @ ..]) => {
-                    self.complaint = String::from_utf8_lossy(text).into_owned()
+                    self.complaint = String::from_utf8_lossy(text).into_owned();
                 }
                 (FINAL_BINARY, [STATUS, status @ ..]) => return Err(self.loss(status)),
                 // The node's own heartbeats say nothing about the runner.
