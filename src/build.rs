@@ -1,4 +1,7 @@
 //! Finds the commit that `kagero version` names. A build from an archive can pass it in `KAGERO_BUILD_COMMIT`.
+//! Also chooses options for the linker.
+
+mod link_options;
 
 use std::path::Path;
 use std::process::Command;
@@ -6,6 +9,7 @@ use std::process::Command;
 const VARIABLE: &str = "KAGERO_BUILD_COMMIT";
 
 fn main() {
+    link_options::choose();
     println!("cargo::rerun-if-env-changed={VARIABLE}");
     let commit = std::env::var(VARIABLE).ok().or_else(checked_out_commit);
     let commit = commit.unwrap_or_else(|| {
