@@ -322,12 +322,19 @@ impl Client {
         let mut repeats = 0;
         loop {
             let member = failover.current();
-            let error = match ask(&member).await {
-                Ok(answer) => {
-                    failover.on_success().await;
-                    return Ok(answer);
-                }
-                Err(error) => error,
+            let result = ask(&member).await;
+            if matches!(
+                result,
+                Ok(_)
+                    | Err(ClientError::Refused {
+                        code: 404 | 409,
+                        ..
+                    })
+            ) {
+                failover.on_served().await;
+            }
+            let Err(error) = result else {
+                return result;
             };
             let may_repeat = match error {
                 ClientError::Connect { .. } => true,

@@ -78,7 +78,7 @@ impl ClusterChoice {
         if server.starts_with("http://") {
             return Ok(plain_client(&address));
         }
-        choice.api = Some(address);
+        (choice.api, choice.kubeconfig) = (Some(address), None);
         if choice.secret_to_use().is_some() {
             return choice.client().await;
         }

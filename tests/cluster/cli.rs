@@ -1,6 +1,9 @@
 //! Tests the command line: exit codes, standard output and standard error, and the precedence of flags, environment
 //! and configuration file.
 
+mod kubeconfigs;
+mod mirror;
+
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
 

@@ -81,9 +81,9 @@ impl Failover {
         self.current.borrow().clone()
     }
 
-    /// A request has succeeded. The first time, starts to follow the roster, and waits briefly for it: a short command
+    /// A request was served. The first time, starts to follow the roster, and waits briefly for it: a short command
     /// would end before it has been saved.
-    pub(super) async fn on_success(self: &Rc<Self>) {
+    pub(super) async fn on_served(self: &Rc<Self>) {
         if self.is_learning.replace(true) {
             return;
         }
