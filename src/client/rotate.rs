@@ -94,7 +94,8 @@ struct SecretChecks {
 
 /// Tests whether nodes accept one secret.
 struct SecretCheck {
-    /// Opens TLS connections with certificates that are derived from the secret.
+    secret: ClusterSecret,
+    /// Opens TLS connections with certificates that are derived from `secret`.
     network: Rc<dyn Network>,
 }
 
@@ -119,12 +120,15 @@ impl RotateArgs {
             }
             _ => bail!("{store} has no secret"),
         };
-        // Credentials from both secrets are valid for a node that has either.
-        let both_secrets = new_text
-            .as_deref()
-            .map_or(Ok(secret), ClusterSecret::parse)?;
-        let client = administrator_client(&both_secrets, &self.api)?;
-        let nodes = Self::list_nodes(&client).await?;
+        let client_with = |check: &SecretCheck| administrator_client(&check.secret, &self.api);
+        let (old_client, new_client) = (client_with(&checks.old)?, client_with(&checks.new)?);
+        // The secret that stays valid during this command comes first, so that its client learns the other members.
+        let clients = if self.finish {
+            [&new_client, &old_client]
+        } else {
+            [&old_client, &new_client]
+        };
+        let nodes = Self::list_nodes(clients).await?;
         if self.finish {
             let lagging_names = checks
                 .lagging_nodes(&nodes, &[AcceptedSecrets::Both, AcceptedSecrets::New])
@@ -136,7 +140,7 @@ impl RotateArgs {
                     format_names(&lagging_names)
                 );
             }
-            let volume_claims = Self::moving_volume_claims(&client).await?;
+            let volume_claims = Self::moving_volume_claims(&new_client).await?;
             if !volume_claims.is_empty() {
                 bail!(
                     "volumes of these claims are in the object store until their pods run, perhaps encrypted with the old secret: {}. Start the \
@@ -161,7 +165,7 @@ impl RotateArgs {
         } else {
             &[AcceptedSecrets::Both, AcceptedSecrets::New]
         };
-        Self::wait_for_nodes(&client, &checks, expected_states).await?;
+        Self::wait_for_nodes(clients, &checks, expected_states).await?;
         self.print_result(&store);
         Ok(())
     }
@@ -179,8 +183,14 @@ impl RotateArgs {
     }
 
     /// Returns the [`Contact`] (name and address) of each registered node. The key is the node's name.
-    async fn list_nodes(client: &Client) -> anyhow::Result<BTreeMap<String, Contact>> {
-        let nodes = client.get("/api/v1/nodes").await;
+    async fn list_nodes(
+        [client, fallback]: [&Client; 2],
+    ) -> anyhow::Result<BTreeMap<String, Contact>> {
+        let mut nodes = client.get("/api/v1/nodes").await;
+        if nodes.is_err() {
+            // The node may accept only the other secret. If this request fails too, the first error is more useful.
+            nodes = fallback.get("/api/v1/nodes").await.or(nodes);
+        }
         let nodes = nodes.with_context(|| format!("asking {}", client.current_address()))?;
         let nodes = items(&nodes).iter().cloned();
         let nodes = nodes.filter_map(|node| read_registration(&serde_json::from_value(node).ok()?));
@@ -191,13 +201,13 @@ impl RotateArgs {
 
     /// Waits until every node is in one of the `expected_states`.
     async fn wait_for_nodes(
-        client: &Client,
+        clients: [&Client; 2],
         checks: &SecretChecks,
         expected_states: &[AcceptedSecrets],
     ) -> anyhow::Result<()> {
         let mut last_line = String::new();
         loop {
-            let nodes = Self::list_nodes(client).await;
+            let nodes = Self::list_nodes(clients).await;
             let line = match &nodes {
                 Ok(nodes) => {
                     let lagging_names = checks.lagging_nodes(nodes, expected_states).await;
@@ -273,6 +283,7 @@ impl SecretChecks {
 impl SecretCheck {
     fn new(secret: &ClusterSecret) -> anyhow::Result<Self> {
         Ok(Self {
+            secret: secret.clone(),
             network: Rc::new(tls_network(secret)?),
         })
     }
@@ -280,6 +291,7 @@ impl SecretCheck {
     /// A check that fails if the node also trusts a second secret.
     fn exclusive(secret: &ClusterSecret) -> anyhow::Result<Self> {
         Ok(Self {
+            secret: secret.clone(),
             network: Rc::new(tls_network(secret)?.refusing_peers_with_two_secrets()),
         })
     }

@@ -73,7 +73,13 @@ impl Network for Transport {
             return Ok(stream);
         };
         if !self.skips_verification {
-            return credentials.tls_client(address)?.handshake(stream).await;
+            let stream = credentials.tls_client(address)?.handshake(stream).await;
+            return stream.map_err(|error| match error.kind() {
+                io::ErrorKind::InvalidData => io::Error::other(format!(
+                    "{error}; check the kubeconfig's certificate-authority and tls-server-name"
+                )),
+                _ => error,
+            });
         }
         let name = ServerName::try_from(credentials.name_of(address).to_owned());
         let connector = unverifying_connector(credentials).map_err(io::Error::other)?;
