@@ -39,6 +39,7 @@ use super::membership::cloud;
 use super::membership::joiner::{EnterEpoch, Joiner};
 use super::protocol::client::{self, RpcClient, RpcError};
 use super::protocol::errors::stopping;
+use super::protocol::machine::is_same_machine;
 use super::protocol::messages::{Recover, Recovery};
 use super::protocol::recovery::{BeginEpoch, MakePromise, Promise, PromiseRefused};
 use super::protocol::registration::registered_nodes;
@@ -199,6 +200,33 @@ impl RecoveryAnswers {
         silent.map(|(id, contact)| (*id, contact.clone().into()))
     }
 
+    /// The process that has answered at the address of `node`, if it has the same name and is on the same machine.
+    fn process_in_place_of(&self, node: &ListedNode) -> Option<&ProcessInfo> {
+        let RecoveryReport {
+            process, contact, ..
+        } = self.reports.get(&node.address)?;
+        // Only the name in `process` was checked against a worker's certificate. An unknown boot matches no other.
+        let found = ListedNode {
+            name: process.name.clone(),
+            address: process.address.clone(),
+            machine_id: process.machine.clone(),
+            boot_id: Contact::decode(contact)
+                .map(|contact| contact.boot_id)
+                .unwrap_or_default(),
+        };
+        let is_same_node = found.name == node.name && found.address == node.address;
+        (is_same_node && is_same_machine(&found, node)).then_some(process)
+    }
+
+    /// The members' processes, each with the id that its machine has at present: the plan compares only ids.
+    fn processes(&self) -> BTreeMap<PeerId, ProcessInfo> {
+        let processes = self.contacts.iter().map(|(id, contact)| {
+            let present = self.process_in_place_of(&contact.clone().into()).cloned();
+            (*id, present.unwrap_or_else(|| process_of(contact)))
+        });
+        processes.collect()
+    }
+
     /// Whether the process with this Raft id (as text) has answered. The name must match too, because an untrusted
     /// worker node can report any id, but only its own name.
     fn has_answered(&self, id: &str, name: &str) -> bool {
@@ -224,10 +252,7 @@ impl Dependencies {
         } else {
             cloud::gone_members(&*self.cloud, answers.silent_members()).await
         };
-        let processes = answers.contacts.iter();
-        let processes = processes
-            .map(|(id, contact)| (*id, process_of(contact)))
-            .collect();
+        let processes = answers.processes();
         let plan = plan_recovery(self.id, &answers.reports, &processes, &gone, &request.dead);
         let mut plan = plan.map_err(|refused| conflict(refused.to_string()))?;
         if request.unattended {

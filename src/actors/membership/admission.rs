@@ -25,6 +25,7 @@ use kagero_raft::{ClusterId, PeerId};
 use kagero_resource::Status;
 
 use crate::protocol::errors::superseded;
+use crate::protocol::machine::is_same_machine;
 use crate::protocol::wire::Contact;
 
 /// Asks the leader to admit an incarnation. Returns the cluster's id once the Node object is written.
@@ -38,13 +39,6 @@ pub struct Admit {
     /// True if the incarnation was admitted before. If its Node object was deleted, the object is recreated. Such an
     /// incarnation never takes the name back from a later process.
     pub is_rejoin: bool,
-}
-
-/// Whether two processes are on one machine. A machine's id changes when its cloud's metadata service answers late. Its
-/// boot and its address then show that it is the same.
-pub(super) fn is_same_machine(one: &Contact, other: &Contact) -> bool {
-    let is_same_boot = !one.boot_id.is_empty() && one.boot_id == other.boot_id;
-    one.machine_id == other.machine_id || (is_same_boot && one.address == other.address)
 }
 
 /// The process that currently has the requested name.

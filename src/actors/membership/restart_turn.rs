@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::protocol::machine::is_cloud_id;
 use crate::raft::cluster_view::ClusterView;
 
 /// How long to wait for each voter that goes first. Its metadata service may never answer.
@@ -47,8 +48,7 @@ fn delay(cluster_view: &ClusterView, name: &str, saves_state: bool) -> Option<Du
         .voters
         .iter()
         .filter_map(|id| cluster_view.contact(*id));
-    // A cloud's id is a URL.
     let earlier =
-        voters.filter(|voter| !voter.machine_id.contains("://") && voter.name.as_str() < name);
+        voters.filter(|voter| !is_cloud_id(&voter.machine_id) && voter.name.as_str() < name);
     Some(TURN_TIMEOUT * earlier.count() as u32)
 }

@@ -23,7 +23,7 @@ use known_nodes::{KnownNode, KnownNodes};
 use token_limit::TokenLimit;
 use tokio::time::Instant;
 
-use super::admission::{Admit, Holder, is_same_machine};
+use super::admission::{Admit, Holder};
 use super::cloud::InstanceStatuses;
 use super::formation::ask_identity;
 use super::last_contact::{LastContact, NodeContact};
@@ -35,6 +35,7 @@ use super::workers::{
 use crate::periodic::{VaryingTimer, every_varying};
 use crate::protocol::client::RpcClient;
 use crate::protocol::errors::{not_leader, stopping};
+use crate::protocol::machine::is_same_machine;
 use crate::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
 use crate::protocol::registration::{decode_registered_node, read_registration, register};
 use crate::protocol::standing::HandOver;

@@ -8,6 +8,7 @@ pub mod errors;
 pub mod former_names;
 pub mod images;
 pub(crate) mod lease;
+pub(crate) mod machine;
 pub mod messages;
 pub mod node_messages;
 pub mod recovery;

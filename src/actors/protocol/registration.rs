@@ -15,6 +15,7 @@ use kagero_store::{Revision, View};
 use memchr::memmem;
 use serde_json::{Value, json};
 
+use super::machine::is_cloud_id;
 use super::wire::Contact;
 
 /// Annotation: when a member's machine plans to stop. It has no effect on the node (`worker/planned_stop.rs`).
@@ -64,7 +65,7 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
         json!({ "name": contact.name, "labels": node_labels(contact), "annotations": annotations });
     // Cloud integrations use the provider id to find the machine.
     let mut spec = json!({});
-    if contact.machine_id.contains("://") {
+    if is_cloud_id(&contact.machine_id) {
         spec["providerID"] = json!(contact.machine_id);
     }
     let verb = match existing {

@@ -172,21 +172,15 @@ impl Dependencies {
         answers: &RecoveryAnswers,
         inquiry: &Inquiry,
     ) -> Result<(), Status> {
-        let is_superseded = |node: &ListedNode| {
-            answers.reports.get(&node.address).is_some_and(|report| {
-                let process = &report.process;
-                process.name == node.name
-                    && process.machine == node.machine_id
-                    && process.address == node.address
-            })
-        };
         let members = answers
             .silent_members()
             .map(|(id, node)| (id.to_string(), node));
         let nodes = known_nodes.into_iter().chain(members);
         // The name is part of the key, because a worker can claim any id.
         let silent: BTreeMap<String, ListedNode> = nodes
-            .filter(|(id, node)| !answers.has_answered(id, &node.name) && !is_superseded(node))
+            .filter(|(id, node)| {
+                !answers.has_answered(id, &node.name) && answers.process_in_place_of(node).is_none()
+            })
             .map(|(id, node)| (format!("{id}/{}", node.name), node))
             .collect();
         inquiry

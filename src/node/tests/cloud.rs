@@ -386,3 +386,51 @@ async fn several_survivors_ask_no_more_than_one_and_recover_soon_after_the_last_
     sleep(Duration::from_secs(25)).await;
     assert!(hosts.iter().any(|host| epoch(host) == 1));
 }
+
+/// Kills n2 and n3. The cloud knows that n3 is gone, and a process with the cloud's machine id takes the place of n2.
+/// Returns n1 and that process.
+async fn lose_a_voter_while_another_takes_its_clouds_id(
+    net: &TestNet,
+    auto_recover: bool,
+    new_boot_id: &str,
+) -> (Host, Host) {
+    let (cloud, bucket) = (FakeCloud::default(), MemoryObjectStore::default());
+    let change_options = |options: &mut Options| {
+        options.auto_recover = auto_recover;
+        options.boot_id = format!("boot-{}", options.name);
+    };
+    let mut hosts = start_three_with(net, &cloud, &bucket, change_options).await;
+    eventually("readiness", || {
+        hosts.iter().all(|host| host.node.readiness().is_ok())
+    })
+    .await;
+    hosts.truncate(1);
+    *cloud.gone_machines.borrow_mut() = Ok(machine_ids(&[3]));
+    sleep(Duration::from_secs(5)).await;
+    let restarted = Options {
+        machine_id: "azure:///n2".to_owned(),
+        boot_id: new_boot_id.to_owned(),
+        ..options(2)
+    };
+    let restarted = start_node(net, &cloud, &bucket, restarted).await;
+    sleep(WAIT_TIME).await;
+    (hosts.remove(0), restarted)
+}
+
+#[actix::test]
+async fn a_restart_with_the_clouds_id_proves_a_death_only_within_one_boot() {
+    tokio::time::pause();
+    for (boot_id, is_proof) in [("boot-n2", true), ("another", false)] {
+        let net = TestNet::default();
+        let hosts = lose_a_voter_while_another_takes_its_clouds_id(&net, true, boot_id).await;
+        assert_eq!(epoch(&hosts.0), u64::from(is_proof), "{boot_id}");
+
+        let net = TestNet::default();
+        let hosts = lose_a_voter_while_another_takes_its_clouds_id(&net, false, boot_id).await;
+        let (client, nobody_declared_dead) = (hosts.0.client(&net), serde_json::json!({}));
+        let plan = client
+            .post("/kagero/v1/recovery", &nobody_declared_dead)
+            .await;
+        assert_eq!(plan.is_ok(), is_proof, "{boot_id}: {plan:?}");
+    }
+}
