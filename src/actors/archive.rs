@@ -22,6 +22,7 @@ use tokio::time::timeout;
 mod backups;
 mod claim;
 mod format;
+mod history;
 mod node_list;
 pub mod node_lists;
 pub mod ownership;
@@ -342,7 +343,7 @@ impl Archive {
         Ok(obsolete.len())
     }
 
-    async fn delete(&self, path: &str) -> Result<(), ArchiveError> {
+    pub(crate) async fn delete(&self, path: &str) -> Result<(), ArchiveError> {
         let deleted = self.objects.delete(path);
         self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "delete", path, deleted)
             .await

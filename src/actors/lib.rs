@@ -14,6 +14,7 @@ pub mod certificates;
 pub mod disk;
 pub mod epoch;
 pub mod follow;
+pub mod history;
 pub mod ingress;
 pub mod leader;
 mod mailbox_window;

@@ -374,7 +374,7 @@ impl ClusterMetrics {
 #[derive(Clone)]
 pub struct MachineMetrics {
     machines: IntGaugeVec,
-    cost: Gauge,
+    pub(super) cost: Gauge,
     hours: Gauge,
     evictions: Gauge,
     interrupted_pod_minutes: Gauge,

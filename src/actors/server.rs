@@ -25,6 +25,7 @@ use super::api::store_service::{
     GetClusterView, GetStatusIfLeading, GetUsageIfLeading, StoreService,
 };
 use super::follow::service::FollowerService;
+use super::history::History;
 use super::mailbox_window::MailboxWindow;
 use super::membership::admission::Admit;
 use super::membership::formation::VETO_CODE;
@@ -110,6 +111,8 @@ pub struct PeerRouter {
     pub followers: FollowerService,
     /// Serves pushed images.
     pub images: ImageService,
+    /// The charts' history, if this node keeps one.
+    pub history: Option<Rc<History>>,
 }
 
 /// Accepts connections from other nodes. Never returns.
@@ -446,6 +449,12 @@ impl PeerRouter {
                 let nodes = nodes.map(|(name, usage)| (name.clone(), (**usage).clone()));
                 Ok(Answer::Usage(nodes.collect()))
             }
+            Call::GetHistory { of, after } => match &self.history {
+                Some(history) if of == self.id => Ok(history.changes(after)),
+                _ => Err(Status::unavailable(
+                    "this process does not keep that history",
+                )),
+            },
             Call::GetRecoveryReport => {
                 let report = self.recovery_coordinator.send(GetRecoveryReport).await;
                 report.map_err(stopping)?.map(Answer::RecoveryReport)
@@ -515,6 +524,7 @@ impl PeerRouter {
             .filter(|view| view.soft_state.is_leading);
         let members = view_if_leading.map(|view| &view.soft_state.configuration.contacts);
         let mut standing = self.joiner.send(GetStanding).await.map_err(stopping)?;
+        standing.keeps_history = self.history.is_some();
         standing.memory = standing.memory.filter(|_| cluster.is_none());
         let memory = standing.memory.as_ref().filter(|_| self.contact.may_vote);
         let has_cluster_on_disk = memory.is_some_and(|memory| memory.remembered.members.is_some());

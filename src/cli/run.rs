@@ -362,7 +362,7 @@ impl RunArgs {
         let mut stop_signals = signals::StopSignals::listen()?;
         let runtime = Rc::clone(&env.runtime);
         let disk = state_folder.as_ref().map(|folder| folder.sealed(&env));
-        let mut node = node::start_with_disk(env, options, disk).await?;
+        let mut node = node::start_with_ui_support(env, options, disk).await?;
         if let Some(renewer) = certificate_renewer {
             renewer.spawn_renewal(node.find_replicas.clone());
         }

@@ -20,7 +20,7 @@ use crate::catalog::{discovery, openapi};
 use crate::limits::flow;
 use crate::objects::{paths, resources};
 use crate::operations::metrics::RequestLabels;
-use crate::operations::{backups, eviction, health, node_reports, recovery};
+use crate::operations::{backups, eviction, health, history, node_reports, recovery};
 use crate::request::route::OriginalUri;
 use crate::response::answer;
 
@@ -100,6 +100,7 @@ fn routes(config: &mut web::ServiceConfig) {
         ))
         .service(route_get("/", paths::index))
         .service(route_get("/kagero/v1/status", health::cluster_status))
+        .service(route_get("/kagero/v1/history", history::show))
         .service(
             web::resource("/kagero/v1/recovery")
                 .route(web::post().to(recovery::recover))

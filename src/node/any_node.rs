@@ -116,6 +116,7 @@ impl NodeActors {
         let submit = self.store_service.clone().recipient();
         PeerRouter {
             images,
+            history: self.history.clone(),
             pod_streams: PodStreams::new(env.clock.clone(), options.memory_shortage(env)),
             followers: FollowerService::new(workers.clone(), env.workers.clone(), submit),
             workers,

@@ -27,7 +27,7 @@ use kagero_actors::protocol::wire::Contact;
 use kagero_actors::raft::cluster_view::ClusterView;
 use kagero_actors::raft::peer::{LeaderListener, PeerListeners, RaftPeer};
 use kagero_actors::raft::transport::RaftTransport;
-use kagero_control::{Bootstrap, RootCa, controllers};
+use kagero_control::{Bootstrap, RootCa, UiRole, controllers};
 use kagero_env::Env;
 use kagero_env::signer::Signer;
 use kagero_raft::PeerId;
@@ -47,6 +47,8 @@ pub(super) struct Consensus {
     pub(super) store_service: Addr<StoreService>,
     pub(super) membership: Addr<Membership>,
     pub(super) raft_metrics: RaftMetrics,
+    pub(super) cluster_metrics: ClusterMetrics,
+    pub(super) machine_metrics: MachineMetrics,
     pub(super) cluster_view: watch::Receiver<Option<ClusterView>>,
     /// This node's handle to the archive, the object store that holds the snapshots.
     pub(super) archive_owner: Option<ArchiveOwner>,
@@ -77,6 +79,7 @@ impl Consensus {
         (id, contact): (PeerId, &Contact),
         rpc_client: Addr<RpcClient>,
         registry: &Registry,
+        supports_ui: bool,
     ) -> Result<Self, StartError> {
         let voters = options.voters;
         let metrics = Metrics::new(registry)?;
@@ -95,11 +98,19 @@ impl Consensus {
             let (rpc, writer, cloud) = (rpc_client.clone(), submit.clone(), env.cloud.clone());
             let membership = Membership::new(id, peer.clone(), writer, rpc, voters, cloud).start();
             let writers = (&submit, store_service.clone().recipient());
-            let inputs = (metrics.machines, cluster_view.clone());
+            let inputs = (metrics.machines.clone(), cluster_view.clone());
             let machines = background::machine_keeper(env, options, writers, inputs);
             let addrs = (submit.clone(), peer.clone(), &membership);
             let sources = (&outbound, &cluster_view);
-            let informer = new_informer(env, options, addrs, sources, metrics.cluster, machines);
+            let informer = new_informer(
+                env,
+                options,
+                addrs,
+                sources,
+                metrics.cluster.clone(),
+                machines,
+                supports_ui,
+            );
             let shortage = options.memory_shortage(env);
             let cache_lag = informer.lag();
             let informer = informer.with_shortage(shortage.clone()).start();
@@ -134,6 +145,8 @@ impl Consensus {
             store_service,
             membership,
             raft_metrics: metrics.raft,
+            cluster_metrics: metrics.cluster,
+            machine_metrics: metrics.machines,
             cluster_view,
             archive_owner,
             save_now,
@@ -245,6 +258,7 @@ fn new_informer(
     (outbound, cluster_view): (&OutboundActors, &watch::Receiver<Option<ClusterView>>),
     metrics: ClusterMetrics,
     machines: MachineKeeper,
+    supports_ui: bool,
 ) -> Informer {
     let machines = machines.start();
     let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
@@ -274,8 +288,12 @@ fn new_informer(
         .admission
         .clone()
         .with_submit(dispatcher_submit.clone());
+    let mut controllers = controllers(bootstrap(env, options));
+    if supports_ui {
+        controllers.push(Box::new(UiRole));
+    }
     let controllers = ControllerHost::new(
-        controllers(bootstrap(env, options)),
+        controllers,
         dispatcher_submit,
         clock.clone(),
         entropy.clone(),

@@ -20,6 +20,7 @@ use kagero_actors::archive::ownership::ArchiveOwner;
 use kagero_actors::archive::snapshots::SaveNow;
 use kagero_actors::disk::Disk;
 use kagero_actors::disk::keeper::Keeper;
+use kagero_actors::history::{self, History};
 use kagero_actors::ingress::IngressOptions;
 use kagero_actors::leader::manifests::Manifest;
 use kagero_actors::membership::joiner::apis::FindReplicas;
@@ -174,6 +175,7 @@ pub struct Node {
     rpc_client: Addr<RpcClient>,
     archive_owner: Option<ArchiveOwner>,
     keeper: Option<Keeper>,
+    history: Option<Rc<History>>,
     is_stopping: Rc<Cell<bool>>,
     readiness: Rc<dyn Fn() -> Result<(), String>>,
     leader_session: Addr<LeaderSession>,
@@ -310,13 +312,24 @@ pub fn start_with_disk(
     disk: Option<Rc<dyn Objects>>,
 ) -> LocalBoxFuture<'static, Result<Node, StartError>> {
     // An `async fn` is compiled in each crate that awaits it, with all tasks that it spawns. A boxed one is compiled once.
-    Box::pin(start_parts(env, options, disk))
+    Box::pin(start_parts(env, options, disk, false))
+}
+
+/// Like [`start_with_disk`], with what `kagero ui` needs: the charts' history, and the ClusterRole `kagero:ui`. The
+/// simulation runs without them.
+pub fn start_with_ui_support(
+    env: Env,
+    options: Options,
+    disk: Option<Rc<dyn Objects>>,
+) -> LocalBoxFuture<'static, Result<Node, StartError>> {
+    Box::pin(start_parts(env, options, disk, true))
 }
 
 async fn start_parts(
     env: Env,
     options: Options,
     disk: Option<Rc<dyn Objects>>,
+    supports_ui: bool,
 ) -> Result<Node, StartError> {
     let disk = match disk {
         Some(objects) => Some(Disk::open(objects, options.init).await?),
@@ -341,7 +354,7 @@ async fn start_parts(
     env.machine.register(&metrics_registry)?;
     env.machine.measure_event_loop_lag(&metrics_registry)?;
     let metrics = (&metrics_registry, api_address.port());
-    let actors = NodeActors::start(&env, &options, (id, &contact), disk, metrics)?;
+    let actors = NodeActors::start(&env, &options, (id, &contact), disk, metrics, supports_ui)?;
     let cluster_for_proxy = if options.may_vote {
         readiness::cluster_once_settled(
             actors.cluster_id.clone(),
@@ -373,6 +386,7 @@ async fn start_parts(
     let local_node = http::LocalNode {
         name: options.name.clone(),
         agent: actors.agent.clone().recipient(),
+        history: actors.history.clone(),
     };
     actors.serve_ingresses(&env, options, id, &metrics_registry)?;
     let readiness = http_state.readiness.clone();
@@ -402,6 +416,7 @@ async fn start_parts(
         rpc_client: actors.rpc_client,
         archive_owner: actors.archive_owner,
         keeper: actors.keeper,
+        history: actors.history,
         is_stopping: actors.is_stopping,
         readiness,
         set_leaving: actors.membership.recipient(),
@@ -434,6 +449,7 @@ struct NodeActors {
     archive_owner: Option<ArchiveOwner>,
     /// Writes this node's copies of the state, if it keeps any.
     keeper: Option<Keeper>,
+    history: Option<Rc<History>>,
     is_stopping: Rc<Cell<bool>>,
 }
 
@@ -512,6 +528,7 @@ impl NodeActors {
         (id, contact): (PeerId, &Contact),
         disk: Option<Disk>,
         (metrics, api_port): (&Registry, u16),
+        supports_ui: bool,
     ) -> Result<Self, StartError> {
         let rpc_client = RpcClient::new(env.network.clone()).start();
         let Consensus {
@@ -519,11 +536,31 @@ impl NodeActors {
             store_service,
             membership,
             raft_metrics,
+            cluster_metrics,
+            machine_metrics,
             cluster_view,
             archive_owner,
             save_now,
             outbound,
-        } = Consensus::start(env, options, (id, contact), rpc_client.clone(), metrics)?;
+        } = Consensus::start(
+            env,
+            options,
+            (id, contact),
+            rpc_client.clone(),
+            metrics,
+            supports_ui,
+        )?;
+        let history = supports_ui.then(|| {
+            History::start(history::Dependencies {
+                node: options.name.clone(),
+                cluster_view: cluster_view.clone(),
+                cluster_metrics,
+                machine_metrics,
+                rpc_client: rpc_client.clone(),
+                archive_owner: archive_owner.clone(),
+                clock: env.clock.clone(),
+            })
+        });
         let joiner_config = JoinerConfig {
             id,
             contact: contact.clone(),
@@ -598,6 +635,7 @@ impl NodeActors {
             save_now,
             archive_owner,
             keeper,
+            history,
             is_stopping: Rc::default(),
         })
     }

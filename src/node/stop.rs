@@ -8,6 +8,7 @@ use kagero_actors::membership::joiner::standing::BeginStop;
 use kagero_actors::membership::restart_turn::wait_for_turn;
 use kagero_actors::raft::peer::snapshot::encode;
 use kagero_actors::raft::peer::state_copy::{Retire, StateCopy};
+use kagero_raft::ClusterId;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 
@@ -42,6 +43,7 @@ impl Node {
             .borrow()
             .as_ref()
             .is_some_and(|cluster_view| cluster_view.soft_state.configuration.is_voter(self.id));
+        let led_cluster = self.led_cluster();
         self.transfer_leadership(TRANSFER_TIMEOUT).await;
         let handing_over = hand_over(self.id, &self.cluster_view, &self.rpc_client);
         let goes_on = timeout(HAND_OVER_TIMEOUT, handing_over)
@@ -51,9 +53,10 @@ impl Node {
             return;
         };
         let archived = is_voter.then_some(last.committed);
-        let (is_on_disk, is_archived) = futures::join!(
+        let (is_on_disk, is_archived, ()) = futures::join!(
             self.save_to_disk(last.whole_log),
-            self.save_to_archive(archived)
+            self.save_to_archive(archived),
+            self.save_history(led_cluster)
         );
         match (goes_on, is_on_disk || is_archived) {
             (true, _) => {}
@@ -64,6 +67,18 @@ impl Node {
                 "the cluster has no majority without this node, which has saved nothing: what only this node holds is lost \
                  (see --local-snapshots and --snapshots)"
             ),
+        }
+    }
+
+    fn led_cluster(&self) -> Option<ClusterId> {
+        let cluster_view = self.cluster_view.borrow();
+        let state = &cluster_view.as_ref()?.soft_state;
+        state.is_leading.then_some(state.cluster)
+    }
+
+    async fn save_history(&self, led_cluster: Option<ClusterId>) {
+        if let (Some(history), Some(cluster)) = (&self.history, led_cluster) {
+            history.save_at_stop(cluster, ARCHIVE_TIMEOUT).await;
         }
     }
 

@@ -103,6 +103,7 @@ async fn a_user_without_rights_is_refused_for_every_verb() {
         "/apis/apps/v1",
         "/openapi/v3",
         "/kagero/v1/status",
+        "/kagero/v1/history",
     ] {
         let answer = send_as(&api, "nobody", TestRequest::get().uri(path)).await;
         answer.assert_fails(403, "Forbidden");

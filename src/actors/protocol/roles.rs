@@ -65,6 +65,7 @@ impl Call {
             | Self::Image(ImageCall::Tag(_))
             | Self::GetClusterStatus
             | Self::GetUsage
+            | Self::GetHistory { .. }
             | Self::GetRecoveryReport
             | Self::Promise(_)
             | Self::Back(_)

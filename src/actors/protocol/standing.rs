@@ -21,6 +21,9 @@ pub struct Standing {
     pub is_called: bool,
     /// `None` if it is in a cluster, or keeps nothing on its disk.
     pub memory: Option<Memory>,
+    /// The process answers `Call::GetHistory`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_history: bool,
 }
 
 /// What a node has on its disk.

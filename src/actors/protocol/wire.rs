@@ -224,6 +224,13 @@ pub enum Call {
     /// Plan and commit a write for a node without a replica. Earlier versions do not know this call, so it is sent
     /// only to a member that has answered [`FromDialler::Subscribe`].
     Write(Box<Request>),
+    /// Get the changes of the charts' history. Sent only to a member whose standing says that it keeps one.
+    GetHistory {
+        /// The incarnation that must answer, because each counts its own versions.
+        of: PeerId,
+        /// The version in its last answer, or 0.
+        after: u32,
+    },
 }
 
 /// The answer to a [`Call`]. Each variant names the call that it answers.
@@ -265,6 +272,13 @@ pub enum Answer {
     PodCertificate(Verdict),
     /// Answers `Write`.
     Written(Reply),
+    /// Answers `GetHistory`.
+    History {
+        /// The version that the changes lead to.
+        version: u32,
+        /// The changes, in the format of `history/table.rs`.
+        rows: Bytes,
+    },
 }
 
 /// A node's identity, and what it knows of its cluster.

@@ -1,8 +1,9 @@
-//! Endpoints for operators: health, metrics, nodes' reports, usage, evictions, recovery and backups.
+//! Endpoints for operators: health, metrics, history, nodes' reports, usage, evictions, recovery and backups.
 
 pub(crate) mod backups;
 pub(crate) mod eviction;
 pub(crate) mod health;
+pub(crate) mod history;
 pub(crate) mod metrics;
 pub(crate) mod node_reports;
 pub(crate) mod recovery;

@@ -6,6 +6,7 @@
 //! A worker never sees a client's token.
 
 use std::net::IpAddr;
+use std::rc::Rc;
 
 use actix::Recipient;
 use actix_web::http::Method;
@@ -13,6 +14,7 @@ use actix_web::http::header::HOST;
 use actix_web::{HttpRequest, HttpResponse, web};
 use futures::stream;
 use kagero_actors::api::nodes::{node_at, report_port};
+use kagero_actors::history::History;
 use kagero_actors::protocol::messages::Consistency;
 use kagero_actors::protocol::streams::{ConnectStream, NodeReport, OpenStream, StreamTarget};
 use kagero_env::exec::{Exec, ExecOutput};
@@ -37,6 +39,8 @@ pub struct LocalNode {
     pub name: String,
     /// Its agent.
     pub agent: Recipient<ConnectStream>,
+    /// Its copy of the charts' history, if it keeps one.
+    pub history: Option<Rc<History>>,
 }
 
 /// Whether [`at_node_port`] answers this request, and so authorizes it.

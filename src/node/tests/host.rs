@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use kagero_actors::testing::host::{contact, env, peer_address};
 use kagero_client::client::Client;
 use kagero_control::machines::MachineOptions;
@@ -13,7 +14,7 @@ use kagero_env::testing::network::TestNet;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet};
 
-use crate::{Node, Options};
+use crate::{Node, Options, StartError};
 
 /// A running node.
 pub(crate) struct Host {
@@ -78,10 +79,18 @@ impl Host {
         disk: Option<Rc<dyn Objects>>,
     ) -> Self {
         let api = options.api.clone();
+        Self::run(api, crate::start_with_disk(env, options, disk)).await
+    }
+
+    /// Runs the node that `starting` starts, whose API is at `api`.
+    pub(crate) async fn run(
+        api: String,
+        starting: LocalBoxFuture<'static, Result<Node, StartError>>,
+    ) -> Self {
         let (node_sender, node_receiver) = oneshot::channel();
         let tasks = tokio::task::spawn_local(async move {
             let node_task = async {
-                let node = crate::start_with_disk(env, options, disk).await;
+                let node = starting.await;
                 let _ = node_sender.send(node);
                 std::future::pending::<()>().await;
             };

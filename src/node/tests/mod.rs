@@ -6,6 +6,7 @@ mod backups;
 mod claims;
 mod cloud;
 mod cluster;
+mod history;
 mod host;
 mod late_cloud;
 mod planned_stops;

@@ -238,6 +238,13 @@ fn calls_with_expected_codes(foreign_pod: PodName) -> Vec<(Call, u16)> {
         (Call::Image(ImageCall::Tag(image)), 403),
         (Call::GetClusterStatus, 403),
         (Call::GetUsage, 403),
+        (
+            Call::GetHistory {
+                of: PeerId(1),
+                after: 0,
+            },
+            403,
+        ),
         (Call::GetRecoveryReport, 403),
         (Call::Promise(make_promise), 403),
         (Call::BeginEpoch(begin), 403),

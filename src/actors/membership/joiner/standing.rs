@@ -33,6 +33,7 @@ impl Joiner {
             },
             is_called: has_no_cluster && self.contacting_leader().is_some(),
             memory: self.disk.as_ref().map(Disk::memory),
+            ..Standing::default()
         }
     }
 
