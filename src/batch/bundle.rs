@@ -15,6 +15,7 @@ use ring::digest;
 
 use self::collect::{Contents, is_executable};
 use crate::plan::{Plan, short_hex};
+use crate::protocol::Writable;
 
 /// The bundle's folder with what a case sees in its working directory.
 pub const FILES: &str = "files";
@@ -30,6 +31,7 @@ pub struct Bundle {
     /// Depends only on the files' places, contents and execute bits.
     pub digest: String,
     pub command: Vec<String>,
+    pub writable: Writable,
     /// `None` if it holds no machine code.
     pub architecture: Option<&'static str>,
 }
@@ -61,6 +63,7 @@ impl Bundle {
             packed: writer.finish()?.into(),
             digest: short_hex(digest.finish().as_ref()),
             command: contents.command,
+            writable: contents.writable,
             architecture: contents.architecture,
         })
     }

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::cases::Source;
 
 pub const PLAN_FILE: &str = "run.json";
+/// Each runner has a stream through the same member, which allows 256 for all its users.
+pub const RUNNERS_MAX: u16 = 200;
 /// Ends an endless loop before it costs much.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(300);
 
@@ -40,7 +42,7 @@ pub struct Plan {
 #[serde(rename_all = "camelCase")]
 pub struct Settings {
     /// Number of runner pods; more than fit make a pool grow [default: as many as fit the nodes' free CPUs]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = parse_runners)]
     pub runners: Option<NonZeroU16>,
     /// Cases that a runner runs at once, each with one CPU [default: what divides each node's free CPUs]
     #[arg(long, value_name = "N")]
@@ -99,6 +101,16 @@ pub fn short_hex(bytes: &[u8]) -> String {
     let first = bytes.iter().take(8);
     let number = first.fold(0, |number, byte| number << 8 | u64::from(*byte));
     format!("{number:016x}")
+}
+
+fn parse_runners(text: &str) -> Result<NonZeroU16, String> {
+    let count = text
+        .parse()
+        .ok()
+        .filter(|count: &NonZeroU16| count.get() <= RUNNERS_MAX);
+    count.ok_or_else(|| {
+        format!("expected 1 to {RUNNERS_MAX}; for more cases at once, raise --slots")
+    })
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, &'static str> {

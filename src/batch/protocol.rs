@@ -4,6 +4,7 @@
 //! `Case` with `Finished`, in any order. The runner is the node's program, so it may be of another release than the
 //! command: fields are sent by name, and a change that an older side cannot ignore needs another [`VERSION`].
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -40,6 +41,16 @@ pub struct Setup {
     pub has_seeds: bool,
     /// Whether programs and libraries come from the user's image, rather than from the bundle.
     pub has_image: bool,
+    pub writable: Writable,
+}
+
+/// Where the command may write, relative to its working directory.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Writable {
+    /// These exist even if nothing in them was sent.
+    pub folders: Vec<PathBuf>,
+    /// Each case gets its own copy of these sent files.
+    pub files: Vec<PathBuf>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

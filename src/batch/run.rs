@@ -53,6 +53,8 @@ pub struct Run {
     meter: Option<Meter>,
     results: Results,
     prints_json: bool,
+    /// Whether the run is resumed, and has good results.
+    has_succeeded_before: bool,
     screen: Screen,
     queue: RefCell<Queue>,
     summary: RefCell<Summary>,
@@ -61,6 +63,7 @@ pub struct Run {
     pods: RefCell<Pods>,
     /// How many runners take cases.
     working: Cell<usize>,
+    has_had_runner: Cell<bool>,
     /// The last error that was answered with another attempt. It is shown while runners are missing.
     trouble: RefCell<String>,
     uploads: Semaphore,
@@ -129,6 +132,7 @@ impl Run {
         Ok(Self {
             setup: Setup {
                 command: bundle.command.clone(),
+                writable: bundle.writable.clone(),
                 slots: job.shape.slots,
                 timeout: plan.settings.timeout(),
                 score: plan.score.clone(),
@@ -142,11 +146,13 @@ impl Run {
             meter,
             results,
             prints_json: arguments.json,
+            has_succeeded_before: summary.done > summary.failed,
             queue: RefCell::new(queue),
             summary: RefCell::new(summary),
             failures: Cell::default(),
             pods: RefCell::default(),
             working: Cell::default(),
+            has_had_runner: Cell::default(),
             trouble: RefCell::default(),
             uploads: Semaphore::new(UPLOADS_MAX),
             changed: Notify::new(),
@@ -210,7 +216,6 @@ impl Run {
     async fn oversee(&self) -> anyhow::Result<()> {
         let (mut worked_at, mut shown_reason) = (Instant::now(), String::new());
         let (mut last_reason, mut reason_since) = (String::new(), Instant::now());
-        let cases_at_start = self.cases_left();
         loop {
             sleep(SHOW_INTERVAL).await;
             self.screen.show(&self.progress());
@@ -233,10 +238,7 @@ impl Run {
                 && !reason.is_empty()
                 && reason != shown_reason
             {
-                if let Some(obstacle) = pods
-                    .obstacle()
-                    .filter(|_| self.cases_left() == cases_at_start)
-                {
+                if let Some(obstacle) = pods.obstacle().filter(|_| !self.has_had_runner.get()) {
                     bail!("no runner can work: {obstacle}");
                 }
                 self.screen.note(&format!("waiting for runners: {reason}"));
@@ -284,7 +286,7 @@ impl Run {
             }
         }
         ensure!(
-            in_trial < TRIAL_CASES || self.cases_left() == 0,
+            in_trial < TRIAL_CASES || self.has_succeeded_before || self.cases_left() == 0,
             "the first {TRIAL_CASES} cases all failed; mend the command, and start a new run"
         );
         Ok(())

@@ -6,6 +6,7 @@
 mod install;
 mod session;
 mod slot;
+mod workspace;
 
 use std::ffi::OsString;
 use std::fs::{self, File};

@@ -14,8 +14,8 @@ use crate::fixtures::dev::{Dev, KAGERO, STEP_TIMEOUT, items, until};
 /// The input names what it does.
 const SOLVER: &str = r#"#!/bin/sh
 read word
-[ ! -e left ] || exit 9
-echo >left
+[ ! -e data/left ] || exit 9
+echo >data/left
 case $word in
   hang) sleep 600 | cat ;;
   flood) yes ;;
@@ -99,6 +99,8 @@ fn bad_input_is_refused_without_a_cluster() {
         ),
         ("--seeds 1 -- './solve | |'", "sh cannot read the command"),
         ("--seeds 1 -- ./solve.exe", "neither a 64-bit Linux program"),
+        ("--seeds 1 -- 'solve | cat'", "write it as ./NAME"),
+        ("--seeds 1 --runners 400 -- ./solve", "raise --slots"),
         ("--seeds 1 -- ./solve.py", "--image"),
         ("--seeds 1 -- python3 solve.py", "--image"),
         ("--seeds 1 -- ./dos.sh", "dos2unix"),
@@ -146,6 +148,15 @@ fn each_case_gets_one_result(runtime: &str) {
             results[case]
         );
     }
+    fs::write(project.folder.path().join("trial"), "of a local run").unwrap();
+    project.write("seeds/4", "8\n");
+    project.write("logs/4", "of a local run");
+    project.expect(
+        "run --seeds 4 --out b -- './solve - <seeds/{} | tee trial >logs/{} && cat trial logs/{}'",
+        0,
+        "mean 8,",
+    );
+    assert_eq!(project.read("b/out/4"), "shared\nshared\n");
     until("the runners are gone", STEP_TIMEOUT, || {
         let left = dev.get(&["pods,jobs"]);
         items(&left)
@@ -208,6 +219,17 @@ fn runs_of_plain_processes_are_resumed_and_compared() {
     project.expect("compare a b", 0, "from A to B: +100 percent");
     project.expect("compare a b --minimize", 0, "B is worse");
     project.expect("csv a b", 0, "\r\nb,9,18,");
+    project.expect(
+        "run --seeds 1-4 --no-score --out c -- 'test {} != 2 || { kill -9 $PPID; sleep 1; }'",
+        1,
+        "1 of the cases failed",
+    );
+    assert!(
+        project.results("c")["2"]["error"]
+            .as_str()
+            .unwrap()
+            .contains("each runner died")
+    );
     project.write("data/shared", "changed");
     project.expect("run --resume a", 2, "have changed");
     dev.stop();

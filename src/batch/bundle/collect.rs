@@ -7,15 +7,19 @@ use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
+use kagero_client::output::print_stderr;
 
 use super::words::{Words, is_shell};
 use super::{BIN, FILES, LIB, elf};
 use crate::plan::{PLAN_FILE, Plan};
+use crate::protocol::Writable;
 
 /// These need more than their libraries, so they come from an image.
 const INTERPRETERS: [&str; 9] = [
     "python", "pypy", "java", "node", "ruby", "dotnet", "julia", "php", "cargo",
 ];
+/// A small file that the command names may be the output of a local trial, as in `-o out.txt`, so cases get copies.
+const COPIED_BYTES_MAX: u64 = 1 << 20;
 const IMAGE_HINT: &str = "name an image that has it, as in --image python:3";
 
 pub struct Contents<'a> {
@@ -24,6 +28,7 @@ pub struct Contents<'a> {
     pub files: BTreeMap<PathBuf, PathBuf>,
     /// The command as a runner starts it.
     pub command: Vec<String>,
+    pub writable: Writable,
     pub architecture: Option<&'static str>,
     /// What the command writes. A local file of such a name is left from a local run.
     outputs: BTreeSet<PathBuf>,
@@ -35,6 +40,7 @@ impl<'a> Contents<'a> {
             plan,
             files: BTreeMap::new(),
             command: plan.command.clone(),
+            writable: Writable::default(),
             architecture: None,
             outputs: BTreeSet::new(),
         };
@@ -86,24 +92,50 @@ impl<'a> Contents<'a> {
         );
         let mut words = Words::default();
         words.add_command(&self.command);
-        // A line that changes its folder or makes files may find a program that is not there yet.
-        let is_plain = !first.contains("cd ") && self.plan.image.is_none();
-        for missing in self.add_words(words)? {
+        let arguments = words.arguments.clone();
+        // A line that changes its folder may find a program there.
+        let missing = self.add_words(words)?;
+        for program in missing.iter().filter(|_| !first.contains("cd ")) {
+            let first_part = program.split('/').next().unwrap_or_default();
+            // Other words may be wrong guesses, such as the arithmetic `n/2`.
             ensure!(
-                !is_plain
-                    || !missing.starts_with(['.', '/'])
-                        && !has_folder(&self.plan.directory, &missing),
-                "there is no program {missing} below this folder: build it, or make a link to it"
+                !self.plan.directory.join(first_part).exists(),
+                "there is no program {program}: build it or link it below this folder, and write it as ./NAME"
             );
+        }
+        // A tester's argument is often a program, but only the user knows.
+        for word in arguments {
+            let (local, place) = (self.plan.directory.join(&word), inside(word.as_ref()));
+            let is_absent = match place {
+                Some(place) if word.starts_with("./") => {
+                    !local.exists() && !self.outputs.contains(&place) && !word.contains("{}")
+                }
+                Some(_) => is_interpreter(&word) && self.plan.image.is_none(),
+                None => local.is_file() && self.plan.image.is_none() && !word.starts_with("/proc/"),
+            };
+            if is_absent {
+                print_stderr(format_args!(
+                    "warning: the runners will not have {word}: put it below this folder, or {IMAGE_HINT}"
+                ));
+            }
         }
         Ok(())
     }
 
-    /// Returns the programs that were not found. They may be wrong guesses.
+    /// Returns the programs that were not found.
     fn add_words(&mut self, words: Words) -> anyhow::Result<Vec<String>> {
         let places =
             |words: Vec<String>| words.into_iter().filter_map(|word| inside(word.as_ref()));
-        self.outputs.extend(places(words.outputs));
+        let directory = &self.plan.directory;
+        let folder_of = |path: &Path| {
+            let is_local =
+                |folder: &&Path| *folder != Path::new("") && directory.join(folder).is_dir();
+            path.parent().filter(is_local).map(Path::to_owned)
+        };
+        for path in places(words.outputs) {
+            self.writable.folders.extend(folder_of(&path));
+            self.outputs.insert(path);
+        }
         let mut missing = Vec::new();
         for program in words.programs {
             if !self.add_program(&program)? {
@@ -111,8 +143,20 @@ impl<'a> Contents<'a> {
             }
         }
         for path in places(words.arguments) {
-            if self.plan.directory.join(&path).is_file() {
-                self.add_tree(&path)?;
+            let local = directory.join(&path);
+            if self.outputs.contains(&path) {
+                continue;
+            }
+            if local.is_file() {
+                self.add_file(Path::new(FILES).join(&path), &local)?;
+                if !is_executable(&local) && fs::metadata(local)?.len() <= COPIED_BYTES_MAX {
+                    self.writable.files.push(path);
+                }
+            } else if let Some(folder) = folder_of(&path) {
+                if path.to_string_lossy().contains("{}") {
+                    self.add_tree(&folder)?;
+                }
+                self.writable.folders.push(folder);
             }
         }
         Ok(missing)
@@ -286,12 +330,6 @@ fn inside(path: &Path) -> Option<PathBuf> {
     parts
         .map(|part| matches!(part, Component::Normal(_)).then_some(part))
         .collect()
-}
-
-/// Whether the word begins with a local folder, which tells `tools/gen` from the arithmetic `n/2`.
-fn has_folder(directory: &Path, word: &str) -> bool {
-    word.split_once('/')
-        .is_some_and(|(first, _)| directory.join(first).is_dir())
 }
 
 fn is_run(folder: &Path) -> bool {

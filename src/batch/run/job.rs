@@ -178,6 +178,11 @@ impl Job {
                 // With indexes, a runner can end for good, and the loss of one delays no other's replacement.
                 "completionMode": "Indexed", "completions": self.shape.runners, "parallelism": self.shape.runners,
                 "backoffLimitPerIndex": 1_000_000, "activeDeadlineSeconds": LEASE_SECONDS, "ttlSecondsAfterFinished": 0,
+                // A runner that a case or a lost machine has killed is replaced without a growing delay.
+                "podFailurePolicy": {"rules": [
+                    {"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]},
+                    {"action": "Ignore", "onExitCodes": {"containerName": "runner", "operator": "In", "values": [137]}},
+                ]},
                 "template": self.pod,
             },
         });

@@ -146,7 +146,10 @@ impl Link<'_> {
         loop {
             match reader.next().await? {
                 Report::Alive => continue,
-                Report::Ready => self.enter(Stage::Working),
+                Report::Ready => {
+                    self.run.has_had_runner.set(true);
+                    self.enter(Stage::Working);
+                }
                 Report::Finished(outcome) if self.hand.borrow_mut().remove(&outcome.index) => {
                     self.run.record(self.node, &outcome).map_err(Loss::Fatal)?;
                 }

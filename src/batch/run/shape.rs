@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::job::{ARCHITECTURE_LABEL, LABEL};
 use super::{items, text};
-use crate::plan::Settings;
+use crate::plan::{RUNNERS_MAX, Settings};
 use crate::prepare::Prepared;
 
 /// A CPU counts as free if applications have requested at most this much of it. Otherwise one small pod would keep
@@ -52,7 +52,9 @@ impl Shape {
             .filter_map(|(free, count)| free.checked_div((count / slots) as u64));
         let whole = slots as u64 * 1_000;
         Self {
-            runners: runners.min(cases.div_ceil(slots)).max(1),
+            runners: runners
+                .min(cases.div_ceil(slots))
+                .clamp(1, RUNNERS_MAX.into()),
             slots,
             cpu_millis: shares.min().unwrap_or(whole - SHARED_MILLIS).min(whole),
         }

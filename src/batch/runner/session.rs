@@ -6,6 +6,7 @@ use std::io::Write;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use anyhow::Context;
 use bytes::BytesMut;
@@ -18,7 +19,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::ReadHalf;
 use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::slot::{Shared, Slot};
 use super::{RELAY_BYTES, mounted};
@@ -27,6 +28,10 @@ use crate::protocol::{HEARTBEAT_INTERVAL, Order, Report, VERSION, decode, encode
 
 /// Slots wait when so many reports are not yet sent.
 const REPORTS_MAX: usize = 4;
+/// The relay dies with this process, and must pass the last report on before that.
+const FAREWELL_TIME: Duration = Duration::from_millis(500);
+const PACKED: &str = "bundle.tar.zst";
+const UNPACKED_MARK: &str = "unpacked";
 
 pub enum Ended {
     Dismissed,
@@ -48,7 +53,9 @@ pub async fn serve(mut stream: UnixStream, work: &Path, terminate: &mut Signal) 
             () = reports.closed() => return Ended::Disconnected,
             ended = obey(orders, &reports, work) => match ended {
                 Ok(ended) => return ended,
-                Err(error) => (Report::Broken(format!("{error:#}")), Ended::Disconnected),
+                Err(_) if reports.is_closed() => return Ended::Disconnected,
+                // A runner that cannot work shall not keep its machine.
+                Err(error) => (Report::Broken(format!("{error:#}")), Ended::Dismissed),
             },
         };
         if let Err(unsent) = reports.send(last_report).await {
@@ -57,6 +64,7 @@ pub async fn serve(mut stream: UnixStream, work: &Path, terminate: &mut Signal) 
                 unsent.0
             ));
         }
+        sleep(FAREWELL_TIME).await;
         ended
     };
     let sending = async move {
@@ -88,7 +96,8 @@ impl Orders<'_> {
                 return Ok(Some(order));
             }
             self.buffer.reserve(RELAY_BYTES);
-            if self.reader.read_buf(&mut self.buffer).await? == 0 {
+            // A relay that was killed resets the socket.
+            if let Ok(0) | Err(_) = self.reader.read_buf(&mut self.buffer).await {
                 return Ok(None);
             }
         }
@@ -138,7 +147,7 @@ async fn obey(
                     let slots = 0..setup.slots;
                     let shared = Rc::new(Shared::new(setup, work)?);
                     for number in slots {
-                        free.push(Slot::new(work.join(format!("slot-{number}")), Rc::clone(&shared))?);
+                        free.push(Slot { directory: work.join(format!("slot-{number}")), shared: Rc::clone(&shared) });
                     }
                     reports.send(Report::Ready).await?;
                 }
@@ -146,9 +155,6 @@ async fn obey(
         }
     }
 }
-
-const PACKED: &str = "bundle.tar.zst";
-const UNPACKED_MARK: &str = "unpacked";
 
 fn unpack(work: &Path, has_image: bool) -> std::io::Result<()> {
     bundle::unpack(File::open(work.join(PACKED))?, work)?;

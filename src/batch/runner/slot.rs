@@ -1,10 +1,9 @@
 //! [`Slot`]: runs one case after the other, each in a clean working directory.
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{FileExt, symlink};
+use std::os::unix::fs::FileExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -18,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::workspace::Workspace;
 use crate::bundle::{BIN, FILES, LIB};
 use crate::protocol::{Case, End, OUTPUT_BYTES_MAX, Outcome, Setup};
 use crate::score::ScorePattern;
@@ -34,9 +34,7 @@ pub struct Shared {
     pattern: Option<ScorePattern>,
     environment: Vec<(&'static str, OsString)>,
     program: PathBuf,
-    files: PathBuf,
-    /// The names in `files`.
-    names: BTreeSet<OsString>,
+    workspace: Workspace,
 }
 
 impl Shared {
@@ -55,33 +53,28 @@ impl Shared {
         let name = setup.command.first().context("the command is empty")?;
         let mut candidates = folders.iter().map(|folder| folder.join(name));
         let found = candidates.find(|path| !name.contains('/') && path.is_file());
-        let files = work.join(FILES);
-        let names = fs::read_dir(&files)?.map(|entry| Ok(entry?.file_name()));
         Ok(Self {
             pattern: setup.score.as_deref().map(ScorePattern::new).transpose()?,
             program: found.unwrap_or_else(|| name.into()),
-            names: names.collect::<io::Result<_>>()?,
+            workspace: Workspace::new(work.join(FILES), &setup.writable)?,
             setup,
             environment,
-            files,
         })
     }
 }
 
 pub struct Slot {
-    directory: PathBuf,
-    shared: Rc<Shared>,
+    pub directory: PathBuf,
+    pub shared: Rc<Shared>,
 }
 
 impl Slot {
-    pub fn new(directory: PathBuf, shared: Rc<Shared>) -> io::Result<Self> {
-        fs::create_dir_all(&directory)?;
-        Ok(Self { directory, shared })
-    }
-
     /// An error is the runner's trouble, not the case's.
     pub async fn run(&self, case: Case) -> anyhow::Result<Outcome> {
-        self.clean().context("cleaning the working directory")?;
+        self.shared
+            .workspace
+            .restore(&self.directory)
+            .context("cleaning the working directory")?;
         let mut command = self.command(&case).context("saving the input")?;
         let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
         let began = Instant::now();
@@ -126,22 +119,6 @@ impl Slot {
             "cannot start {}: {error}{hint}",
             self.shared.setup.command[0]
         ))
-    }
-
-    /// Leaves a link to each sent file or folder, and nothing else.
-    fn clean(&self) -> io::Result<()> {
-        let mut missing: BTreeSet<_> = self.shared.names.iter().collect();
-        for entry in fs::read_dir(&self.directory)? {
-            let entry = entry?;
-            let kind = entry.file_type()?;
-            if kind.is_dir() {
-                fs::remove_dir_all(entry.path())?;
-            } else if !(kind.is_symlink() && missing.remove(&entry.file_name())) {
-                fs::remove_file(entry.path())?;
-            }
-        }
-        let link = |name| symlink(self.shared.files.join(name), self.directory.join(name));
-        missing.into_iter().try_for_each(link)
     }
 
     fn command(&self, case: &Case) -> io::Result<Command> {

@@ -33,7 +33,7 @@ pub struct Program {
 impl Program {
     /// The program of this process.
     pub fn current() -> io::Result<Self> {
-        let executable = std::env::current_exe()?;
+        let executable = successor(std::env::current_exe()?);
         let maps = fs::read_to_string("/proc/self/maps")?;
         let libraries = mapped_libraries(&maps);
         let loader = loader_path(&read_headers(&executable)?);
@@ -168,7 +168,18 @@ fn mapped_libraries(maps: &str) -> BTreeSet<PathBuf> {
             .next()
             .is_some_and(|name| name.contains(".so"))
     };
-    paths.filter(is_shared_library).map(PathBuf::from).collect()
+    paths
+        .filter(is_shared_library)
+        .map(|path| successor(path.into()))
+        .collect()
+}
+
+/// The kernel marks the name of a file that an upgrade has replaced under the running process. Returns the new file.
+fn successor(path: PathBuf) -> PathBuf {
+    let name = path
+        .to_str()
+        .and_then(|name| name.strip_suffix(" (deleted)"));
+    name.map(PathBuf::from).unwrap_or(path)
 }
 
 /// The beginning of an executable, where linkers put the program headers and the loader's name.
@@ -214,6 +225,12 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+
+    #[test]
+    fn an_upgraded_library_is_taken_from_its_new_file() {
+        let libraries = mapped_libraries("7f00-7f10 r-xp 0 fe:00 7 /lib/libc.so.6 (deleted)");
+        assert_eq!(libraries, ["/lib/libc.so.6".into()].into());
+    }
 
     #[test]
     fn the_image_contains_the_executable_its_libraries_and_its_loader() {
