@@ -70,6 +70,10 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
         let choice = match &mut cli.command {
             super::Command::Status(status) => status.choose_cluster(subcommand_matches),
             super::Command::Backup(backup) => backup.cluster.decide(subcommand_matches),
+            super::Command::Evict(evict) => evict.cluster.decide(subcommand_matches),
+            super::Command::Recover(recover) => recover.cluster.decide(subcommand_matches),
+            super::Command::Revoke(revoke) => revoke.cluster.decide(subcommand_matches),
+            super::Command::Roll(roll) => roll.cluster.decide(subcommand_matches),
             _ => Ok(()),
         };
         choice.map_err(|error| error.format(&mut Cli::command()))?;

@@ -9,7 +9,7 @@ mod exchange;
 pub(crate) mod failover;
 pub(crate) mod login;
 mod plugin;
-mod proxy;
+pub(crate) mod proxy;
 pub(crate) mod roster;
 pub(crate) mod transport;
 

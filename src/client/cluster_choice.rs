@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
@@ -16,6 +16,7 @@ use super::access::{API_ADDRESS_DEFAULT, CREDENTIALS_HINT, Credentials};
 use super::addresses::{is_loopback, parse_address};
 use super::client::failover::Hints;
 use super::client::login::Login;
+use super::client::proxy::Proxy;
 use super::client::roster::cache_file;
 use super::client::transport::Transport;
 use super::client::{Client, ClientError};
@@ -43,17 +44,16 @@ impl ClusterChoice {
     /// Decides whether `server` or `kubeconfig` selects the cluster. A flag takes precedence over an environment
     /// variable. If both come from the environment, `server` is used. Giving both as flags is an error.
     pub fn decide(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        let is_flag_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
-        if is_flag_given("kubeconfig") {
-            if is_flag_given("server") {
-                let problem = "--server and --kubeconfig each name a cluster: use only one of them";
-                return Err(clap::Error::raw(ErrorKind::ArgumentConflict, problem));
-            }
-            self.server = None;
+        if is_flag(matches, "kubeconfig") && is_flag(matches, "server") {
+            let problem = "--server and --kubeconfig each name a cluster: use only one of them";
+            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, problem));
         }
-        if is_flag_given("context") && !is_flag_given("server") {
-            self.server = None;
-        }
+        decide(
+            matches,
+            ("server", &mut self.server),
+            &mut self.kubeconfig,
+            &mut self.secret,
+        )?;
         match self.server.as_deref().map(kubeconfig::host_and_port) {
             Some(Err(error)) => {
                 let problem = format!("--server: {error:#}");
@@ -78,7 +78,7 @@ impl ClusterChoice {
         if server.starts_with("http://") {
             return Ok(plain_client(&address));
         }
-        (choice.api, choice.kubeconfig) = (Some(address), None);
+        choice.api = Some(address);
         if choice.secret_to_use().is_some() {
             return choice.client().await;
         }
@@ -92,13 +92,13 @@ impl ClusterChoice {
 }
 
 /// Like [`ClusterChoice`], for the commands that name a node with `--api`.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Clone, Debug, Default)]
 pub struct ApiChoice {
-    /// A node's API [default: the kubeconfig's; with --secret or without a kubeconfig, 127.0.0.1:6443]
+    /// API of any node [default: 127.0.0.1:6443; with --kubeconfig or --context, the kubeconfig's]
     #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", value_parser = parse_address)]
     pub api: Option<String>,
     /// Kubeconfig to use [default: kubectl's]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
     /// Context of the kubeconfig [default: its current context]
     #[arg(long, value_name = "NAME")]
@@ -109,6 +109,16 @@ pub struct ApiChoice {
 }
 
 impl ApiChoice {
+    /// Lets flags take precedence over environment variables.
+    pub fn decide(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        decide(
+            matches,
+            ("api", &mut self.api),
+            &mut self.kubeconfig,
+            &mut self.secret,
+        )
+    }
+
     /// Logs in. The client goes on with another member when its own fails.
     pub async fn client(&self) -> anyhow::Result<Client> {
         let api = self.api.as_deref();
@@ -118,10 +128,10 @@ impl ApiChoice {
         }
         let profile = if api.is_some_and(is_loopback) && !self.names_kubeconfig() {
             // A node on this machine may have no secret. An unrelated or unusable kubeconfig must not stand in the way.
-            self.profile().ok().flatten().filter(|profile| {
-                profile.server.address == address
-                    || profile.siblings.iter().any(|one| one == address)
-            })
+            self.profile()
+                .ok()
+                .flatten()
+                .filter(|profile| profile.server.address == address)
         } else {
             self.profile()?
         };
@@ -131,16 +141,32 @@ impl ApiChoice {
         }
     }
 
-    /// Like [`Self::client`], but if no flag is given, a node without a secret on this machine precedes the kubeconfig.
-    /// A script for such a node must not disrupt whichever cluster kubectl points to.
-    pub(crate) async fn client_preferring_local_node(&self) -> anyhow::Result<Client> {
-        if self.api.is_none() && self.secret.is_none() && !self.names_kubeconfig() {
-            let local = Client::new(Rc::new(Tcp), API_ADDRESS_DEFAULT);
-            if let Ok(_) | Err(ClientError::Timeout { .. }) = local.get("/api").await {
-                return Ok(plain_client(API_ADDRESS_DEFAULT));
-            }
+    /// Chooses the node on this machine, unless a node or a kubeconfig is named. A script for that node must not
+    /// disrupt whichever cluster kubectl points to.
+    pub(crate) fn or_local_node(&self) -> Self {
+        let mut choice = self.clone();
+        if self.names_nothing() {
+            choice.api = Some(API_ADDRESS_DEFAULT.to_owned());
         }
-        self.client().await
+        choice
+    }
+
+    /// Adds the remedy to the error of a first request, if [`Self::or_local_node`] chose a node that does not answer.
+    pub(crate) fn explain(&self, error: anyhow::Error) -> anyhow::Error {
+        match error.downcast_ref() {
+            Some(
+                ClientError::Connect { .. }
+                | ClientError::Timeout { .. }
+                | ClientError::Broken { .. },
+            ) if self.names_nothing() => anyhow!(
+                "{error:#}; choose a cluster with --kubeconfig FILE, --context NAME or --api HOST:PORT"
+            ),
+            _ => error,
+        }
+    }
+
+    fn names_nothing(&self) -> bool {
+        self.api.is_none() && !self.names_kubeconfig()
     }
 
     fn names_kubeconfig(&self) -> bool {
@@ -172,6 +198,33 @@ impl ApiChoice {
     }
 }
 
+/// Whether the option is on the command line, as opposed to the environment.
+pub(crate) fn is_flag(matches: &ArgMatches, id: &str) -> bool {
+    matches.value_source(id) == Some(ValueSource::CommandLine)
+}
+
+/// Drops the variables that compete with a flag. Among variables, a node's address precedes a kubeconfig.
+fn decide(
+    matches: &ArgMatches,
+    (node_id, node): (&str, &mut Option<String>),
+    kubeconfig: &mut Option<PathBuf>,
+    secret: &mut Option<SecretSource>,
+) -> Result<(), clap::Error> {
+    let has_secret_flag = secret.is_some() && is_flag(matches, "secret");
+    if is_flag(matches, "kubeconfig") || is_flag(matches, "context") {
+        if has_secret_flag {
+            let problem =
+                "--secret replaces a kubeconfig: use it without --kubeconfig and --context";
+            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, problem));
+        }
+        *secret = None;
+        node.take_if(|_| !is_flag(matches, node_id));
+    } else if has_secret_flag || node.is_some() {
+        *kubeconfig = None;
+    }
+    Ok(())
+}
+
 /// A client with all rights, which begins with the node at `address`.
 pub(crate) fn administrator_client(
     secret: &ClusterSecret,
@@ -189,7 +242,11 @@ fn plain_client(address: &str) -> Client {
 async fn log_in(profile: &Profile, node: Option<&str>) -> anyhow::Result<Client> {
     let Profile { origin, server, .. } = profile;
     let address = node.unwrap_or(&server.address);
-    let transport = Transport::of(profile).context(origin.clone())?;
+    let proxy = match node {
+        Some(_) => Proxy::none(),
+        None => Proxy::of(profile).context(origin.clone())?,
+    };
+    let transport = Transport::of(profile, proxy).context(origin.clone())?;
     // Only the cluster's own authority vouches for other addresses. A server with a path is a gateway, not a member.
     let may_ask_others =
         server.prefix.is_empty() && (transport.authority().is_some() || !server.is_secure);

@@ -50,7 +50,7 @@ pub struct EvictArgs {
 impl EvictArgs {
     /// Sends the announcement.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let client = self.cluster.client_preferring_local_node().await?;
+        let client = self.cluster.or_local_node().client().await?;
         let request = serde_json::to_value(Evict {
             node: self.node.clone(),
             in_ms: u64::try_from(self.within.as_millis()).context("--in")?,
@@ -63,7 +63,9 @@ impl EvictArgs {
                 self.node,
                 client.current_address()
             ),
-            answer => answer.with_context(|| format!("asking {}", client.current_address()))?,
+            answer => answer
+                .with_context(|| format!("asking {}", client.current_address()))
+                .map_err(|error| self.cluster.explain(error))?,
         };
         let eviction: Evicted = serde_json::from_value(answer).context("not a kagero API")?;
         crate::output::print(match self.output {

@@ -46,6 +46,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `kagero recover`.
 #[derive(Args, Debug)]
+#[command(mut_arg("api", |api| api.help(
+    "API address of a surviving node [default: 127.0.0.1:6443; with --kubeconfig or --context, the kubeconfig's]"
+)))]
 pub struct RecoverArgs {
     /// The cluster.
     #[command(flatten)]
@@ -76,10 +79,12 @@ impl RecoverArgs {
 
     /// Shows the plan, asks for confirmation, and recovers the cluster.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let client = self.cluster.client_preferring_local_node().await?;
+        let client = self.cluster.or_local_node().client().await?;
         let client = client.without_failover().with_timeout(REQUEST_TIMEOUT);
         let dead: BTreeSet<String> = self.dead.iter().cloned().collect();
-        let plan = request_recovery(&client, &dead, None).await?;
+        let plan = request_recovery(&client, &dead, None)
+            .await
+            .map_err(|error| self.cluster.explain(error))?;
         if self.dry_run {
             return self.print(&plan);
         }

@@ -69,6 +69,9 @@ impl FromStr for Subject {
 
 /// Arguments of `kagero revoke`.
 #[derive(Args, Debug)]
+#[command(mut_arg("api", |api| api.help(
+    "API of any node [default: the kubeconfig's; with --secret or without a kubeconfig, this machine's]"
+)))]
 pub struct RevokeArgs {
     /// Subject to revoke: user/NAME, token/NAME or node/NAME
     #[arg(value_name = "SUBJECT")]

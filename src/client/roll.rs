@@ -89,8 +89,10 @@ pub struct RollArgs {
 impl RollArgs {
     /// Runs the command for one node after the other.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let client = self.cluster.client_preferring_local_node().await?;
-        let cluster = Cluster::connect(client).await?;
+        let client = self.cluster.or_local_node().client().await?;
+        let cluster = Cluster::connect(client)
+            .await
+            .map_err(|error| self.cluster.explain(error))?;
         let (status, mut nodes) = cluster.describe().await?;
         for name in &self.nodes {
             if !nodes.iter().any(|node| node.name == *name) {

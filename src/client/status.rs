@@ -20,7 +20,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::client::{Client, ClientError};
-use super::cluster_choice::ClusterChoice;
+use super::cluster_choice::{ClusterChoice, is_flag};
 use super::cost;
 use super::output::{OutputFormat, table};
 
@@ -125,6 +125,10 @@ impl StatusArgs {
 
     /// See [`ClusterChoice::decide`].
     pub fn choose_cluster(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        // Scripts rely on `status` ignoring --secret beside --kubeconfig.
+        if is_flag(matches, "kubeconfig") && self.cluster.context.is_none() {
+            self.cluster.secret = None;
+        }
         self.cluster.decide(matches)
     }
 }

@@ -8,6 +8,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::select_all;
 use kagero_env::task::spawn;
 use tokio::sync::{Mutex, Notify};
@@ -22,10 +23,12 @@ use crate::output::print_stderr;
 
 /// The pause between two checks of the current member.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a member may be silent or without a leader. Longer than an election, because leaving breaks all streams.
+/// How long a member may be silent or without a leader before others are asked.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// How long a member may lag behind a ready one. Members learn of a new leader one by one, and leaving breaks all streams.
+const GRACE: Duration = Duration::from_secs(1);
 /// How long a check may take. After [`PATIENCE`], the others get as long again.
-const CHECK_TIMEOUT: Duration = PATIENCE.saturating_mul(2);
+const CHECK_TIMEOUT: Duration = PATIENCE.saturating_mul(2).saturating_add(GRACE);
 /// The pause before a member that is not ready is asked again.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// How often the roster is read: more than once within a spot machine's notice of 30 s.
@@ -36,7 +39,7 @@ const FORBIDDEN_REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 /// Where to look for members before the cluster has named them.
 #[derive(Default)]
 pub(crate) struct Hints {
-    /// Addresses from the kubeconfig.
+    /// Addresses from the kubeconfig. They count only with a roster.
     pub(crate) addresses: Vec<String>,
     /// The file that keeps the roster from one command to the next.
     pub(crate) cache_file: Option<PathBuf>,
@@ -45,7 +48,7 @@ pub(crate) struct Hints {
 /// The choice of a member, which the clones of a client share.
 ///
 /// Invariants:
-/// - A member is left only for one that is ready, and that is in the roster's cluster if there is a roster.
+/// - A member is left only for one that is ready, and that is in the roster's cluster. Clusters may share an authority.
 /// - The current member is not abandoned; all earlier ones are.
 pub(super) struct Failover {
     login: Rc<Login>,
@@ -59,7 +62,7 @@ pub(super) struct Failover {
 }
 
 impl Failover {
-    /// Checks the current member in the background, until the result is dropped.
+    /// Checks the current member in the background while it is in use, until the result is dropped.
     pub(super) fn start(login: Rc<Login>, address: &str, hints: Hints) -> Rc<Self> {
         let failover = Rc::new(Self {
             login,
@@ -71,7 +74,9 @@ impl Failover {
             last_check: Mutex::new(None),
         });
         spawn(repeat(Rc::downgrade(&failover), async |failover| {
-            failover.find_ready_member().await;
+            if failover.is_in_use() {
+                failover.find_ready_member().await;
+            }
             CHECK_INTERVAL
         }));
         failover
@@ -79,6 +84,11 @@ impl Failover {
 
     pub(super) fn current(&self) -> Rc<Member> {
         self.current.borrow().clone()
+    }
+
+    /// Each open request or stream holds a reference to its member.
+    fn is_in_use(&self) -> bool {
+        Rc::strong_count(&self.current.borrow()) > 1
     }
 
     /// A request was served. The first time, starts to follow the roster, and waits briefly for it: a short command
@@ -108,6 +118,11 @@ impl Failover {
             let roster = match self.read_roster(&self.current(), source).await {
                 Ok(Some(roster)) => roster,
                 Err(error) if error.code() == Some(403) => continue,
+                Err(error) if is_fault_of_member(&error) => {
+                    // An idle client must also outlive the members that it knows.
+                    self.find_ready_member().await;
+                    return REFRESH_INTERVAL;
+                }
                 _ => return REFRESH_INTERVAL,
             };
             if let Some(file) = &self.hints.cache_file
@@ -142,20 +157,29 @@ impl Failover {
         {
             return is_found;
         }
-        let is_found = timeout(CHECK_TIMEOUT, Box::pin(self.check())).await == Ok(true);
+        // A login may wait for a person, so the time limit is inside it. Its error appears in the next request.
+        let check = self.login.send(async |session| {
+            let denial = Cell::new(None);
+            match timeout(CHECK_TIMEOUT, self.check(session, &denial).boxed_local()).await {
+                Ok(is_found) => Ok(is_found),
+                Err(_) => denial.take().map_or(Ok(false), Err),
+            }
+        });
+        let is_found = matches!(check.boxed_local().await, Ok(true));
         *last_check = Some((Instant::now(), is_found));
         is_found
     }
 
-    async fn check(&self) -> bool {
+    /// `denial` receives the error of a candidate that does not accept the session.
+    async fn check(&self, session: &Session, denial: &Cell<Option<ClientError>>) -> bool {
         let (current, others) = (self.current(), self.other_addresses());
-        if others.is_empty() {
+        let Some(roster) = self.roster.borrow().clone().filter(|_| !others.is_empty()) else {
             return false;
-        }
+        };
         let refusal = Notify::new();
         let recovery = async {
             loop {
-                match self.probe(&current).await {
+                match get(&current, session, "/readyz").await {
                     Err(ClientError::Connect { error, .. })
                         if error.kind() == io::ErrorKind::ConnectionRefused =>
                     {
@@ -168,13 +192,15 @@ impl Failover {
             }
         };
         let replacement = async {
-            timeout(PATIENCE, refusal.notified())
-                .await
-                .unwrap_or_default();
+            let is_dead = timeout(PATIENCE, refusal.notified()).await.is_ok();
             let candidates = others
                 .iter()
-                .map(|address| Box::pin(self.once_usable(address)));
-            select_all(candidates).await.0
+                .map(|address| Box::pin(once_usable(address, session, &roster, denial)));
+            let next = select_all(candidates).await.0;
+            if !is_dead {
+                sleep(GRACE).await;
+            }
+            next
         };
         tokio::select! {
             biased;
@@ -200,25 +226,30 @@ impl Failover {
             .cloned()
             .collect()
     }
+}
 
-    async fn once_usable(&self, address: &str) -> Rc<Member> {
-        let member = Member::new(address);
-        while !(self.probe(&member).await.is_ok() && self.is_in_cluster(&member).await) {
-            sleep(PROBE_INTERVAL).await;
-        }
-        member
-    }
-
-    async fn is_in_cluster(&self, member: &Rc<Member>) -> bool {
-        let Some(ours) = self.roster.borrow().clone() else {
-            return true;
+/// Waits until the server at `address` is ready, and in the roster's cluster.
+async fn once_usable(
+    address: &str,
+    session: &Session,
+    ours: &Roster,
+    denial: &Cell<Option<ClientError>>,
+) -> Rc<Member> {
+    let member = Member::new(address);
+    loop {
+        let answer = async {
+            get(&member, session, "/readyz").await?;
+            get(&member, session, ours.source.path()).await
         };
-        let theirs = self.read_roster(member, ours.source).await;
-        matches!(theirs, Ok(Some(theirs)) if theirs.cluster == ours.cluster)
-    }
-
-    async fn probe(&self, member: &Rc<Member>) -> Result<Bytes, ClientError> {
-        get(member, &self.login.latest(), "/readyz").await
+        match answer
+            .await
+            .map(|answer| Roster::parse(ours.source, &answer))
+        {
+            Ok(Some(theirs)) if theirs.cluster == ours.cluster => return member,
+            Err(error) if error.code() == Some(401) => denial.set(Some(error)),
+            _ => {}
+        }
+        sleep(PROBE_INTERVAL).await;
     }
 }
 

@@ -19,14 +19,22 @@ use crate::kubeconfig::profile::Profile;
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// Which addresses are reached through which proxy.
-pub(super) struct Proxy {
+pub(crate) struct Proxy {
     matcher: Matcher,
     /// As in kubectl, a proxy from the environment is not used for this machine.
     exempts_loopback: bool,
 }
 
 impl Proxy {
-    pub(super) fn of(profile: &Profile) -> anyhow::Result<Self> {
+    /// Reaches every address directly.
+    pub(crate) fn none() -> Self {
+        Self {
+            matcher: Matcher::builder().build(),
+            exempts_loopback: true,
+        }
+    }
+
+    pub(crate) fn of(profile: &Profile) -> anyhow::Result<Self> {
         if let Some(url) = profile.cluster.text("proxy-url") {
             let matcher = Matcher::builder().all(url).build();
             let is_valid = matcher
@@ -54,37 +62,51 @@ impl Proxy {
         } else {
             "HTTP_PROXY"
         });
+        Ok(Self::of_variables(
+            url,
+            &variable("NO_PROXY"),
+            &profile.server.address,
+        )?)
+    }
+
+    /// If `server` is exempt, so are the other members: the user cannot list addresses that keep changing.
+    fn of_variables(url: String, exemptions: &str, server: &str) -> io::Result<Self> {
         // The matcher knows no ports, and applies `*` only to names.
-        let port = profile
-            .server
-            .address
-            .rsplit(':')
-            .next()
-            .unwrap_or_default();
-        let exemptions = variable("NO_PROXY");
+        let port = server.rsplit(':').next().unwrap_or_default();
         let exemptions = exemptions.split(',').map(|one| match one.trim() {
             "*" => "*,0.0.0.0/0,::/0",
             one if one.ends_with(&format!(":{port}")) => host(one).trim_start_matches('*'),
             one => one.trim_start_matches('*'),
         });
         let exemptions = exemptions.collect::<Vec<_>>().join(",");
-        Ok(Self {
+        let proxy = Self {
             matcher: Matcher::builder().all(url).no(exemptions).build(),
             exempts_loopback: true,
+        };
+        Ok(match proxy.route(server)? {
+            Some(_) => proxy,
+            None => Self::none(),
         })
+    }
+
+    fn route(&self, address: &str) -> io::Result<Option<Intercept>> {
+        let target = Uri::try_from(format!("https://{address}")).map_err(io::Error::other)?;
+        Ok(self
+            .matcher
+            .intercept(&target)
+            .filter(|_| !(self.exempts_loopback && is_loopback(address))))
     }
 
     /// Connects to `host:port`, directly if no proxy applies.
     pub(super) async fn connect(&self, address: &str) -> io::Result<BoxStream> {
-        let target = Uri::try_from(format!("https://{address}")).map_err(io::Error::other)?;
-        match self.matcher.intercept(&target) {
-            Some(proxy) if !(self.exempts_loopback && is_loopback(address)) => {
+        match self.route(address)? {
+            Some(proxy) => {
                 let stream = tunnel(&proxy, address).await;
                 stream.map_err(|error| {
                     io::Error::other(format!("the proxy {}: {error:#}", proxy.uri()))
                 })
             }
-            _ => Tcp.connect(address).await,
+            None => Tcp.connect(address).await,
         }
     }
 }
@@ -183,4 +205,26 @@ async fn socks_tunnel(
         .read_exact(&mut vec![0; own_address_bytes + size_of::<u16>()])
         .await?;
     Ok(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_members_are_exempt_if_the_server_is() {
+        for (server, is_exempt) in [
+            ("near.invalid:1", true),
+            ("127.0.0.1:1", true),
+            ("far.invalid:1", false),
+        ] {
+            let proxy =
+                Proxy::of_variables("proxy.invalid:2".into(), "near.invalid", server).unwrap();
+            assert_eq!(
+                proxy.route("192.0.2.1:1").unwrap().is_none(),
+                is_exempt,
+                "{server}"
+            );
+        }
+    }
 }

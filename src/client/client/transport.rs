@@ -30,9 +30,9 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    pub(crate) fn of(profile: &Profile) -> anyhow::Result<Self> {
+    pub(crate) fn of(profile: &Profile, proxy: Proxy) -> anyhow::Result<Self> {
         let mut transport = Self {
-            proxy: Rc::new(Proxy::of(profile)?),
+            proxy: Rc::new(proxy),
             credentials: profile.credentials()?,
             skips_verification: profile.cluster.fields["insecure-skip-tls-verify"] == true,
         };

@@ -143,11 +143,17 @@ fn kagero_and_kubectl_agree_on_each_kubeconfig() {
 }
 
 #[test]
-fn each_command_takes_a_context() {
+fn each_command_prefers_a_context_to_variables_and_refuses_a_secret_beside_it() {
     block_on(async {
         let mirror = mirror_with_files().await;
-        let case =
-            json!({"env": {"KUBECONFIG": "../config:config"}, "flags": ["--context", "other"]});
+        let stranger = Mirror::start().await;
+        let variables = json!({
+            "KUBECONFIG": "../config:config",
+            "KAGERO_API": stranger.address,
+            "KAGERO_SERVER": format!("https://{}", stranger.address),
+            "KAGERO_SECRET": "missing",
+        });
+        let case = json!({"env": variables, "flags": ["--context", "other"]});
         write_kubeconfig(&mirror, &case);
         for command in [
             "status",
@@ -164,6 +170,9 @@ fn each_command_takes_a_context() {
                 Some("Bearer beside-other"),
                 "{command}: {error}"
             );
+            let arguments = [&arguments[..], &["--secret", "missing"]].concat();
+            let error = run(&mirror, &case, KAGERO, &arguments).await;
+            assert!(error.contains("--secret replaces"), "{command}: {error}");
         }
     });
 }
@@ -215,5 +224,21 @@ fn a_login_is_renewed_when_it_expires_or_is_refused_and_not_more_often() {
         mirror.write("token", "new");
         assert_eq!(ask(&client).await, "Bearer new");
         assert_eq!(client.namespace(), "team");
+    });
+}
+
+#[test]
+fn status_ignores_a_secret_beside_a_kubeconfig_and_a_proxy_beside_a_server() {
+    block_on(async {
+        let mirror = mirror_with_files().await;
+        let server = format!("https://{}", mirror.address);
+        for case in [
+            json!({"flags": ["--kubeconfig", "../config", "--secret", "missing"]}),
+            json!({"flags": ["--server", server], "cluster": {"proxy-url": server}}),
+        ] {
+            write_kubeconfig(&mirror, &case);
+            let error = run(&mirror, &case, KAGERO, &["status"]).await;
+            assert_eq!(seen_in(&error), Some("Bearer t"), "{case}: {error}");
+        }
     });
 }

@@ -15,7 +15,7 @@ use crate::client::Client;
 const A: &str = "192.0.2.1:6443";
 const B: &str = "192.0.2.2:6443";
 const C: &str = "192.0.2.3:6443";
-const FEW_SECONDS: Duration = Duration::from_secs(5);
+const FEW_SECONDS: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum State {
@@ -31,6 +31,7 @@ enum State {
 #[derive(Clone, Default)]
 struct Cluster {
     members: Rc<RefCell<BTreeMap<String, State>>>,
+    probes: Rc<Cell<usize>>,
     /// The member that received each POST.
     writes: Rc<RefCell<Vec<String>>>,
 }
@@ -48,6 +49,9 @@ impl Cluster {
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             head.push(pipe.read_u8().await?.into());
+        }
+        if head.starts_with("GET /readyz") {
+            self.probes.set(self.probes.get() + 1);
         }
         if head.starts_with("POST") {
             self.writes.borrow_mut().push(address.clone());
@@ -245,4 +249,51 @@ async fn a_damaged_cache_is_replaced_and_helps_the_next_command() {
         assert_eq!(command().post("/write", &json!({})).await.unwrap(), B);
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_roster_no_other_server_is_asked() {
+    with_cluster(async |cluster, _| {
+        cluster.set(A, State::Refusing);
+        let client = cluster.client(Hints {
+            addresses: vec![B.to_owned()],
+            cache_file: None,
+        });
+        assert!(client.post("/write", &json!({})).await.is_err());
+        assert_eq!(client.current_address(), A);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_is_probed_only_while_something_is_open() {
+    with_cluster(async |cluster, client| {
+        let watch = client.watch("/watch").await.unwrap();
+        sleep(FEW_SECONDS).await;
+        drop(watch);
+        sleep(CHECK_INTERVAL).await;
+        assert!(cluster.probes.take() >= 5);
+        sleep(REFRESH_INTERVAL).await;
+        // One may coincide with the request for the roster.
+        assert!(cluster.probes.get() <= 1);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_the_last_to_learn_of_a_new_leader_is_kept() {
+    for election_ms in (1000..9000).step_by(200) {
+        with_cluster(async |cluster, client| {
+            let _watch = client.watch("/watch").await.unwrap();
+            cluster.set(A, State::CutOff);
+            cluster.set(B, State::CutOff);
+            sleep(Duration::from_millis(election_ms)).await;
+            cluster.set(B, State::Healthy);
+            sleep(Duration::from_millis(600)).await;
+            cluster.set(A, State::Healthy);
+            sleep(FEW_SECONDS).await;
+            assert_eq!(client.current_address(), A, "{election_ms}");
+        })
+        .await;
+    }
 }
