@@ -320,6 +320,12 @@ impl LocalCluster {
         Client::new(self.network.clone(), &*self.nodes[index].api)
     }
 
+    /// Serves the page of `kagero ui`, until the result is dropped.
+    pub async fn serve_page(&self) -> anyhow::Result<kagero_ui::Server> {
+        let clients = (0..self.nodes.len()).map(|index| self.client(index));
+        kagero_ui::Server::start(kagero_ui::Cluster::new(clients.collect(), None), 0).await
+    }
+
     /// The index of a running node other than the node `index`.
     pub fn other_running_node(&self, index: usize) -> anyhow::Result<usize> {
         let is_other_running =

@@ -135,7 +135,9 @@ async fn serve(
         &contexts,
         cluster.credentials(),
     )?);
+    let page = cluster.serve_page().await?;
     print_connection_details(cluster, kubeconfig);
+    print_stderr(format_args!("Watch it live at {}", page.link()));
     print_stderr(format_args!("{} leads", status.leader));
     supervise(cluster, reporter).await
 }

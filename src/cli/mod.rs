@@ -96,6 +96,9 @@ pub enum Command {
     /// Show a cluster's members, nodes and pods
     #[command(after_help = status::EXAMPLES)]
     Status(status::StatusArgs),
+    /// Show a cluster live in the browser
+    #[command(after_help = kagero_ui::EXAMPLES)]
+    Ui(kagero_ui::UiArgs),
     /// Announce that a node's machine will be removed
     #[command(after_help = evict::EXAMPLES)]
     Evict(evict::EvictArgs),
@@ -196,6 +199,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         Command::Token(arguments) => run_in_actix(arguments.execute()),
         Command::Revoke(arguments) => run_in_actix(arguments.execute()),
         Command::Status(arguments) => run_in_actix(arguments.execute()),
+        Command::Ui(arguments) => run_in_actix(arguments.execute()),
         Command::Evict(arguments) => run_in_actix(arguments.execute()),
         Command::Roll(arguments) => run_in_actix(arguments.execute()),
         Command::Image(arguments) => run_in_actix(arguments.execute()),

@@ -68,6 +68,7 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
     let Ok(Some(path)) = subcommand_matches.try_get_one::<std::path::PathBuf>("config") else {
         let mut cli = Cli::from_arg_matches(&matches)?;
         let choice = match &mut cli.command {
+            super::Command::Ui(ui) => ui.cluster.decide(subcommand_matches),
             super::Command::Status(status) => status.choose_cluster(subcommand_matches),
             super::Command::Backup(backup) => backup.cluster.decide(subcommand_matches),
             _ => Ok(()),

@@ -19,4 +19,5 @@ mod recover;
 mod registry;
 mod restore;
 mod streams;
+mod ui;
 mod upgrade;

@@ -259,6 +259,9 @@ impl Demo {
             pods: self.pods,
             ..Report::default()
         };
+        let page = self.cluster.serve_page().await?;
+        self.progress
+            .show_result(&format!("watch it live at {}", page.link()));
         let started_at = Instant::now();
         self.progress.start_step("starting the cluster");
         let ready_by = (started_at + READY_TIMEOUT).min(self.poll_deadline());

@@ -1,0 +1,176 @@
+// The cluster as the feed describes it, and what its objects mean.
+import { byName, quantity } from "./format.js";
+
+/** A healthy member answers its leader sooner, even in an idle cluster. */
+const SILENT_MS = 2500;
+const STARTING = ["ContainerCreating", "PodInitializing"];
+
+export const tables = {
+  /** @type {Map<string, Pod>} */ pods: new Map(),
+  /** @type {Map<string, ClusterEvent>} */ events: new Map(),
+  /** @type {Map<string, Source>} */ sources: new Map(),
+  /** @type {Map<string, Json>} */ nodes: new Map(),
+  /** @type {Map<string, Json>} */ jobs: new Map(),
+  /** @type {Map<string, Json>} */ documents: new Map(),
+};
+/** When the command was last heard, when the picture was last current, and what keeps it from being so. */
+export const contact = { heard: Date.now(), current: Date.now(), problem: "" };
+export const filter = { namespace: "", name: "" };
+/** The tables that still hold an earlier feed's rows. @type {Set<string>} */
+let inherited = new Set();
+
+export function onOpen() {
+  inherited = new Set(["pods", "nodes", "events", "jobs"]);
+}
+
+/** @param {Record<string, Json>} rows */
+export function onLine(rows) {
+  const table = (/** @type {string} */ name) => tables[/** @type {"nodes"} */ (name)];
+  const ids = Object.keys(rows);
+  for (const name of inherited) {
+    const source = rows[`sources/${name}`];
+    if (!source || (isBroken(source) && !ids.some((id) => id.startsWith(name)))) continue;
+    inherited.delete(name);
+    table(name).clear();
+  }
+  for (const id of ids) {
+    const [name, key] = id.split("/");
+    const read = { pods: readPod, events: readEvent }[name];
+    if (rows[id]) table(name).set(key, read ? read(key, rows[id]) : rows[id]);
+    else table(name).delete(key);
+  }
+  const broken = ["pulse", "pods", "nodes"].map((name) => tables.sources.get(name)).find(isBroken);
+  contact.problem = broken?.problem ?? (inherited.has("pods") ? "The pods are being listed." : "");
+  contact.heard = Date.now();
+  const isConfirmed = rows["sources/pulse"] || tables.sources.get("pulse")?.code === 403;
+  if (isConfirmed && !contact.problem) contact.current = contact.heard;
+}
+
+/** @param {Source} [source] */
+const isBroken = (source) => Boolean(source?.problem) && source?.code !== 403;
+
+/** Why a source shows nothing, or nothing new; empty if it works. @param {string} name */
+export function problemOf(name) {
+  const source = tables.sources.get(name);
+  if (!source) return "Loading…";
+  return source.code === 403 ? hidden(source.problem) : source.problem ? `Not current: ${source.problem}` : "";
+}
+
+export const hidden = (refusal = "") => `Hidden: ${refusal.replace(/^.*?forbidden: | in API group "[^"]*"| \(Forbidden.*/g, "")}.`;
+
+/** @type {(namespace: string, ...names: (string | undefined)[]) => boolean} */
+export const matches = (namespace, ...names) =>
+  (!filter.namespace || namespace === filter.namespace) && names.some((name = "") => name.toLowerCase().includes(filter.name));
+
+/** @param {Pod} pod */
+export const isShown = (pod) => matches(pod.namespace, pod.name, pod.node);
+
+/** @param {Member} member */
+export const isSilent = (member) => member.silentMs > SILENT_MS;
+
+/** @param {Machine} machine */
+export const isDown = (machine) => machine.state === "lost" || machine.state === "silent";
+
+/** The JSON in an annotation, which anybody may have written; null if it is none. @returns {Json} */
+export function embedded(text = "null") {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return null;
+  }
+}
+
+/** @type {(status: Json, type: string) => Json} */
+const condition = (status, type) => status?.conditions?.find((/** @type {Json} */ each) => each.type === type);
+
+/** @type {(uid: string, object: Json) => Pod} */
+function readPod(uid, { metadata, spec, status = {} }) {
+  const { name, namespace } = metadata;
+  const owner = metadata.ownerReferences?.[0];
+  const statuses = [...(status.initContainerStatuses ?? []), ...(status.containerStatuses ?? [])];
+  const waits = statuses.flatMap((each) => each.state?.waiting ?? []);
+  const fault = waits.find((wait) => !STARTING.includes(wait.reason));
+  const ready = condition(status, "Ready");
+  /** The first that applies gives the state and its cause. @type {[unknown, PodState, Json?][]} */
+  const cases = [
+    [status.phase === "Succeeded", "done"],
+    [ready?.reason === "NodeNotReady", "lost"],
+    [metadata.deletionTimestamp, "stopping"],
+    [status.phase === "Failed", "failing", { reason: "Failed", ...status }],
+    [fault, "failing", fault],
+    [ready?.status === "True", "running"],
+    [!spec.nodeName, "waiting", condition(status, "PodScheduled") ?? { reason: "Not scheduled yet" }],
+  ];
+  const [, state, cause] = cases.find(([applies]) => applies) ?? [true, "waiting", waits[0] ?? ready ?? { reason: "Starting" }];
+  return {
+    uid, name, namespace, state,
+    node: spec.nodeName ?? "",
+    family: owner && owner.kind !== "DaemonSet" ? `${namespace}/${owner.kind}/${owner.name}` : "",
+    workload: owner?.kind === "ReplicaSet" ? owner.name.replace(/-\w{6,10}$/, "") : (owner?.name ?? name),
+    hasEnded: ["Succeeded", "Failed"].includes(status.phase),
+    reason: cause?.reason ?? "",
+    message: cause?.message ?? "",
+    containers: [...spec.containers, ...(spec.initContainers ?? [])].map((each) => each.name),
+    restarts: statuses.reduce((sum, each) => sum + (each.restartCount ?? 0), 0),
+    created: Date.parse(metadata.creationTimestamp),
+  };
+}
+
+/** @type {(uid: string, object: Json) => ClusterEvent} */
+const readEvent = (uid, { metadata, involvedObject, type, reason = "", message = "", count, series, lastTimestamp }) => ({
+  uid, reason, message,
+  namespace: metadata.namespace,
+  about: involvedObject ?? {},
+  isWarning: type === "Warning",
+  count: series?.count ?? count ?? 1,
+  time: Date.parse(series?.lastObservedTime ?? lastTimestamp ?? metadata.creationTimestamp),
+  version: Number(metadata.resourceVersion),
+});
+
+/** @type {(node: Json, usage: Json, member?: Member) => Machine} */
+function readMachine({ metadata: { name, labels, annotations }, spec, status }, usage, member) {
+  const given = embedded(annotations?.["kagero.dev/eviction"]);
+  const isCurrent = typeof given?.deadline === "string" && typeof given.since === "string" && given.incarnation === annotations["kagero.dev/incarnation"];
+  const notice = isCurrent ? { since: Date.parse(given.since), deadline: Date.parse(given.deadline) } : undefined;
+  /** @type {[unknown, Machine["state"]][]} */
+  const cases = [
+    [condition(status, "Ready")?.status !== "True", "lost"],
+    [member && isSilent(member), "silent"],
+    [notice, "notice"],
+    [spec?.unschedulable, "cordoned"],
+  ];
+  const state = cases.find(([applies]) => applies)?.[1] ?? "ready";
+  return {
+    name, notice, state,
+    role: member?.role ?? (tables.documents.has("status") && state === "ready" ? "worker" : ""),
+    zone: labels?.["topology.kubernetes.io/zone"],
+    size: labels?.["node.kubernetes.io/instance-type"],
+    cpu: [quantity(usage?.cpu), quantity(status?.capacity?.cpu)],
+    memory: [quantity(usage?.memory), quantity(status?.capacity?.memory)],
+    pods: [],
+  };
+}
+
+/** @returns {Scene} */
+export function scene() {
+  /** @type {Status | undefined} */
+  const status = tables.documents.get("status");
+  // A restarted node is a member twice for a while. The one that answered last counts.
+  const members = new Map(status?.members.toSorted((a, b) => b.silentMs - a.silentMs).map((member) => [member.name, member]));
+  const usage = new Map(tables.documents.get("usage")?.items.map((/** @type {Json} */ item) => [item.metadata.name, item.usage]));
+  /** @type {Map<string, Machine>} */
+  const machines = new Map();
+  for (const node of tables.nodes.values()) {
+    const { name } = node.metadata;
+    machines.set(name, readMachine(node, usage.get(name), members.get(name)));
+  }
+  const pods = [...tables.pods.values()].map((pod) => {
+    if (!pod.node) return pod;
+    const machine = machines.get(pod.node) ?? { name: pod.node, state: "unknown", role: "", cpu: [NaN, NaN], memory: [NaN, NaN], pods: [] };
+    machines.set(pod.node, machine);
+    if (isDown(machine) && !pod.hasEnded) pod = { ...pod, state: "lost" };
+    machine.pods.push(pod);
+    return pod;
+  });
+  return { status, pods, members: [...members.values()], machines: [...machines.values()].sort((a, b) => byName(a.name, b.name)) };
+}

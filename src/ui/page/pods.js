@@ -1,0 +1,50 @@
+// How pods look. A running pod has its workload's colour and initial; every other state has a sign of its own.
+import { h } from "./dom.js";
+import { whole } from "./format.js";
+import { moves } from "./travel.js";
+
+/** @type {Record<PodState, string>} */
+const SIGNS = { running: "", waiting: "", failing: "!", lost: "×", stopping: "–", done: "✓" };
+/** Red and amber are left to trouble. */
+const HUES = [178, 262, 312, 140, 225, 345, 288, 112];
+/** @type {Map<string, number>} */
+const hues = new Map();
+const HUES_KEPT_MAX = 5000;
+
+/** @param {Pod} pod */
+function hueOf({ workload }) {
+  if (hues.size > HUES_KEPT_MAX) hues.clear();
+  if (!hues.has(workload)) hues.set(workload, HUES[hues.size % HUES.length]);
+  return hues.get(workload);
+}
+
+/** @param {Pod} pod */
+export function describe(pod) {
+  const from = moves.get(pod.uid)?.from;
+  return [pod.state, pod.reason, pod.restarts && `restarts: ${pod.restarts}`, from && `moved from ${from}`].filter(Boolean).join(" · ");
+}
+
+/** Tab stops at the first of them, and the arrow keys reach the others. @param {Pod[]} pods */
+export const cells = (pods) =>
+  h("div.pods", { key: "pods" }, pods.map((pod, index) =>
+    h(`button.pod.${pod.state}${moves.has(pod.uid) ? ".moved" : ""}`, {
+      key: pod.uid,
+      id: pod.uid,
+      "data-pod": pod.uid,
+      "aria-label": `${pod.namespace}/${pod.name}\n${describe(pod)}`,
+      tabindex: index ? -1 : 0,
+      style: `--hue:${hueOf(pod)}`,
+    }, SIGNS[pod.state] || pod.workload[0])));
+
+/** @param {PodState} state */
+export const sign = (state) => h(`i.sign.${state}`, { "aria-hidden": true }, SIGNS[state]);
+
+/** The number of pods in each state, which also explains the signs. @param {Pod[]} pods */
+export function tally(pods) {
+  const groups = Map.groupBy(pods, (pod) => pod.state);
+  const states = /** @type {PodState[]} */ (Object.keys(SIGNS));
+  return h("span.tally", {}, states.map((state) => {
+    const group = groups.get(state);
+    return group && h("span", { key: state }, sign(state), `${whole(group.length)} ${state}`);
+  }));
+}

@@ -1,0 +1,115 @@
+//! What a feed reads from the cluster, and which fields of it go to the page.
+
+use std::time::Duration;
+
+use serde_json::{Map, Value};
+
+/// A kind of objects that is listed and then watched.
+pub(crate) struct Watched {
+    /// Also the name of its table in the feed.
+    pub resource: &'static str,
+    pub is_namespaced: bool,
+    group_path: &'static str,
+    label: &'static str,
+    /// The fields that the page needs, as JSON for [`prune`].
+    pub shape: &'static str,
+}
+
+pub(crate) static WATCHED: [Watched; 4] = [
+    Watched {
+        resource: "nodes",
+        is_namespaced: false,
+        group_path: "/api/v1",
+        label: "",
+        shape: r#"{"metadata":{"name":1,"labels":1,"annotations":{"kagero.dev/eviction":1,"kagero.dev/incarnation":1}},
+            "spec":{"unschedulable":1},"status":{"capacity":1,"conditions":{"type":1,"status":1}}}"#,
+    },
+    Watched {
+        resource: "pods",
+        is_namespaced: true,
+        group_path: "/api/v1",
+        label: "",
+        shape: r#"{"metadata":{"name":1,"namespace":1,"creationTimestamp":1,"deletionTimestamp":1,"ownerReferences":{"kind":1,"name":1}},
+            "spec":{"nodeName":1,"containers":{"name":1},"initContainers":{"name":1}},
+            "status":{"phase":1,"reason":1,"message":1,"conditions":{"type":1,"status":1,"reason":1,"message":1},
+            "containerStatuses":{"restartCount":1,"state":{"waiting":1}},"initContainerStatuses":{"restartCount":1,"state":{"waiting":1}}}}"#,
+    },
+    Watched {
+        resource: "events",
+        is_namespaced: true,
+        group_path: "/api/v1",
+        label: "",
+        shape: r#"{"metadata":{"namespace":1,"creationTimestamp":1,"resourceVersion":1},"involvedObject":{"kind":1,"name":1,"uid":1},
+            "type":1,"reason":1,"message":1,"count":1,"lastTimestamp":1,"series":1}"#,
+    },
+    Watched {
+        resource: "jobs",
+        is_namespaced: true,
+        group_path: "/apis/batch/v1",
+        label: "kagero.dev%2Fbatch",
+        shape: r#"{"metadata":{"name":1,"namespace":1,"annotations":{"kagero.dev/batch-progress":1}}}"#,
+    },
+];
+
+impl Watched {
+    /// The path of the list, with a query to which more can be added.
+    pub fn path(&self, namespace: Option<&str>) -> String {
+        let scope = namespace.map(|name| format!("/namespaces/{name}"));
+        let (group, scope) = (self.group_path, scope.unwrap_or_default());
+        format!(
+            "{group}{scope}/{}?labelSelector={}",
+            self.resource, self.label
+        )
+    }
+}
+
+/// A document that is fetched again and again.
+pub(crate) struct Polled {
+    /// Its key in the table `documents`.
+    pub name: &'static str,
+    pub path: &'static str,
+    pub interval: Duration,
+    pub shape: &'static str,
+}
+
+pub(crate) static POLLED: [Polled; 3] = [
+    Polled {
+        name: "status",
+        path: kagero_client::status::PATH,
+        interval: Duration::from_millis(500), // about one election
+        shape: "1",
+    },
+    Polled {
+        name: "usage",
+        path: "/apis/metrics.k8s.io/v1beta1/nodes",
+        interval: Duration::from_secs(5), // the leader asks every node for it
+        shape: r#"{"items":{"metadata":{"name":1},"usage":1}}"#,
+    },
+    Polled {
+        name: "cost",
+        path: "/api/v1/namespaces/kube-system/configmaps/kagero-machines",
+        interval: Duration::from_secs(15),
+        shape: r#"{"data":{"month":1}}"#,
+    },
+];
+
+/// Keeps the fields that `shape` has. A shape applies to each item of a list, and `1` keeps a whole value.
+pub(crate) fn prune(value: &Value, shape: &Value) -> Value {
+    match (value, shape) {
+        (Value::Array(items), _) => items.iter().map(|item| prune(item, shape)).collect(),
+        (Value::Object(fields), Value::Object(wanted)) => {
+            let mut kept = Map::new();
+            for (name, shape) in wanted {
+                if let Some(field) = fields.get(name) {
+                    kept.insert(name.clone(), prune(field, shape));
+                }
+            }
+            Value::Object(kept)
+        }
+        _ => value.clone(),
+    }
+}
+
+pub(crate) fn parse_shape(shape: &str) -> Value {
+    shape.parse().expect("the shapes in this file are JSON")
+}

@@ -1,0 +1,76 @@
+// The types that the page's modules share. This file is not part of the program.
+
+/** A part of an object of the API, with the fields that `sources.rs` keeps. */
+type Json = any;
+
+type Attributes = Record<string, string | number | boolean | undefined | ((event: any) => void)>;
+/** The description of an element. The attribute `key` keeps its identity among its siblings. */
+interface View { tag: string; attributes: Attributes; children: Child[] }
+type Child = View | string | false | null | undefined | Child[];
+
+type PodState = "running" | "waiting" | "failing" | "lost" | "stopping" | "done";
+
+interface Pod {
+  uid: string;
+  name: string;
+  namespace: string;
+  /** Empty until the pod is bound. */
+  node: string;
+  /** The same for pods that can replace each other on another node; otherwise empty. */
+  family: string;
+  workload: string;
+  state: PodState;
+  hasEnded: boolean;
+  reason: string;
+  message: string;
+  containers: string[];
+  restarts: number;
+  /** Like all times here, in milliseconds since 1970. */
+  created: number;
+}
+
+interface Machine {
+  name: string;
+  /** "unknown" if the user may not read the Node. */
+  state: "ready" | "cordoned" | "notice" | "silent" | "lost" | "unknown";
+  role: string;
+  zone?: string;
+  size?: string;
+  notice?: { since: number; deadline: number };
+  /** Used and total; NaN if not known. */
+  cpu: [number, number];
+  memory: [number, number];
+  pods: Pod[];
+}
+
+interface ClusterEvent {
+  uid: string;
+  namespace: string;
+  about: { kind?: string; name?: string; uid?: string };
+  isWarning: boolean;
+  reason: string;
+  message: string;
+  count: number;
+  time: number;
+  version: number;
+}
+
+interface Member { name: string; role: string; api: string; matched: number; lag: number; silentMs: number }
+
+interface Status {
+  term: number;
+  leader: string;
+  votersWanted: number;
+  members: Member[];
+  atRisk?: string;
+  snapshots?: { store: string; time: string; problem: string };
+}
+
+/** How the reading of one source went. */
+interface Source { namespace?: string; address?: string; problem?: string; code?: number }
+
+/** What one drawing of the page works from, before any filter. */
+interface Scene { machines: Machine[]; pods: Pod[]; status?: Status; members: Member[] }
+
+interface Series { name: string; title: string; unit: string; values: (number | null)[] }
+interface Recording { node: string; start: number; stepSeconds: number; series: Series[]; note?: string }
