@@ -30,6 +30,7 @@ new MutationObserver((all) => all.forEach((one) => (flights += one.addedNodes.le
 
 
 def populate(cluster: Cluster) -> None:
+    until("three Nodes are ready", lambda: cluster.ready_nodes() == 3)
     cluster.create("v1", "Namespace", "shop")
     script = f"seq -f 'GET /cart/%g 200' 80; echo '{MARKUP}'; exec sleep 3600"
     for name, replicas in WORKLOADS.items():

@@ -84,6 +84,10 @@ class Cluster:
             self.asked = name
             until(f"{self.asked} is ready", lambda: self.request("GET", "/readyz"))
 
+    def ready_nodes(self) -> int:
+        conditions = [each for node in self.get("/api/v1/nodes")["items"] for each in node["status"]["conditions"]]
+        return sum((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
+
     def kill(self, name: str) -> None:
         process = self.nodes.pop(name)
         process.kill()
