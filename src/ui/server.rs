@@ -29,6 +29,8 @@ use crate::{feed, files};
 const CONNECTIONS_MAX: usize = 128;
 /// The pause after a failure to accept, which is usually a lack of file descriptors.
 const ACCEPT_DELAY: Duration = Duration::from_secs(1);
+/// Longer than the flight of a pod on the page.
+const LOOK_TIME: Duration = Duration::from_secs(3);
 /// Nothing from outside, nothing inline, and no way for a script to turn text into markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
@@ -61,6 +63,14 @@ impl Server {
     /// The page's URL, with the key.
     pub fn link(&self) -> String {
         format!("http://{}/#{}", self.address, self.site.keys.key)
+    }
+
+    /// If a tab is visible, waits until its user has had time to see the present state.
+    pub async fn let_viewers_look(&self) {
+        let feeds = Rc::strong_count(&self.site.cluster) - 1;
+        if feeds > 0 {
+            tokio::time::sleep(LOOK_TIME).await;
+        }
     }
 
     /// A link for a browser's command line, which every user of the machine can read.

@@ -32,7 +32,7 @@ interface Pod {
 interface Machine {
   name: string;
   /** "unknown" if the user may not read the Node. */
-  state: "ready" | "cordoned" | "notice" | "silent" | "lost" | "unknown";
+  state: "ready" | "joining" | "cordoned" | "notice" | "silent" | "lost" | "unknown";
   role: string;
   zone?: string;
   size?: string;
@@ -55,7 +55,7 @@ interface ClusterEvent {
   version: number;
 }
 
-interface Member { name: string; role: string; api: string; matched: number; lag: number; silentMs: number }
+interface Member { name: string; incarnation: string; role: string; api: string; matched: number; lag: number; silentMs: number }
 
 interface Status {
   term: number;

@@ -276,6 +276,7 @@ impl Demo {
             report.formation_time,
         );
         self.deploy(container, &mut report).await?;
+        page.let_viewers_look().await;
         let (leader, term) = (status.leader, status.term);
         let lost_index = self
             .cluster
@@ -292,6 +293,7 @@ impl Demo {
         self.restart_machine(lost_index, &mut report).await?;
         report.request_counts = visitors.map(Visitors::finish);
         report.nodes = self.node_summaries(lost_index).await?;
+        page.let_viewers_look().await;
         Ok(report)
     }
 

@@ -26,10 +26,14 @@ export function listen() {
     root.style.colorScheme = localStorage.theme = isDark ? "light" : "dark";
   };
   addEventListener("click", (event) => {
-    const { node, pod: uid = "" } = targetOf(event).dataset;
+    const { node, filter: name, pod: uid = "" } = targetOf(event).dataset;
     const pod = tables.pods.get(uid);
     if (pod) openDetail(pod.name, pod);
     else if (node) openDetail(node);
+    else if (name) {
+      filter.name = /** @type {HTMLInputElement} */ (byId("name")).value = filter.name === name ? "" : name;
+      redraw();
+    }
   });
   addEventListener("keydown", onKey);
   for (const type of ["pointerover", "focusin"]) addEventListener(type, showTip);

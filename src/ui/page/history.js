@@ -6,7 +6,8 @@ import { hidden } from "./model.js";
 
 /** How often each range is fetched. @type {Record<string, number>} */
 const REFRESH_MS = { "1h": 5000, "24h": 60_000, "90d": 600_000 };
-const RETRY_MS = 15_000;
+const RETRY_MS = 2000;
+const REFUSED_MS = 60_000;
 /** @type {Record<string, (value: number) => string>} */
 const UNITS = {
   bytes, money,
@@ -30,7 +31,7 @@ async function load() {
   due = Infinity;
   const { status, text } = await ask(`history/${asked}`);
   if (asked !== range) return;
-  due = Date.now() + (status === 200 ? REFRESH_MS[range] : RETRY_MS);
+  due = Date.now() + ({ 200: REFRESH_MS[range], 403: REFUSED_MS, 404: REFUSED_MS }[status] ?? RETRY_MS);
   problem = { 200: "", 403: hidden(text), 404: "This node keeps no history. Upgrade it to get charts." }[status] ?? `Not current: ${text}`;
   if (status === 200) recording = prepare(JSON.parse(text));
   redraw();
@@ -50,7 +51,7 @@ function shape({ values }) {
   let [line, area] = ["", ""];
   values.forEach((value, x) => {
     if (value === null) return;
-    const point = `${x} ${(96 - (value / top) * 88).toFixed(1)}`;
+    const point = `${x} ${(96 - (value / top) * 82).toFixed(1)}`;
     const [begins, ends] = [x - 1, x + 1].map((other) => typeof values[other] !== "number");
     line += begins ? `M${point}h0` : `L${point}`;
     area += `${begins ? `M${x} 100` : ""}L${point}${ends ? "V100Z" : ""}`;
@@ -72,7 +73,7 @@ export function historyPanel() {
   const charts = series.map(({ name, title, unit, values }, number) => {
     const value = cursor === undefined ? values.findLast((each) => each !== null) : values[index];
     const format = UNITS[unit] ?? rough;
-    return h("figure", { key: name, title: `${title}: at most ${format(Math.max(...values.map(Number)))}`, onpointermove: (event) => point(event.offsetX / event.target.clientWidth) },
+    return h("figure", { key: name, "data-unit": unit, title: `${title}: at most ${format(Math.max(...values.map(Number)))}`, onpointermove: (event) => point(event.offsetX / event.target.clientWidth) },
       h("figcaption", {}, title), h("b", {}, typeof value === "number" ? format(value) : "–"), shapes[number],
       cursor !== undefined && h("i", { style: `left:${cursor * 100}%` }));
   });

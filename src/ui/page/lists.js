@@ -1,10 +1,11 @@
 // The panels that are lists: waiting pods, batch runs and Events.
 import { bar, h, heading, note } from "./dom.js";
 import { age, count, duration, money, precise, whole } from "./format.js";
-import { embedded, isShown, matches, problemOf, tables } from "./model.js";
+import { embedded, filter, isShown, matches, problemOf, tables } from "./model.js";
 import { cells } from "./pods.js";
 
 const ROWS_MAX = 50;
+const EVENTS_MAX = 1000;
 const CELLS_MAX = 12;
 /** Most pods start sooner, and would only make the list flicker. */
 const PATIENCE_MS = 4000;
@@ -59,14 +60,18 @@ export function batchPanel() {
 }
 
 /** The newest of the wanted Events. @param {(event: ClusterEvent) => boolean} isWanted */
-export function eventList(isWanted) {
+export function eventList(isWanted, isFolded = false) {
   const events = [...tables.events.values()].filter(isWanted).sort((a, b) => b.version - a.version);
-  const rows = events.slice(0, ROWS_MAX).map(({ uid, about, isWarning, reason, message, count: times, time }) => {
+  // The same routine news about the pods of one workload, within a minute, takes one row.
+  const groups = Map.groupBy(events.slice(0, EVENTS_MAX), ({ uid, namespace, about, isWarning, reason, time }) =>
+    isWarning || !isFolded || about.kind === "Node" ? uid : [namespace, about.name?.replace(/-\w{5}$/, ""), reason, Math.floor(time / 60_000)].join());
+  const rows = [...groups].slice(0, ROWS_MAX).map(([key, [{ about, isWarning, reason, message, count: times, time }, ...alike]]) => {
     const link = about.kind === "Node" ? { "data-node": about.name } : tables.pods.has(about.uid ?? "") && { "data-pod": about.uid };
-    return h(isWarning ? "li.warning" : "li", { key: uid },
+    return h(isWarning ? "li.warning" : "li", { key },
       h("div.line", {},
         h("b", {}, isWarning && "▲ ", reason, times > 1 && ` ×${times}`),
         h(link ? "button.about" : "span.about", { ...link, title: `${about.kind} ${about.name}` }, about.name),
+        alike.length > 0 && h("span.badge", { title: "Similar Events; filter by a name to see each" }, `+${alike.length}`),
         h("small", {}, age(time))),
       note(message));
   });
@@ -75,5 +80,5 @@ export function eventList(isWanted) {
 
 export const eventsPanel = () => [
   heading("Events", tables.events.size > 0 && h("span", {}, problemOf("events") ? "not current" : "newest first")),
-  eventList((event) => matches(event.namespace, event.about.name)),
+  eventList((event) => matches(event.namespace, event.about.name), !filter.name),
 ];

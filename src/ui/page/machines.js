@@ -2,20 +2,23 @@
 import { bar, h, heading, note } from "./dom.js";
 import { bytes, count, duration, rough, whole } from "./format.js";
 import { filter, isDown, isShown, problemOf, tables } from "./model.js";
-import { cells, tally } from "./pods.js";
+import { cells, legend, tally } from "./pods.js";
 import { hasLeft, moves } from "./travel.js";
 
 /** Above this, cards show counts in place of cells. */
 const CELLS_MAX = 2000;
 const LARGE_CELLS_MAX = 150;
 const LARGE_CARDS_MAX = 9;
-const STATES = { ready: "", unknown: "", notice: "", cordoned: "Cordoned", silent: "× Silent", lost: "× Not ready" };
+const STATES = { ready: "", unknown: "", notice: "", joining: "Joining", cordoned: "Cordoned", silent: "× Silent", lost: "× Not ready" };
+
+/** @param {Pod} pod */
+const isDrawn = (pod) => isShown(pod) && !hasLeft(pod);
 
 /** @param {Scene} scene */
 export function machinesPanel(scene) {
-  const pods = scene.pods.filter(isShown);
+  const pods = scene.pods.filter(isDrawn);
   const machines = scene.machines
-    .map((machine) => ({ ...machine, pods: machine.pods.filter((pod) => isShown(pod) && !hasLeft(pod)) }))
+    .map((machine) => ({ ...machine, pods: machine.pods.filter(isDrawn) }))
     .filter((machine) => machine.pods.length || machine.name.includes(filter.name));
   const hasCells = pods.length <= CELLS_MAX;
   const isDense = machines.length > LARGE_CARDS_MAX;
@@ -23,8 +26,9 @@ export function machinesPanel(scene) {
   if (isDense) machines.sort((a, b) => Number(a.state === "ready") - Number(b.state === "ready"));
   const refused = ["pods", "nodes", "usage"].filter((name) => tables.sources.get(name)?.code === 403);
   return [
-    heading("Machines", tally(pods.filter((pod) => !hasLeft(pod)))),
-    h(`div.machines${isDense ? ".dense" : ""}${pods.length > LARGE_CELLS_MAX ? ".crowded" : ""}`, {}, machines.map((each) => card(each, hasCells))),
+    heading("Machines", tally(pods)),
+    h(`div.machines${isDense ? ".dense" : ""}${pods.length > LARGE_CELLS_MAX ? ".crowded" : ""}${hasCells ? "" : ".counted"}`, {}, machines.map((each) => card(each, hasCells))),
+    legend(pods),
     [...new Set(refused.map(problemOf))].map(note),
     !hasCells && note(`Above ${whole(CELLS_MAX)} pods, only their numbers are shown. Filter them, or open a machine.`),
     filter.name && !machines.length && note("No machine, and no pod on one, has such a name."),
@@ -40,7 +44,7 @@ function card(machine, hasCells) {
   const left = notice ? notice.deadline - Date.now() : 0;
   return h("article.card.machine", { key: name, id: `node-${name}`, "data-state": state, "data-role": isUp ? role : "" },
     h("header", {},
-      h("button.name", { "data-node": name, title: name }, name),
+      h("button.name", { "data-node": name, title: `${name} ${role} ${place(machine)}` }, name),
       STATES[state] && h(`span.badge.${isUp ? "warn" : "bad"}`, {}, STATES[state]),
       isUp && role && roleBadge(role)),
     state !== "unknown" && [
@@ -65,6 +69,6 @@ const roleBadge = (role) => (role === "leader" ? h("span.badge.leader", {}, "★
 function meter(label, [used, total], isUp, format) {
   const share = isUp ? used / total : NaN;
   const isKnown = Number.isFinite(share);
-  return h(`div.meter${share > 0.9 ? ".full" : ""}`, { title: isKnown ? `${format(used)} of ${format(total)}` : problemOf("usage") || "Not measured" },
+  return h(`div.meter${share > 0.9 ? ".full" : ""}`, { title: isKnown ? `${label}: ${format(used)} of ${format(total)}` : problemOf("usage") || "Not measured" },
     h("span", {}, label), h("b", {}, isKnown ? `${whole(share * 100)}%` : "–"), bar(share));
 }

@@ -19,6 +19,8 @@ export const filter = { namespace: "", name: "" };
 /** The tables that still hold an earlier feed's rows. @type {Set<string>} */
 let inherited = new Set();
 
+document.addEventListener("visibilitychange", () => Object.assign(contact, { heard: Date.now(), problem: "the tab was hidden, and catches up" }));
+
 export function onOpen() {
   inherited = new Set(["pods", "nodes", "events", "jobs"]);
 }
@@ -26,7 +28,8 @@ export function onOpen() {
 /** @param {Record<string, Json>} rows */
 export function onLine(rows) {
   const table = (/** @type {string} */ name) => tables[/** @type {"nodes"} */ (name)];
-  const ids = Object.keys(rows);
+  // New pods take their places side by side with their kin, and keep them.
+  const ids = Object.keys(rows).sort((a, b) => byName(rows[a]?.metadata?.name, rows[b]?.metadata?.name));
   for (const name of inherited) {
     const source = rows[`sources/${name}`];
     if (!source || (isBroken(source) && !ids.some((id) => id.startsWith(name)))) continue;
@@ -40,7 +43,7 @@ export function onLine(rows) {
     else table(name).delete(key);
   }
   const broken = ["pulse", "pods", "nodes"].map((name) => tables.sources.get(name)).find(isBroken);
-  contact.problem = broken?.problem ?? (inherited.has("pods") ? "The pods are being listed." : "");
+  contact.problem = broken?.problem ?? (inherited.has("pods") ? "its pods are being listed" : "");
   contact.heard = Date.now();
   const isConfirmed = rows["sources/pulse"] || tables.sources.get("pulse")?.code === 403;
   if (isConfirmed && !contact.problem) contact.current = contact.heard;
@@ -56,7 +59,11 @@ export function problemOf(name) {
   return source.code === 403 ? hidden(source.problem) : source.problem ? `Not current: ${source.problem}` : "";
 }
 
-export const hidden = (refusal = "") => `Hidden: ${refusal.replace(/^.*?forbidden: | in API group "[^"]*"| \(Forbidden.*/g, "")}.`;
+/** Shortens a refusal by RBAC, and names the role that ends it. */
+export function hidden(refusal = "") {
+  const cause = refusal.replace(/^.*?forbidden: | in API group "[^"]*"|(\. To allow it| \(Forbidden).*/g, "");
+  return `Hidden: ${cause}. The role ${/"(nodes|configmaps|\/kagero)/.test(cause) ? "kagero:ui" : "view"} allows it.`;
+}
 
 /** @type {(namespace: string, ...names: (string | undefined)[]) => boolean} */
 export const matches = (namespace, ...names) =>
@@ -106,7 +113,7 @@ function readPod(uid, { metadata, spec, status = {} }) {
     uid, name, namespace, state,
     node: spec.nodeName ?? "",
     family: owner && owner.kind !== "DaemonSet" ? `${namespace}/${owner.kind}/${owner.name}` : "",
-    workload: owner?.kind === "ReplicaSet" ? owner.name.replace(/-\w{6,10}$/, "") : (owner?.name ?? name),
+    workload: owner?.kind === "ReplicaSet" ? owner.name.replace(/-\w{6,10}$/, "") : (owner?.name ?? name).replace(/-\d+$/, ""),
     hasEnded: ["Succeeded", "Failed"].includes(status.phase),
     reason: cause?.reason ?? "",
     message: cause?.message ?? "",
@@ -129,11 +136,15 @@ const readEvent = (uid, { metadata, involvedObject, type, reason = "", message =
 
 /** @type {(node: Json, usage: Json, member?: Member) => Machine} */
 function readMachine({ metadata: { name, labels, annotations }, spec, status }, usage, member) {
+  // A member or a notice of the node's earlier process says nothing about this one.
+  const incarnation = annotations?.["kagero.dev/incarnation"];
+  if (member?.incarnation !== incarnation) member = undefined;
   const given = embedded(annotations?.["kagero.dev/eviction"]);
-  const isCurrent = typeof given?.deadline === "string" && typeof given.since === "string" && given.incarnation === annotations["kagero.dev/incarnation"];
+  const isCurrent = typeof given?.deadline === "string" && typeof given.since === "string" && given.incarnation === incarnation;
   const notice = isCurrent ? { since: Date.parse(given.since), deadline: Date.parse(given.deadline) } : undefined;
   /** @type {[unknown, Machine["state"]][]} */
   const cases = [
+    [!condition(status, "Ready"), "joining"],
     [condition(status, "Ready")?.status !== "True", "lost"],
     [member && isSilent(member), "silent"],
     [notice, "notice"],
@@ -146,7 +157,7 @@ function readMachine({ metadata: { name, labels, annotations }, spec, status }, 
     zone: labels?.["topology.kubernetes.io/zone"],
     size: labels?.["node.kubernetes.io/instance-type"],
     cpu: [quantity(usage?.cpu), quantity(status?.capacity?.cpu)],
-    memory: [quantity(usage?.memory), quantity(status?.capacity?.memory)],
+    memory: [quantity(usage?.memory) || NaN, quantity(status?.capacity?.memory)],
     pods: [],
   };
 }

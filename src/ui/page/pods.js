@@ -10,6 +10,7 @@ const HUES = [178, 262, 312, 140, 225, 345, 288, 112];
 /** @type {Map<string, number>} */
 const hues = new Map();
 const HUES_KEPT_MAX = 5000;
+const LEGEND_MAX = 8;
 
 /** @param {Pod} pod */
 function hueOf({ workload }) {
@@ -35,6 +36,16 @@ export const cells = (pods) =>
       tabindex: index ? -1 : 0,
       style: `--hue:${hueOf(pod)}`,
     }, SIGNS[pod.state] || pod.workload[0])));
+
+/** The largest workloads with their colours. A click filters by one. @param {Pod[]} pods */
+export function legend(pods) {
+  const groups = [...Map.groupBy(pods.filter((pod) => !pod.hasEnded && pod.state !== "stopping"), (pod) => pod.workload)];
+  const largest = groups.sort(([, a], [, b]) => b.length - a.length).slice(0, LEGEND_MAX);
+  return h("div.legend", { key: "legend" }, largest.map(([name, group]) =>
+    h("button", { key: name, "data-filter": name, style: `--hue:${hueOf(group[0])}` },
+      h("i.sign.running", { "aria-hidden": true }, name[0]), name,
+      h("small", {}, `${whole(group.filter((pod) => pod.state === "running").length)} of ${whole(group.length)}`))));
+}
 
 /** @param {PodState} state */
 export const sign = (state) => h(`i.sign.${state}`, { "aria-hidden": true }, SIGNS[state]);

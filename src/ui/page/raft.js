@@ -1,6 +1,6 @@
 // Raft's members: their term and index, and a lane with their roles during the last minute.
 import { h, heading, note } from "./dom.js";
-import { byName, whole } from "./format.js";
+import { byName, duration, whole } from "./format.js";
 import { isSilent, problemOf } from "./model.js";
 import { isOld } from "./summary.js";
 
@@ -40,7 +40,9 @@ export function raftPanel({ status, members }) {
   if (!problem && !isOld()) record(members, status.term, now);
   const isLearner = (/** @type {Member} */ member) => Number(member.role === "learner");
   const voters = members.filter((member) => !isLearner(member) && !isSilent(member));
-  const percent = (/** @type {number} */ ms) => `${((ms / WINDOW_MS) * 100).toFixed(1)}%`;
+  // The lanes of a new tab are stretched to the time that it has seen.
+  const seen = Math.min(WINDOW_MS, Math.max(1000, ...[...lanes.values()].map(({ spans }) => now - spans[0].from)));
+  const percent = (/** @type {number} */ ms) => `${((ms / seen) * 100).toFixed(1)}%`;
   const sorted = [...lanes.values()].sort(({ member: a }, { member: b }) => isLearner(a) - isLearner(b) || byName(a.name, b.name));
   const rows = sorted.map(({ member: { name, matched, lag }, term, spans }) => {
     const role = members.some((member) => member.name === name) ? spans.at(-1)?.role : "gone";
@@ -52,7 +54,7 @@ export function raftPanel({ status, members }) {
       h("td", {}, String(term ?? "–")),
       h("td", { title: `${whole(lag)} behind the leader` }, matched ? whole(matched) : "–"));
   });
-  const titles = ["Member", "Role", "Last minute", "Term", "Index"];
+  const titles = ["Member", "Role", `Last ${duration(seen)}`, "Term", "Index"];
   return [
     heading("Raft", h("span", { title: problem }, problem ? "no leader answers" : `${voters.length} of ${status.votersWanted} voters answer`)),
     h("div.scroll", {}, h("table", {}, h("thead", {}, h("tr", {}, titles.map((title) => h("th", {}, title)))), h("tbody", {}, rows))),

@@ -18,7 +18,7 @@ export function contactBadge({ members }) {
 }
 
 export function oldBanner() {
-  const cause = Date.now() - contact.heard > OLD_MS / 2 ? "The command that serves this page has ended or stalls. “kagero ui” prints a new link." : contact.problem || "No member with a leader answers.";
+  const cause = Date.now() - contact.heard > OLD_MS / 2 ? "The command that serves this page has ended or stalls. “kagero ui” prints a new link." : `Cause: ${contact.problem || "no member with a leader answers"}.`;
   return isOld() && [h("b", {}, tables.pods.size + tables.nodes.size ? `This picture is ${age(contact.current)} old.` : "No picture yet."), h("span", { role: "alert" }, cause)];
 }
 
@@ -44,15 +44,18 @@ export function summaryPanel({ machines, pods: all, status }) {
   const pods = all.filter((pod) => !pod.hasEnded && pod.state !== "stopping" && !hasLeft(pod));
   const [title, tone] = headline(machines, pods);
   const source = tables.sources.get("pods");
+  const lost = pods.filter((pod) => pod.state === "lost").length;
   const story = [
-    source?.code === 403 && "Name a namespace that you may read: kagero ui --namespace NAME.",
-    source?.namespace && `You see only the namespace ${source.namespace}.`,
-    status && !problemOf("status") && `${status.leader} leads in term ${status.term}.`,
-    moves.size && `${count(moves.size, "pod")} moved to other machines.`,
+    source?.code === 403 && "Name a namespace that you may read: kagero ui --namespace NAME",
+    source?.namespace && `You see only the namespace ${source.namespace}`,
+    status && !problemOf("status") && `${status.leader} leads in term ${status.term}`,
+    lost && `${count(lost, "pod")} went down with ${lost === 1 ? "its" : "their"} machine`,
+    moves.size && `${count(moves.size, "pod")} moved to other machines`,
   ];
+  document.body.dataset.tone = tone;
   document.title = `${title} · Kagero`;
   return [
-    h("div.headline", { "data-tone": tone }, h("h1", { "aria-live": "polite" }, title), h("p", {}, story.filter(Boolean).join(" "))),
+    h("div.headline", {}, h("h1", { "aria-live": "polite" }, title), h("p", {}, story.filter(Boolean).join(" · "))),
     h("dl", {},
       figure("Pods", "pods", [whole(pods.filter((pod) => pod.state === "running").length), `of ${whole(pods.length)} run`]),
       figure("Machines", "nodes", [whole(machines.filter((each) => !isDown(each)).length), `of ${whole(machines.length)} are up`]),

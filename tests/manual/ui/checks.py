@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from subprocess import check_output
 from threading import Thread
 
 from cluster import NAMES, Cluster, address, pod_spec, until
@@ -72,6 +73,24 @@ def healthy(visit: Visit) -> None:
     assert page.url == origin, "the key stays in the address bar"
     page.reload()
     visit.counts(".pod.running", PODS)
+
+
+def hidden_tab(visit: Visit) -> None:
+    """Headless Chromium never hides a tab, so the property is set."""
+    hide = """(value) => {
+      Object.defineProperty(document, "hidden", {value, configurable: true});
+      document.dispatchEvent(new Event("visibilitychange"));
+    }"""
+    pod = visit.cluster.create("v1", "Pod", "default/brief", spec=pod_spec())
+    visit.open()
+    visit.counts(".pod.running", PODS + 1)
+    with visit.page.expect_event("requestfailed"):
+        visit.page.evaluate(hide, True)
+    sockets = ["ss", "-Htnp", "dport = :6443"]
+    until("the watches end", lambda: f"pid={visit.commands[0].pid}," not in check_output(sockets, text=True))
+    visit.cluster.request("DELETE", f"{pod}?gracePeriodSeconds=0")
+    visit.page.evaluate(hide, False)
+    visit.counts(".pod", PODS)
 
 
 def filters_and_keyboard(visit: Visit) -> None:
@@ -150,7 +169,7 @@ def opened_link_works_once(visit: Visit) -> None:
 def few_rights(visit: Visit) -> None:
     visit.cluster.bind("default/alice", "alice", "view")
     origin, key = visit.open(user="alice").split("#")
-    visit.counts(".pod", WORKLOADS["default/queue"])
+    visit.counts(".pod.running", WORKLOADS["default/queue"])
     visit.sees("#summary", "only the namespace default", "hidden")
     for panel in ["#machines", "#raft", "#history"]:
         visit.sees(panel, "Hidden:", '"alice"')
@@ -342,6 +361,7 @@ CHECKS: list[Callable[[Visit], str | None]] = [
     key_and_origin,
     opened_link_works_once,
     few_rights,
+    hidden_tab,
     healthy,
     waiting_pods,
     batch,

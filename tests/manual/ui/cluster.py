@@ -1,4 +1,4 @@
-"""Three real nodes on loopback, whose pods are processes, and the objects that the checks give them."""
+"""Three real nodes on the `closed-host`, whose pods are processes, and the objects that the checks give them."""
 
 import base64
 import http.client
@@ -10,6 +10,7 @@ import subprocess
 import tempfile
 import threading
 import time
+import uuid
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -33,8 +34,13 @@ def until(what: str, condition: Callable[[], Any]) -> Any:
     raise AssertionError(f"not within {WAIT_SECONDS} s: {what} ({problem})")
 
 
+def host(name: str) -> str:
+    """Not loopback, which the Service `kubernetes` would not list."""
+    return f"192.168.77.1{name[1]}"
+
+
 def address(name: str) -> str:
-    return f"127.0.0.1:644{name[1]}"
+    return f"{host(name)}:6443"
 
 
 class Cluster:
@@ -56,22 +62,25 @@ class Cluster:
         self.tls.load_cert_chain(self.files / "admin.pem")
         self.connections = threading.local()
         self.nodes: dict[str, subprocess.Popen[bytes]] = {}
+        for name in NAMES:
+            subprocess.run(["ip", "address", "add", host(name), "dev", "eth0"], check=True)
         self.heal()
 
     def heal(self) -> None:
-        """Starts the nodes that do not run, and waits for three voters."""
+        """Starts the nodes that do not run, and waits until all are ready."""
         for name, zone in zip(NAMES, "abc", strict=True):
             if name in self.nodes:
                 continue
             flags = {
                 "name": name,
                 "secret": self.secret,
-                "listen": f"127.0.0.1:744{name[1]}",
+                "listen": f"{host(name)}:7443",
                 "api": address(name),
-                "seeds": ",".join(f"127.0.0.1:744{other[1]}" for other in NAMES),
+                "seeds": ",".join(f"{host(other)}:7443" for other in NAMES),
                 "runtime": "process",
                 "cloud": "none",
                 "machine-id": name,
+                "boot-id": uuid.uuid4(),
                 "run-dir": f"/run/{name}",
                 "data-dir": self.files / name,
                 "snapshots": f"file://{self.files}/store",
@@ -85,7 +94,8 @@ class Cluster:
             until(f"{self.asked} is ready", lambda: self.request("GET", "/readyz"))
 
     def ready_nodes(self) -> int:
-        conditions = [each for node in self.get("/api/v1/nodes")["items"] for each in node["status"]["conditions"]]
+        nodes = self.get("/api/v1/nodes")["items"]
+        conditions = [each for node in nodes for each in node["status"].get("conditions", [])]
         return sum((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
 
     def kill(self, name: str) -> None:
@@ -96,7 +106,9 @@ class Cluster:
 
     def kagero(self, *arguments: str) -> str:
         command = [KAGERO, *arguments, f"--secret={self.secret}"]
-        return subprocess.check_output(command, text=True, env=self.environment)
+        result = subprocess.run(command, capture_output=True, text=True, env=self.environment)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
     def kubeconfig(self, *user: str) -> Path:
         path = self.files / "-".join(["kubeconfig", self.asked, *user])

@@ -7,7 +7,6 @@ import os
 import re
 import subprocess
 import sys
-import time
 from typing import Any
 
 from PIL import Image
@@ -41,9 +40,9 @@ def film(page: Page, arguments: list[str]) -> Frames:
         sys.exit("the demo printed no link")
     page.locator(".pod").first.wait_for()
     session.send("Page.startScreencast", {"format": "png"})
-    ended: list[float] = []
-    page.on("requestfailed", lambda _: ended.append(time.time()))
-    while not ended or time.time() < ended[0] + 2:  # the last flights
+    broken_requests: list[str] = []
+    page.on("requestfailed", lambda request: broken_requests.append(request.url))
+    while not broken_requests and demo.poll() is None:
         step = FLIGHT_STEP if page.locator("#trails path").count() else QUIET_STEP
         page.wait_for_timeout(100)
     session.send("Page.stopScreencast")
@@ -62,5 +61,5 @@ def save(frames: Frames, path: str) -> None:
 
 with sync_playwright() as playwright:
     browser = playwright.chromium.launch(executable_path="/usr/bin/chromium", args=["--disable-lcd-text"])
-    tab = browser.new_page(viewport={"width": 1200, "height": 770}, color_scheme="dark")
+    tab = browser.new_page(viewport={"width": 1200, "height": 796}, color_scheme="dark")
     save(film(tab, sys.argv[2:]), sys.argv[1])
