@@ -20,4 +20,5 @@ mod recover;
 mod registry;
 mod restore;
 mod streams;
+mod ui;
 mod upgrade;

@@ -259,6 +259,9 @@ impl Demo {
             pods: self.pods,
             ..Report::default()
         };
+        let page = self.cluster.serve_page().await?;
+        self.progress
+            .show_result(&format!("watch it live at {}", page.link()));
         let started_at = Instant::now();
         self.progress.start_step("starting the cluster");
         let ready_by = (started_at + READY_TIMEOUT).min(self.poll_deadline());
@@ -273,6 +276,7 @@ impl Demo {
             report.formation_time,
         );
         self.deploy(container, &mut report).await?;
+        page.let_viewers_look().await;
         let (leader, term) = (status.leader, status.term);
         let lost_index = self
             .cluster
@@ -289,6 +293,7 @@ impl Demo {
         self.restart_machine(lost_index, &mut report).await?;
         report.request_counts = visitors.map(Visitors::finish);
         report.nodes = self.node_summaries(lost_index).await?;
+        page.let_viewers_look().await;
         Ok(report)
     }
 
