@@ -109,8 +109,11 @@ pub struct ApiChoice {
 }
 
 impl ApiChoice {
-    /// Lets flags take precedence over environment variables.
+    /// Lets flags take precedence over environment variables, and the secret over the kubeconfig's variable.
     pub fn decide(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        if self.secret.is_some() && !is_flag(matches, "kubeconfig") && self.context.is_none() {
+            self.kubeconfig = None;
+        }
         decide(
             matches,
             ("api", &mut self.api),
@@ -219,7 +222,7 @@ fn decide(
         }
         *secret = None;
         node.take_if(|_| !is_flag(matches, node_id));
-    } else if has_secret_flag || node.is_some() {
+    } else if node.is_some() {
         *kubeconfig = None;
     }
     Ok(())
