@@ -31,8 +31,9 @@ const CONNECTIONS_MAX: usize = 128;
 const ACCEPT_DELAY: Duration = Duration::from_secs(1);
 /// Longer than the flight of a pod on the page.
 const LOOK_TIME: Duration = Duration::from_secs(3);
-/// Nothing from outside, nothing inline, and no way for a script to turn text into markup.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+/// Nothing from outside, nothing inline but one line of `index.html`, and no way for a script to turn text into markup.
+const POLICY: &str = "default-src 'none'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+    script-src 'self' 'sha256-s/41C6A27gMFBI6JmpCsks3h0J7idzQV/Gt9xnAoPNo='; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 const PLAIN: &str = "text/plain; charset=utf-8";
 

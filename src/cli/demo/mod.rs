@@ -290,6 +290,7 @@ impl Demo {
         let killed_at = self.kill_leader(lost_index, term, &mut report).await?;
         self.wait_for_replacements(lost_index, &pods_before, killed_at, &mut report)
             .await?;
+        page.let_viewers_look().await;
         self.restart_machine(lost_index, &mut report).await?;
         report.request_counts = visitors.map(Visitors::finish);
         report.nodes = self.node_summaries(lost_index).await?;

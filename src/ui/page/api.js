@@ -1,6 +1,7 @@
 // Requests to the command that serves this page.
 
-const RETRY_MS = 1000;
+const RETRY_MS = 500;
+const pause = () => new Promise((resolve) => setTimeout(resolve, RETRY_MS));
 
 /** The status is 0 if the command does not answer. @type {(route: string) => Promise<{status: number, text: string}>} */
 export async function ask(route) {
@@ -20,8 +21,9 @@ export async function logIn() {
   if (!location.hash) return;
   sessionStorage.secret = location.hash.slice(1);
   history.replaceState(null, "", "/");
-  const { status, text } = await ask("key");
-  if (status === 200) sessionStorage.secret = text;
+  let answer;
+  while (!(answer = await ask("key")).status) await pause();
+  if (answer.status === 200) sessionStorage.secret = answer.text;
 }
 
 /**
@@ -48,6 +50,6 @@ export async function follow(onOpen, onLine) {
       console.warn("the feed broke", error); // The page shows its age.
     }
     stop.abort();
-    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    await pause();
   }
 }

@@ -8,7 +8,7 @@ const ROWS_MAX = 50;
 const EVENTS_MAX = 1000;
 const CELLS_MAX = 12;
 /** Most pods start sooner, and would only make the list flicker. */
-const PATIENCE_MS = 4000;
+const PATIENCE_MS = 10_000;
 /** A run reports every few seconds. */
 const REPORT_AGE_MS_MAX = 30_000;
 

@@ -49,7 +49,7 @@ function card(machine, hasCells) {
       isUp && role && roleBadge(role)),
     state !== "unknown" && [
       h("p.place", {}, place(machine)),
-      h("div.meters", {}, meter("CPU", machine.cpu, isUp, (cores) => `${rough(cores)} cores`), meter("Memory", machine.memory, isUp, bytes)),
+      h("div.meters", {}, meter("CPU", machine.cpu, isUp, (cores) => cores.toFixed(2)), meter("Memory", machine.memory, isUp, bytes)),
     ],
     notice && isUp && h("div.countdown", { key: "notice" }, "Notice", h("b", {}, left > 0 ? `ends in ${duration(left)}` : "time is up"), bar(left / (notice.deadline - notice.since))),
     hasCells ? cells(pods) : tally(pods),
@@ -60,7 +60,7 @@ function card(machine, hasCells) {
 
 /** @param {Machine} machine */
 export const place = ({ zone, size, cpu, memory }) =>
-  [zone, size, cpu[1] && count(cpu[1], "core"), memory[1] && bytes(memory[1])].filter(Boolean).join(" · ");
+  [zone, size, cpu[1] && `${rough(cpu[1])} CPU`, memory[1] && bytes(memory[1])].filter(Boolean).join(" · ");
 
 /** @param {string} role */
 const roleBadge = (role) => (role === "leader" ? h("span.badge.leader", {}, "★ leader") : h("span.badge", {}, role));
@@ -70,5 +70,5 @@ function meter(label, [used, total], isUp, format) {
   const share = isUp ? used / total : NaN;
   const isKnown = Number.isFinite(share);
   return h(`div.meter${share > 0.9 ? ".full" : ""}`, { title: isKnown ? `${label}: ${format(used)} of ${format(total)}` : problemOf("usage") || "Not measured" },
-    h("span", {}, label), h("b", {}, isKnown ? `${whole(share * 100)}%` : "–"), bar(share));
+    h("span", {}, label), h("b", {}, isKnown ? format(used) : "–"), bar(share));
 }

@@ -9,7 +9,7 @@ const FLIGHTS_MAX = 60;
 
 /** By the new pod's UID. @type {Map<string, {from: string, time: number}>} */
 export const moves = new Map();
-/** By the old pod's UID. @type {Map<string, {pod: Pod, time: number, isReplaced?: boolean}>} */
+/** By the old pod's UID. @type {Map<string, {pod: Pod, time: number, point?: number[], isReplaced?: boolean}>} */
 const leavers = new Map();
 /** Each pod's node at the last drawing. @type {Map<string, string>} */
 let places = new Map();
@@ -17,31 +17,37 @@ let places = new Map();
 /** Whether its successor has taken the pod's cell away. @param {Pod} pod */
 export const hasLeft = (pod) => pod.state === "lost" && leavers.get(pod.uid)?.isReplaced;
 
+/** Where an element is on the page, if it is drawn. @param {string} id */
+function centre(id) {
+  const box = document.getElementById(id)?.getBoundingClientRect();
+  return box && [box.x + box.width / 2 + scrollX, box.y + box.height / 2 + scrollY];
+}
+
 /** Call this before the scene is drawn, and its result afterwards. @param {Scene} scene */
 export function planFlights({ machines, pods }) {
   const time = Date.now();
   for (const machine of machines) {
     for (const pod of machine.pods.filter((each) => each.family && !each.hasEnded)) {
       const isDrained = machine.state === "notice" || (machine.state === "cordoned" && pod.state === "stopping");
-      if (pod.state === "lost" || isDrained) leavers.set(pod.uid, { ...leavers.get(pod.uid), pod, time });
+      if (pod.state === "lost" || isDrained) leavers.set(pod.uid, { ...leavers.get(pod.uid), pod, time, point: centre(pod.uid) });
       else if (pod.state === "running") leavers.delete(pod.uid);
     }
   }
   for (const map of [moves, leavers]) for (const [uid, entry] of map) if (time - entry.time > MEMORY_MS) map.delete(uid);
 
   const families = Map.groupBy([...leavers.values()].reverse(), (leaver) => leaver.pod.family);
-  /** @type {[string, DOMRect][]} */
+  /** @type {[string, number[]][]} */
   const flights = [];
   for (const pod of places.size ? pods : []) {
     if (!pod.node || places.get(pod.uid)) continue;
     const leaver = families.get(pod.family)?.find((each) => !each.isReplaced && each.pod.node !== pod.node);
-    let origin = document.getElementById(pod.uid);
+    let origin = centre(pod.uid);
     if (leaver) {
       leaver.isReplaced = true;
       moves.set(pod.uid, { from: leaver.pod.node, time });
-      origin ??= document.getElementById(leaver.pod.uid) ?? document.getElementById(`node-${leaver.pod.node}`);
+      origin ??= leaver.point ?? centre(`node-${leaver.pod.node}`);
     }
-    if (origin && flights.length < FLIGHTS_MAX) flights.push([pod.uid, origin.getBoundingClientRect()]);
+    if (origin && flights.length < FLIGHTS_MAX) flights.push([pod.uid, origin]);
   }
   places = new Map(pods.map((pod) => [pod.uid, pod.node]));
   return () => {
@@ -50,11 +56,12 @@ export function planFlights({ machines, pods }) {
   };
 }
 
-/** @type {(uid: string, origin: DOMRect, delay: number) => void} */
+/** @type {(uid: string, origin: number[], delay: number) => void} */
 function fly(uid, origin, delay) {
-  const cell = document.getElementById(uid);
-  if (!cell) return;
-  const [[x0, y0], [x1, y1]] = [origin, cell.getBoundingClientRect()].map((box) => [box.x + box.width / 2 + scrollX, box.y + box.height / 2 + scrollY]);
+  const goal = centre(uid);
+  if (!goal) return;
+  const cell = byId(uid);
+  const [[x0, y0], [x1, y1]] = [origin, goal];
   const [dx, dy] = [x0 - x1, y0 - y1];
   const lift = Math.min(210, 50 + Math.abs(dx) / 3);
   const frames = Array.from({ length: 31 }, (_, step) => {

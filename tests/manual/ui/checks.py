@@ -59,7 +59,7 @@ def healthy(visit: Visit) -> None:
     origin = visit.open().split("#")[0]
     visit.counts(".pod.running", PODS)
     visit.sees("#node-n2", "tokyo-b")
-    expect(page.locator("#node-n2")).to_contain_text(re.compile(r"CPU\d+%Memory\d+%"))
+    expect(page.locator("#node-n2")).to_contain_text(re.compile(r"CPU[\d.]+Memory[\d.,]+ .iB"))
     visit.sees("#summary", "Everything is running", "1,232.00", "6.60 an hour", "s ago")
     visit.sees("#raft", "3 of 3 voters")
     visit.sees("#events", "Started")
@@ -72,6 +72,14 @@ def healthy(visit: Visit) -> None:
     assert all(url.startswith(origin) for url in asked), asked
     assert page.url == origin, "the key stays in the address bar"
     page.reload()
+    visit.counts(".pod.running", PODS)
+
+
+def dropped_requests(visit: Visit) -> None:
+    """Chromium drops them whenever `dev` or `demo` adds a network device."""
+    for path in ["pods.js", "api/key", "api/feed"]:
+        visit.page.route(f"**/{path}", lambda route: route.abort("connectionreset"), times=1)
+    visit.page.goto(visit.serve(), wait_until="commit")
     visit.counts(".pod.running", PODS)
 
 
@@ -361,6 +369,7 @@ CHECKS: list[Callable[[Visit], str | None]] = [
     key_and_origin,
     opened_link_works_once,
     few_rights,
+    dropped_requests,
     hidden_tab,
     healthy,
     waiting_pods,

@@ -1,4 +1,4 @@
-"""film.py PICTURE [ARGUMENT…]: runs `kagero demo`, and saves what its page shows as an animation, in real time."""
+"""film.py PICTURE [ARGUMENT…]: runs `kagero demo`, and saves what its page shows as an animation."""
 
 import base64
 import io
@@ -14,6 +14,8 @@ from playwright.sync_api import Page, sync_playwright
 
 # Seconds between frames. Few while no pod flies keep the file small.
 FLIGHT_STEP, QUIET_STEP = 0.06, 0.9
+# Quiet stretches play faster than they were.
+FRAME_MS_MAX = 400
 LAST_FRAME_MS = 3000
 Frames = list[tuple[float, str]]
 
@@ -34,15 +36,15 @@ def film(page: Page, arguments: list[str]) -> Frames:
     for line in demo.stderr:
         print(line, end="")
         if link := re.search(r"live at (\S+)", line):
-            page.goto(link[1])
+            page.goto(link[1], wait_until="commit")
             break
     else:
         sys.exit("the demo printed no link")
-    page.locator(".pod").first.wait_for()
-    session.send("Page.startScreencast", {"format": "png"})
-    broken_requests: list[str] = []
-    page.on("requestfailed", lambda request: broken_requests.append(request.url))
-    while not broken_requests and demo.poll() is None:
+    page.wait_for_function("() => document.title.startsWith('Everything is running')", timeout=120_000)
+    session.send("Page.startScreencast", {"format": "jpeg", "quality": 100})
+    failures: list[str] = []
+    page.on("requestfailed", lambda request: failures.append(request.failure))
+    while "net::ERR_CONNECTION_REFUSED" not in failures and demo.poll() is None:
         step = FLIGHT_STEP if page.locator("#trails path").count() else QUIET_STEP
         page.wait_for_timeout(100)
     session.send("Page.stopScreencast")
@@ -54,7 +56,7 @@ def film(page: Page, arguments: list[str]) -> Frames:
 
 def save(frames: Frames, path: str) -> None:
     first, *rest = (Image.open(io.BytesIO(base64.b64decode(data))).convert("RGB") for _, data in frames)
-    times = [round((after - before) * 1000) for (before, _), (after, _) in itertools.pairwise(frames)]
+    times = [min(FRAME_MS_MAX, round((end - start) * 1000)) for (start, _), (end, _) in itertools.pairwise(frames)]
     first.save(path, append_images=rest, duration=[*times, LAST_FRAME_MS], quality=85, method=4, minimize_size=True)
     print(f"wrote {path}: {len(frames)} frames, {os.path.getsize(path) // 1000} KB")
 
