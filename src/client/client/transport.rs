@@ -30,9 +30,9 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    pub(crate) fn of(profile: &Profile) -> anyhow::Result<Self> {
+    pub(crate) fn of(profile: &Profile, proxy: Proxy) -> anyhow::Result<Self> {
         let mut transport = Self {
-            proxy: Rc::new(Proxy::of(profile)?),
+            proxy: Rc::new(proxy),
             credentials: profile.credentials()?,
             skips_verification: profile.cluster.fields["insecure-skip-tls-verify"] == true,
         };
@@ -73,7 +73,13 @@ impl Network for Transport {
             return Ok(stream);
         };
         if !self.skips_verification {
-            return credentials.tls_client(address)?.handshake(stream).await;
+            let stream = credentials.tls_client(address)?.handshake(stream).await;
+            return stream.map_err(|error| match error.kind() {
+                io::ErrorKind::InvalidData => io::Error::other(format!(
+                    "{error}; check the kubeconfig's certificate-authority and tls-server-name"
+                )),
+                _ => error,
+            });
         }
         let name = ServerName::try_from(credentials.name_of(address).to_owned());
         let connector = unverifying_connector(credentials).map_err(io::Error::other)?;
