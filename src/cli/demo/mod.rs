@@ -277,6 +277,8 @@ impl Demo {
         );
         self.deploy(container, &mut report).await?;
         page.let_viewers_look().await;
+        // On a busy machine, another node may have been elected while the pods started.
+        let status = self.cluster.wait_until_ready(self.poll_deadline()).await?;
         let (leader, term) = (status.leader, status.term);
         let lost_index = self
             .cluster

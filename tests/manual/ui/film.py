@@ -13,9 +13,9 @@ from PIL import Image
 from playwright.sync_api import Page, sync_playwright
 
 # Seconds between frames. Few while no pod flies keep the file small.
-FLIGHT_STEP, QUIET_STEP = 0.06, 0.9
-# Quiet stretches play faster than they were.
-FRAME_MS_MAX = 400
+FLIGHT_STEP, QUIET_STEP = 0.11, 0.9
+# The film plays this much faster. Flights are slowed down as much, so that a small machine draws enough frames.
+SPEED = 2
 LAST_FRAME_MS = 3000
 Frames = list[tuple[float, str]]
 
@@ -41,6 +41,8 @@ def film(page: Page, arguments: list[str]) -> Frames:
     else:
         sys.exit("the demo printed no link")
     page.wait_for_function("() => document.title.startsWith('Everything is running')", timeout=120_000)
+    page.wait_for_function("() => !document.getAnimations().length")
+    session.send("Animation.setPlaybackRate", {"playbackRate": 1 / SPEED})
     session.send("Page.startScreencast", {"format": "jpeg", "quality": 100})
     failures: list[str] = []
     page.on("requestfailed", lambda request: failures.append(request.failure))
@@ -56,7 +58,7 @@ def film(page: Page, arguments: list[str]) -> Frames:
 
 def save(frames: Frames, path: str) -> None:
     first, *rest = (Image.open(io.BytesIO(base64.b64decode(data))).convert("RGB") for _, data in frames)
-    times = [min(FRAME_MS_MAX, round((end - start) * 1000)) for (start, _), (end, _) in itertools.pairwise(frames)]
+    times = [round((end - start) * 1000 / SPEED) for (start, _), (end, _) in itertools.pairwise(frames)]
     first.save(path, append_images=rest, duration=[*times, LAST_FRAME_MS], quality=85, method=4, minimize_size=True)
     print(f"wrote {path}: {len(frames)} frames, {os.path.getsize(path) // 1000} KB")
 
