@@ -277,6 +277,8 @@ impl Demo {
         );
         self.deploy(container, &mut report).await?;
         page.let_viewers_look().await;
+        // On a busy machine, another node may have been elected while the pods started.
+        let status = self.cluster.wait_until_ready(self.poll_deadline()).await?;
         let (leader, term) = (status.leader, status.term);
         let lost_index = self
             .cluster
@@ -290,6 +292,7 @@ impl Demo {
         let killed_at = self.kill_leader(lost_index, term, &mut report).await?;
         self.wait_for_replacements(lost_index, &pods_before, killed_at, &mut report)
             .await?;
+        page.let_viewers_look().await;
         self.restart_machine(lost_index, &mut report).await?;
         report.request_counts = visitors.map(Visitors::finish);
         report.nodes = self.node_summaries(lost_index).await?;
