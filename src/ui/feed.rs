@@ -11,6 +11,7 @@ use futures::stream::{self, FuturesUnordered, LocalBoxStream};
 use futures::{FutureExt, StreamExt};
 use kagero_client::client::ClientError;
 use kagero_client::status::items;
+use kagero_env::clock::{Clock, SystemClock};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 use url::form_urlencoded::byte_serialize;
@@ -28,7 +29,7 @@ const PULSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Rights rarely change, and each refusal may be a line in the audit log.
 const FORBIDDEN_INTERVAL: Duration = Duration::from_secs(30);
 /// A watch is then opened again, which also checks the user's rights again.
-const WATCH_TIME_MAX: Duration = Duration::from_secs(90);
+const WATCH_TIME_MAX: Duration = Duration::from_secs(30);
 /// The objects in one page of a list, as with kubectl.
 const PAGE_ITEMS_MAX: usize = 500;
 
@@ -72,8 +73,14 @@ impl Feed {
     /// A watch of a dead or cut-off member looks like that of a quiet cluster. A list tells them apart, since it needs a
     /// majority. Unlike the status, it is open to a user with one namespace.
     async fn check_pulse(self: Rc<Self>) {
-        let mut beat = 0_u64;
+        let clock = SystemClock::new();
+        let (mut beat, mut checked_at) = (0_u64, clock.wall_time());
         loop {
+            // Only the wall clock shows that a laptop has slept, which ends its connections in silence.
+            let previous = std::mem::replace(&mut checked_at, clock.wall_time());
+            if checked_at > previous + PULSE_TIMEOUT + PULSE_INTERVAL {
+                self.missed_pulses.update(|count| count + 1);
+            }
             let client = self.cluster.client().clone().with_timeout(PULSE_TIMEOUT);
             let namespace = self.cluster.only.as_deref().unwrap_or(client.namespace());
             let path = format!("/api/v1/namespaces/{namespace}/pods?limit=1");

@@ -21,6 +21,7 @@ interface Pod {
   workload: string;
   state: PodState;
   hasEnded: boolean;
+  isDeleted: boolean;
   reason: string;
   message: string;
   containers: string[];

@@ -100,7 +100,7 @@ impl Login {
 
     /// Sends a request with a valid session. After a 401, which says that nothing was done, sends it with a new one.
     pub(super) async fn send<T>(
-        &self,
+        self: &Rc<Self>,
         request: impl AsyncFn(&Session) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let mut session = self.latest();
@@ -108,7 +108,7 @@ impl Login {
             return request(&session).await;
         };
         if session.expiry.is_some_and(|expiry| expiry <= now()) {
-            session = self.renew(user, &session).await?;
+            session = self.renew(&session).await?;
         }
         let refusal = match request(&session).await {
             Err(error) if error.code() == Some(401) => error,
@@ -120,7 +120,7 @@ impl Login {
             .is_some_and(|time| time.elapsed() < RENEWAL_PAUSE);
         match user.method {
             Method::TokenFile(_) | Method::Plugin(_) if !is_pausing => {
-                let session = self.renew(user, &session).await?;
+                let session = self.renew(&session).await?;
                 let result = request(&session).await;
                 if matches!(&result, Err(error) if error.code() == Some(401)) {
                     self.renewed_in_vain_at.set(Some(Instant::now()));
@@ -134,11 +134,23 @@ impl Login {
         }
     }
 
+    /// Renews in a task of its own: a login in a browser must outlast the request that began it.
+    async fn renew(self: &Rc<Self>, old: &Rc<Session>) -> Result<Rc<Session>, ClientError> {
+        let (login, old) = (Rc::clone(self), Rc::clone(old));
+        let renewal = kagero_env::task::spawn(async move { login.replace(&old).await });
+        renewal
+            .await
+            .map_err(|error| unauthorized(error.to_string()))?
+    }
+
     /// Replaces the session `old`, unless another request has done so.
-    async fn renew(&self, user: &User, old: &Rc<Session>) -> Result<Rc<Session>, ClientError> {
+    async fn replace(&self, old: &Rc<Session>) -> Result<Rc<Session>, ClientError> {
         let mut failure = self.failure.lock().await;
         failure.take_if(|(time, _)| time.elapsed() >= RENEWAL_PAUSE);
-        if failure.is_none() && Rc::ptr_eq(old, &self.latest()) {
+        if let Some(user) = &self.user
+            && failure.is_none()
+            && Rc::ptr_eq(old, &self.latest())
+        {
             match Box::pin(user.log_in()).await {
                 Ok(session) => *self.session.borrow_mut() = Rc::new(session),
                 Err(error) => *failure = Some((Instant::now(), format!("{error:#}"))),

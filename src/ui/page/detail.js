@@ -10,6 +10,8 @@ import { describe, sign } from "./pods.js";
 const REFRESH_MS = 2000;
 /** Longer YAML is not coloured, to keep the page quick. */
 const COLOURED_LINES_MAX = 1000;
+/** As in lookup.rs. */
+const LOG_BYTES_MAX = 2_000_000;
 const dialog = /** @type {HTMLDialogElement} */ (byId("detail"));
 
 /** @type {{name: string, pod?: Pod, tab: string, container?: string}} */
@@ -30,24 +32,31 @@ dialog.onpointerdown = (/** @type {PointerEvent} */ event) => {
   if (event.target === dialog && event.offsetX < 0) dialog.close();
 };
 
-/** The text at a route, kept fresh. The last one stays when its pod is gone. @param {string} route */
-function textAt(route) {
-  if (fetched.route !== route) fetched = { route, due: 0, problem: "Loading…" };
+/** The text at a route, kept fresh. The last one stays when its pod is gone. @type {(route: string, isGone: boolean) => Child} */
+function textAt(route, isGone) {
+  if (fetched.route !== route) fetched = { route, due: 0, problem: isGone ? "" : "Loading…" };
   const entry = fetched;
   // New text would drop what the user has selected.
-  if (Date.now() >= entry.due && !(entry.text && String(getSelection()))) {
+  const isPaused = Boolean(entry.text && String(getSelection()));
+  if (Date.now() >= entry.due && !isPaused && !isGone) {
     entry.due = Infinity;
     ask(route).then(({ status, text }) => {
       if (status === 200) entry.text = text;
       if (status !== 403) entry.due = Date.now() + REFRESH_MS;
-      entry.problem = { 200: text ? "" : "The log is empty.", 403: hidden(text) }[status] ?? text;
+      entry.problem = { 200: remarkOn(text), 403: hidden(text) }[status] ?? text;
       redraw();
     });
   }
   const { text = "", problem } = entry;
   // eslint-disable-next-line no-control-regex -- a terminal's colours
   const content = subject.tab === "YAML" ? coloured(text) : text.replace(/\x1b\[[\d;]*m/g, "");
-  return [note(problem), h("pre.scroll", { key: route, tabindex: 0 }, content)];
+  return [note(problem), h("pre.scroll", { key: route, tabindex: 0 }, content), note(isPaused && "Paused while text is selected.")];
+}
+
+/** @param {string} log */
+function remarkOn(log) {
+  if (new Blob([log]).size >= LOG_BYTES_MAX) return "The newest lines are cut off, because lines are long. kubectl logs has them all.";
+  return log ? "" : "The log is empty.";
 }
 
 /** @param {string} yaml */
@@ -62,12 +71,14 @@ export function drawDetail({ machines, pods }) {
   const { name, pod, tab, container = "" } = subject;
   const current = pods.find((each) => each.uid === pod?.uid);
   const machine = pod ? undefined : machines.find((each) => each.name === name);
+  // A successor may have the same name.
+  const isGone = Boolean(pod && !current);
   const route = pod ? `pods/${pod.namespace}/${name}` : `nodes/${name}`;
   /** @type {Record<string, () => Child>} */
   const bodies = {
-    Logs: () => textAt(`${route}/log/${container}`),
-    "Previous logs": () => textAt(`${route}/previous-log/${container}`),
-    YAML: () => textAt(route),
+    Logs: () => textAt(`${route}/log/${container}`, isGone),
+    "Previous logs": () => textAt(`${route}/previous-log/${container}`, isGone),
+    YAML: () => textAt(route, isGone),
     Events: () => eventList(({ about }) => (pod ? about.uid === pod.uid : about.kind === "Node" && about.name === name)),
     Pods: () => h("ul.scroll", {}, machine?.pods.map((each) =>
       h("li.line", { key: each.uid }, sign(each.state), h("button.name", { "data-pod": each.uid }, `${each.namespace}/${each.name}`), h("small", {}, describe(each))))),

@@ -71,7 +71,7 @@ export function historyPanel() {
   const { series = [], shapes = [], start = 0, stepSeconds = 0 } = recording ?? {};
   const index = Math.round((cursor ?? 0) * (series[0]?.values.length - 1));
   const charts = series.map(({ name, title, unit, values }, number) => {
-    const value = cursor === undefined ? values.findLast((each) => each !== null) : values[index];
+    const value = cursor === undefined ? values.slice(-3).findLast((each) => each !== null) : values[index];
     const format = UNITS[unit] ?? rough;
     return h("figure", { key: name, "data-unit": unit, title: `${title}: at most ${format(Math.max(...values.map(Number)))}`, onpointermove: (event) => point(event.offsetX / event.target.clientWidth) },
       h("figcaption", {}, title), h("b", {}, typeof value === "number" ? format(value) : "–"), shapes[number],

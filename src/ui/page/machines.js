@@ -67,7 +67,7 @@ const roleBadge = (role) => (role === "leader" ? h("span.badge.leader", {}, "★
 
 /** @type {(label: string, amounts: [number, number], isUp: boolean, format: (amount: number) => string) => View} */
 function meter(label, [used, total], isUp, format) {
-  const share = isUp ? used / total : NaN;
+  const share = isUp && !problemOf("usage") ? used / total : NaN;
   const isKnown = Number.isFinite(share);
   return h(`div.meter${share > 0.9 ? ".full" : ""}`, { title: isKnown ? `${label}: ${format(used)} of ${format(total)}` : problemOf("usage") || "Not measured" },
     h("span", {}, label), h("b", {}, isKnown ? format(used) : "–"), bar(share));

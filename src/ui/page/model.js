@@ -114,6 +114,7 @@ function readPod(uid, { metadata, spec, status = {} }) {
     node: spec.nodeName ?? "",
     family: owner && owner.kind !== "DaemonSet" ? `${namespace}/${owner.kind}/${owner.name}` : "",
     workload: owner?.kind === "ReplicaSet" ? owner.name.replace(/-\w{6,10}$/, "") : (owner?.name ?? name).replace(/-\d+$/, ""),
+    isDeleted: Boolean(metadata.deletionTimestamp),
     hasEnded: ["Succeeded", "Failed"].includes(status.phase),
     reason: cause?.reason ?? "",
     message: cause?.message ?? "",

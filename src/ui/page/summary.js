@@ -18,7 +18,7 @@ export function contactBadge({ members }) {
 }
 
 export function oldBanner() {
-  const cause = Date.now() - contact.heard > OLD_MS / 2 ? "The command that serves this page has ended or stalls. “kagero ui” prints a new link." : `Cause: ${contact.problem || "no member with a leader answers"}.`;
+  const cause = Date.now() - contact.heard > OLD_MS / 2 ? "The command that serves this page has ended or stalls. Started again, it prints a new link." : `Cause: ${contact.problem || "no member with a leader answers"}.`;
   return isOld() && [h("b", {}, tables.pods.size + tables.nodes.size ? `This picture is ${age(contact.current)} old.` : "No picture yet."), h("span", { role: "alert" }, cause)];
 }
 
@@ -41,7 +41,7 @@ function headline(machines, pods) {
 
 /** @param {Scene} scene */
 export function summaryPanel({ machines, pods: all, status }) {
-  const pods = all.filter((pod) => !pod.hasEnded && pod.state !== "stopping" && !hasLeft(pod));
+  const pods = all.filter((pod) => !pod.hasEnded && !pod.isDeleted && !hasLeft(pod));
   const [title, tone] = headline(machines, pods);
   const source = tables.sources.get("pods");
   const lost = pods.filter((pod) => pod.state === "lost").length;
@@ -73,7 +73,7 @@ function figure(label, source, texts) {
 
 function cost() {
   const ledger = embedded(tables.documents.get("cost")?.data?.month);
-  if (!ledger?.sizes) return ["–", tables.sources.get("cost")?.code === 404 ? "no cloud machines" : "not known"];
+  if (!ledger?.sizes || problemOf("cost")) return ["–", tables.sources.get("cost")?.code === 404 ? "no cloud machines" : "not known"];
   const sum = (/** @type {(size: Json) => number} */ part) => Object.values(ledger.sizes).reduce((total, size) => total + part(size), 0);
   if (!sum((size) => size.price + size.cost)) return ["–", "no prices are set"];
   const budget = ledger.budget ? `of ${whole(ledger.budget)} · ` : "";
