@@ -16,6 +16,7 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use kagero_client::output::print_stderr;
@@ -30,6 +31,8 @@ pub(crate) const WORK_DIR: &str = "/kagero-batch";
 /// Relative to [`WORK_DIR`], because the path of a socket must be short.
 const SOCKET: &str = "socket";
 const RELAY_BYTES: usize = 64 << 10;
+/// The relay dies with the main process, and must pass the last report on before that.
+const FAREWELL_TIME: Duration = Duration::from_millis(500);
 
 /// The command line of a step, in the built-in image or else in the user's.
 pub(crate) fn command_line(step: &str, has_image: bool) -> Vec<String> {
@@ -84,14 +87,16 @@ fn run_step(step: &str) -> anyhow::Result<()> {
                 enter()?;
                 let listener = UnixListener::bind(SOCKET)?;
                 std::env::set_current_dir(home)?;
-                serve(&listener, &work.canonicalize()?).await
+                let outcome = serve(listener, &work.canonicalize()?).await;
+                tokio::time::sleep(FAREWELL_TIME).await;
+                outcome
             })
         }
         _ => bail!("this node's program has no step {step}: upgrade it"),
     }
 }
 
-async fn serve(listener: &UnixListener, work: &Path) -> anyhow::Result<()> {
+async fn serve(listener: UnixListener, work: &Path) -> anyhow::Result<()> {
     // When memory runs out, the kernel shall kill cases rather than applications.
     fs::write("/proc/self/oom_score_adj", "1000").context("raising oom_score_adj")?;
     let mut terminate = signal(SignalKind::terminate())?;

@@ -6,7 +6,6 @@ use std::io::Write;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::rc::Rc;
-use std::time::Duration;
 
 use anyhow::Context;
 use bytes::BytesMut;
@@ -19,7 +18,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::ReadHalf;
 use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::slot::{Shared, Slot};
 use super::{RELAY_BYTES, mounted};
@@ -28,8 +27,6 @@ use crate::protocol::{HEARTBEAT_INTERVAL, Order, Report, VERSION, decode, encode
 
 /// Slots wait when so many reports are not yet sent.
 const REPORTS_MAX: usize = 4;
-/// The relay dies with this process, and must pass the last report on before that.
-const FAREWELL_TIME: Duration = Duration::from_millis(500);
 const PACKED: &str = "bundle.tar.zst";
 const UNPACKED_MARK: &str = "unpacked";
 
@@ -64,7 +61,6 @@ pub async fn serve(mut stream: UnixStream, work: &Path, terminate: &mut Signal) 
                 unsent.0
             ));
         }
-        sleep(FAREWELL_TIME).await;
         ended
     };
     let sending = async move {
