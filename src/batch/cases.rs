@@ -20,32 +20,35 @@ const SEEDS_MAX: u64 = 10_000_000;
 pub enum Source {
     /// Patterns, or the files that a shell has made of them.
     Each(Vec<String>),
-    /// The first and the last seed.
-    Seeds(u64, u64),
+    /// The first and the last seed, and the digits to which zeros fill their names.
+    Seeds(u64, u64, usize),
 }
 
 pub fn parse_seeds(text: &str) -> Result<Source, String> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let width = if first.starts_with('0') {
+        first.len()
+    } else {
+        1
+    };
     let (Ok(first), Ok(last)) = (first.parse::<u64>(), last.parse::<u64>()) else {
         return Err("expected FIRST-LAST, such as 0-9999".to_owned());
     };
     match last.checked_sub(first) {
         None => Err(format!("the range is reversed: write {last}-{first}")),
         Some(SEEDS_MAX..) => Err(format!("a run has at most {SEEDS_MAX} seeds: split it")),
-        Some(_) => Ok(Source::Seeds(first, last)),
+        Some(_) => Ok(Source::Seeds(first, last, width)),
     }
 }
 
 #[derive(Debug)]
 pub enum Cases {
     /// The names are sorted, and relative to the deepest folder that holds all files.
-    Files {
-        folder: PathBuf,
-        names: Vec<String>,
-    },
+    Files { folder: PathBuf, names: Vec<String> },
     Seeds {
         first: u64,
         count: u32,
+        width: usize,
     },
 }
 
@@ -53,9 +56,13 @@ impl Cases {
     pub fn find(source: &Source, directory: &Path) -> anyhow::Result<Self> {
         let patterns = match *source {
             Source::Each(ref patterns) => patterns,
-            Source::Seeds(first, last) => {
+            Source::Seeds(first, last, width) => {
                 let count = last.saturating_sub(first).min(SEEDS_MAX) as u32 + 1;
-                return Ok(Self::Seeds { first, count });
+                return Ok(Self::Seeds {
+                    first,
+                    count,
+                    width,
+                });
             }
         };
         let mut paths = Vec::new();
@@ -89,7 +96,7 @@ impl Cases {
     pub fn name(&self, case: u32) -> String {
         match self {
             Self::Files { names, .. } => names[case as usize].clone(),
-            Self::Seeds { first, .. } => (first + u64::from(case)).to_string(),
+            Self::Seeds { first, width, .. } => format!("{:0width$}", first + u64::from(case)),
         }
     }
 
@@ -104,8 +111,9 @@ impl Cases {
     }
 
     pub fn input(&self, case: u32) -> anyhow::Result<Bytes> {
-        let Self::Files { folder, .. } = self else {
-            return Ok((self.name(case) + "\n").into());
+        let folder = match self {
+            Self::Files { folder, .. } => folder,
+            Self::Seeds { first, .. } => return Ok(format!("{}\n", first + u64::from(case)).into()),
         };
         let path = folder.join(self.name(case));
         let read = || {

@@ -178,10 +178,11 @@ impl CompareArgs {
                 summary.failed
             ));
         }
-        print(comparison.lines(self.minimize).join("\n") + "\n");
-        if a.failed + b.failed > 0 {
-            print("That leaves out the failed cases.\n");
-        }
+        let caveat = match (a.failed, b.failed) {
+            (0, 0) => String::new(),
+            (a, b) => format!(" But that leaves out the failed cases: {a} of A, {b} of B."),
+        };
+        print(comparison.lines(self.minimize).join("\n") + &caveat + "\n");
         Ok(())
     }
 }

@@ -98,12 +98,15 @@ pub fn read(
             .strip_prefix("\u{feff}".as_bytes())
             .unwrap_or(&line)
             .trim_ascii();
-        match serde_json::from_slice(text) {
-            Ok(record) => take(record).with_context(|| format!("{shown}:{number}"))?,
-            Err(_) if text.is_empty() || !line.ends_with(b"\n") => {}
-            Err(error) => bail!(
-                "{shown}:{number} is no result ({error}): delete the line, and --resume runs its case again"
-            ),
+        // Line ends of CR alone make one line of all records.
+        for record in serde_json::Deserializer::from_slice(text).into_iter() {
+            match record {
+                Ok(record) => take(record).with_context(|| format!("{shown}:{number}"))?,
+                Err(error) if error.is_eof() && !line.ends_with(b"\n") => break,
+                Err(error) => bail!(
+                    "{shown}:{number} is no result ({error}): mend the line, or delete it and --resume"
+                ),
+            }
         }
         line.clear();
     }
@@ -197,7 +200,10 @@ mod tests {
         let line = Record::default().line();
         let (whole, half) = (line.trim(), &line[..20]);
         assert_eq!(count(format!("\u{feff}{whole}\r\n\r\n{whole}")).unwrap(), 2);
-        assert_eq!(count(format!("{line}{half}")).unwrap(), 1);
+        assert_eq!(count(format!("{whole}\r{whole}\r")).unwrap(), 2);
+        for length in 0..whole.len() {
+            assert_eq!(count(format!("{line}{}", &whole[..length])).unwrap(), 1);
+        }
         let error = count(format!("{line}{half}\n{line}"))
             .unwrap_err()
             .to_string();

@@ -81,11 +81,14 @@ pub async fn execute(prepared: Prepared, arguments: &RunArgs) -> anyhow::Result<
     };
     run.print_summary(began.elapsed());
     let (folder, failed) = (run.prepared.folder.display(), run.summary.borrow().failed);
-    outcome.map_err(|error| {
-        anyhow!(
-            "{error:#}\nThe results so far are kept. To go on: kagero batch run --resume {folder}"
+    let advice = if failed > 0 && failed == run.summary.borrow().done {
+        format!(
+            "Mend the command, or add missing files with --send. Then remove {folder}, and start again."
         )
-    })?;
+    } else {
+        format!("The results so far are kept. To go on: kagero batch run --resume {folder}")
+    };
+    outcome.map_err(|error| anyhow!("{error:#}\n{advice}"))?;
     ensure!(
         failed == 0,
         "{failed} of the cases failed; results.jsonl and err/ in {folder} say why. To run them again: kagero batch run --resume {folder} --failed"
@@ -241,7 +244,14 @@ impl Run {
                 if let Some(obstacle) = pods.obstacle().filter(|_| !self.has_had_runner.get()) {
                     bail!("no runner can work: {obstacle}");
                 }
-                self.screen.note(&format!("waiting for runners: {reason}"));
+                let is_too_large = self.working.get() == 0 && reason.contains("Insufficient cpu");
+                let hint = if is_too_large {
+                    " Unless a pool grows or another run ends, try fewer --slots and --runners."
+                } else {
+                    ""
+                };
+                self.screen
+                    .note(&format!("waiting for runners: {reason}{hint}"));
                 reason.clone_into(&mut shown_reason);
             }
             let minutes = WITHOUT_RUNNER_MAX.as_secs() / 60;
@@ -277,17 +287,15 @@ impl Run {
         if all <= FAILURES_SHOWN_MAX {
             self.screen
                 .note(&format!("case {} failed on {node}: {error}", record.case));
-            if let Some(line) = String::from_utf8_lossy(&outcome.stderr)
-                .trim_end()
-                .lines()
-                .last()
-            {
+            let stderr = String::from_utf8_lossy(&outcome.stderr);
+            let last_lines: Vec<_> = stderr.trim_end().lines().rev().take(2).collect();
+            for line in last_lines.iter().rev() {
                 self.screen.note(&format!("  {line:.300}"));
             }
         }
         ensure!(
             in_trial < TRIAL_CASES || self.has_succeeded_before || self.cases_left() == 0,
-            "the first {TRIAL_CASES} cases all failed; mend the command, and start a new run"
+            "the first {TRIAL_CASES} cases all failed"
         );
         Ok(())
     }

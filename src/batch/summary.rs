@@ -10,6 +10,8 @@ pub struct Summary {
     pub done: u32,
     pub failed: u32,
     scored: u32,
+    /// The testers of contests give a wrong answer the score 0.
+    zeros: u32,
     score_sum: f64,
     /// Not finite once a score is zero or less.
     log_sum: f64,
@@ -24,6 +26,7 @@ impl Summary {
         self.seconds += record.seconds;
         if let Some(score) = record.score() {
             self.scored += 1;
+            self.zeros += u32::from(score == 0.0);
             self.score_sum += score;
             self.log_sum += score.log10();
         }
@@ -52,6 +55,7 @@ impl Summary {
         json!({
             "done": self.done,
             "failed": self.failed,
+            "zeros": self.zeros,
             "mean": self.mean(),
             "meanLog10": self.mean_log10(),
             "slowest": self.slowest.as_ref().map(|one| json!({"case": one.case, "seconds": one.seconds})),
@@ -62,6 +66,7 @@ impl Summary {
     pub fn figures(&self) -> impl Iterator<Item = String> {
         let slowest = self.slowest.as_ref();
         [
+            (self.zeros > 0).then(|| format!("{} scored 0", self.zeros)),
             self.mean().map(|mean| format!("mean {}", rounded(mean, 7))),
             self.mean_log10()
                 .map(|mean| format!("mean log10 {mean:.5}")),

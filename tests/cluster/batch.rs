@@ -149,14 +149,14 @@ fn each_case_gets_one_result(runtime: &str) {
         );
     }
     fs::write(project.folder.path().join("trial"), "of a local run").unwrap();
-    project.write("seeds/4", "8\n");
-    project.write("logs/4", "of a local run");
+    project.write("seeds/004", "8\n");
+    project.write("logs/004", "of a local run");
     project.expect(
-        "run --seeds 4 --out b -- './solve - <seeds/{} | tee trial >logs/{} && cat trial logs/{}'",
+        "run --seeds 004 --out b -- './solve - <seeds/{} | tee trial >logs/{} && cat trial logs/{}'",
         0,
         "mean 8,",
     );
-    assert_eq!(project.read("b/out/4"), "shared\nshared\n");
+    assert_eq!(project.read("b/out/004"), "shared\nshared\n");
     until("the runners are gone", STEP_TIMEOUT, || {
         let left = dev.get(&["pods,jobs"]);
         items(&left)
@@ -179,7 +179,7 @@ fn each_case_gets_one_result_in_docker() {
 
 #[test]
 fn runs_of_plain_processes_are_resumed_and_compared() {
-    let dev = Dev::start(1, "process");
+    let dev = Dev::start(3, "process");
     let project = Project::new(dev.kubeconfig());
     project.expect(
         "run --seeds 1-9 --max-cost 5 --out a -- ./solve",

@@ -85,6 +85,11 @@ impl<'a> Contents<'a> {
             self.command[0] = self.add_installed(&local)?;
         }
         let program = self.command[0].clone();
+        ensure!(
+            local.exists() || !program.contains('='),
+            "to set a variable, quote the whole command: '{}'",
+            self.command.join(" ")
+        );
         let is_found = self.add_program(&program)?;
         ensure!(
             is_found,

@@ -25,7 +25,7 @@ pub struct Screen {
 
 impl Screen {
     pub fn new(total: u32) -> Self {
-        let style = ProgressStyle::with_template("{bar:16.cyan} {wide_msg}")
+        let style = ProgressStyle::with_template("{bar:12.cyan} {wide_msg}")
             .expect("the template is valid");
         Self {
             bar: ProgressBar::new(total.into()).with_style(style.progress_chars("━╸╌")),

@@ -26,7 +26,7 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// `free_millis` has the CPU that is not requested, for each machine.
+    /// `free_millis` has the CPU that is not requested, for each node.
     fn fit(free_millis: &[u64], settings: &Settings, cases: usize) -> Self {
         let cpus = || {
             free_millis
@@ -43,9 +43,21 @@ impl Shape {
             .map_or(common, |slots| slots.get().into())
             .min(cases.max(1));
         let fitting: usize = cpus().map(|count| count / slots).sum();
+        let mut fractions: Vec<_> = free_millis
+            .iter()
+            .copied()
+            .filter(|free| *free > 0)
+            .collect();
+        fractions.sort_unstable_by_key(|free| std::cmp::Reverse(*free));
+        // Without a whole CPU on any node, as in `kagero dev`, the nodes with the largest fractions get a runner each.
+        let default = match fitting {
+            0 => (fractions.iter().sum::<u64>() + SHARED_MILLIS) as usize / 1_000 / slots,
+            _ => fitting,
+        };
         let runners = settings
             .runners
-            .map_or(fitting, |runners| runners.get().into());
+            .map_or(default.max(1), |runners| runners.get().into());
+        let fraction = fractions.get(runners - 1).copied().filter(|_| slots == 1);
         let shares = free_millis
             .iter()
             .zip(cpus())
@@ -56,7 +68,11 @@ impl Shape {
                 .min(cases.div_ceil(slots))
                 .clamp(1, RUNNERS_MAX.into()),
             slots,
-            cpu_millis: shares.min().unwrap_or(whole - SHARED_MILLIS).min(whole),
+            cpu_millis: shares
+                .min()
+                .or(fraction)
+                .unwrap_or(whole - SHARED_MILLIS)
+                .min(whole),
         }
     }
 
@@ -150,21 +166,11 @@ fn free_millis(nodes: &[&Value], pods: &[Value]) -> Vec<u64> {
         *requested.entry(text(&spec["nodeName"])).or_default() +=
             first.chain([spec]).map(request).fold(together, u64::max);
     }
-    // The nodes of `kagero dev` all offer the CPUs of one machine.
-    let mut machines = BTreeMap::<&str, u64>::new();
-    for node in nodes {
-        let (name, boot) = (
-            text(&node["metadata"]["name"]),
-            text(&node["status"]["nodeInfo"]["bootID"]),
-        );
-        let free = millis(&node["status"]["allocatable"])
-            .saturating_sub(*requested.get(name).unwrap_or(&0));
-        let most = machines
-            .entry(if boot.is_empty() { name } else { boot })
-            .or_default();
-        *most = free.max(*most);
-    }
-    machines.into_values().collect()
+    let free = |node: &&Value| {
+        let taken = requested.get(text(&node["metadata"]["name"]));
+        millis(&node["status"]["allocatable"]).saturating_sub(*taken.unwrap_or(&0))
+    };
+    nodes.iter().map(free).collect()
 }
 
 #[cfg(test)]
@@ -189,6 +195,9 @@ mod tests {
         assert_eq!(fit(&[1500, 3800], 0, 0, 999), (5, 1, 950));
         assert_eq!(fit(&[2000, 2000], 100, 0, 5), (3, 2, 2000));
         assert_eq!(fit(&[2000], 100, 16, 9999), (100, 16, 15_700));
+        assert_eq!(fit(&[668, 668, 500], 0, 0, 999), (2, 1, 668));
+        assert_eq!(fit(&[400], 0, 0, 999), (1, 1, 400));
+        assert_eq!(fit(&[400], 9, 0, 999), (9, 1, 700));
         assert_eq!(fit(&[], 0, 0, 999), (1, 1, 700));
     }
 }

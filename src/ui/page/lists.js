@@ -43,7 +43,7 @@ export function batchPanel() {
       ["mean score", run.mean, precise],
       ["left", run.secondsLeft, (seconds) => duration(seconds * 1000)],
       ["cost", run.cost, money],
-      ["runners", run.runners, whole],
+      [run.runners === 1 ? "runner" : "runners", run.runners, whole],
     ];
     const hasCounts = [run.done, run.total].every(Number.isFinite);
     const reported = Date.parse(updated ?? "");
