@@ -273,7 +273,6 @@ impl MachineKeeper {
             || since_last_write >= LEDGER_WRITE_INTERVAL
         {
             writes.push(ledger.write_request(&leading.cache));
-            writes.extend(leading.fleet.remember_pools(options));
             leading.ledger_written_at = now;
             leading.running_count_at_last_write = running;
         }
@@ -287,6 +286,10 @@ impl MachineKeeper {
         let orders = leading
             .fleet
             .reconcile(options, snapshot, ledger.cost(), entropy);
+        // With the ledger, and with each order: a stop may take away the last Node that shows what its pool offers.
+        if leading.ledger_written_at == now || !orders.machines.is_empty() {
+            writes.extend(leading.fleet.remember_pools(options));
+        }
         leading.pending_count_at_last_poll = leading.pending.count();
         writes.extend(orders.writes);
         for order in &orders.machines {
