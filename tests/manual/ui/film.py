@@ -49,6 +49,7 @@ def film(page: Page, arguments: list[str]) -> Frames:
     while "net::ERR_CONNECTION_REFUSED" not in failures and demo.poll() is None:
         step = FLIGHT_STEP if page.locator("#trails path").count() else QUIET_STEP
         page.wait_for_timeout(100)
+    session.remove_listener("Page.screencastFrame", on_frame)
     session.send("Page.stopScreencast")
     print(demo.stderr.read(), end="")
     if demo.wait() != 0:
