@@ -72,18 +72,17 @@ async fn assert_every_verb_works(
         200
     );
     assert_eq!(watch.event().await, event("DELETED", &name));
-    post(api, &uri, &without_server_metadata(&object)).await;
+    // Another name, because Kubernetes answers the deletion of Endpoints without a Service by deleting that name again.
+    // An IP address stays one.
+    let (name, object_uri) = (name + "0", object_uri + "0");
+    object["metadata"] = json!({"name": name});
+    let created = post(api, &uri, &object).await;
+    assert_eq!(created.code, 201, "{}", created.text());
     assert_eq!(
         send(api, TestRequest::delete().uri(&object_uri)).await.code,
         200
     );
     get(api, &object_uri).await.assert_fails(404, "NotFound");
-}
-
-fn without_server_metadata(object: &Value) -> Value {
-    let mut object = object.clone();
-    object["metadata"] = json!({"name": object["metadata"]["name"]});
-    object
 }
 
 /// Conformance: `endpointslice-api`, `endpoints-lifecycle`.

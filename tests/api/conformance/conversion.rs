@@ -3,6 +3,7 @@
 use kagero_test_support::client::{Api, WatchStream, event, get, names, patch, post, start};
 use serde_json::{Value, json};
 
+use super::controllers::until;
 use super::{MERGE_PATCH, assert_created};
 use crate::fixtures::custom::DEFINITIONS;
 use crate::fixtures::hooks::WebhookServer;
@@ -213,6 +214,13 @@ async fn lists_and_watches_select_by_the_selectable_fields_of_each_version() {
     );
     let mut watches = Vec::new();
     for selector_uri in [&v1_selector_uri, &v2_selector_uri] {
+        // Kubernetes refuses watches with 429 until its cache of a new kind is ready.
+        let trial = format!("{selector_uri}&watch=true&timeoutSeconds=1");
+        until(
+            async || json!(get(&api, &trial).await.code),
+            |code| code == 200,
+        )
+        .await;
         watches.push(WatchStream::open(&api, &format!("{selector_uri}&watch=true")).await);
     }
     for (name, host_port) in [("a", "x:80"), ("b", "y:80")] {
