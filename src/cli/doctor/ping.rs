@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery, Timeout};
-use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto};
+use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, ipproto};
 use tokio::time::Instant;
 
 /// The size of a packet that every network carries (RFC 791).
@@ -21,7 +21,7 @@ const WAIT_MIN: Duration = Duration::from_millis(60);
 
 pub(super) struct Pinger {
     socket: OwnedFd,
-    is_ipv4: bool,
+    ip: IpAddr,
     wait: Duration,
 }
 
@@ -49,7 +49,7 @@ impl Pinger {
         rustix::net::connect(&socket, &SocketAddr::new(ip, 0))?;
         let mut pinger = Self {
             socket,
-            is_ipv4: ip.is_ipv4(),
+            ip,
             wait: WAIT_MAX,
         };
         let started_at = Instant::now();
@@ -81,7 +81,7 @@ impl Pinger {
     /// An echo request (RFC 792, RFC 4443). All but its first four bytes are zero, so the checksum is a constant. In
     /// IPv6 the kernel computes it.
     fn request(&self, bytes: usize) -> Vec<u8> {
-        let (mut request, header_bytes) = if self.is_ipv4 {
+        let (mut request, header_bytes) = if self.ip.is_ipv4() {
             (vec![8, 0, !8, !0], 20)
         } else {
             (vec![128], 40)
@@ -90,16 +90,20 @@ impl Pinger {
         request
     }
 
-    /// Waits for an echo reply of the request's size. The socket gets all ICMP packets from the other machine.
+    /// Waits for an echo reply of the request's size. The socket gets all ICMP packets from the other machine, and
+    /// those of any machine that came before it was connected.
     fn exchange(&self, request: &[u8]) -> Result<(), Errno> {
         // Only in IPv4 does a raw socket deliver the IP header.
-        let (start, reply_type) = if self.is_ipv4 { (20, 0) } else { (0, 129) };
+        let (start, reply_type) = if self.ip.is_ipv4() { (20, 0) } else { (0, 129) };
         let mut reply = vec![0; start + request.len()];
         rustix::io::write(&self.socket, request)?;
         let sent_at = Instant::now();
         loop {
-            let bytes = rustix::io::read(&self.socket, &mut reply[..])?;
-            if bytes == reply.len() && reply[start] == reply_type {
+            let (bytes, _, sender) =
+                rustix::net::recvfrom(&self.socket, &mut reply[..], RecvFlags::empty())?;
+            let sender = sender.map(SocketAddr::try_from).transpose()?;
+            let is_from_peer = sender.is_some_and(|sender| sender.ip() == self.ip);
+            if is_from_peer && bytes == reply.len() && reply[start] == reply_type {
                 return Ok(());
             }
             if sent_at.elapsed() > self.wait {
