@@ -17,6 +17,7 @@ pub mod follow;
 pub mod history;
 pub mod ingress;
 pub mod leader;
+pub mod mailbox;
 mod mailbox_window;
 pub mod membership;
 pub mod metrics;

@@ -7,7 +7,7 @@ use futures::FutureExt;
 ///
 /// Use this instead of `ctx.spawn` if `work` sends the actor a message whose handler starts more work. actix keeps
 /// polling an actor for as long as the actor spawns new futures. So if each future ends quickly, no other task runs on
-/// the thread until the last future has ended, and Raft misses its heartbeats.
+/// the thread until the last future has ended.
 pub(super) fn spawn_task<A: Actor<Context = Context<A>>>(
     ctx: &mut Context<A>,
     work: impl Future<Output = ()> + 'static,

@@ -31,7 +31,6 @@ use std::ffi::OsString;
 use std::future::Future;
 use std::io::IsTerminal;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
@@ -247,11 +246,6 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// How long a thread of Tokio's blocking pool may be idle before it ends. When a thread ends, the allocator frees the
-/// memory that it kept for the thread. With Tokio's default of 10 s, the extra threads from a load peak would never
-/// end, because the node's periodic checks use each idle thread in turn.
-const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(250);
-
 /// Runs a command inside an actix system. Prints the error if the command fails.
 ///
 /// The command is spawned as a separate task, which is polled only when it can make progress. A future that is passed
@@ -266,13 +260,7 @@ fn run_boxed(command: LocalBoxFuture<'static, anyhow::Result<()>>) -> ExitCode {
         join_result.unwrap_or_else(|join_error| std::panic::resume_unwind(join_error.into_panic()))
     };
     let system = actix_rt::System::with_tokio_rt(|| {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime
-            .enable_all()
-            .thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE);
-        runtime
-            .build()
-            .expect("creating the tokio runtime should succeed")
+        kagero_env::lanes::runtime().expect("creating the tokio runtime should succeed")
     });
     timers::align(); // long timers then fire together, so the process wakes up less often
     exit_code(system.block_on(command))

@@ -15,7 +15,7 @@ use clap::Args;
 use kagero_actors::leader::manifests::Manifest;
 use kagero_actors::raft::state_quota::{QUOTA_BYTES_MIN, default_quota};
 use kagero_client::addresses::ip;
-use kagero_env::allocator::release_memory_loop;
+use kagero_env::lanes::Threads;
 use kagero_env::objects::Objects;
 use kagero_env::runtime::RuntimeOptions;
 use kagero_env::worker_threads;
@@ -362,11 +362,15 @@ impl RunArgs {
         let mut stop_signals = signals::StopSignals::listen()?;
         let runtime = Rc::clone(&env.runtime);
         let disk = state_folder.as_ref().map(|folder| folder.sealed(&env));
-        let mut node = node::start_with_ui_support(env, options, disk).await?;
+        let setup = node::Setup {
+            lanes: Box::new(Threads::from_here()),
+            disk,
+            keeps_history: true,
+        };
+        let mut node = node::start_with(env, options, setup).await?;
         if let Some(renewer) = certificate_renewer {
             renewer.spawn_renewal(node.find_replicas.clone());
         }
-        kagero_env::task::spawn(release_memory_loop());
         info!(peer = %node.peer_address, api = %node.api_address, "listening");
         notify_systemd(&[NotifyState::Ready]);
         let mut exit_reason = node.exit_reason.clone();

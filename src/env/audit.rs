@@ -1,13 +1,11 @@
 //! [`AuditLog`]: writes audit records as lines of JSON. A separate thread writes them, because the log's reader may be
 //! slow and the node must not block. If the queue is full, lines are dropped, and the next line reports how many.
 
-use std::cell::Cell;
 use std::fmt;
 use std::io::Write;
-use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -40,9 +38,9 @@ pub struct AuditLog {
     /// The bytes of the queued lines.
     queued_bytes: Arc<AtomicUsize>,
     /// The number of lines that were dropped since the last line that was queued.
-    dropped_lines: Rc<Cell<u64>>,
+    dropped_lines: Arc<AtomicU64>,
     /// The start of the current rate-limiting period, and the number of unauthenticated requests in it.
-    anonymous_period: Rc<Cell<(Duration, u64)>>,
+    anonymous_period: Arc<Mutex<(Duration, u64)>>,
 }
 
 impl AuditLog {
@@ -68,22 +66,26 @@ impl AuditLog {
             level,
             queue,
             queued_bytes,
-            dropped_lines: Rc::default(),
-            anonymous_period: Rc::default(),
+            dropped_lines: Arc::default(),
+            anonymous_period: Arc::default(),
         }
     }
 
     /// Like [`Self::write`], for an unauthenticated client. These lines are rate-limited; the first line of the next
     /// period reports the number of dropped lines as `strangersLeftOut`.
     pub fn write_anonymous(&self, mut line: Value, now: Duration) {
-        let (mut period_start, mut count) = self.anonymous_period.get();
+        let mut period = self
+            .anonymous_period
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let (mut period_start, mut count) = *period;
         if now.saturating_sub(period_start) >= ANONYMOUS_PERIOD {
             if count > ANONYMOUS_LINES_MAX {
                 line["strangersLeftOut"] = json!(count - ANONYMOUS_LINES_MAX);
             }
             (period_start, count) = (now, 0);
         }
-        self.anonymous_period.set((period_start, count + 1));
+        *period = (period_start, count + 1);
         if count < ANONYMOUS_LINES_MAX {
             self.write(line);
         }
@@ -91,7 +93,7 @@ impl AuditLog {
 
     /// Queues a line, which must be a JSON object. If earlier lines were dropped, adds their number as `missingBefore`.
     pub fn write(&self, mut line: Value) {
-        let dropped_lines = self.dropped_lines.get();
+        let dropped_lines = self.dropped_lines.swap(0, Ordering::Relaxed);
         if dropped_lines > 0 {
             line["missingBefore"] = json!(dropped_lines);
         }
@@ -103,9 +105,9 @@ impl AuditLog {
         let is_queued = fits_in_queue && self.queue.try_send(line).is_ok();
         if !is_queued {
             self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.dropped_lines
+                .fetch_add(dropped_lines + 1, Ordering::Relaxed);
         }
-        self.dropped_lines
-            .set(if is_queued { 0 } else { dropped_lines + 1 });
     }
 }
 

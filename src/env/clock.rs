@@ -2,7 +2,10 @@
 //!
 //! For timers use `tokio::time`, which works in production and in the simulator.
 
+use std::rc::Rc;
 use std::time::Duration;
+
+use crate::lanes::Portable;
 
 /// Reads the time. In tests, a clock may drift or stand still.
 pub trait Clock {
@@ -13,10 +16,15 @@ pub trait Clock {
     /// Monotonic time since the machine's boot, including time in suspend. Unlike [`Self::now`], this time has the same
     /// origin in all processes on the machine.
     fn since_boot(&self) -> Duration;
+
+    /// This clock for another thread; `None` if it works on one thread only.
+    fn portable(&self) -> Option<Portable<dyn Clock>> {
+        None
+    }
 }
 
 /// The machine's clocks.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SystemClock {
     origin: tokio::time::Instant,
     /// The time since boot when `origin` was taken.
@@ -56,6 +64,11 @@ impl Clock for SystemClock {
     /// from that clock, and the larger value is returned.
     fn since_boot(&self) -> Duration {
         read_uptime().max(self.uptime_at_origin + self.now())
+    }
+
+    fn portable(&self) -> Option<Portable<dyn Clock>> {
+        let clock = self.clone();
+        Some(Box::new(move || Rc::new(clock)))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Random numbers. Each node has one generator. In production, the operating system provides its seed. In the
+//! Random numbers. Each thread of a node has one generator. In production, the operating system provides its seed. In the
 //! simulator, the seed is derived from the seed of the simulation run.
 
 use std::cell::RefCell;
@@ -32,6 +32,12 @@ impl Entropy {
     /// A new, independent generator, seeded from this one.
     pub fn fork(&self) -> StdRng {
         StdRng::from_rng(&mut *self.0.borrow_mut())
+    }
+}
+
+impl From<StdRng> for Entropy {
+    fn from(generator: StdRng) -> Self {
+        Self(Rc::new(RefCell::new(generator)))
     }
 }
 

@@ -1,5 +1,4 @@
-//! Measures the lag of a node's event loop: how long a ready task waits before it runs. All actors of a node share one
-//! thread, so a long computation on that thread delays everything else, including Raft's heartbeats.
+//! Measures the lag of an event loop: how long a ready task waits before it runs. A node measures that of Raft's lane.
 //!
 //! A task repeatedly sleeps for [`INTERVAL`], and records how late it wakes. To find the cause of a delay, use a
 //! profiler (`perf record -g -p PID`).
@@ -24,7 +23,7 @@ const BUCKETS: [f64; 11] = [0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 
 pub(super) fn measure(registry: &Registry) -> Result<(), prometheus::Error> {
     let options = HistogramOpts::new(
         "kagero_event_loop_lag_seconds",
-        "How long a task of this node waited for its turn, measured every 500 ms; above 0.1 s elections may begin",
+        "How long a task on Raft's thread waited for its turn, measured every 500 ms; above 0.1 s elections may begin",
     );
     let lag = Histogram::with_opts(options.buckets(BUCKETS.to_vec()))?;
     registry.register(Box::new(lag.clone()))?;

@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
 use super::clock::Clock;
-use super::own_thread::run_on_own_thread;
+use super::worker_threads::catch_panic_async;
 
 /// After this time the keys are fetched again, because the issuer may have revoked a key.
 const KEYS_TTL: Duration = Duration::from_secs(3_600);
@@ -80,7 +80,7 @@ impl Issuer {
         let mut client = Client::builder()
             .https_only(true)
             .http1_only()
-            // A connection ends with the thread of its fetch.
+            // Fetches are rare.
             .pool_max_idle_per_host(0)
             .timeout(RESPONSE_TIMEOUT)
             .redirect(Policy::none());
@@ -88,15 +88,26 @@ impl Issuer {
             let certificates = Certificate::from_pem_bundle(authorities);
             client = client.tls_certs_only(certificates.map_err(|error| error.to_string())?);
         }
-        Ok(Self {
-            server: Server {
-                url: url.to_owned(),
-                client: client.build().map_err(|error| error.to_string())?,
-            },
+        let server = Server {
+            url: url.to_owned(),
+            client: client.build().map_err(|error| error.to_string())?,
+        };
+        Ok(Self::of(server, clock))
+    }
+
+    fn of(server: Server, clock: Rc<dyn Clock>) -> Self {
+        Self {
+            server,
             clock,
             cache: RefCell::default(),
             fetch_task: Mutex::new(None),
-        })
+        }
+    }
+
+    /// Makes a client of the same issuer on another lane, from that lane's clock.
+    pub fn portable(&self) -> impl FnOnce(Rc<dyn Clock>) -> Self + Send + use<> {
+        let server = self.server.clone();
+        |clock| Self::of(server, clock)
     }
 
     /// Verifies that the issuer has signed a token, and returns the token's JWT claims.
@@ -126,7 +137,7 @@ impl Issuer {
         {
             self.cache.borrow_mut().attempted_at = Some(now);
             let server = self.server.clone();
-            let fetch = run_on_own_thread("login-keys", server.fetch_keys());
+            let fetch = catch_panic_async(server.fetch_keys());
             *fetch_task = Some(tokio::spawn(async {
                 fetch.await.map_err(|error| error.to_string())?
             }));

@@ -19,6 +19,7 @@ pub mod fair_semaphore;
 pub mod frames;
 pub mod gateway_listener;
 pub mod issuer;
+pub mod lanes;
 pub mod local_client;
 pub mod machine;
 pub mod memory_shortage;

@@ -11,6 +11,8 @@ use async_trait::async_trait;
 use kagero_trust::{ClusterSecret, WorkerCertificate};
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::lanes::Portable;
+
 /// A connected byte stream.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + 'static {}
 
@@ -34,6 +36,20 @@ pub enum PeerRole {
     Worker(Rc<WorkerCertificate>),
     /// A peer without a valid certificate. It may be a node that wants to exchange its join token for a certificate.
     Unauthenticated,
+}
+
+impl PeerRole {
+    /// Makes this role again on another lane.
+    pub fn portable(&self) -> Box<dyn FnOnce() -> Self + Send> {
+        match self {
+            Self::Member => Box::new(|| Self::Member),
+            Self::Unauthenticated => Box::new(|| Self::Unauthenticated),
+            Self::Worker(certificate) => {
+                let certificate = WorkerCertificate::clone(certificate);
+                Box::new(|| Self::Worker(Rc::new(certificate)))
+            }
+        }
+    }
 }
 
 /// The other end of an accepted connection.
@@ -109,6 +125,11 @@ pub trait Network {
     /// this node serves itself and does not forward.
     fn with_client_handshake(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
         listener
+    }
+
+    /// This network for another thread; `None` if it works on one thread only.
+    fn portable(&self) -> Option<Portable<dyn Network>> {
+        None
     }
 }
 

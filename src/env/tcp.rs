@@ -10,6 +10,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::rc::Rc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -20,6 +21,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::lanes::Portable;
 use super::network::{BoxStream, Listener, Network, Remote};
 
 /// The maximum number of connections that wait to be accepted. It is large, because the watchers of 5,000 nodes may
@@ -80,6 +82,10 @@ impl Network for Tcp {
         let addresses =
             limit_lookups(lookup_queue(address), move || name.to_socket_addrs()).await?;
         connect_to_first(address, addresses).await
+    }
+
+    fn portable(&self) -> Option<Portable<dyn Network>> {
+        Some(Box::new(|| Rc::new(Self)))
     }
 }
 

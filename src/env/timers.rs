@@ -19,7 +19,17 @@ thread_local! {
 
 /// Aligns the timers that this thread sets from now on.
 pub fn align() {
-    ORIGIN.set(Some(Instant::now()));
+    align_to(Some(Instant::now()));
+}
+
+/// What this thread's timers are aligned to.
+pub(crate) fn origin() -> Option<Instant> {
+    ORIGIN.get()
+}
+
+/// Aligns this thread's timers with those of another.
+pub(crate) fn align_to(origin: Option<Instant>) {
+    ORIGIN.set(origin);
 }
 
 /// When a timer with this period fires next. The result is `period` from now, rounded down to a multiple of [`GRID`].

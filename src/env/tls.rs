@@ -32,6 +32,7 @@ use async_trait::async_trait;
 use kagero_trust::ClusterSecret;
 use rustls::pki_types::ServerName;
 use tokio::io::AsyncReadExt;
+use tokio::sync::watch;
 use tokio_rustls::{TlsConnector, TlsStream};
 
 pub use client::TlsClient;
@@ -41,6 +42,7 @@ pub use keys::WorkerCredentials;
 use super::clock::Clock;
 use super::entropy::Entropy;
 use super::frames::{MAGIC, check_preamble};
+use super::lanes::Portable;
 use super::network::{BoxStream, Listener, Network, PeerRole};
 use handshake_listener::{HandshakeFn, HandshakeListener};
 use handshake_stream::accept_tls;
@@ -74,7 +76,8 @@ pub struct TlsNetwork {
     clock: Rc<dyn Clock>,
     entropy: Entropy,
     names: ServerNames,
-    keys: Rc<RefCell<Keys>>,
+    /// Shared with this network's twins on other threads.
+    keys: watch::Sender<Keys>,
     /// When the API's certificate was made.
     issued_at: Cell<SystemTime>,
     /// Addresses of nodes with another secret, for which a warning was already logged.
@@ -94,7 +97,13 @@ impl TlsNetwork {
     ) -> io::Result<Self> {
         let now = SystemTime::from(clock.wall_time());
         let keys = Keys::new(secret, &names, now, &entropy)?;
-        Ok(Self::with_keys(network, keys, names, clock, entropy))
+        Ok(Self::with_keys(
+            network,
+            watch::Sender::new(keys),
+            names,
+            clock,
+            entropy,
+        ))
     }
 
     /// TLS for a worker: a node without the secret. A worker forwards the connections of API clients to another node.
@@ -108,12 +117,18 @@ impl TlsNetwork {
         let now = SystemTime::from(clock.wall_time());
         let keys = Keys::of_worker(credentials, now, &entropy)?;
         let names = ServerNames::default();
-        Ok(Self::with_keys(network, keys, names, clock, entropy))
+        Ok(Self::with_keys(
+            network,
+            watch::Sender::new(keys),
+            names,
+            clock,
+            entropy,
+        ))
     }
 
     fn with_keys(
         network: Rc<dyn Network>,
-        keys: Keys,
+        keys: watch::Sender<Keys>,
         names: ServerNames,
         clock: Rc<dyn Clock>,
         entropy: Entropy,
@@ -124,7 +139,7 @@ impl TlsNetwork {
             clock,
             entropy,
             names,
-            keys: Rc::new(RefCell::new(keys)),
+            keys,
             warned_addresses: RefCell::default(),
             refuses_peers_with_two_secrets: false,
         }
@@ -145,7 +160,8 @@ impl TlsNetwork {
     /// certificate authority is not in the new `credentials`.
     pub fn renew(&self, credentials: &WorkerCredentials) -> io::Result<()> {
         let now = SystemTime::from(self.clock.wall_time());
-        *self.keys.borrow_mut() = Keys::of_worker(credentials, now, &self.entropy)?;
+        self.keys
+            .send_replace(Keys::of_worker(credentials, now, &self.entropy)?);
         Ok(())
     }
 
@@ -159,7 +175,7 @@ impl TlsNetwork {
         let has_changed = self.keys.borrow().secret.as_ref() != Some(secret);
         if has_changed || age > API_RENEW_INTERVAL {
             let keys = Keys::new(secret, &self.names, now, &self.entropy)?;
-            *self.keys.borrow_mut() = keys;
+            self.keys.send_replace(keys);
             self.issued_at.set(now);
         }
         Ok(has_changed)
@@ -190,9 +206,9 @@ impl Network for TlsNetwork {
         let listener = self.network.listen(address).await?;
         let (keys, clock) = (self.keys.clone(), self.clock.clone());
         let handshake_fn: HandshakeFn = Rc::new(move |mut stream| {
+            let recheck = Recheck::new(&keys, clock.clone(), PeerKind::Node);
             let config = keys.borrow().node_server.clone();
             let now = SystemTime::from(clock.wall_time());
-            let recheck = Recheck::new(&keys, clock.clone(), PeerKind::Node);
             Box::pin(async move {
                 let first_byte = stream.read_u8().await?;
                 if first_byte == MAGIC[0] {
@@ -219,8 +235,8 @@ impl Network for TlsNetwork {
 
     async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, PeerRole)> {
         let stream = self.network.connect(address).await?;
-        let connector = TlsConnector::from(self.keys.borrow().node_client.clone());
         let recheck = Recheck::new(&self.keys, self.clock.clone(), PeerKind::Node);
+        let connector = TlsConnector::from(self.keys.borrow().node_client.clone());
         let name =
             ServerName::try_from(NODE_SERVER_NAME).expect("the constant is a valid host name");
         match connector.connect(name, stream).await {
@@ -263,15 +279,27 @@ impl Network for TlsNetwork {
         self.keys.borrow().secret.is_none()
     }
 
+    fn portable(&self) -> Option<Portable<dyn Network>> {
+        let (network, clock) = (self.network.portable()?, self.clock.portable()?);
+        let (keys, names, generator) = (self.keys.clone(), self.names.clone(), self.entropy.fork());
+        let refuses_peers_with_two_secrets = self.refuses_peers_with_two_secrets;
+        Some(Box::new(move || {
+            Rc::new(Self {
+                refuses_peers_with_two_secrets,
+                ..Self::with_keys(network(), keys, names, clock(), generator.into())
+            })
+        }))
+    }
+
     fn with_client_handshake(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
         let (keys, clock) = (self.keys.clone(), self.clock.clone());
         let handshake_fn: HandshakeFn = Rc::new(move |stream| {
+            let recheck = Recheck::new(&keys, clock.clone(), PeerKind::User);
             let (config, authorities) = {
                 let keys = keys.borrow();
                 (keys.api_server.clone(), keys.authorities.clone())
             };
             let now = SystemTime::from(clock.wall_time());
-            let recheck = Recheck::new(&keys, clock.clone(), PeerKind::User);
             Box::pin(handshake_listener::handshake_with_client(
                 stream,
                 config,

@@ -3,24 +3,21 @@
 
 use actix::Recipient;
 use kagero_actors::follow::Follower;
-use kagero_actors::follow::service::FollowerService;
 use kagero_actors::follow::subscriber::Subscriber;
 use kagero_actors::ingress;
-use kagero_actors::membership::workers::{CallQueue, RevocationCache, WorkerService};
 use kagero_actors::metrics::IngressMetrics;
 use kagero_actors::protocol::messages::Submit;
-use kagero_actors::protocol::wire::Contact;
 use kagero_actors::protocol::workers::Topic;
 use kagero_actors::registry::image_service::ImageService;
 use kagero_actors::replica::Replica;
-use kagero_actors::server::{PeerRouter, PodStreams};
+use kagero_actors::server::PeerRouter;
 use kagero_env::Env;
-use kagero_env::signer::Signer;
 use kagero_raft::PeerId;
 use kagero_store::View;
 use prometheus::Registry;
 use tokio::sync::watch;
 
+use super::cluster_lane::peer_services;
 use super::{NodeActors, Options};
 
 impl NodeActors {
@@ -60,7 +57,7 @@ impl NodeActors {
             topic,
         };
         let store_service = self.store_service.clone().recipient();
-        subscriber.start(store_service, self.rpc_client.clone())
+        subscriber.start(store_service, self.wiring.rpc_client.clone())
     }
 
     /// Starts the Ingress server, if `options` enable it.
@@ -96,38 +93,22 @@ impl NodeActors {
     }
 
     /// Builds the router that passes other nodes' requests to this node's actors.
-    pub(super) fn peer_router(
-        &self,
-        env: &Env,
-        options: &Options,
-        id: PeerId,
-        contact: Contact,
-        images: ImageService,
-    ) -> PeerRouter {
-        let workers = WorkerService {
-            network: env.network.clone(),
-            signer: Signer::new(env.network.clone()),
-            clock: env.clock.clone(),
-            entropy: env.entropy.clone(),
-            cluster_view: self.cluster_view.clone(),
-            revocation_cache: RevocationCache::default(),
-            queue: CallQueue::default(),
-        };
-        let submit = self.store_service.clone().recipient();
+    pub(super) fn peer_router(&self, env: &Env, images: ImageService) -> PeerRouter {
+        let (workers, followers, pod_streams) = peer_services(&env.into(), &self.wiring);
         PeerRouter {
             images,
             history: self.history.clone(),
-            pod_streams: PodStreams::new(env.clock.clone(), options.memory_shortage(env)),
-            followers: FollowerService::new(workers.clone(), env.workers.clone(), submit),
+            pod_streams,
+            followers,
             workers,
-            id,
-            contact,
-            peer: self.peer.clone(),
-            store_service: self.store_service.clone(),
+            id: self.wiring.id,
+            contact: self.wiring.contact.clone(),
+            peer: self.wiring.peer.clone(),
+            store_service: self.wiring.source.clone(),
             membership: self.membership.clone(),
             joiner: self.joiner.clone(),
             recovery_coordinator: self.recovery_coordinator.clone(),
-            rpc_client: self.rpc_client.clone(),
+            rpc_client: self.wiring.rpc_client.clone(),
             leader_session: self.leader_session.clone(),
             agent: self.agent.clone(),
         }

@@ -50,7 +50,7 @@ pub(super) fn start(
         archive: archive.clone(),
         cluster_view: actors.cluster_view.clone(),
         save_now: actors.save_now.clone()?,
-        take_snapshot: actors.peer.clone().recipient(),
+        take_snapshot: actors.wiring.peer.clone().recipient(),
         reporter: reporter.clone(),
     };
     spawn(state.run());

@@ -7,8 +7,6 @@ use std::net::SocketAddr;
 use kagero_actors::protocol::wire::Contact;
 use kagero_agent::NodeInfo;
 use kagero_env::Env;
-use kagero_env::gateway_listener::GatewayListener;
-use kagero_env::network::Listener;
 use kagero_pod_network::{IpFamily, Ranges};
 
 use super::{Options, StartError};
@@ -47,18 +45,6 @@ pub(super) fn listen_error_mapper(
     }
 }
 
-/// The address at which `listener` listens. `flag` is the command-line flag that an error message names.
-pub(super) fn bound_address(
-    listener: &dyn Listener,
-    flag: &'static str,
-) -> Result<SocketAddr, StartError> {
-    listener.local_addr().map_err(|error| StartError::Listen {
-        flag,
-        address: "(bound)".to_owned(),
-        error,
-    })
-}
-
 /// Builds what this node tells other nodes about itself. The addresses consist of the configured hosts and the ports
 /// that were actually bound.
 pub(super) fn build_contact(options: &Options, peer: SocketAddr, api: SocketAddr) -> Contact {
@@ -92,17 +78,21 @@ pub(super) fn build_contact(options: &Options, peer: SocketAddr, api: SocketAddr
     }
 }
 
-/// Makes the API also listen at the pods' gateway address, if pods could not reach the API otherwise. That is the case
-/// if the API listens on loopback, or if its IP family differs from that of the Service `kubernetes`.
-///
-/// Does nothing if there is no gateway, or if the cluster has no secret, so that the API does not authenticate its
-/// clients. Returns the listener to use, and whether pods can reach the API at the gateway.
-pub(super) fn listen_for_pods(
-    env: &Env,
-    api: Box<dyn Listener>,
-    contact: &Contact,
-) -> Result<(Box<dyn Listener>, bool), StartError> {
-    let (address, gateway) = (bound_address(api.as_ref(), "--api")?, env.runtime.gateway());
+/// How pods reach the API.
+#[derive(PartialEq, Eq)]
+pub(super) enum PodAccess {
+    /// At its advertised address, if at all.
+    Advertised,
+    /// At their gateway, which the API's address covers.
+    SameListener,
+    /// At their gateway, where the API must listen too.
+    SecondListener,
+}
+
+/// Pods use their gateway if the API listens on loopback, or if its IP family differs from that of the Service
+/// `kubernetes`. They never do if the cluster has no secret, so that the API does not authenticate its clients.
+pub(super) fn pod_access(env: &Env, address: SocketAddr, contact: &Contact) -> PodAccess {
+    let gateway = env.runtime.gateway();
     // `gateway` is a watch channel. A runtime that never has a gateway drops the sender, so `has_changed` fails.
     let never_has_gateway = gateway.has_changed().is_err();
     let pod_ranges = contact
@@ -118,17 +108,15 @@ pub(super) fn listen_for_pods(
             });
     let is_needed = address.ip().is_loopback() || is_other_family;
     if !is_needed || env.network.secret().is_none() || never_has_gateway {
-        return Ok((api, false));
+        return PodAccess::Advertised;
     }
     // The API may already listen at the gateway: `::` covers both families, and `0.0.0.0` covers all IPv4 addresses.
     let has_ipv4_gateway =
         pod_ranges.is_some_and(|pod_ranges| pod_ranges.first().family() == IpFamily::V4);
     if address.ip().is_unspecified() && (address.is_ipv6() || has_ipv4_gateway) {
-        return Ok((api, true));
+        return PodAccess::SameListener;
     }
-    let listener = GatewayListener::new(api, env.network.clone(), gateway);
-    let listener = listener.map_err(listen_error_mapper("--api", &address.to_string()))?;
-    Ok((Box::new(listener), true))
+    PodAccess::SecondListener
 }
 
 /// Replaces the port of `address`.

@@ -1,79 +1,72 @@
 //! Assembles one node from its actors and servers, on top of the given [`Env`] (network, clock, container runtime and
 //! other external dependencies).
 //!
-//! The simulation also builds its nodes with [`start`]; only their [`Env`] differs.
+//! The simulation also builds its nodes with [`start_with`]; only their [`Env`] and their lanes differ.
 //!
 //! The "archive" is an optional object store that holds snapshots of the cluster's state, and saved volumes.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::LocalBoxFuture;
-use kagero_actors::api::proxy::ApiProxy;
-use kagero_actors::api::store_service::StoreService;
-use kagero_actors::archive::Archive;
 use kagero_actors::archive::ownership::ArchiveOwner;
 use kagero_actors::archive::snapshots::SaveNow;
 use kagero_actors::disk::Disk;
 use kagero_actors::disk::keeper::Keeper;
-use kagero_actors::history::{self, History};
+use kagero_actors::history::History;
 use kagero_actors::ingress::IngressOptions;
 use kagero_actors::leader::manifests::Manifest;
+use kagero_actors::membership::joiner::Joiner;
 use kagero_actors::membership::joiner::apis::FindReplicas;
-use kagero_actors::membership::joiner::restore::RestoreState;
-use kagero_actors::membership::joiner::{Joiner, JoinerConfig};
 use kagero_actors::membership::leadership_transfer::{Leaving, SetLeaving};
-use kagero_actors::membership::readiness;
-use kagero_actors::membership::voters::Membership;
 use kagero_actors::metrics::RaftMetrics;
 use kagero_actors::protocol::client::RpcClient;
 use kagero_actors::protocol::messages::Watch;
-use kagero_actors::protocol::wire::Contact;
 use kagero_actors::raft::cluster_view::ClusterView;
 use kagero_actors::raft::peer::RaftPeer;
-use kagero_actors::recovery::{Dependencies, RecoveryCoordinator};
-use kagero_actors::server;
-use kagero_actors::worker::agent::{LeaseStore, NodeAgent, TokenIssuer};
-use kagero_actors::worker::node_report::Reporter;
 use kagero_actors::worker::node_warnings::NodeWarnings;
 use kagero_actors::worker::session::assigning::IsDrained;
 use kagero_actors::worker::session::{LeaderSession, TerminationNotice};
-use kagero_agent::NodeInfo;
 use kagero_control::machines::MachineOptions;
 use kagero_env::Env;
 use kagero_env::audit::AuditLog;
-use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::lanes::{Lane, LaneEnded, Lanes, OneThread};
 use kagero_env::objects::{Objects, ObjectsError};
-use kagero_env::signer::Signer;
-use kagero_http::{self as http, Login};
-use kagero_raft::{self as raft, ClusterId, PeerId, Role};
+use kagero_http::Login;
+use kagero_raft::{self as raft, PeerId, Role};
 use kagero_resource::PodSecurity;
-use kagero_store::{HistoryBounds, View};
-use prometheus::Registry;
+use kagero_store::HistoryBounds;
 use rand::RngCore;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 mod any_node;
+mod api_lane;
 mod background;
 mod backups;
-mod consensus;
+mod cluster_lane;
 mod contact;
+mod leader_lanes;
+mod node_lane;
+mod port;
 mod registry;
 mod status;
 mod stop;
 #[cfg(test)]
 mod tests;
 mod volumes;
+mod wiring;
 
-use consensus::{Consensus, OutboundActors};
-use contact::{bound_address, build_contact, listen_error_mapper, listen_for_pods, node_info};
+use contact::{PodAccess, build_contact, pod_access};
+use node_lane::NodeActors;
+use port::Port;
 pub use registry::RegistryOptions;
-use status::StatusReporter;
+use wiring::Wiring;
 
 /// An operator's options for a node (`kagero run`).
 #[derive(Clone, Debug)]
@@ -143,13 +136,7 @@ pub struct Options {
     pub registry: Option<RegistryOptions>,
 }
 
-impl Options {
-    fn memory_shortage(&self, env: &Env) -> MemoryShortage {
-        MemoryShortage::new(env.machine.clone(), self.process_memory_bytes)
-    }
-}
-
-/// A running node. Its actors and listeners live as long as the actix system that they were started in.
+/// A running node. Its actors and listeners live as long as their lanes.
 pub struct Node {
     /// The address at which the node listens for other nodes.
     pub peer_address: SocketAddr,
@@ -161,7 +148,7 @@ pub struct Node {
     pub cluster_view: watch::Receiver<Option<ClusterView>>,
     /// The node's Raft metrics, as in `/metrics`.
     pub raft_metrics: RaftMetrics,
-    /// Serves the API's watches.
+    /// Serves watches.
     pub watch: Recipient<Watch>,
     /// Becomes `Some` when this process must exit.
     pub exit_reason: watch::Receiver<Option<String>>,
@@ -176,7 +163,7 @@ pub struct Node {
     archive_owner: Option<ArchiveOwner>,
     keeper: Option<Keeper>,
     history: Option<Rc<History>>,
-    is_stopping: Rc<Cell<bool>>,
+    is_stopping: Arc<AtomicBool>,
     readiness: Rc<dyn Fn() -> Result<(), String>>,
     leader_session: Addr<LeaderSession>,
     save_now: Option<Recipient<SaveNow>>,
@@ -297,78 +284,81 @@ pub enum StartError {
         "{0}. Repair that folder; or set it aside with `kagero reset`, if other nodes have the cluster's state"
     )]
     Disk(#[from] ObjectsError),
+    /// A lane did not start.
+    #[error(
+        "cannot start a thread: {0}. Check the limits on tasks and open files (TasksMax=, `ulimit -a`)"
+    )]
+    Lane(std::io::Error),
+}
+
+impl From<LaneEnded> for StartError {
+    fn from(error: LaneEnded) -> Self {
+        Self::Lane(std::io::Error::other(error))
+    }
+}
+
+/// The optional parts of a node. The default is one thread, no disk and no history.
+pub struct Setup {
+    /// Starts the lanes. The caller's own event loop is the lane `node`.
+    pub lanes: Box<dyn Lanes>,
+    /// Where the node keeps copies of the cluster's state and its members. It belongs to this node alone.
+    pub disk: Option<Rc<dyn Objects>>,
+    /// Whether the node keeps the history for the charts of `kagero ui`.
+    pub keeps_history: bool,
+}
+
+impl Default for Setup {
+    fn default() -> Self {
+        Self {
+            lanes: Box::new(OneThread),
+            disk: None,
+            keeps_history: false,
+        }
+    }
 }
 
 /// Starts a node inside the current actix system (or simulated host). Returns as soon as the node's ports are open. The
 /// node then looks for its cluster in the background.
 pub fn start(env: Env, options: Options) -> LocalBoxFuture<'static, Result<Node, StartError>> {
-    start_with_disk(env, options, None)
+    start_with(env, options, Setup::default())
 }
 
-/// Like [`start`]. The node keeps copies of the cluster's state and its members in `disk`, which belongs to it alone.
-pub fn start_with_disk(
+/// Like [`start`], with more parts.
+pub fn start_with(
     env: Env,
     options: Options,
-    disk: Option<Rc<dyn Objects>>,
+    setup: Setup,
 ) -> LocalBoxFuture<'static, Result<Node, StartError>> {
     // An `async fn` is compiled in each crate that awaits it, with all tasks that it spawns. A boxed one is compiled once.
-    Box::pin(start_parts(env, options, disk, false))
+    Box::pin(start_parts(env, options, setup))
 }
 
-/// Like [`start_with_disk`], with what `kagero ui` needs: the charts' history, and the ClusterRole `kagero:ui`. The
-/// simulation runs without them.
-pub fn start_with_ui_support(
-    env: Env,
-    options: Options,
-    disk: Option<Rc<dyn Objects>>,
-) -> LocalBoxFuture<'static, Result<Node, StartError>> {
-    Box::pin(start_parts(env, options, disk, true))
-}
-
-async fn start_parts(
-    env: Env,
-    options: Options,
-    disk: Option<Rc<dyn Objects>>,
-    supports_ui: bool,
-) -> Result<Node, StartError> {
-    let disk = match disk {
+async fn start_parts(env: Env, options: Options, setup: Setup) -> Result<Node, StartError> {
+    let disk = match setup.disk {
         Some(objects) => Some(Disk::open(objects, options.init).await?),
         None => None,
     };
-    let peer_listener = env.network.listen(&options.listen).await;
-    let peer_listener = peer_listener.map_err(listen_error_mapper("--listen", &options.listen))?;
-    let api = env.network.listen_for_clients(&options.api).await;
-    let api = api.map_err(listen_error_mapper("--api", &options.api))?;
+    let lanes = &*setup.lanes;
+    let peer_port = Port::open(lanes, Lane::Cluster, &env, options.listen.clone()).await?;
+    let api_port = Port::open(lanes, Lane::Api, &env, options.api.clone()).await?;
+    let (peer_address, api_address) = (peer_port.address, api_port.address);
     let id = PeerId(env.entropy.clone().next_u64());
-    let (peer_address, api_address) = (
-        bound_address(peer_listener.as_ref(), "--listen")?,
-        bound_address(api.as_ref(), "--api")?,
-    );
     let mut contact = build_contact(&options, peer_address, api_address);
-    let (api, is_api_at_gateway) = listen_for_pods(&env, api, &contact)?;
-    (contact.api_at_gateway, contact.pod_network) = (is_api_at_gateway, env.data_plane.info());
-    contact.keeps_copy = disk.is_some();
+    contact.api_at_gateway = pod_access(&env, api_address, &contact) != PodAccess::Advertised;
+    (contact.pod_network, contact.keeps_copy) = (env.data_plane.info(), disk.is_some());
     tracing::info!(name = options.name, %id, address = contact.address, "incarnation starts");
 
-    let metrics_registry = Registry::new();
-    env.machine.register(&metrics_registry)?;
-    env.machine.measure_event_loop_lag(&metrics_registry)?;
-    let metrics = (&metrics_registry, api_address.port());
-    let actors = NodeActors::start(&env, &options, (id, &contact), disk, metrics, supports_ui)?;
-    let cluster_for_proxy = if options.may_vote {
-        readiness::cluster_once_settled(
-            actors.cluster_id.clone(),
-            actors.cluster_view.clone(),
-            actors.joiner.clone().recipient(),
-            contact.address.clone(),
-            options.voters,
-        )
-    } else {
-        actors.cluster_id.clone()
-    };
-    let image_service = registry::start(&env, &options, &actors).await?;
-    let peer_router = actors.peer_router(&env, &options, id, contact, image_service);
-    kagero_env::task::spawn(server::serve(peer_listener, peer_router));
+    let (wiring, ends) = Wiring::new(&options, id, contact)?;
+    env.machine.register(&wiring.registry)?;
+    let actors = NodeActors::start(
+        &env,
+        &options,
+        wiring.clone(),
+        disk,
+        api_address.port(),
+        setup.keeps_history,
+    )?;
+    let router = actors.peer_router(&env, registry::start(&env, &options, &actors).await?);
     let (replica, submit) = actors.volume_access(&env, &options, id);
     let warnings = NodeWarnings {
         node: options.name.clone(),
@@ -381,309 +371,35 @@ async fn start_parts(
     background::watch_termination(&actors, &env, &options, has_unsaved_volumes.clone());
     let backups = backups::start(&actors, &env, &options, id);
     background::start_pod_network(&actors, &env, &options, id);
-    let mut http_state = actors.http_state(&env, &options, metrics_registry.clone(), api_address);
-    http_state.backups = backups;
-    let local_node = http::LocalNode {
-        name: options.name.clone(),
-        agent: actors.agent.clone().recipient(),
-        history: actors.history.clone(),
-    };
-    actors.serve_ingresses(&env, options, id, &metrics_registry)?;
-    let readiness = http_state.readiness.clone();
-    let proxy = ApiProxy::new(
-        api,
-        env.network.clone(),
-        actors.cluster_view.clone(),
-        cluster_for_proxy,
-        actors.joiner.clone(),
-    );
-    kagero_env::task::spawn(http::serve_on_node(
-        env.network.with_client_handshake(Box::new(proxy)),
-        http_state,
-        Some(local_node),
-    ));
+    actors.serve_ingresses(&env, options.clone(), id, &wiring.registry)?;
+    leader_lanes::start(lanes, &env, &options, &actors).await?;
+    api_lane::start(api_port, &env, &options, &actors, backups).await?;
+    cluster_lane::start(peer_port, wiring.clone(), ends, &options, router).await?;
     Ok(Node {
         peer_address,
         api_address,
         id,
-        cluster_view: actors.cluster_view,
-        raft_metrics: actors.raft_metrics,
-        watch: actors.store_service.recipient(),
+        readiness: api_lane::readiness_check(
+            wiring.newest.clone(),
+            options.name,
+            actors.is_stopping.clone(),
+        ),
+        cluster_view: wiring.newest,
+        raft_metrics: wiring.raft_metrics,
+        watch: wiring.source.recipient(),
         exit_reason: actors.exit_reason,
         find_replicas: actors.joiner.clone().recipient(),
-        peer: actors.peer,
+        peer: wiring.peer,
         joiner: actors.joiner,
-        rpc_client: actors.rpc_client,
+        rpc_client: wiring.rpc_client,
         archive_owner: actors.archive_owner,
         keeper: actors.keeper,
         history: actors.history,
         is_stopping: actors.is_stopping,
-        readiness,
         set_leaving: actors.membership.recipient(),
         leader_session: actors.leader_session,
         save_now: actors.save_now,
         has_unsaved_volumes,
         warnings,
     })
-}
-
-/// The actors of one node.
-struct NodeActors {
-    peer: Addr<RaftPeer>,
-    store_service: Addr<StoreService>,
-    rpc_client: Addr<RpcClient>,
-    membership: Addr<Membership>,
-    joiner: Addr<Joiner>,
-    recovery_coordinator: Addr<RecoveryCoordinator>,
-    leader_session: Addr<LeaderSession>,
-    agent: Addr<NodeAgent>,
-    outbound: OutboundActors,
-    raft_metrics: RaftMetrics,
-    cluster_view: watch::Receiver<Option<ClusterView>>,
-    /// The small part of the cluster's state that this node copies from other nodes while it holds no Raft replica
-    /// itself.
-    partial_view: watch::Receiver<Option<View>>,
-    cluster_id: watch::Receiver<Option<ClusterId>>,
-    exit_reason: watch::Receiver<Option<String>>,
-    save_now: Option<Recipient<SaveNow>>,
-    archive_owner: Option<ArchiveOwner>,
-    /// Writes this node's copies of the state, if it keeps any.
-    keeper: Option<Keeper>,
-    history: Option<Rc<History>>,
-    is_stopping: Rc<Cell<bool>>,
-}
-
-/// Starts the agent, which runs this node's pods, and the actor for this node's connection to the leader. They start
-/// together because each needs the other's address.
-fn start_agent(
-    env: &Env,
-    info: NodeInfo,
-    reporter: Reporter,
-    boot_id: String,
-    id: PeerId,
-    (joiner, rpc_client): (Addr<Joiner>, Addr<RpcClient>),
-    (cluster_view, partial_view): (
-        watch::Receiver<Option<ClusterView>>,
-        watch::Receiver<Option<View>>,
-    ),
-) -> (Addr<LeaderSession>, Addr<NodeAgent>) {
-    let (runtime, clock, entropy) = (env.runtime.clone(), env.clock.clone(), env.entropy.clone());
-    let leases = LeaseStore::new(env.checkpoint.clone(), boot_id);
-    let mut agent = None;
-    let leader_session = LeaderSession::create(|ctx| {
-        let reports = ctx.address().recipient();
-        let node_agent = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
-        let node_agent = node_agent.with_leases(leases).with_workers(&env.workers);
-        let node_agent = node_agent.with_machine(env.machine.clone());
-        let node_agent = node_agent.with_reporter(reporter);
-        let node_agent = node_agent.with_cloud(env.cloud.clone());
-        let node_agent = node_agent.with_policy_wait(env.data_plane.clone());
-        let pod_events = ctx.address().recipient();
-        let node_agent = node_agent.with_probes(env.prober.clone(), pod_events);
-        let node_agent = node_agent.with_tokens(TokenIssuer {
-            signer: Signer::new(env.network.clone()),
-            cluster_view,
-            partial_view,
-            entropy: env.entropy.clone(),
-            rpc_client,
-            leader: ctx.address().recipient(),
-        });
-        let node_agent = node_agent.start();
-        agent = Some(node_agent.clone());
-        LeaderSession::new(id, clock, node_agent, joiner)
-    });
-    (
-        leader_session,
-        agent.expect("`create` has already run the closure that sets `agent`"),
-    )
-}
-
-/// Builds the joiner, the actor that finds the node's cluster. The joiner can also restore the cluster from the archive or
-/// the disk.
-fn build_joiner(
-    env: &Env,
-    joiner_config: JoinerConfig,
-    rpc_client: Addr<RpcClient>,
-    peer: &Addr<RaftPeer>,
-    (archive, disk): (Option<Archive>, Option<Disk>),
-) -> Joiner {
-    // A restore starts a new epoch (a generation of the cluster). `start_epoch` asks the Raft peer to do that.
-    let (raft_peer, start_epoch) = (peer.clone().recipient(), peer.clone().recipient());
-    let joiner = Joiner::new(joiner_config, rpc_client, raft_peer, env.entropy.clone())
-        .with_pod_gateway(env.runtime.gateway());
-    let restore_state = match archive {
-        Some(archive) => RestoreState::new(archive, start_epoch, env.clock.clone()),
-        None => RestoreState::without_archive(start_epoch, env.clock.clone()),
-    };
-    joiner
-        .with_archive(restore_state.with_cloud(env.cloud.clone()))
-        .with_disk(disk)
-}
-
-impl NodeActors {
-    /// Starts all actors.
-    fn start(
-        env: &Env,
-        options: &Options,
-        (id, contact): (PeerId, &Contact),
-        disk: Option<Disk>,
-        (metrics, api_port): (&Registry, u16),
-        supports_ui: bool,
-    ) -> Result<Self, StartError> {
-        let rpc_client = RpcClient::new(env.network.clone()).start();
-        let Consensus {
-            peer,
-            store_service,
-            membership,
-            raft_metrics,
-            cluster_metrics,
-            machine_metrics,
-            cluster_view,
-            archive_owner,
-            save_now,
-            outbound,
-        } = Consensus::start(
-            env,
-            options,
-            (id, contact),
-            rpc_client.clone(),
-            metrics,
-            supports_ui,
-        )?;
-        let history = supports_ui.then(|| {
-            History::start(history::Dependencies {
-                node: options.name.clone(),
-                cluster_view: cluster_view.clone(),
-                cluster_metrics,
-                machine_metrics,
-                rpc_client: rpc_client.clone(),
-                archive_owner: archive_owner.clone(),
-                clock: env.clock.clone(),
-            })
-        });
-        let joiner_config = JoinerConfig {
-            id,
-            contact: contact.clone(),
-            seeds: options.seeds.clone(),
-            init: options.init,
-            voters_wanted: options.voters,
-        };
-        let archive = archive_owner.as_ref().map(|owner| owner.archive.clone());
-        let joiner = build_joiner(
-            env,
-            joiner_config,
-            rpc_client.clone(),
-            &peer,
-            (archive, disk.clone()),
-        );
-        let (cluster_id, exit_reason) = (joiner.subscribe(), joiner.exit_reason());
-        let joiner = joiner.start();
-        let keeper = disk.map(|disk| Keeper {
-            disk,
-            node: options.name.clone(),
-            has_init: options.init,
-            peer: peer.clone(),
-            cluster_view: cluster_view.clone(),
-            cluster: cluster_id.clone(),
-            find_replicas: joiner.clone().recipient(),
-            submit: store_service.clone().recipient(),
-            clock: env.clock.clone(),
-            entropy: env.entropy.clone(),
-            status: Rc::default(),
-        });
-        if let Some(keeper) = &keeper {
-            keeper.start();
-        }
-        let (info, boot_id) = (node_info(env, options, contact), options.boot_id.clone());
-        let partial_view = background::start_follower(env, &joiner, &cluster_view, &cluster_id);
-        let clients = (joiner.clone(), rpc_client.clone());
-        let views = (cluster_view.clone(), partial_view.clone());
-        let reporter = Reporter::new(env, api_port, metrics.clone());
-        let (leader_session, agent) = start_agent(env, info, reporter, boot_id, id, clients, views);
-        let recovery_coordinator = RecoveryCoordinator::new(Dependencies {
-            id,
-            contact: contact.clone(),
-            seeds: options.seeds.clone(),
-            peer: peer.clone(),
-            leader_session: leader_session.clone(),
-            joiner: joiner.clone(),
-            rpc_client: rpc_client.clone(),
-            archive_owner: archive_owner.clone(),
-            cluster_view: cluster_view.clone(),
-            clock: env.clock.clone(),
-            entropy: env.entropy.clone(),
-            cloud: env.cloud.clone(),
-            unattended: options.auto_recover,
-        })
-        .start();
-        background::start_signers(env, cluster_view.clone(), &store_service);
-        Ok(Self {
-            peer,
-            store_service,
-            rpc_client,
-            membership,
-            joiner,
-            recovery_coordinator,
-            leader_session,
-            agent,
-            outbound,
-            raft_metrics,
-            cluster_view,
-            partial_view,
-            cluster_id,
-            exit_reason,
-            save_now,
-            archive_owner,
-            keeper,
-            history,
-            is_stopping: Rc::default(),
-        })
-    }
-
-    fn http_state(
-        &self,
-        env: &Env,
-        options: &Options,
-        metrics_registry: Registry,
-        address: SocketAddr,
-    ) -> http::State {
-        let (view_for_readiness, cluster_view) =
-            (self.cluster_view.clone(), self.cluster_view.clone());
-        let (name, is_stopping) = (options.name.clone(), self.is_stopping.clone());
-        let status_reporter = StatusReporter {
-            leader: self.store_service.clone().recipient(),
-            joiner: self.joiner.clone(),
-            keeper: self.keeper.clone(),
-            cluster_view: self.cluster_view.clone(),
-        };
-        http::State {
-            submit: self.store_service.clone().recipient(),
-            admission: self.outbound.admission.clone(),
-            get_view: self.store_service.clone().recipient(),
-            newest_view: Rc::new(move || Some(cluster_view.borrow().as_ref()?.view.clone())),
-            watch: self.store_service.clone().recipient(),
-            logs: self.outbound.pod_connector.clone().recipient(),
-            streams: self.outbound.pod_connector.clone().recipient(),
-            cluster: status_reporter.start().recipient(),
-            usage: self.store_service.clone().recipient(),
-            recovery: self.recovery_coordinator.clone().recipient(),
-            backups: None,
-            registry: metrics_registry,
-            clock: env.clock.clone(),
-            entropy: env.entropy.clone(),
-            readiness: Rc::new(move || {
-                if is_stopping.get() {
-                    return Err("this node is stopping".to_owned());
-                }
-                readiness::check(view_for_readiness.borrow().as_ref(), &name)
-            }),
-            workers: env.workers.clone(),
-            signer: Signer::new(env.network.clone()),
-            connections_max: http::connections_max(env.machine.open_files_max()),
-            server_address: address.to_string(),
-            memory_shortage: options.memory_shortage(env),
-            audit: options.audit.clone(),
-            login: options.login.clone(),
-        }
-    }
 }

@@ -1,5 +1,6 @@
 //! The clean stop of a node: it passes on its leadership and its vote, leaves Raft, and saves what it has.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kagero_actors::archive::Header;
@@ -33,7 +34,7 @@ impl Node {
 
     /// Does all that must be done before the process ends. The node takes no part in its cluster afterwards.
     pub async fn stop(&mut self) {
-        self.is_stopping.set(true);
+        self.is_stopping.store(true, Ordering::Relaxed);
         // Here and below, an actor fails to answer only if the node has already ended.
         if self.joiner.send(BeginStop).await.is_err() {
             return;

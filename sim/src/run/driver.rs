@@ -12,7 +12,7 @@ use std::time::Duration;
 use kagero_actors::membership::certificate::CertificateRenewer;
 use kagero_env::Env;
 use kagero_env::entropy::Entropy;
-use kagero_env::machine::NoMachine;
+use kagero_env::lanes::{Lane, Lanes};
 use kagero_env::objects::Objects;
 use kagero_env::sealed::SealedObjects;
 use kagero_env::worker_threads::WorkerThreads;
@@ -25,7 +25,7 @@ use crate::history::applied;
 use crate::run::{settle, supervisor};
 use crate::world::edges::{
     CORRECT_RATE_PERCENT, EdgeBug, FakeDataPlane, FakeRuntime, Forger, SimObjects, SimProber,
-    credentials,
+    SimProcess, credentials,
 };
 use crate::world::faults::injector::Injector;
 use crate::world::faults::links::Links;
@@ -103,14 +103,20 @@ fn build_simulation<'a>(plan: &Plan, world: &World) -> turmoil::Sim<'a> {
             let earlier_starts = start_count.replace_with(|count| *count + 1);
             // Mix in the machine's number and the number of its starts, so that each process has its own seed.
             let seed = seed ^ ((index as u64 + 1) << 48) ^ (earlier_starts << 40);
-            run_host(world.clone(), name.clone(), Entropy::from_seed(seed))
+            let (world, name) = (world.clone(), name.clone());
+            async move {
+                let process = world.machine(&name).process().clone();
+                let host = run_host(world, name, seed, process.lanes());
+                process.run(Lane::Node, Box::pin(host)).await
+            }
         });
     }
     sim
 }
 
 /// Runs one machine's process: the product's real node code, with simulated network, clocks, cloud and runtime.
-async fn run_host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
+async fn run_host(world: World, name: String, seed: u64, lanes: Box<dyn Lanes>) -> turmoil::Result {
+    let entropy = Entropy::from_seed(seed);
     let machine = world.machine(&name).clone();
     let plan = world.plan();
     let object_store_entropy = entropy.clone();
@@ -124,14 +130,14 @@ async fn run_host(world: World, name: String, entropy: Entropy) -> turmoil::Resu
         runtime: Rc::new(FakeRuntime::new(machine.clone(), entropy).with_bug(plan.edge_bug)),
         data_plane: Rc::new(FakeDataPlane::new(machine.clone())),
         prober: Rc::new(SimProber),
-        machine: Rc::new(NoMachine),
+        machine: Rc::new(machine.process().clone()),
         objects: plan.snapshot_interval.map(|_| {
             let (bucket, pause_switch) = (world.bucket().clone(), machine.pause_switch().clone());
             Rc::new(SimObjects::new(bucket, pause_switch, object_store_entropy)) as Rc<dyn Objects>
         }),
         checkpoint: Rc::new(machine.clone()),
         cloud,
-        workers: WorkerThreads::none(),
+        workers: WorkerThreads::simulated(seed),
     };
     let mut options = node_options(plan, &name, machine_id, boot_id);
     if let Some(seeds) = machine.with(|contents| contents.seeds.clone()) {
@@ -149,7 +155,12 @@ async fn run_host(world: World, name: String, entropy: Entropy) -> turmoil::Resu
             accepts_unencrypted,
         )) as Rc<dyn Objects>
     });
-    let mut node = node::start_with_disk(env, options, disk).await?;
+    let setup = node::Setup {
+        lanes,
+        disk,
+        keeps_history: true,
+    };
+    let mut node = node::start_with(env, options, setup).await?;
     if let Some(certificate_renewer) = certificate_renewer {
         certificate_renewer.spawn_renewal(node.find_replicas.clone());
     }
@@ -259,7 +270,7 @@ fn node_options(plan: &Plan, name: &str, machine_id: String, boot_id: String) ->
         consensus: plan.consensus.clone(),
         history: plan.watch_history,
         state_quota: 1 << 30,
-        process_memory_bytes: 8 << 30,
+        process_memory_bytes: SimProcess::LIMIT_BYTES,
         audit: None,
         login: None,
         ingress: None,
@@ -345,6 +356,13 @@ impl FaultDriver {
             DriverAction::Resume(name) => {
                 world.machine(name).clock().thaw();
                 world.machine(name).pause_switch().resume();
+            }
+            DriverAction::Stall(name, lane) => world.machine(name).process().switch(*lane).pause(),
+            DriverAction::EndStall(name, lane) => {
+                world.machine(name).process().switch(*lane).resume()
+            }
+            DriverAction::FillMemory(name, percent) => {
+                world.machine(name).process().fill_memory(*percent)
             }
             DriverAction::Skew(name, percent, jump_ms) => {
                 world.machine(name).clock().skew(now, *percent, *jump_ms);

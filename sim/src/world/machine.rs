@@ -17,7 +17,7 @@ use kagero_env::checkpoint::Checkpoint;
 use kagero_env::data_plane::{Backends, Binding, MachineRoutes, PodPolicies};
 
 use crate::world::API_PORT;
-use crate::world::edges::{Disk, PauseSwitch, SimClock, SimFolders, VolumeWriter};
+use crate::world::edges::{Disk, PauseSwitch, SimClock, SimFolders, SimProcess, VolumeWriter};
 
 /// One simulated machine. Its process and the simulation's main loop hold clones, which share their state.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +25,7 @@ pub struct Machine {
     contents: Rc<RefCell<Contents>>,
     clock: SimClock,
     pause_switch: PauseSwitch,
+    process: SimProcess,
     disk: Disk,
     folders: SimFolders,
 }
@@ -113,6 +114,11 @@ impl Machine {
     /// The switch that pauses the machine's process.
     pub fn pause_switch(&self) -> &PauseSwitch {
         &self.pause_switch
+    }
+
+    /// The lanes and the memory of the machine's process.
+    pub fn process(&self) -> &SimProcess {
+        &self.process
     }
 
     /// The node's copies of the cluster's state.

@@ -58,6 +58,9 @@ fn classify_action(fault: &DriverAction) -> (Vec<&str>, Option<(&'static str, bo
         DriverAction::Slow(name, latency_ms) => (from_ref(name), ("slowness", *latency_ms > 0)),
         DriverAction::Pause(name) => (from_ref(name), ("pause", true)),
         DriverAction::Resume(name) => (from_ref(name), ("pause", false)),
+        DriverAction::Stall(name, lane) => (from_ref(name), (lane.name(), true)),
+        DriverAction::EndStall(name, lane) => (from_ref(name), (lane.name(), false)),
+        DriverAction::FillMemory(name, percent) => (from_ref(name), ("memory", *percent > 0)),
         DriverAction::Skew(name, percent, _) => {
             (from_ref(name), ("skew", *percent != CORRECT_RATE_PERCENT))
         }

@@ -17,7 +17,7 @@ use kagero_env::entropy::Entropy;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_raft::Term;
 use kagero_resource::cache::usage::ClusterUsage;
-use kagero_resource::{PodSecurity, Status};
+use kagero_resource::{PodSecurity, Request, Status};
 use kagero_store::{Event, Revision, View};
 use plan_memory::PlanMemory;
 use prefix_locks::PrefixLocks;
@@ -32,6 +32,7 @@ use crate::protocol::wire::{Answer, Call, Contact};
 use crate::raft::cluster_view::ClusterView;
 use crate::raft::peer::{GetHistory, GetStatus, RaftPeer, ReadIndex};
 
+pub(super) mod batches;
 pub mod commit;
 pub mod commit_window;
 mod find_webhooks;
@@ -52,13 +53,16 @@ const RETRY_DELAY_MS: u64 = 50;
 
 /// What a task needs to reach the leader.
 #[derive(Clone)]
-pub(super) struct LeaderClient {
+pub(crate) struct LeaderClient {
     pub(super) cluster_view: watch::Receiver<Option<ClusterView>>,
+    /// The last term that had a leader. Unlike `cluster_view`, it does not change with each commit.
+    pub(super) led_term: watch::Receiver<Term>,
     pub(super) proposal_ids: ProposalIds,
+    pub(super) proposals: batches::Proposals,
     pub(super) prefix_locks: PrefixLocks,
     pub(super) commit_window: CommitWindow,
     pub(super) plan_memory: PlanMemory,
-    /// Threads for computations that would block this thread for too long.
+    /// Plans the writes, except those of the leader's own actors.
     pub(super) workers: WorkerThreads,
     /// The Raft actor of this node.
     pub(super) peer: Addr<RaftPeer>,
@@ -289,6 +293,22 @@ impl LeaderClient {
             Ok(Err(RpcError::NotSent(_))) => Attempt::NotLeader,
             Ok(Err(RpcError::Lost(_))) | Err(_) => Attempt::Done(Err(outcome_unknown())),
         }
+    }
+
+    /// Runs `job` on the pool, in the flow of `request`. It gets the state that is the newest when its turn comes, so a
+    /// job that waits keeps no replaced objects in memory.
+    async fn compute<T: Send + 'static>(
+        &self,
+        request: &Request,
+        job: impl FnOnce(&View) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let cluster_view = self.cluster_view.clone();
+        let job = move || {
+            let view = cluster_view.borrow().as_ref()?.view.clone();
+            Some(job(&view))
+        };
+        let workers = self.workers.for_flow(&request.queue_name());
+        workers.compute(job).await?.ok_or_else(no_leader)
     }
 
     /// Waits until the Raft peer publishes a new state, but at most [`RETRY_DELAY_MS`].

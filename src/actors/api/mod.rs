@@ -3,8 +3,8 @@
 
 pub mod admission;
 pub mod extension;
+pub mod feed;
 pub mod leader_client;
-pub mod leader_only;
 pub mod logs;
 pub mod nodes;
 pub mod ports;
@@ -12,4 +12,5 @@ pub mod proxy;
 mod status;
 pub mod store_service;
 pub mod streams;
+mod watchers;
 pub mod webhooks;

@@ -38,7 +38,7 @@ use crate::protocol::recovery::Promise;
 use crate::protocol::wire::Contact;
 
 pub use super::cluster_view::SoftState;
-pub use propose::Propose;
+pub use propose::{Propose, ProposeAll};
 
 pub mod archive;
 mod batch;
@@ -138,7 +138,7 @@ pub struct PeerListeners {
     pub send: Recipient<SendEnvelopes>,
     /// Receives every change (`StoreService`).
     pub published: Recipient<Published>,
-    /// The actors that work only on the leader.
+    /// The actors of the peer's own lane that work only on the leader.
     pub leader_listeners: Vec<LeaderListener>,
 }
 
@@ -187,6 +187,8 @@ pub struct RaftPeer {
     metrics: RaftMetrics,
     /// Decides which writes fit into the members' memory.
     quota: StateQuota,
+    /// Whether the leader's actors are so far behind that clients' writes must be refused.
+    is_overloaded: Box<dyn Fn() -> bool>,
     /// The Raft core and the store; `None` while this peer takes part in no epoch.
     member: Option<Member>,
     inputs: Vec<Input>,
@@ -228,6 +230,7 @@ impl RaftPeer {
             listeners,
             metrics,
             quota: StateQuota::default(),
+            is_overloaded: Box::new(|| false),
             member: None,
             inputs: Vec::new(),
             proposals: Proposals::default(),
@@ -251,6 +254,13 @@ impl RaftPeer {
     #[must_use]
     pub fn with_load(mut self, shortage: MemoryShortage, lag: CacheLag) -> Self {
         self.quota = self.quota.with_shortage(shortage).with_cache_lag(lag);
+        self
+    }
+
+    /// Makes a leader refuse clients' writes while `is_overloaded` holds.
+    #[must_use]
+    pub fn with_brake(mut self, is_overloaded: impl Fn() -> bool + 'static) -> Self {
+        self.is_overloaded = Box::new(is_overloaded);
         self
     }
 

@@ -250,7 +250,7 @@ fn log_failure(address: SocketAddr, error: &io::Error) {
 pub(super) async fn handshake_with_client(
     mut stream: BoxStream,
     config: Arc<ServerConfig>,
-    authorities: Rc<Authorities>,
+    authorities: Arc<Authorities>,
     now: SystemTime,
     recheck: Recheck,
 ) -> HandshakeResult {

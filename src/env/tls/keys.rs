@@ -2,7 +2,6 @@
 //! them from that secret. A worker (a node without the secret) builds them from its [`WorkerCredentials`].
 
 use std::io;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -45,7 +44,7 @@ pub(super) struct Keys {
     /// The configuration for connections from clients of the API.
     pub(super) api_server: Arc<ServerConfig>,
     /// Verifies the certificates of the API's clients.
-    pub(super) authorities: Rc<Authorities>,
+    pub(super) authorities: Arc<Authorities>,
     /// Verifies other nodes' certificates.
     pub(super) node_verifier: Arc<NodeVerifier>,
 }
@@ -163,7 +162,7 @@ impl Keys {
             node_server: Arc::new(node_server),
             node_client: Arc::new(node_client.map_err(io::Error::other)?),
             api_server: Arc::new(api_server),
-            authorities: Rc::new(api_authorities),
+            authorities: Arc::new(api_authorities),
             node_verifier,
         })
     }

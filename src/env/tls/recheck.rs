@@ -7,15 +7,16 @@
 //!
 //! There is no background task: the check runs before the connection's next read or write.
 
-use std::cell::RefCell;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use kagero_trust::Authorities;
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::watch;
 use tokio_rustls::TlsStream;
 
 use super::keys::Keys;
@@ -31,17 +32,21 @@ pub(super) enum PeerKind {
 
 /// The state that is needed to check one connection again.
 pub(super) struct Recheck {
-    keys: Rc<RefCell<Keys>>,
+    keys: watch::Sender<Keys>,
     /// The `authorities` of the keys that last accepted the connection. Comparing this pointer shows whether the keys
     /// have changed.
-    accepted_by: Rc<Authorities>,
+    accepted_by: Arc<Authorities>,
     clock: Rc<dyn Clock>,
     peer_kind: PeerKind,
 }
 
 impl Recheck {
-    /// Must be called before the handshake, because the keys may change during the handshake.
-    pub(super) fn new(keys: &Rc<RefCell<Keys>>, clock: Rc<dyn Clock>, peer_kind: PeerKind) -> Self {
+    /// Must be called before the handshake reads the keys, because they may change at any moment.
+    pub(super) fn new(
+        keys: &watch::Sender<Keys>,
+        clock: Rc<dyn Clock>,
+        peer_kind: PeerKind,
+    ) -> Self {
         Self {
             keys: keys.clone(),
             accepted_by: keys.borrow().authorities.clone(),
@@ -61,7 +66,7 @@ impl Recheck {
 
     fn check(&mut self, chain: Option<&[CertificateDer<'_>]>) -> io::Result<()> {
         let keys = self.keys.borrow();
-        if Rc::ptr_eq(&keys.authorities, &self.accepted_by) {
+        if Arc::ptr_eq(&keys.authorities, &self.accepted_by) {
             return Ok(());
         }
         if let Some((end_entity, intermediates)) = chain.and_then(<[_]>::split_first) {

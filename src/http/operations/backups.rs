@@ -6,6 +6,7 @@
 use actix_web::{HttpRequest, HttpResponse, web};
 use kagero_actors::backup::{Backups, NO_STORE, RestoreReport, RestoreRequest};
 use kagero_actors::protocol::messages::Consistency;
+use kagero_env::lanes::OnLane;
 use kagero_resource::Status;
 use kagero_resource::rbac::Access;
 use serde::Serialize;
@@ -19,7 +20,11 @@ use crate::response::answer;
 
 /// Lists all snapshots and all backups of volumes.
 pub(crate) async fn list(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
-    respond(async { admit(&request, &context).await?.list().await }.await)
+    let list = async {
+        let backups = admit(&request, &context).await?;
+        backups.call(async |backups| backups.list().await).await?
+    };
+    respond(list.await)
 }
 
 /// Describes a snapshot. The query may name a `snapshot` and a `namespace`.
@@ -27,8 +32,15 @@ pub(crate) async fn show(request: HttpRequest, context: web::Data<Context>) -> H
     let content = async {
         let backups = admit(&request, &context).await?;
         let query = Query::parse(request.query_string())?;
-        let (snapshot, namespace) = (query.get("snapshot"), query.get("namespace"));
-        backups.show(snapshot, namespace).await
+        let [snapshot, namespace] =
+            ["snapshot", "namespace"].map(|name| query.get(name).map(str::to_owned));
+        backups
+            .call(async move |backups| {
+                backups
+                    .show(snapshot.as_deref(), namespace.as_deref())
+                    .await
+            })
+            .await?
     };
     respond(content.await)
 }
@@ -51,20 +63,25 @@ async fn try_restore(
     context: &Context,
     payload: web::Payload,
 ) -> Result<RestoreReport, Status> {
-    let backups = admit(request, context).await?.clone();
+    let backups = admit(request, context).await?;
     let body = body::read(payload, &context.bodies).await?;
     let restore: RestoreRequest = serde_json::from_slice(&body)
         .map_err(|error| Status::bad_request(format!("not a valid restore request: {error}")))?;
     drop(body);
     let live = context.view(Consistency::Linearizable).await?;
     // A restore goes on if its client leaves, so that the objects get their owners.
-    let restoring = kagero_env::task::spawn(async move { backups.restore(restore, live).await });
-    let result = restoring.await;
+    let restoring = backups.call(|backups| {
+        kagero_env::task::spawn(async move { backups.restore(restore, live).await })
+    });
+    let result = restoring.await?;
     result.map_err(|error| Status::internal(error.to_string()))?
 }
 
 /// Checks that the client is an administrator of the cluster, and that there is an object store.
-async fn admit<'a>(request: &HttpRequest, context: &'a Context) -> Result<&'a Backups, Status> {
+async fn admit<'a>(
+    request: &HttpRequest,
+    context: &'a Context,
+) -> Result<&'a OnLane<Backups>, Status> {
     let (identity, everything) = (Identity::of(request)?, Access::to("*", "*", "*", ""));
     context.authorize(&identity, &everything).await?;
     let backups = context.state.backups.as_ref();

@@ -10,13 +10,13 @@ use crate::response::answer;
 
 /// The query may name a `range`.
 pub(crate) async fn show(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
-    match charts(&request, &context) {
+    match charts(&request, &context).await {
         Ok(charts) => HttpResponse::Ok().json(charts),
         Err(status) => answer::failure(&status),
     }
 }
 
-fn charts(request: &HttpRequest, context: &Context) -> Result<Charts, Status> {
+async fn charts(request: &HttpRequest, context: &Context) -> Result<Charts, Status> {
     let range = match Query::parse(request.query_string())?.get("range") {
         None | Some("1h") => Range::Hour,
         Some("24h") => Range::Day,
@@ -26,5 +26,7 @@ fn charts(request: &HttpRequest, context: &Context) -> Result<Charts, Status> {
     let node = context.local_node.as_ref();
     let history = node.and_then(|node| node.history.as_ref());
     let history = history.ok_or_else(|| Status::unknown_path(request.path()))?;
-    Ok(history.charts(range))
+    Ok(history
+        .call(async move |history| history.charts(range))
+        .await?)
 }

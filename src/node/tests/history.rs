@@ -76,7 +76,7 @@ impl Site {
         self.secret.replace(Some(secret.unwrap()));
     }
 
-    async fn start(self: &Rc<Self>, options: Options, supports_ui: bool) -> Host {
+    async fn start(self: &Rc<Self>, options: Options, keeps_history: bool) -> Host {
         // The ports of a dropped node are free once its task has ended.
         sleep(Duration::from_millis(100)).await;
         let mut env = env(&self.net, self.starts.replace(self.starts.get() + 1));
@@ -90,12 +90,11 @@ impl Site {
                 false,
             )));
         }
-        let start = if supports_ui {
-            crate::start_with_ui_support
-        } else {
-            crate::start_with_disk
+        let setup = crate::Setup {
+            keeps_history,
+            ..crate::Setup::default()
         };
-        Host::run(options.api.clone(), start(env, options, None)).await
+        Host::run(options.api.clone(), crate::start_with(env, options, setup)).await
     }
 
     async fn start_alone(self: &Rc<Self>) -> Host {
@@ -107,10 +106,10 @@ impl Site {
         host
     }
 
-    async fn start_three(self: &Rc<Self>, supports_ui: bool) -> Vec<Host> {
+    async fn start_three(self: &Rc<Self>, keeps_history: bool) -> Vec<Host> {
         let mut hosts = Vec::new();
         for number in 1..=3 {
-            hosts.push(self.start(options(number), supports_ui).await);
+            hosts.push(self.start(options(number), keeps_history).await);
         }
         wait_for_voters(&hosts[0].client(&self.net), 3).await;
         sleep(FOUR_STEPS).await;

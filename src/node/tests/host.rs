@@ -14,7 +14,7 @@ use kagero_env::testing::network::TestNet;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet};
 
-use crate::{Node, Options, StartError};
+use crate::{Node, Options, Setup, StartError};
 
 /// A running node.
 pub(crate) struct Host {
@@ -79,7 +79,11 @@ impl Host {
         disk: Option<Rc<dyn Objects>>,
     ) -> Self {
         let api = options.api.clone();
-        Self::run(api, crate::start_with_disk(env, options, disk)).await
+        let setup = Setup {
+            disk,
+            ..Setup::default()
+        };
+        Self::run(api, crate::start_with(env, options, setup)).await
     }
 
     /// Runs the node that `starting` starts, whose API is at `api`.

@@ -23,12 +23,14 @@ mod majority_lost;
 mod minority_lost;
 mod noticed_eviction;
 mod operators;
+mod out_of_memory;
 mod partition;
 mod process_restarts;
 mod rolling_update;
 mod services;
 mod spot_day;
 mod spot_storm;
+mod stalled_lanes;
 mod stateful;
 pub(crate) mod steps;
 mod ten_nodes;
@@ -113,6 +115,19 @@ pub const ALL: &[Scenario] = &[
         "a client sends the largest allowed requests, and larger ones; other clients do not notice",
         greedy_client::REQUIRED_COVERAGE
     ),
+    scenario!(
+        out_of_memory,
+        3,
+        "the leader runs out of memory: it refuses new objects, still reads and deletes, and recovers",
+        &["fault: memory"]
+    ),
+    Scenario {
+        name: "stalled_lanes",
+        description: "lanes stall for up to 40 s: only a stall of Raft's causes an election, and no unique pod runs twice",
+        plan: stalled_lanes::plan,
+        required_coverage: stalled_lanes::REQUIRED_COVERAGE,
+        play: |world| Box::pin(stalled_lanes::play(world)),
+    },
     Scenario {
         name: "services",
         description: "a Service forwards to its pods from every node, also while a machine vanishes and while another is evicted",

@@ -12,6 +12,7 @@ mod network;
 mod objects;
 mod pause_switch;
 mod prober;
+mod process;
 mod runtime;
 
 pub use bugs::EdgeBug;
@@ -25,4 +26,5 @@ pub use network::{CutLinks, SimNetwork};
 pub use objects::{Bucket, SimObjects};
 pub use pause_switch::PauseSwitch;
 pub use prober::SimProber;
+pub use process::SimProcess;
 pub use runtime::FakeRuntime;

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use kagero_env::lanes::Lane;
+
 /// An action that only the driver can carry out, because only the driver can stop hosts and cut links. Each `String` is
 /// a machine's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +47,12 @@ pub enum DriverAction {
     Pause(String),
     /// Ends a `Pause`. The process then sees that time has passed.
     Resume(String),
+    /// Stops one lane of the machine's process, as a long computation would.
+    Stall(String, Lane),
+    /// Ends a `Stall`.
+    EndStall(String, Lane),
+    /// Makes the machine's process take this percentage of its memory limit; 0 ends the fault.
+    FillMemory(String, u64),
     /// Lets the machine's clocks run at this percentage of the correct rate, and moves its wall clock by this many
     /// milliseconds.
     Skew(String, u32, i64),
@@ -67,6 +75,8 @@ impl DriverAction {
             Self::Split(_) => "fault: split",
             Self::CutLink(..) => "fault: link",
             Self::Pause(_) => "fault: pause",
+            Self::Stall(..) => "fault: stall",
+            Self::FillMemory(_, 1..) => "fault: memory",
             Self::Skew(..) => "fault: skew",
             Self::Slow(_, latency_ms) if *latency_ms > 0 => "fault: slow",
             Self::Slow(..)
@@ -76,6 +86,8 @@ impl DriverAction {
             | Self::HealSplit(_)
             | Self::HealLink(..)
             | Self::Resume(_)
+            | Self::EndStall(..)
+            | Self::FillMemory(..)
             | Self::CorrectClock(..) => return None,
         })
     }

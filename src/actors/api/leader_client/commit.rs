@@ -13,13 +13,14 @@
 //!
 //! A request that a client repeats gets new ids, so it counts as a separate write.
 
-use std::cell::Cell;
 use std::mem::take;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use kagero_raft::{PeerId, Rejected};
 use kagero_resource::Status;
 use kagero_store::{Operation, Outcome, ProposalId, Revision, Transaction};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::write::Committer;
@@ -41,25 +42,26 @@ const CALL_BYTES_MAX: usize = 2 << 20;
 const NEXT_LEADER_TIMEOUT_MS: u64 = 4_000;
 
 /// The outcome of each transaction, in order.
-pub(super) type Outcomes = Vec<Result<Outcome, ProposeError>>;
+pub(crate) type Outcomes = Vec<Result<Outcome, ProposeError>>;
 
-/// Generates a unique id for each transaction that this process plans. Clones share one counter.
+/// Generates a unique id for each transaction that this process plans. Clones share one counter. Each process must have
+/// only one: the store acknowledges a transaction whose id it knows, without applying it.
 #[derive(Clone, Debug)]
-pub(crate) struct ProposalIds {
+pub struct ProposalIds {
     origin: PeerId,
-    next: Rc<Cell<u64>>,
+    next: Arc<AtomicU64>,
+}
+
+impl From<PeerId> for ProposalIds {
+    fn from(origin: PeerId) -> Self {
+        let next = Arc::new(AtomicU64::new(FIRST_SEQUENCE_NUMBER));
+        Self { origin, next }
+    }
 }
 
 impl ProposalIds {
-    /// Creates the id generator of the process whose Raft id is `origin`. Each process must have only one generator.
-    pub(crate) fn new(origin: PeerId) -> Self {
-        let next = Rc::new(Cell::new(FIRST_SEQUENCE_NUMBER));
-        Self { origin, next }
-    }
-
     fn next_id(&self) -> ProposalId {
-        let sequence = self.next.get();
-        self.next.set(sequence + 1);
+        let sequence = self.next.fetch_add(1, Ordering::Relaxed);
         let origin = self.origin.0;
         ProposalId { origin, sequence }
     }
@@ -103,8 +105,7 @@ impl LeaderClient {
                 transactions,
                 ..commit.clone()
             };
-            // Even the leader's own writes are split into calls. The leader's informer measures all objects of a
-            // call without yielding, so a large call would block the thread.
+            // Even the leader's own writes are split into calls, so that each step of Raft is short.
             outcomes.extend(match committer {
                 Committer::ThisNode(term) => {
                     let proposal = Propose::of(Commit { term, ..commit }, WriteOrigin::Leader);
@@ -184,7 +185,10 @@ impl LeaderClient {
     /// Proposes the transactions on this node.
     async fn propose(&self, proposal: Propose, deadline: Instant) -> Outcomes {
         let count = proposal.transactions.len();
-        match timeout_at(deadline, self.peer.send(proposal)).await {
+        let (reply, outcomes) = oneshot::channel();
+        // If the node is stopping, the reply is dropped.
+        drop(self.proposals.send((proposal, reply)));
+        match timeout_at(deadline, outcomes).await {
             Ok(Ok(outcomes)) => outcomes,
             Ok(Err(_)) | Err(_) => vec![Err(ProposeError::Unknown); count],
         }
@@ -197,13 +201,8 @@ impl LeaderClient {
         commit: &Commit,
         deadline: Instant,
     ) -> Attempt<Outcomes> {
-        let mut cluster_view = self.cluster_view.clone();
-        let leader_changed = cluster_view.wait_for(|cluster_view| {
-            let soft_state = cluster_view
-                .as_ref()
-                .map(|cluster_view| &cluster_view.soft_state);
-            soft_state.is_some_and(|state| state.term > commit.term && state.leader.is_some())
-        });
+        let mut led_term = self.led_term.clone();
+        let leader_changed = led_term.wait_for(|term| *term > commit.term);
         let call = Call::Commit(Box::new(commit.clone()));
         tokio::select! {
             biased;
@@ -296,7 +295,7 @@ mod tests {
 
     #[test]
     fn transactions_are_split_into_calls_of_limited_size() {
-        let ids = ProposalIds::new(PeerId(7));
+        let ids = ProposalIds::from(PeerId(7));
         // Returns the number of transactions in each call.
         let split = |sizes: &[usize]| {
             let transactions = sizes

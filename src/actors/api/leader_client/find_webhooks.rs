@@ -2,8 +2,9 @@
 //! store), but commits nothing.
 
 use kagero_resource::external_calls::Question;
-use kagero_resource::plan::{questions, work_bytes};
+use kagero_resource::plan::questions;
 use kagero_resource::{PlanInputs, Status};
+use kagero_store::View;
 
 use super::LeaderClient;
 use crate::protocol::messages::{Consistency, GetWebhookCalls};
@@ -14,24 +15,21 @@ impl LeaderClient {
         self,
         GetWebhookCalls(request, consistency): GetWebhookCalls,
     ) -> Result<Vec<Question>, Status> {
-        let view = match consistency {
+        match consistency {
             Consistency::Linearizable => self.clone().read_linearizable().await?,
             Consistency::AtLeast(revision) => self.clone().read_at_least(revision).await?,
         };
         let (now, mut entropy) = (self.clock.wall_time(), self.entropy.fork());
         let pod_security = self.pod_security;
-        // If planning has to read many bytes, `workers` runs the job on another thread.
-        let bytes = work_bytes(&view, &request);
-        let owned_view = view.clone();
-        let job = move || {
+        let planned = request.clone();
+        let job = move |view: &View| {
             let mut inputs = PlanInputs {
                 now,
                 entropy: &mut entropy,
                 pod_security,
             };
-            questions(&owned_view, &request, &mut inputs)
+            questions(view, &planned, &mut inputs)
         };
-        let questions = self.workers.run(bytes, job);
-        self.unless_outdated(&view, questions).await??
+        self.compute(&request, job).await?
     }
 }

@@ -8,15 +8,13 @@
 //! A stale copy of the state is harmless too: the preconditions fail, and the write is planned again on a newer state.
 
 use std::collections::BTreeSet;
-use std::mem::take;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use kagero_env::reservation::Reservation;
-use kagero_env::worker_threads::{LONG_BYTES_MIN, TIME_PER_BYTE, catch_panic};
+use kagero_env::worker_threads::catch_panic;
 use kagero_raft::{Rejected, Term};
-use kagero_resource::plan::{charged_namespace, plan_again, work_bytes};
+use kagero_resource::plan::{charged_namespace, plan_again};
 use kagero_resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
 use kagero_store::{Outcome, Revision, View};
 use tokio::time::{Instant, timeout_at};
@@ -34,6 +32,8 @@ use crate::raft::cluster_view::ClusterView;
 /// with other writes. The cluster as a whole still makes progress in such a round, because each conflict means that a
 /// competing write succeeded.
 const PLAN_ROUNDS_MAX: usize = 64;
+/// How many writes of one of the leader's actors are planned and committed together. That bounds their memory.
+const CHUNK_WRITES_MAX: usize = 128;
 
 /// Which node may commit a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,9 +54,8 @@ struct PlannedRequests {
     writes: Vec<(usize, Plan)>,
     /// Requests that need no write, each with its reply or error.
     answers: Vec<(usize, Result<PlannedReply, Status>)>,
-    /// The namespaces in which a planned write changes the usage of a ResourceQuota. A second such write in the same
-    /// namespace is planned in the next round.
-    charged_namespaces: BTreeSet<String>,
+    /// The revision of that state.
+    revision: Revision,
 }
 
 /// A summary of the conflicts of one round. It tells which state the next round needs.
@@ -88,6 +87,9 @@ impl PlannedRequests {
 impl LeaderClient {
     /// Plans the requests here, and commits them through the leader. The replies are in the order of the requests.
     pub(crate) async fn submit(mut self, requests: Vec<Request>) -> Vec<Result<Reply, Status>> {
+        if requests.is_empty() {
+            return Vec::new();
+        }
         let requests: Arc<[Request]> = requests.into();
         let mut lock = None;
         if let Some(prefix) = self.prefix_to_lock(&requests).await {
@@ -104,42 +106,23 @@ impl LeaderClient {
         self.write(requests, Committer::AnyLeader, lock).await
     }
 
-    /// Estimates how long this thread will plan the first request. A large request is planned on another thread, so its
-    /// estimate is a small constant for handling the resulting transaction.
-    pub(crate) fn estimate_planning_time(&self, requests: &[Request]) -> Duration {
-        let cluster_view = self.cluster_view.borrow();
-        let first = cluster_view.as_ref().zip(requests.first());
-        let bytes = match first.map_or(0, |(state, request)| work_bytes(&state.view, request)) {
-            LONG_BYTES_MIN.. => LONG_BYTES_MIN / 4,
-            bytes => bytes,
-        };
-        TIME_PER_BYTE * bytes as u32
-    }
-
     /// Plans and commits the writes of the leader's own actors. The reply is `NotLeader` for a write that this node
-    /// cannot commit in its current term as the leader.
-    pub(crate) async fn submit_if_leading(
+    /// cannot commit as the leader of `term`.
+    pub(crate) async fn submit_in_term(
         mut self,
+        term: Option<Term>,
         requests: Vec<Request>,
     ) -> Vec<Result<Reply, Status>> {
-        let term_if_leading = |cluster_view: &ClusterView| {
-            cluster_view
-                .soft_state
-                .is_leading
-                .then_some(cluster_view.soft_state.term)
+        let Some(term) = term else {
+            return vec![Err(not_leader()); requests.len()];
         };
-        let term = self
-            .cluster_view
-            .borrow()
-            .as_ref()
-            .and_then(term_if_leading);
-        match term {
-            Some(term) => {
-                self.write(requests.into(), Committer::ThisNode(term), None)
-                    .await
-            }
-            None => vec![Err(not_leader()); requests.len()],
+        let mut replies = Vec::with_capacity(requests.len());
+        let mut requests = requests.into_iter();
+        while !requests.as_slice().is_empty() {
+            let chunk = requests.by_ref().take(CHUNK_WRITES_MAX).collect();
+            replies.extend(self.write(chunk, Committer::ThisNode(term), None).await);
         }
+        replies
     }
 
     /// Plans the requests, and commits them. With a `lock`, they are planned on a state that has the lock's last write.
@@ -186,12 +169,11 @@ impl LeaderClient {
             let view = self
                 .wait_for_replica(committer, min_revision, deadline)
                 .await?;
-            let start = *start.get_or_insert(view.revision());
             let planned = self
-                .plan((committer, deadline), &view, requests, start, replies)
+                .plan((committer, deadline), view, requests, start, replies)
                 .await?;
-            let planned_at = view.revision();
-            drop(view); // it keeps replaced objects in memory, and the leader may be slow
+            let planned_at = planned.revision;
+            start.get_or_insert(planned_at);
             let reservation = Rc::new(self.plan_memory.reserve(requests, planned.bytes())?);
             fill_replies_of_invalid_requests(&planned.answers, replies);
             let (basis, held) = ((committer, planned_at), (&mut *lock, &reservation));
@@ -203,16 +185,17 @@ impl LeaderClient {
                 // come from a view that contains every acknowledged write. If a request does need a write on that newer
                 // view, the request is planned again in the next round.
                 let newest = self.newest_view(committer, deadline).await?;
-                let answers = if newest.revision() == planned_at {
-                    planned.answers
+                let answers;
+                (answers, min_revision) = if newest.revision() == planned_at {
+                    (planned.answers, planned_at)
                 } else {
                     // The second planning may wait for a thread, behind thousands of other requests.
                     drop((planned.answers, reservation));
-                    self.plan((committer, deadline), &newest, requests, start, replies)
-                        .await?
-                        .answers
+                    let again = self
+                        .plan((committer, deadline), newest, requests, start, replies)
+                        .await?;
+                    (again.answers, again.revision)
                 };
-                min_revision = newest.revision();
                 fill_replies(answers, min_revision, replies);
             } else {
                 drop(reservation);
@@ -317,75 +300,60 @@ impl LeaderClient {
         }
     }
 
-    /// Plans the requests that have no reply yet. Large requests are queued for the worker threads. Requests of the
-    /// leader's own actors wait there without a deadline, because the cluster cannot work without these requests.
+    /// Plans the requests that have no reply yet, on `view` or a later state: those of the leader's own actors at once,
+    /// all others on the pool.
     ///
-    /// `start_revision` is the revision of the first planning round. Deleting a collection skips newer objects.
+    /// `start` is the revision of the first planning round, once that is over. Deleting a collection skips newer objects.
     async fn plan(
         &self,
         (committer, deadline): (Committer, Instant),
-        view: &View,
+        view: View,
         requests: &Arc<[Request]>,
-        start_revision: Revision,
+        start: Option<Revision>,
         replies: &Replies,
     ) -> Result<PlannedRequests, Status> {
         let unanswered = (0..requests.len()).filter(|index| replies[*index].is_none());
-        let mut planned = PlannedRequests::default();
-        let mut charged_namespaces = BTreeSet::new();
-        for (group, bytes) in
-            split_into_groups(unanswered.map(|index| (index, work_bytes(view, &requests[index]))))
-        {
-            let (owned_view, requests) = (view.clone(), requests.clone());
-            let (now, mut entropy) = (self.clock.wall_time(), self.entropy.fork());
-            let pod_security = self.pod_security;
-            let already_charged = take(&mut charged_namespaces);
-            let job = move || {
-                let mut planned = PlannedRequests {
-                    charged_namespaces: already_charged,
-                    ..PlannedRequests::default()
-                };
-                for index in group {
-                    let namespace = charged_namespace(&owned_view, &requests[index]);
-                    if namespace.is_some_and(|name| planned.charged_namespaces.contains(name)) {
-                        continue;
-                    }
-                    let mut inputs = PlanInputs {
-                        now,
-                        entropy: &mut entropy,
-                        pod_security,
-                    };
-                    let plan = catch_panic(|| {
-                        plan_again(&owned_view, &requests[index], &mut inputs, start_revision)
-                    });
-                    let plan = plan.unwrap_or_else(|error| Err(error.into()));
-                    if plan
-                        .as_ref()
-                        .is_ok_and(|plan| !plan.transactions.is_empty())
-                    {
-                        planned
-                            .charged_namespaces
-                            .extend(namespace.map(str::to_owned));
-                    }
-                    planned.add(index, plan);
-                }
-                planned
+        let (unanswered, all) = (unanswered.collect::<Vec<_>>(), requests.clone());
+        let (now, mut entropy) = (self.clock.wall_time(), self.entropy.fork());
+        let pod_security = self.pod_security;
+        let job = move |view: &View| {
+            let revision = view.revision();
+            let mut planned = PlannedRequests {
+                revision,
+                ..PlannedRequests::default()
             };
-            let planned_group = match committer {
-                Committer::AnyLeader => {
-                    let planned = timeout_at(deadline, self.workers.run(bytes, job));
-                    let planned = self.unless_outdated(view, planned).await?;
-                    planned.map_err(|_| node_busy_error())??
-                }
-                Committer::ThisNode(_) => self.workers.run(bytes, job).await?,
+            let mut inputs = PlanInputs {
+                now,
+                entropy: &mut entropy,
+                pod_security,
             };
-            charged_namespaces = planned_group.charged_namespaces;
-            planned.writes.extend(planned_group.writes);
-            planned.answers.extend(planned_group.answers);
-            if bytes >= LONG_BYTES_MIN {
-                tokio::task::yield_now().await;
+            // A second write that changes the usage of a namespace's ResourceQuotas is planned in the next round.
+            let mut charged = BTreeSet::new();
+            for index in unanswered {
+                let namespace = charged_namespace(view, &all[index]);
+                if namespace.is_some_and(|name| charged.contains(name)) {
+                    continue;
+                }
+                let plan = catch_panic(|| {
+                    plan_again(view, &all[index], &mut inputs, start.unwrap_or(revision))
+                });
+                let plan = plan.unwrap_or_else(|error| Err(error.into()));
+                if plan
+                    .as_ref()
+                    .is_ok_and(|plan| !plan.transactions.is_empty())
+                {
+                    charged.extend(namespace);
+                }
+                planned.add(index, plan);
             }
+            planned
+        };
+        if committer != Committer::AnyLeader {
+            return Ok(job(&view));
         }
-        Ok(planned)
+        drop(view);
+        let planned = timeout_at(deadline, self.compute(&requests[0], job)).await;
+        planned.map_err(|_| node_busy_error())?
     }
 
     /// Commits the plans through the leader, and fills in the replies.
@@ -463,25 +431,8 @@ fn deletes_collection(request: &Request) -> bool {
     matches!(request.verb, Verb::DeleteCollection { .. })
 }
 
-/// Groups requests so that planning one group reads about [`LONG_BYTES_MIN`] bytes. Each item of `requests` is the
-/// index of a request and the number of bytes that planning the request reads. Each result holds a group's indexes and
-/// their total bytes.
-fn split_into_groups(requests: impl Iterator<Item = (usize, usize)>) -> Vec<(Vec<usize>, usize)> {
-    let mut groups: Vec<(Vec<usize>, usize)> = Vec::new();
-    for (index, bytes) in requests {
-        match groups.last_mut() {
-            Some((group, group_bytes)) if *group_bytes < LONG_BYTES_MIN => {
-                group.push(index);
-                *group_bytes += bytes;
-            }
-            _ => groups.push((vec![index], bytes)),
-        }
-    }
-    groups
-}
-
 pub(super) fn node_busy_error() -> Status {
-    Status::too_many_requests("this node is busy with other large requests", 1)
+    Status::too_many_requests("this node is busy with other requests", 1)
 }
 
 /// Fills in the replies of requests that are invalid regardless of the state (400, 405, 415), and of requests that made

@@ -1,10 +1,11 @@
 //! Tests of [`StoreService`]: when a node counts as a replica, and what happens to writes that no leader accepts.
 
 mod cancellation;
+mod feeds;
 mod locks;
-mod turns;
 mod window;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kagero_env::memory_shortage::OLD_BYTES_MAX;
@@ -12,14 +13,16 @@ use kagero_env::network::Listener;
 use kagero_env::testing::network::TestNet;
 use kagero_raft::{ClusterId, Configuration, PeerId, Role};
 use kagero_resource::{Deletion, Options, ResourceName, Verb};
-use kagero_store::{Command, Operation, Outcome, ProposalId, Record, Store, Transaction};
+use kagero_store::{Command, Event, Operation, Outcome, ProposalId, Record, Store, Transaction};
 use tokio::time::{Instant, timeout};
 
+use super::source::*;
 use super::*;
-use crate::api::leader_only::LeaderOnly;
 use crate::protocol::dial::{AcceptedConnection, receive_hello};
+use crate::protocol::messages::{WATCH_BACKLOG_BYTES_MAX, WATCH_BATCHES_MAX};
+use crate::protocol::wire::Contact;
 use crate::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
-use crate::raft::peer::{SoftState, StartRaft};
+use crate::raft::peer::{Published, SoftState, StartRaft};
 use crate::testing::host::{contact, env, peer_address};
 use crate::testing::peer::{recorded_peer, silent_peer};
 use crate::testing::seed::serve_identity;
@@ -428,9 +431,8 @@ async fn writes_of_the_leaders_own_actors_are_never_forwarded() {
     let mut successor = net.network().listen(&contact(2).address).await.unwrap();
     let (service, _) = service(&net);
     service.send(published(&[1, 2], Some(2))).await.unwrap();
-    let leader_only = LeaderOnly::new(service).start();
-    let replies = leader_only
-        .send(Submit(vec![create_request(), create_request()]))
+    let replies = service
+        .send(SubmitIfLeading(vec![create_request(), create_request()]))
         .await
         .unwrap();
     let reasons = replies.into_iter().map(|reply| reply.unwrap_err().reason);

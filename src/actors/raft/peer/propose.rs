@@ -37,6 +37,26 @@ pub struct Propose {
     pub transactions: Vec<(Option<ProposalId>, Transaction)>,
 }
 
+/// Several proposals in one message. They are answered together.
+#[derive(Message, Debug)]
+#[rtype(result = "Vec<Vec<Result<Outcome, ProposeError>>>")]
+pub struct ProposeAll(pub Vec<Propose>);
+
+impl Handler<ProposeAll> for RaftPeer {
+    type Result = ResponseFuture<Vec<Vec<Result<Outcome, ProposeError>>>>;
+
+    fn handle(
+        &mut self,
+        ProposeAll(proposals): ProposeAll,
+        ctx: &mut Self::Context,
+    ) -> Self::Result {
+        let answers = proposals
+            .into_iter()
+            .map(|one| Handler::<Propose>::handle(self, one, ctx));
+        Box::pin(futures::future::join_all(answers))
+    }
+}
+
 impl Handler<Propose> for RaftPeer {
     type Result = ResponseFuture<Vec<Result<Outcome, ProposeError>>>;
 
@@ -59,6 +79,7 @@ impl Handler<Propose> for RaftPeer {
         let mut proposals = Proposals::default();
         let mut receivers = Vec::with_capacity(count);
         let mut has_lagging_member = None;
+        let is_overloaded = propose.origin == WriteOrigin::Client && (self.is_overloaded)();
         for (id, transaction) in propose.transactions {
             let (answer, receiver) = oneshot::channel();
             receivers.push(receiver);
@@ -67,6 +88,10 @@ impl Handler<Propose> for RaftPeer {
             if let Some(known_result) = known_result.and_then(result_of_earlier_attempt) {
                 // The caller may have given up.
                 let _ = answer.send(known_result);
+                continue;
+            }
+            if is_overloaded {
+                let _ = answer.send(Err(Rejected::Overloaded.into()));
                 continue;
             }
             // Only the leader enforces the memory quota. Any other peer refuses all proposals later, with `NotLeader`.

@@ -1,0 +1,137 @@
+//! Starts the lane `api`.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use actix::prelude::*;
+use kagero_actors::api::proxy::ApiProxy;
+use kagero_actors::backup::Backups;
+use kagero_actors::membership::readiness;
+use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_env::Env;
+use kagero_env::gateway_listener::GatewayListener;
+use kagero_env::lanes::OnLane;
+use kagero_env::signer::Signer;
+use kagero_http::{LocalNode, Login, State, connections_max, serve_on_node};
+use tokio::sync::watch;
+
+use super::contact::{PodAccess, listen_error_mapper, pod_access};
+use super::port::Port;
+use super::status::StatusReporter;
+use super::{NodeActors, Options, StartError};
+
+pub(super) async fn start(
+    port: Port,
+    env: &Env,
+    options: &Options,
+    actors: &NodeActors,
+    backups: Option<Backups>,
+) -> Result<(), StartError> {
+    let (wiring, address) = (actors.wiring.clone(), port.address);
+    let needs_gateway = pod_access(env, address, &wiring.contact) == PodAccess::SecondListener;
+    let gateway = needs_gateway.then(|| env.runtime.gateway());
+    let status_reporter = StatusReporter {
+        leader: actors.store_service.clone().recipient(),
+        joiner: actors.joiner.clone(),
+        keeper: actors.keeper.clone(),
+        cluster_view: actors.cluster_view.clone(),
+    };
+    let (cluster, recovery) = (
+        status_reporter.start().recipient(),
+        actors.recovery_coordinator.clone().recipient(),
+    );
+    let local_node = LocalNode {
+        name: options.name.clone(),
+        agent: actors.agent.clone().recipient(),
+        history: actors.history.clone().map(OnLane::new),
+    };
+    let backups = backups.map(|backups| OnLane::new(Rc::new(backups)));
+    let login = options
+        .login
+        .as_ref()
+        .map(|login| (login.rules.clone(), login.issuer.portable()));
+    let (audit, voters, is_stopping) = (
+        options.audit.clone(),
+        options.voters,
+        actors.is_stopping.clone(),
+    );
+    let (joiner, mut cluster_id) = (actors.joiner.clone(), actors.cluster_id.clone());
+    let started = port.serve(move |env, mut listener| {
+        if let Some(gateway) = gateway {
+            let both = GatewayListener::new(listener, env.network.clone(), gateway);
+            listener = Box::new(both.map_err(listen_error_mapper("--api", &address.to_string()))?);
+        }
+        let (view_sender, cluster_view) = watch::channel(None);
+        let store = wiring.store_service(env, view_sender);
+        let store = store
+            .fed_by(wiring.feeds.api.clone(), Duration::ZERO)
+            .start();
+        if wiring.contact.may_vote {
+            let (find_replicas, own) = (joiner.clone().recipient(), wiring.contact.address.clone());
+            cluster_id = readiness::cluster_once_settled(
+                cluster_id,
+                cluster_view.clone(),
+                find_replicas,
+                own,
+                voters,
+            );
+        }
+        let proxy = ApiProxy::new(
+            listener,
+            env.network.clone(),
+            cluster_view.clone(),
+            cluster_id,
+            joiner,
+        );
+        let (pod_connector, admission) = wiring.start_outbound(env, &store);
+        let state = State {
+            submit: store.clone().recipient(),
+            admission,
+            get_view: store.clone().recipient(),
+            readiness: readiness_check(cluster_view.clone(), local_node.name.clone(), is_stopping),
+            newest_view: Rc::new(move || Some(cluster_view.borrow().as_ref()?.view.clone())),
+            watch: store.clone().recipient(),
+            logs: pod_connector.clone().recipient(),
+            streams: pod_connector.recipient(),
+            cluster,
+            usage: store.recipient(),
+            recovery,
+            backups,
+            clock: env.clock.clone(),
+            entropy: env.entropy.clone(),
+            workers: env.workers.clone(),
+            signer: Signer::new(env.network.clone()),
+            connections_max: connections_max(env.machine.open_files_max()),
+            server_address: address.to_string(),
+            memory_shortage: wiring.memory(env),
+            registry: wiring.registry,
+            audit,
+            login: login.map(|(rules, issuer)| {
+                Rc::new(Login {
+                    rules,
+                    issuer: issuer(env.clock.clone()),
+                })
+            }),
+        };
+        let listener = env.network.with_client_handshake(Box::new(proxy));
+        kagero_env::task::spawn(serve_on_node(listener, state, Some(local_node)));
+        Ok(())
+    });
+    started.await
+}
+
+/// What `/readyz` says on a node with a replica.
+pub(super) fn readiness_check(
+    cluster_view: watch::Receiver<Option<ClusterView>>,
+    name: String,
+    is_stopping: Arc<AtomicBool>,
+) -> Rc<dyn Fn() -> Result<(), String>> {
+    Rc::new(move || {
+        if is_stopping.load(Ordering::Relaxed) {
+            return Err("this node is stopping".to_owned());
+        }
+        readiness::check(cluster_view.borrow().as_ref(), &name)
+    })
+}

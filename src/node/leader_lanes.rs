@@ -1,0 +1,145 @@
+//! Starts the lanes that work only on the leader: `control` and `sessions`.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::prelude::*;
+use kagero_actors::api::store_service::StoreService;
+use kagero_actors::leader::controllers::ControllerHost;
+use kagero_actors::leader::dispatcher::Dispatcher;
+use kagero_actors::leader::informer::{CacheReader, Informer};
+use kagero_actors::leader::machines::MachineKeeper;
+use kagero_actors::leader::outside_metrics::{MetricsClient, MetricsReader};
+use kagero_actors::leader::scheduler::Scheduler;
+use kagero_actors::mailbox::Mailbox;
+use kagero_actors::raft::peer::LeaderListener;
+use kagero_control::{Bootstrap, RootCa, controllers};
+use kagero_env::Env;
+use kagero_env::lanes::{Lane, LaneEnv, Lanes, OnLane};
+use kagero_env::signer::Signer;
+use kagero_env::worker_threads::WorkerThreads;
+use tokio::sync::watch;
+
+use super::wiring::{CONTROL_FEED_INTERVAL, Wiring};
+use super::{NodeActors, Options, StartError};
+
+/// How often to check whether the cluster's secret has changed. The API's certificate authority is derived from that
+/// secret. Noticing a change late is harmless, because pods keep trusting the old authority for much longer.
+const SECRET_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) async fn start(
+    lanes: &dyn Lanes,
+    env: &Env,
+    options: &Options,
+    actors: &NodeActors,
+) -> Result<(), StartError> {
+    let env = LaneEnv {
+        workers: WorkerThreads::none(),
+        ..env.into()
+    };
+    let start = |lane| OnLane::start(lanes, lane, env.clone()).map_err(StartError::Lane);
+    let (store, mailbox) = Mailbox::<StoreService>::open();
+
+    let (wiring, membership, writer) = (
+        actors.wiring.clone(),
+        actors.membership.clone(),
+        store.clone(),
+    );
+    let start_dispatcher = async move |env: Rc<LaneEnv>| {
+        let (env, submit) = (LaneEnv::clone(&env), writer.clone().recipient());
+        Dispatcher::new(
+            env,
+            submit,
+            wiring.peer,
+            membership.recipient(),
+            wiring.cluster_metrics,
+        )
+        .with_store(writer.recipient())
+        .start()
+    };
+    let control = Control {
+        dispatcher: start(Lane::Sessions)?.call(start_dispatcher).await?,
+        machines: actors.machines.clone(),
+        wiring: actors.wiring.clone(),
+        service_ranges: options.service_cidr.clone(),
+        store,
+        mailbox,
+    };
+    Ok(start(Lane::Control)?
+        .call(async |env| control.start(&env))
+        .await?)
+}
+
+/// What the lane `control` needs.
+struct Control {
+    dispatcher: Addr<Dispatcher>,
+    machines: Addr<MachineKeeper>,
+    wiring: Wiring,
+    service_ranges: Vec<String>,
+    store: Addr<StoreService>,
+    mailbox: Mailbox<StoreService>,
+}
+
+impl Control {
+    fn start(self, env: &LaneEnv) {
+        let (wiring, signer) = (self.wiring, Signer::new(env.network.clone()));
+        let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
+        let (view_sender, cluster_view) = watch::channel(None);
+        let store = wiring.store_service(env, view_sender);
+        let (_, admission) = wiring.start_outbound(env, &self.store);
+        let metrics_client = MetricsClient {
+            webhook_client: admission.webhooks().clone(),
+            signer: signer.clone(),
+            clock: clock.clone(),
+            entropy: entropy.clone(),
+        };
+        let state = cluster_view.clone();
+        let newest_view = move || Some(state.borrow().as_ref()?.view.clone());
+        let (metrics_reader, outside_metrics) = MetricsReader::new(metrics_client, newest_view);
+        // Controllers write through the dispatcher, because it knows whether a node may still be running a pod that must
+        // never run on two machines at once.
+        let submit = self.dispatcher.clone().recipient();
+        let bootstrap = Bootstrap {
+            service_ranges: self.service_ranges,
+            root_ca: root_ca(signer),
+        };
+        let controllers = ControllerHost::new(
+            controllers(bootstrap),
+            submit.clone(),
+            clock.clone(),
+            entropy.clone(),
+        )
+        .with_metrics(wiring.cluster_metrics.usage(), outside_metrics)
+        .with_admission(admission.with_submit(submit), cluster_view);
+        // The dispatcher is first, so that its mailbox has each pod before a controller can try to delete that pod.
+        let readers = vec![
+            CacheReader::of(&self.dispatcher),
+            CacheReader::of(&controllers.start()),
+            CacheReader::of(&Scheduler::new(self.store.recipient(), clock, entropy).start()),
+            CacheReader::of(&self.machines),
+            CacheReader::of(&metrics_reader.start()),
+        ];
+        let informer = Informer::new(readers, env.workers.clone())
+            .with_shortage(wiring.memory(env))
+            .with_lag(wiring.cache_lag);
+        let store = store
+            .fed_by(wiring.feeds.control, CONTROL_FEED_INTERVAL)
+            .with_leader_listeners(vec![LeaderListener::of(&informer.start())]);
+        self.mailbox.start(store);
+    }
+}
+
+/// Returns the certificate authorities that sign the API's certificates. Also starts a task that updates them when the
+/// cluster's secret changes.
+fn root_ca(signer: Signer) -> RootCa {
+    let (sender, authorities) = watch::channel(signer.authorities());
+    if authorities.borrow().is_some() {
+        kagero_env::task::spawn(async move {
+            while !sender.is_closed() {
+                kagero_env::timers::sleep(SECRET_CHECK_INTERVAL).await;
+                sender.send_replace(signer.authorities());
+            }
+        });
+    }
+    RootCa::new(move || authorities.borrow().clone())
+}
