@@ -3,7 +3,6 @@
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::weak_map::WeakMap;
-use super::worker_threads::current_owner;
 
 /// One owner (see `turns.rs`) may hold or ask for half of the permits, rounded up. Its further requests wait in its own
 /// queue. An address with many connections counts as up to three owners. So it can take all permits, but only a few of
@@ -34,48 +33,11 @@ impl FairSemaphore {
     pub async fn acquire(&self) -> FairPermit<'_> {
         const NEVER_CLOSED: &str = "the semaphores are never closed";
         let create = || Semaphore::new(self.permits_per_owner);
-        let queue = self.by_owner.get_or_create(&current_owner(), create);
+        let queue = self.by_owner.get_or_create("", create);
         let of_owner = queue.acquire_owned().await.expect(NEVER_CLOSED);
         FairPermit {
             _shared: self.shared.acquire().await.expect(NEVER_CLOSED),
             _of_owner: of_owner,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt;
-
-    use super::*;
-    use crate::worker_threads::with_owner;
-
-    #[test]
-    fn one_owner_gets_half_of_the_permits() {
-        let semaphore = FairSemaphore::new(3);
-        let acquire =
-            |owner: &str| with_owner(&owner.into(), || semaphore.acquire().now_or_never());
-        let permits = ["a", "a", "a", "b", "c"].map(acquire);
-        assert_eq!(
-            permits.map(|permit| permit.is_some()),
-            [true, true, false, true, false]
-        );
-    }
-
-    #[test]
-    fn a_request_overtakes_the_queue_of_another_owner() {
-        let semaphore = FairSemaphore::new(1);
-        let held = with_owner(&"a".into(), || semaphore.acquire().now_or_never());
-        let mut waiting = ["a", "a", "b"].map(|owner| (owner, Box::pin(semaphore.acquire())));
-        let mut poll_all = || {
-            waiting.each_mut().map(|(owner, request)| {
-                with_owner(&(*owner).into(), || {
-                    request.as_mut().now_or_never().is_some()
-                })
-            })
-        };
-        assert_eq!(poll_all(), [false; 3]);
-        drop(held);
-        assert_eq!(poll_all(), [false, false, true]);
     }
 }

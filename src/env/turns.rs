@@ -36,7 +36,6 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use super::clock::Clock;
-use super::worker_threads::with_owner;
 use pause::Pause;
 
 /// How long all clients together may run before everything else gets its turn: a fifth of Raft's heartbeat interval.
@@ -392,7 +391,7 @@ impl Turn {
         }
         let clock = &self.turns.clock;
         let started_at = clock.now();
-        let polled = with_owner(&self.owner, || work(cx));
+        let polled = work(cx);
         let poll_time = clock.now().saturating_sub(started_at);
         self.poll_count = AVERAGED_POLLS.min(self.poll_count + 1);
         self.average_poll_time =

@@ -6,7 +6,9 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// The limit for the total size of unfinished messages. Messages are decoded as soon as they are complete, so ordinary
+use crate::memory::{Class, Memory};
+
+/// The highest limit for the total size of unfinished messages. Messages are decoded as soon as they are complete, so ordinary
 /// peers stay far below this limit.
 pub const UNFINISHED_BYTES_MAX: usize = 256 << 20;
 
@@ -16,6 +18,8 @@ pub struct Budget(Rc<Totals>);
 
 #[derive(Debug, Default)]
 struct Totals {
+    /// `None` stands for [`UNFINISHED_BYTES_MAX`].
+    bytes_max: Option<usize>,
     bytes: Cell<usize>,
     connections: Cell<usize>,
 }
@@ -28,6 +32,14 @@ pub(super) struct ConnectionUsage {
 }
 
 impl Budget {
+    /// A budget with the peers' share of `memory`.
+    pub fn of(memory: &Memory) -> Self {
+        Self(Rc::new(Totals {
+            bytes_max: Some(memory.share(Class::Peers).max(2 * super::FRAME_BYTES_MAX)),
+            ..Totals::default()
+        }))
+    }
+
     /// Counts a new connection until the returned [`ConnectionUsage`] is dropped.
     pub(super) fn add_connection(&self) -> ConnectionUsage {
         let totals = Rc::clone(&self.0);
@@ -44,8 +56,8 @@ impl ConnectionUsage {
         let total = self.totals.bytes.get() - self.bytes + bytes;
         self.totals.bytes.set(total);
         self.bytes = bytes;
-        total <= UNFINISHED_BYTES_MAX
-            || bytes <= UNFINISHED_BYTES_MAX / self.totals.connections.get()
+        let bytes_max = self.totals.bytes_max.unwrap_or(UNFINISHED_BYTES_MAX);
+        total <= bytes_max || bytes <= bytes_max / self.totals.connections.get()
     }
 }
 
