@@ -5,8 +5,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kagero_control::machines::Ledger;
@@ -44,7 +44,7 @@ pub struct RaftMetrics {
     quota_metrics: QuotaMetrics,
     events: IntCounterVec,
     /// The Raft core's counters at the last call of `add_counters`.
-    last_counters: Rc<RefCell<Counters>>,
+    last_counters: Arc<Mutex<Counters>>,
     /// The number of log entries by which each member is behind this leader.
     lag: IntGaugeVec,
     /// Each member's gauge, cached from `lag`.
@@ -115,7 +115,7 @@ impl RaftMetrics {
             )?,
             quota_metrics: QuotaMetrics::new(registry)?,
             events: register_metric(registry, IntCounterVec::new(events, &["event"]))?,
-            last_counters: Rc::default(),
+            last_counters: Arc::default(),
             lag: register_metric(registry, IntGaugeVec::new(lag, &["peer"]))?,
             lag_gauges: RefCell::default(),
             last_leader: Cell::new(None),
@@ -141,7 +141,10 @@ impl RaftMetrics {
     /// Adds the increase of the Raft core's counters to the metrics. The core's counters restart from zero when the node
     /// moves to another cluster, but the metrics keep counting.
     pub(super) fn add_counters(&self, current: &Counters) {
-        let mut previous = self.last_counters.borrow_mut();
+        let mut previous = self
+            .last_counters
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if *previous == *current {
             return;
         }
@@ -203,7 +206,13 @@ impl RaftMetrics {
 
     /// Events in the node's Raft core so far, by name.
     pub fn events(&self) -> Vec<(&'static str, u64)> {
-        counts_by_label(&self.last_counters.borrow()).to_vec()
+        counts_by_label(
+            &self
+                .last_counters
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner),
+        )
+        .to_vec()
     }
 
     /// Sets the lag gauge of each member while this node leads. Members' names are decoded only when the members change.

@@ -12,6 +12,7 @@ use kagero_actors::protocol::streams::OpenStream;
 use kagero_env::audit::AuditLog;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
+use kagero_env::lanes::OnLane;
 use kagero_env::memory_shortage::MemoryShortage;
 use kagero_env::signer::Signer;
 use kagero_env::worker_threads::WorkerThreads;
@@ -46,7 +47,7 @@ pub struct State {
     /// Recovers the cluster after a majority of its members was lost.
     pub recovery: Recipient<Recover>,
     /// Lists and restores backups; `None` without an object store.
-    pub backups: Option<Backups>,
+    pub backups: Option<OnLane<Backups>>,
     /// The registry of request metrics, shown at `/metrics`.
     pub registry: prometheus::Registry,
     /// Reads the time.

@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use kagero_actors::membership::certificate::CertificateRenewer;
 use kagero_env::Env;
 use kagero_env::entropy::Entropy;
@@ -18,6 +19,7 @@ use kagero_env::sealed::SealedObjects;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_node::{self as node, Options};
 use serde_json::Value;
+use tokio::sync::oneshot;
 
 use crate::checkers::Checks;
 use crate::clients;
@@ -103,19 +105,33 @@ fn build_simulation<'a>(plan: &Plan, world: &World) -> turmoil::Sim<'a> {
             let earlier_starts = start_count.replace_with(|count| *count + 1);
             // Mix in the machine's number and the number of its starts, so that each process has its own seed.
             let seed = seed ^ ((index as u64 + 1) << 48) ^ (earlier_starts << 40);
-            let (world, name) = (world.clone(), name.clone());
-            async move {
-                let process = world.machine(&name).process().clone();
-                let host = run_host(world, name, seed, process.lanes());
-                process.run(Lane::Node, Box::pin(host)).await
-            }
+            run_host(world.clone(), name.clone(), seed)
         });
     }
     sim
 }
 
-/// Runs one machine's process: the product's real node code, with simulated network, clocks, cloud and runtime.
-async fn run_host(world: World, name: String, seed: u64, lanes: Box<dyn Lanes>) -> turmoil::Result {
+/// Runs one machine's process, and records what its replica applies. No stall holds up the recording.
+async fn run_host(world: World, name: String, seed: u64) -> turmoil::Result {
+    let process = world.machine(&name).process().clone();
+    let (sender, recording) = oneshot::channel();
+    let node = run_node(world, name, seed, process.lanes(), sender);
+    kagero_env::task::spawn(async move {
+        if let Ok(recording) = recording.await {
+            recording.await;
+        }
+    });
+    process.run(Lane::Node, Box::pin(node)).await
+}
+
+/// Runs the product's real node code, with simulated network, clocks, cloud and runtime.
+async fn run_node(
+    world: World,
+    name: String,
+    seed: u64,
+    lanes: Box<dyn Lanes>,
+    recorder: oneshot::Sender<LocalBoxFuture<'static, ()>>,
+) -> turmoil::Result {
     let entropy = Entropy::from_seed(seed);
     let machine = world.machine(&name).clone();
     let plan = world.plan();
@@ -172,11 +188,13 @@ async fn run_host(world: World, name: String, seed: u64, lanes: Box<dyn Lanes>) 
     world.set_process(&name, Some(process));
     let (watch, cluster_view) = (node.watch.clone(), node.cluster_view.clone());
     let recording = applied::record_replica(world.clone(), name.clone(), watch, cluster_view);
+    recorder
+        .send(Box::pin(recording))
+        .map_err(|_| "the recorder has ended")?;
     if plan.has_disks {
-        tokio::join!(recording, supervisor::supervise(&world, &name, &mut node));
+        supervisor::supervise(&world, &name, &mut node).await;
         return std::future::pending().await;
     }
-    recording.await;
     let mut exit_reason = node.exit_reason;
     let reason = match exit_reason.wait_for(Option::is_some).await {
         Ok(reason) => reason.clone(),

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kagero_env::Env;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
+use kagero_env::lanes::LaneEnv;
 use kagero_env::network::Network;
 use kagero_raft::{ClusterId, PeerId, Term};
 use kagero_resource::cache::Change;
@@ -144,12 +144,13 @@ struct ClusterIdReceived {
 impl Dispatcher {
     /// Creates a dispatcher without sessions.
     pub fn new(
-        env: &Env,
+        env: impl Into<LaneEnv>,
         submit: Recipient<Submit>,
         peer: Addr<RaftPeer>,
         last_contact: Recipient<NodeContact>,
         metrics: ClusterMetrics,
     ) -> Self {
+        let env = env.into();
         Self {
             network: env.network.clone(),
             clock: env.clock.clone(),

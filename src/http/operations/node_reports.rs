@@ -6,7 +6,6 @@
 //! A worker never sees a client's token.
 
 use std::net::IpAddr;
-use std::rc::Rc;
 
 use actix::Recipient;
 use actix_web::http::Method;
@@ -18,6 +17,7 @@ use kagero_actors::history::History;
 use kagero_actors::protocol::messages::Consistency;
 use kagero_actors::protocol::streams::{ConnectStream, NodeReport, OpenStream, StreamTarget};
 use kagero_env::exec::{Exec, ExecOutput};
+use kagero_env::lanes::OnLane;
 use kagero_env::worker_threads::LONG_BYTES_MIN;
 use kagero_resource::Status;
 use kagero_resource::limits::truncated;
@@ -40,7 +40,7 @@ pub struct LocalNode {
     /// Its agent.
     pub agent: Recipient<ConnectStream>,
     /// Its copy of the charts' history, if it keeps one.
-    pub history: Option<Rc<History>>,
+    pub history: Option<OnLane<History>>,
 }
 
 /// Whether [`at_node_port`] answers this request, and so authorizes it.

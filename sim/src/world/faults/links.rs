@@ -91,6 +91,9 @@ impl Links {
             | DriverAction::AnnounceTermination(..)
             | DriverAction::Pause(_)
             | DriverAction::Resume(_)
+            | DriverAction::Stall(..)
+            | DriverAction::EndStall(..)
+            | DriverAction::FillMemory(..)
             | DriverAction::Skew(..)
             | DriverAction::CorrectClock(..) => {}
         }

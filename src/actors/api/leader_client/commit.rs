@@ -282,6 +282,22 @@ pub(super) fn transaction_bytes(transaction: &Transaction) -> usize {
 mod tests {
     use super::*;
 
+    #[test]
+    fn lanes_never_draw_the_same_id() {
+        let ids = ProposalIds::from(PeerId(1));
+        let drawn: std::collections::BTreeSet<_> = std::thread::scope(|scope| {
+            let draw = |ids: ProposalIds| {
+                scope.spawn(move || [(); 1_000].map(|()| ids.next_id().sequence))
+            };
+            let lanes = [ids.clone(), ids].map(draw);
+            lanes
+                .into_iter()
+                .flat_map(|lane| lane.join().unwrap())
+                .collect()
+        });
+        assert_eq!(drawn.len(), 2_000);
+    }
+
     fn put_transaction(bytes: usize) -> Transaction {
         let value = vec![b'x'; bytes].into();
         Transaction {

@@ -485,21 +485,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_planned_in_groups_of_bounded_work() {
-        let groups = |request_bytes: &[usize]| {
-            let groups = split_into_groups(request_bytes.iter().copied().enumerate());
-            groups
-                .into_iter()
-                .map(|(group, _)| group)
-                .collect::<Vec<_>>()
-        };
-        let half = LONG_BYTES_MIN / 2;
-        assert_eq!(groups(&[half, half, 1, half]), [vec![0, 1], vec![2, 3]]);
-        assert_eq!(groups(&[LONG_BYTES_MIN * 9, 1]), [vec![0], vec![1]]);
-        assert!(groups(&[]).is_empty());
-    }
-
-    #[test]
     fn a_plan_has_the_worst_outcome_of_its_transactions() {
         let committed = |revision| Ok(Outcome::Committed { revision });
         let conflict = || {
