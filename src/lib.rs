@@ -11,15 +11,29 @@
 //!
 //! The simulation (`sim`) runs the same code, but passes simulated implementations of the traits to [`node`].
 
-pub use kagero_actors as actors;
 pub use kagero_core::{agent, control, raft, resource, schedule, store};
 pub use kagero_http as http;
 pub use kagero_node as node;
 
 pub mod cli;
+mod retired;
+
+/// The actors of a node.
+pub mod actors {
+    pub use kagero_actors::*;
+
+    /// The actors that serve requests.
+    pub mod api {
+        pub use kagero_actors::api::*;
+
+        pub use crate::retired::leader_only;
+    }
+}
 
 /// The traits through which a node uses its environment, and all their implementations for real machines.
 pub mod env {
     pub use kagero_env::*;
     pub use kagero_host::{bucket, docker, native, process};
+
+    pub use crate::retired::{pace, turns};
 }

@@ -377,10 +377,10 @@ impl FaultDriver {
             }
             DriverAction::Stall(name, lane) => world.machine(name).process().switch(*lane).pause(),
             DriverAction::EndStall(name, lane) => {
-                world.machine(name).process().switch(*lane).resume()
+                world.machine(name).process().switch(*lane).resume();
             }
             DriverAction::FillMemory(name, percent) => {
-                world.machine(name).process().fill_memory(*percent)
+                world.machine(name).process().fill_memory(*percent);
             }
             DriverAction::Skew(name, percent, jump_ms) => {
                 world.machine(name).clock().skew(now, *percent, *jump_ms);

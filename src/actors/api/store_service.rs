@@ -227,7 +227,7 @@ impl StoreService {
             }
             match term.zip(view.clone()) {
                 Some((term, view)) if !goes_on => {
-                    actor.became_leader.do_send(BecameLeader { term, view })
+                    actor.became_leader.do_send(BecameLeader { term, view });
                 }
                 Some((_, view)) if !events.is_empty() => actor.applied.do_send(Applied {
                     view,

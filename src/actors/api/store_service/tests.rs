@@ -13,14 +13,16 @@ use kagero_env::network::Listener;
 use kagero_env::testing::network::TestNet;
 use kagero_raft::{ClusterId, Configuration, PeerId, Role};
 use kagero_resource::{Deletion, Options, ResourceName, Verb};
-use kagero_store::{Command, Event, Operation, Outcome, ProposalId, Record, Store, Transaction};
+use kagero_store::{
+    Command, Event, Operation, Outcome, ProposalId, Record, Store, Transaction, View,
+};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use super::source::*;
 use super::*;
 use crate::protocol::dial::{AcceptedConnection, receive_hello};
-use crate::protocol::messages::{WATCH_BACKLOG_BYTES_MAX, WATCH_BATCHES_MAX};
-use crate::protocol::wire::Contact;
+use crate::protocol::messages::WATCH_BACKLOG_BYTES_MAX;
 use crate::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
 use crate::raft::peer::{Published, SoftState, StartRaft};
 use crate::testing::host::{contact, env, peer_address};
@@ -355,7 +357,7 @@ async fn a_waiting_write_gives_up_when_its_view_keeps_too_much_old_state() {
     let rpc_client = RpcClient::new(net.network()).start();
     let env = env(&net, 1);
     let service = StoreService::new(PeerId(1), publisher, silent_peer(), rpc_client, &env, 3);
-    let (client, service) = (service.leader_client(), service.start());
+    let (client, service) = (service.client.clone(), service.start());
     let (mut store, value) = (Store::new(), bytes::Bytes::from(vec![b' '; 1 << 20]));
     let old_view = store.view();
     let mut waiting = Box::pin(client.unless_outdated(&old_view, std::future::pending::<()>()));
