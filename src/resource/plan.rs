@@ -51,7 +51,6 @@ mod pod_range;
 mod policies;
 mod priority;
 mod registration;
-mod related;
 mod resize;
 mod runtime_class;
 mod service_endpoints;
@@ -63,7 +62,6 @@ mod tests;
 mod unsupported_fields;
 mod update;
 mod webhooks;
-mod work;
 
 pub use account::{ROOT_CA_CONFIG_MAP, TOKENS_ANNOTATION};
 pub use admission::charged_namespace;
@@ -72,7 +70,19 @@ pub use definitions::CLEANUP_FINALIZER;
 pub use delete::{FOREGROUND_FINALIZER, ORPHAN_FINALIZER};
 pub use subresources::scale_of;
 pub use webhooks::may_need_webhooks;
-pub use work::{EXPENSIVE_WORK_BYTES, work_bytes};
+
+/// The result of [`work_bytes`].
+#[deprecated(note = "the cost of a plan is not predicted")]
+pub const EXPENSIVE_WORK_BYTES: usize = 1 << 20;
+
+/// Counts every request as expensive.
+#[deprecated(
+    note = "the cost of a plan is not predicted; plan each client's write on a worker thread"
+)]
+#[expect(deprecated, reason = "the two belong together")]
+pub fn work_bytes(_: &View, _: &Request) -> usize {
+    EXPENSIVE_WORK_BYTES
+}
 
 /// The maximum size of an object that a client stores, in bytes. It equals etcd's limit, which Kubernetes' clients
 /// expect.

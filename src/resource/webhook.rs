@@ -116,7 +116,6 @@ pub(crate) fn any_hook_matches(view: &View, kind: HookKind, target: &Target<'_>)
 }
 
 /// Returns all webhooks of one kind, sorted by the name of their configuration. They are called in this order.
-/// Call it only on a worker thread.
 pub(crate) fn all_hooks(view: &View, kind: HookKind) -> Vec<Arc<Hook>> {
     let configurations = CONFIGURATION_CACHE.all(view, kind.key_prefix(), read_hooks);
     let mut ordered_hooks = Vec::new();

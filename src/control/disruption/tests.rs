@@ -244,11 +244,3 @@ fn the_maximum_timestamp_in_disrupted_pods_causes_no_panic() {
     settle(&mut world);
     assert_eq!(disruptions_allowed(&world), 0);
 }
-
-#[test]
-fn an_eviction_counts_as_expensive_because_it_reads_all_budgets() {
-    use kagero_resource::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
-    let world = world(json!({"minAvailable": 2}));
-    let request = eviction(&world.names::<Pod>()[0]);
-    assert!(work_bytes(&world.view(), &request) >= EXPENSIVE_WORK_BYTES);
-}

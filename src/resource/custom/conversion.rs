@@ -149,7 +149,7 @@ impl Resource {
         let encode = |object: Value| Bytes::from(object.to_string());
         let texts = self.read_answer(objects, &resource_api_version, uid, answer, encode)?;
         let bytes: usize = texts.iter().map(Bytes::len).sum();
-        // Hash before locking, because Raft's thread takes the lock too.
+        // Hash before locking, because the `api` lane takes the lock too.
         let entries: Vec<_> = objects.iter().map(content_hash).zip(texts).collect();
         self.conversions
             .with_lock(|conversions| conversions.extend(entries));

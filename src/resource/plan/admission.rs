@@ -70,7 +70,7 @@ fn limit_ranges(
 }
 
 /// The number of containers and init containers of a pod. The pod need not be valid.
-pub(super) fn container_count(pod: &Value) -> usize {
+fn container_count(pod: &Value) -> usize {
     let count = |list: &str| pod["spec"][list].as_array().map_or(0, Vec::len);
     count("containers") + count("initContainers")
 }

@@ -31,14 +31,14 @@ const VERSIONS_MAX: usize = 10_000;
 const VERSIONS_ALWAYS_ALLOWED: usize = 3;
 /// The maximum number of APIServices. In real clusters, at most a few dozen APIServices point to other servers.
 const API_SERVICES_MAX: usize = 500;
-/// The maximum total size of the APIServices, in bytes. Each discovery request decodes them on Raft's thread. An
+/// The maximum total size of the APIServices, in bytes. Each discovery request decodes them. An
 /// APIService with a CA certificate takes 3 KB.
 const API_SERVICES_BYTES_MAX: usize = 1 << 20;
 /// The maximum total size of the webhook or policy objects of one kind, in bytes. A typical operator's objects take
 /// 10 KB. Reading all 4 MiB takes 0.2 s on a thread that other requests also need.
 const ADMISSION_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of entries in the rules and selectors of all webhook or policy objects of one kind. Each write is
-/// matched against the rules on Raft's thread. A typical rule has five entries.
+/// matched against the rules. A typical rule has five entries.
 const MATCHING_ENTRIES_MAX: usize = 20_000;
 /// The maximum number of mutating webhooks, and also of validating ones. A write that matches one rule is compared with
 /// all of them, and most clusters have fewer than a hundred.
@@ -62,12 +62,12 @@ const NETWORK_POLICIES_BYTES_MAX: usize = 1 << 20;
 /// them.
 const FLOW_CONTROL_OBJECTS_MAX: usize = 200;
 /// The maximum total size of the FlowSchemas, and also of the PriorityLevelConfigurations, in bytes. After each change,
-/// all these objects are read again on Raft's thread.
+/// all these objects are read again.
 const FLOW_CONTROL_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of ClusterTrustBundles, and also of RuntimeClasses. A node searches them for each of its pods.
 const READ_BY_NODES_OBJECTS_MAX: usize = 500;
 /// The maximum total size of the ClusterTrustBundles, and also of the RuntimeClasses, in bytes. After each change, every
-/// node reads all these objects again on Raft's thread.
+/// node reads all these objects again.
 const READ_BY_NODES_BYTES_MAX: usize = 2 << 20;
 /// The maximum number of ServiceCIDRs. A write of a Service may search all their ranges for a free address.
 const SERVICE_CIDRS_MAX: usize = 100;
@@ -80,12 +80,11 @@ const CLUSTER_RBAC_BYTES_MAX: usize = 8 << 20;
 /// objects fit.
 const NAMESPACE_RBAC_BYTES_MAX: usize = 2 << 20;
 /// The maximum total size of the Roles of all namespaces, in bytes. About ten thousand typical objects fit. A node that starts
-/// decodes all of them at once on Raft's thread; for 64 MiB of the densest Roles that took 2.7 s.
+/// decodes all of them at once; for 64 MiB of the densest Roles that took 2.7 s.
 const ALL_ROLES_BYTES_MAX: usize = 8 << 20;
 /// The same for RoleBindings. Clusters have more of them than Roles, because many refer to a ClusterRole.
 const ALL_ROLE_BINDINGS_BYTES_MAX: usize = 16 << 20;
-/// The maximum number of lines in the ConfigMap of revoked names. After each change, every node sorts these names on
-/// Raft's thread.
+/// The maximum number of lines in the ConfigMap of revoked names. After each change, every node sorts these names.
 const REVOKED_LINES_MAX: usize = 20_000;
 
 /// The limits for a kind: the number of objects, and their total size in bytes.

@@ -96,9 +96,8 @@ pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
     targets(request, &kind).any(|target| has_matching_hook(view, &target))
 }
 
-/// Whether the rules of any webhook or admission policy match a request. Planning it then decodes all of them and
-/// evaluates their CEL expressions, which may take longer than all its other work.
-pub(super) fn matches_any_rule(view: &View, request: &Request, kind: &KindInfo<'_>) -> bool {
+/// Whether the rules of any webhook or admission policy match a request.
+fn matches_any_rule(view: &View, request: &Request, kind: &KindInfo<'_>) -> bool {
     targets(request, kind).any(|target| {
         let has_policy = |is_mutating| policy::any_policy_matches(view, is_mutating, &target);
         [true, false].into_iter().any(has_policy) || has_matching_hook(view, &target)
@@ -298,7 +297,7 @@ impl Context<'_> {
     }
 
     /// All mutating or all validating webhooks. Empty if the request is exempt from webhooks, or if no rule
-    /// matches the change. Such a request may be planned on the node's thread.
+    /// matches the change.
     fn hooks(&self, hook_kind: HookKind, change: Change<'_>) -> Vec<Arc<Hook>> {
         if !self.is_subject_to_admission()
             || self.kind.group == ADMISSION_GROUP

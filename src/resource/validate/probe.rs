@@ -77,7 +77,7 @@ fn check_probe_port(port: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// Validates the parts of the URLs of probes and lifecycle hooks. The node's thread parses them for each request.
+/// Validates the parts of the URLs of probes and lifecycle hooks. The agent parses them for each request.
 fn check_requests(container: &Value, path: &str, causes: &mut Causes) {
     let hooks = &container["lifecycle"];
     let probes = PROBES.map(|name| ("", name, &container[name]));

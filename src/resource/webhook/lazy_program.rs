@@ -1,7 +1,6 @@
 //! [`LazyProgram`]: a CEL expression of a webhook or a policy, which is parsed when it first runs.
 //!
 //! A write that matches one policy reads all policies, but it must not wait until all their expressions are parsed.
-//! The expressions run on worker threads (see `plan::work_bytes`).
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;

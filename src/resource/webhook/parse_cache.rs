@@ -15,7 +15,7 @@ pub const OBJECTS_MAX: usize = 1_000;
 /// Maps a store key to an object's JSON and its parsed form. The cache never returns outdated data, because an entry is
 /// used only if its JSON equals the JSON in the store.
 ///
-/// The lock is held while an object is parsed. So the node's thread may use only a cache whose objects parse quickly.
+/// The lock is held while an object is parsed. So the `api` lane may use only a cache whose objects parse quickly.
 pub(crate) struct ParseCache<T>(Mutex<BTreeMap<String, (Bytes, Arc<T>)>>);
 
 impl<T> ParseCache<T> {

@@ -1,7 +1,7 @@
 //! Tells whether the rules of any webhook or admission policy match a write. Selectors are not checked here.
 //!
-//! The node's thread asks this for each write. To decode whole policies there could take half a second and cause an
-//! election. So this file decodes only the rules, which `plan/kind_limits.rs` keeps small, and skips the other fields.
+//! The `api` lane asks this for each write. To decode whole policies there could take half a second and delay all
+//! clients. So this file decodes only the rules, which `plan/kind_limits.rs` keeps small, and skips the other fields.
 
 use kagero_store::View;
 use serde::Deserialize;

@@ -5,48 +5,15 @@ use std::sync::Arc;
 
 use super::*;
 use crate::external_calls::Answers;
-use crate::plan::{EXPENSIVE_WORK_BYTES, questions, work_bytes};
+use crate::plan::{may_need_webhooks, questions};
 use crate::webhook::policy::policies;
 
 const CONFIGURATIONS: &str = "validatingwebhookconfigurations";
-
-/// Whether the server estimates that the request takes long to plan.
-fn is_expensive(cluster: &Cluster, request: &Request) -> bool {
-    work_bytes(&cluster.store.view(), request) >= EXPENSIVE_WORK_BYTES
-}
 
 /// Adds a name and an annotation of 200 KB.
 fn with_large_annotation(name: &str, mut object: Value) -> Value {
     object["metadata"] = json!({"name": name, "annotations": {"a": "a".repeat(200_000)}});
     object
-}
-
-#[test]
-fn a_write_that_reads_large_objects_is_expensive() {
-    let mut new_pod = pod("p");
-    new_pod["spec"]["runtimeClassName"] = json!("default");
-    let create_pod = post("pods", new_pod);
-    let eviction = request("pods", Some("p/eviction"), Verb::Create(json!({})));
-    assert!(
-        is_expensive(&Cluster::new(), &eviction),
-        "an eviction may read many PodDisruptionBudgets"
-    );
-    let create_volume_claim = post("persistentvolumeclaims", json!({}));
-    for (plural, object, write) in [
-        ("priorityclasses", json!({"value": 1}), &create_pod),
-        ("runtimeclasses", json!({"handler": "runc"}), &create_pod),
-        ("serviceaccounts", json!({}), &create_pod),
-        (
-            "storageclasses",
-            storage_object("storageclasses"),
-            &create_volume_claim,
-        ),
-    ] {
-        let mut cluster = Cluster::new();
-        assert!(!is_expensive(&cluster, write), "{plural}");
-        cluster.create(plural, with_large_annotation("default", object));
-        assert!(is_expensive(&cluster, write), "{plural}");
-    }
 }
 
 #[test]
@@ -74,7 +41,6 @@ fn a_pod_with_many_containers_is_refused_if_the_limit_ranges_are_large() {
     let mut large_pod = pod("p");
     large_pod["spec"]["containers"] = vec![json!({"name": "c"}); 500].into();
     let create_pod = post("pods", large_pod);
-    assert!(is_expensive(&cluster, &create_pod));
     let refused = cluster.send(&create_pod).unwrap_err();
     assert!(
         refused.message.contains("500 containers are too many"),
@@ -243,36 +209,15 @@ fn the_client_is_warned_if_policies_are_skipped_for_lack_of_steps() {
 }
 
 #[test]
-fn a_create_is_expensive_even_if_the_policy_matches_only_certain_names() {
+fn a_controllers_create_is_admitted_even_if_the_policy_matches_only_certain_names() {
     let mut cluster = Cluster::new();
     let mut policy = policy("p", json!({"validations": [{"expression": "true"}]}));
     policy["spec"]["matchConstraints"]["resourceRules"][0]["resourceNames"] = json!(["s"]);
     cluster.create("validatingadmissionpolicies", policy);
     create_bindings(&mut cluster, 1, json!({"validationActions": ["Deny"]}));
-    assert!(is_expensive(&cluster, &create_secret_request()));
-}
-
-/// Regression test: these writes waited for worker threads, behind a flood of creations.
-#[test]
-fn only_writes_that_read_a_large_namespace_are_expensive() {
-    let mut cluster = Cluster::new();
-    let map = cluster.create("configmaps", json!({"metadata": {"name": "a"}}));
-    let workload = cluster.create("deployments", deployment("a"));
-    let namespace = namespace_for("pods").unwrap();
-    let enlarged = with_large_annotation(&namespace, json!({}));
-    let enlarge = merge("namespaces", &namespace, enlarged);
-    cluster.send(&enlarge).unwrap();
-    for (request, reads_namespace) in [
-        (put("configmaps", "a", map.clone()), false),
-        (put("configmaps", "missing", map.clone()), true),
-        (post("configmaps", map), true),
-        (put("deployments", "a", workload.clone()), true),
-        (put("deployments", "a/status", workload), false),
-        (delete("deployments", "a", json!({})), false),
-    ] {
-        let is_expensive = is_expensive(&cluster, &request);
-        assert_eq!(is_expensive, reads_namespace, "{request:?}");
-    }
+    let mut request = create_secret_request();
+    request.user = "system:kagero:test".into();
+    assert!(may_need_webhooks(&cluster.store.view(), &request));
 }
 
 /// A configuration of validating webhooks that match all writes of Secrets.
@@ -320,11 +265,17 @@ fn the_selectors_of_webhooks_count_towards_the_limit_for_rules() {
 }
 
 #[test]
-fn only_a_write_that_matches_a_webhook_is_expensive() {
+fn only_a_write_that_matches_a_webhook_may_need_it() {
     let mut cluster = Cluster::new();
     create_webhooks(&mut cluster, 1);
-    assert!(is_expensive(&cluster, &create_secret_request()));
-    assert!(!is_expensive(&cluster, &post("configmaps", json!({}))));
+    assert!(may_need_webhooks(
+        &cluster.store.view(),
+        &create_secret_request()
+    ));
+    assert!(!may_need_webhooks(
+        &cluster.store.view(),
+        &post("configmaps", json!({}))
+    ));
 }
 
 /// Regression test: `finalize` and `approval` skipped all policies and webhooks.
@@ -366,7 +317,6 @@ fn the_memory_for_copying_an_object_to_many_webhooks_is_limited() {
         let mut request = post("secrets", secret);
         // No webhook has answered yet.
         request.options.webhook_answers = Some(Arc::new(Answers::new(cluster.now, 1)));
-        assert!(is_expensive(&cluster, &request));
         let mut inputs = PlanInputs {
             now: cluster.now,
             entropy: &mut cluster.entropy,

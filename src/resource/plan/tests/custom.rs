@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 use super::{Cluster, body, merge, post};
 use crate::custom;
 use crate::external_calls::Answers;
-use crate::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
 use crate::request::{Request, ResourceName, Status};
 
 const GROUP: &str = "example.com";
@@ -97,34 +96,6 @@ fn unknown_keywords_of_a_schema_are_reported_up_to_a_limit() {
     let request = post("customresourcedefinitions", definition(&schema));
     let warnings = Cluster::new().send(&request).unwrap().warnings;
     assert!((1..=101).contains(&warnings.len()), "{}", warnings.len());
-}
-
-/// A custom object of ten bytes can take a second to plan. On Raft's thread, that would delay leader elections. So such
-/// requests must count as expensive, because expensive requests are planned on another thread.
-#[test]
-fn requests_that_may_take_long_to_plan_are_estimated_as_expensive() {
-    let mut cluster = Cluster::new();
-    let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
-    let create_definition = post("customresourcedefinitions", definition(&schema));
-    cluster.send(&create_definition).unwrap();
-    let mut client_create = post("configmaps", json!({"metadata": {"name": "m"}}));
-    client_create.groups = vec!["system:authenticated".into()];
-    let mut client_patch = merge("configmaps", "m", json!({}));
-    client_patch.groups.clone_from(&client_create.groups);
-    let namespace_patch = merge("namespaces", "default", json!({}));
-    let view = cluster.store.view();
-    for request in [
-        &post_thing(json!({})),
-        &create_definition,
-        &client_patch,
-        &namespace_patch,
-    ] {
-        assert!(
-            work_bytes(&view, request) >= EXPENSIVE_WORK_BYTES,
-            "{request:?}"
-        );
-    }
-    assert!(work_bytes(&view, &client_create) < 1_000);
 }
 
 #[test]

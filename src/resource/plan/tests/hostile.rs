@@ -7,7 +7,6 @@ use super::*;
 use crate::kinds::registry;
 use crate::kinds::table::{IncludeObject, row};
 use crate::limits::ITEMS_MAX;
-use crate::plan::work_bytes;
 use crate::{Cache, schema};
 
 /// Generates JSON values that code often handles wrongly.
@@ -226,19 +225,14 @@ fn the_terms_of_affinity_and_topology_spread_are_limited() {
 }
 
 #[test]
-fn many_quotas_raise_the_work_estimate_of_a_write() {
+fn the_total_size_of_quotas_in_a_namespace_is_limited() {
     let mut cluster = Cluster::new();
-    let create_config_map = post("configmaps", json!({"metadata": {"name": "a"}}));
-    let estimated_work = |cluster: &Cluster| work_bytes(&cluster.store.view(), &create_config_map);
-    let work_without_quotas = estimated_work(&cluster);
     let hard_limits: Value = (0..200)
         .map(|n| (format!("count/k{n}.example.com"), json!("1")))
         .collect();
     let quota =
         |n: usize| json!({"metadata": {"name": format!("q{n}")}, "spec": {"hard": hard_limits}});
     (0..3).for_each(|n| drop(cluster.create("resourcequotas", quota(n))));
-    // Each of the three quotas takes more than 4,000 bytes.
-    assert!(estimated_work(&cluster) > work_without_quotas + 3 * 4_000);
     // With a thousand such quotas, one write would rewrite eight megabytes. So their total size is limited.
     let refused = (3..60).find_map(|n| cluster.send(&post("resourcequotas", quota(n))).err());
     assert_eq!(refused.unwrap().code, 422);

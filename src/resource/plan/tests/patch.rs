@@ -174,39 +174,6 @@ fn a_patch_can_add_string_data_to_a_secret() {
     assert!(patched.get("stringData").is_none());
 }
 
-/// The work estimate says how long a request takes to plan. Regression test: a 30 KB patch that shifted many list
-/// elements once blocked the node's thread for 10 ms.
-#[test]
-fn a_patch_that_shifts_many_list_elements_has_a_high_work_estimate() {
-    use crate::plan::work_bytes;
-    let cluster = Cluster::new();
-    let view = cluster.store.view();
-    let estimated_work = |path: &str| {
-        let mut operations = vec![json!({"op": "add", "path": "/x", "value": vec![0; 7_500]})];
-        operations.resize(401, json!({"op": "add", "path": path, "value": 0}));
-        let patch = patch("configmaps", "a", PatchType::Json, operations.into());
-        work_bytes(&view, &patch)
-    };
-    // Inserting at index 0 shifts all elements. Appending (`-`) shifts none.
-    assert!(estimated_work("/x/0") > 500_000);
-    assert!(estimated_work("/x/-") < 32_000);
-}
-
-/// With `copy` operations, a patch of half a kilobyte can grow an object to megabytes. Planning such a patch must not
-/// block the node's thread.
-#[test]
-fn a_patch_with_a_copy_operation_has_a_high_work_estimate() {
-    use crate::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
-    let mut cluster = Cluster::new();
-    cluster.create("configmaps", json!({"metadata": {"name": "a"}}));
-    let view = cluster.store.view();
-    let estimated_work = |body| work_bytes(&view, &patch("configmaps", "a", PatchType::Json, body));
-    assert!(estimated_work(json!([{"op": "add", "path": "/data", "value": {}}])) < 1_000);
-    let copying_patch =
-        json!([{"op": "test", "path": "/data"}, {"op": "copy", "from": "/data", "path": "/b"}]);
-    assert!(estimated_work(copying_patch) >= EXPENSIVE_WORK_BYTES);
-}
-
 /// The field `kind` in a strategic merge patch is ignored, as in kube-apiserver. Ansible relies on this: its patch for
 /// a Scale has the kind `Deployment`.
 #[test]
