@@ -77,6 +77,16 @@ pub fn apply(
     patch_type: PatchType,
     patch: &Value,
 ) -> Result<Value, PatchError> {
+    apply_owned(ty, current.clone(), patch_type, patch)
+}
+
+/// Like [`apply`], without copying `current`.
+pub(super) fn apply_owned(
+    ty: Option<&Type>,
+    current: Value,
+    patch_type: PatchType,
+    patch: &Value,
+) -> Result<Value, PatchError> {
     let patched = apply_without_size_limits(ty, current, patch_type, patch)?;
     document::check(&patched).map_err(|exceeded| PatchError::TooLarge(exceeded.to_string()))?;
     Ok(patched)
@@ -86,7 +96,7 @@ pub fn apply(
 /// document, for example when a status is added to a pod that already has the maximum number of fields.
 pub(super) fn apply_without_size_limits(
     ty: Option<&Type>,
-    current: &Value,
+    current: Value,
     patch_type: PatchType,
     patch: &Value,
 ) -> Result<Value, PatchError> {

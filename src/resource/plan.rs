@@ -55,6 +55,7 @@ mod resize;
 mod runtime_class;
 mod service_endpoints;
 mod status_metadata;
+mod status_patch;
 mod subresource_steps;
 mod subresources;
 #[cfg(test)]
@@ -394,27 +395,39 @@ impl<'a> Context<'a> {
     ) -> Result<Plan, Status> {
         let value = codec::encode(object);
         check_size(value.len(), self.object_bytes_max(&stored))?;
-        let revision = stored.revision;
-        let before = self.view.get(&stored.key);
         let (is_changed, stored_value) = match self.kind.rules.custom {
             // Compare the bytes of a custom resource. They can change even if the client changed nothing, because the
             // definition may have a new storage version or a new default value.
             Some(_) => {
                 let value = conversion::encode_for_store(self, object, &value)?;
+                let before = self.view.get(&stored.key);
                 (before.is_none_or(|before| before.value != value), value)
             }
             None => (*object != stored.object, value.clone()),
         };
-        let transaction = Transaction {
+        let changed = is_changed.then_some(stored_value);
+        Ok(self.plan_encoded_put(stored, changed, value, is_conditional))
+    }
+
+    /// A plan that replaces `stored` with the `changed` value, if there is one, and replies with `served`.
+    fn plan_encoded_put(
+        &self,
+        stored: StoredObject,
+        changed: Option<Bytes>,
+        served: Bytes,
+        is_conditional: bool,
+    ) -> Plan {
+        let revision = stored.revision;
+        let transaction = changed.map(|value| Transaction {
             compare: vec![stored.compare_unchanged()],
             operations: vec![Operation::Put {
                 key: stored.key,
-                value: stored_value,
+                value,
             }],
-        };
-        let reply = reply(200, value, Some(ReplyRevision::Committed));
-        let transactions = is_changed.then_some(transaction).into_iter().collect();
-        Ok(self.build_plan(transactions, reply, Some(revision), !is_conditional))
+        });
+        let reply = reply(200, served, Some(ReplyRevision::Committed));
+        let transactions = transaction.into_iter().collect();
+        self.build_plan(transactions, reply, Some(revision), !is_conditional)
     }
 
     /// Adds the object's validation errors to `causes`. `before` is the stored object, if there is one.

@@ -88,14 +88,17 @@ pub struct Type {
     pub atomic: bool,
     /// Sorted by name.
     fields: Box<[Field]>,
+    /// The [`name_hash`] of each field. Comparing these is several times as fast as a binary search of the names.
+    name_hashes: Box<[u8]>,
+    short_name: &'static str,
+    /// Its position in [`types`], for tables with a row for each type.
+    pub(crate) index: usize,
 }
 
 impl Type {
     /// The last part of the name, as in Kubernetes' error messages, e.g. `DeploymentSpec`.
     pub fn short_name(&self) -> &'static str {
-        self.name
-            .rsplit_once('.')
-            .map_or(self.name, |(_, last)| last)
+        self.short_name
     }
 
     /// All fields, sorted by name.
@@ -105,9 +108,19 @@ impl Type {
 
     /// Finds a field by its name.
     pub fn field(&self, name: &str) -> Option<&Field> {
-        let index = self.fields.binary_search_by(|f| f.name.cmp(name)).ok()?;
-        self.fields.get(index)
+        let hash = name_hash(name);
+        for (index, other) in self.name_hashes.iter().enumerate() {
+            if *other == hash && self.fields[index].name == name {
+                return Some(&self.fields[index]);
+            }
+        }
+        None
     }
+}
+
+fn name_hash(name: &str) -> u8 {
+    let first = name.as_bytes().first().copied().unwrap_or_default();
+    first ^ (name.len() as u8).rotate_left(4)
 }
 
 /// One field of a type.
@@ -329,7 +342,10 @@ fn parse_type(
     Some(Type {
         name,
         atomic,
+        name_hashes: fields.iter().map(|field| name_hash(field.name)).collect(),
         fields: fields.into_boxed_slice(),
+        short_name: name.rsplit('.').next()?,
+        index: id.0.into(),
     })
 }
 

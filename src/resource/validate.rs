@@ -282,10 +282,15 @@ pub(super) fn check_metadata(object: &Value, name_rule: names::Rule, causes: &mu
 }
 
 /// Adds an error if `count`, the number of items at `path`, is greater than `items_max`.
-pub(super) fn check_count(items_max: usize, count: usize, path: &str, causes: &mut Causes) {
+pub(super) fn check_count(
+    items_max: usize,
+    count: usize,
+    path: impl fmt::Display,
+    causes: &mut Causes,
+) {
     if count > items_max {
         let detail = format!("must have at most {items_max} items");
-        causes.invalid(path, &json!(count), &detail);
+        causes.invalid(path.to_string(), &json!(count), &detail);
     }
 }
 
@@ -307,17 +312,17 @@ pub(super) fn check_metadata_lengths(object: &Value, causes: &mut Causes) {
     }
 }
 
-fn has_oversized_collection(value: &Value) -> bool {
+/// Whether [`check_lengths`] would add an error.
+pub(super) fn has_oversized_collection(value: &Value) -> bool {
     match value {
         Value::Array(items) => {
             items.len() > ITEMS_MAX || items.iter().any(has_oversized_collection)
         }
         Value::Object(members) => {
-            let mut limited_members = members
-                .iter()
-                .filter(|(name, _)| !UNLIMITED_MAPS.contains(&name.as_str()));
             members.len() > ITEMS_MAX
-                || limited_members.any(|(_, member)| has_oversized_collection(member))
+                || members.iter().any(|(name, member)| {
+                    has_oversized_collection(member) && !UNLIMITED_MAPS.contains(&name.as_str())
+                })
         }
         _ => false,
     }
@@ -370,12 +375,12 @@ pub(super) fn check_non_negative(object: &Value, path: &str, field: &str, causes
 /// Adds an error if the text does not follow `rule`.
 pub(super) fn check_name(
     causes: &mut Causes,
-    path: impl Into<String>,
+    path: impl fmt::Display,
     text: &str,
     rule: names::Rule,
 ) {
     if let Some(error) = rule(text) {
-        causes.invalid(path, &json!(text), &error);
+        causes.invalid(path.to_string(), &json!(text), &error);
     }
 }
 

@@ -161,7 +161,8 @@ pub fn patch_pod_status(key: &ObjectKey, uid: &str, mut status: Value) -> Reques
             addresses.push(json!({"$patch": "replace"}));
         }
     }
-    let patch = json!({ "metadata": { "uid": uid }, "status": status });
+    let mut patch = json!({ "metadata": { "uid": uid } });
+    patch["status"] = status;
     let verb = Verb::Patch(PatchType::StrategicMerge, patch);
     pod_request(key, Some("status"), verb)
 }

@@ -56,10 +56,10 @@ fn compare_values(
             old.and_then(|old| old.get(name)),
             new.and_then(|new| new.get(name)),
         );
-        comparison.insert_child(
-            &format!("f:{name}"),
-            compare_values(old, new, value_type.member(name)),
-        );
+        let changes = compare_values(old, new, value_type.member(name));
+        if !changes.removed.is_empty() || !changes.written.is_empty() {
+            comparison.insert_child(&["f:", name].concat(), changes);
+        }
     }
     let (old, new) = (
         items_by_key(before, value_type),

@@ -141,8 +141,8 @@ impl Managers {
                 "apiVersion": entry.api_version,
                 "time": entry.time,
                 "fieldsType": "FieldsV1",
-                "fieldsV1": entry.fields.to_json(),
             });
+            json["fieldsV1"] = entry.fields.to_json();
             if !entry.subresource.is_empty() {
                 json["subresource"] = entry.subresource.clone().into();
             }
@@ -165,8 +165,14 @@ impl Managers {
         force: bool,
     ) -> Result<Value, Vec<Conflict>> {
         self.adapt_to_schema(value_type);
-        let before = with_zero_values(object, value_type);
         let config_fields = fields_of(config, value_type);
+        if self.is_empty() {
+            // Nothing can conflict, and nothing was applied that must be removed.
+            let (fields, has_changed) = (without_server_fields(config_fields), true);
+            self.set_owned_fields(writer, Operation::Apply, fields, has_changed);
+            return Ok(merge(object, config, value_type));
+        }
+        let before = with_zero_values(object, value_type);
         let mut previously_applied = FieldSet::default();
         let mut still_owned = config_fields.clone();
         for entry in &self.0 {

@@ -120,7 +120,7 @@ pub(super) fn fields_of(value: &Value, value_type: ValueType<'_>) -> FieldSet {
                 let mut fields = fields_of(value, value_type.member(name));
                 let is_empty = value.as_object().is_some_and(Map::is_empty);
                 fields.includes_self |= value.is_null() || is_empty || !value_type.declares(name);
-                set.insert_child(format!("f:{name}"), fields);
+                set.insert_child(["f:", name].concat(), fields);
             }
         }
         Value::Array(items) if !matches!(value_type.list(), ListType::Atomic) => {
@@ -149,7 +149,8 @@ pub fn find_duplicate_key(config: &Value, value_type: ValueType<'_>) -> Option<(
     match config {
         Value::Object(members) if !value_type.is_atomic() => {
             members.iter().find_map(|(name, value)| {
-                search_child(&format!("f:{name}"), value, value_type.member(name))
+                let (path, key) = find_duplicate_key(value, value_type.member(name))?;
+                Some((format!(".{name}{path}"), key))
             })
         }
         Value::Array(items) if !matches!(value_type.list(), ListType::Atomic) => {
@@ -207,7 +208,7 @@ fn without_fields(value: &Value, set: &FieldSet, value_type: ValueType<'_>) -> V
             let mut remaining = Map::new();
             for (name, value) in members {
                 if let Some(value) =
-                    prune_child(value, &format!("f:{name}"), value_type.member(name))
+                    prune_child(value, &["f:", name].concat(), value_type.member(name))
                 {
                     remaining.insert(name.clone(), value);
                 }

@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 
 use crate::image::{self, Reference};
-use crate::schema::json::{ensure_object, items_mut, set_default};
+use crate::schema::json::{ensure_object, find_mut, items_mut, set_default};
 use crate::schema::quantity::Quantity;
 
 /// The default mode of files from ConfigMaps, Secrets and the downward API.
@@ -85,11 +85,15 @@ pub(crate) fn keep_host_ports(template_spec: &mut Value, stored: &Value) {
 
 /// Gives each `resourceFieldRef` in `value` the divisor "0" unless it has one, as Kubernetes does. It means 1.
 pub(crate) fn set_divisors(value: &mut Value) {
-    if let Some(reference @ Value::Object(_)) = value.get_mut("resourceFieldRef") {
-        set_default(reference, "divisor", "0");
-    }
     match value {
-        Value::Object(members) => members.values_mut().for_each(set_divisors),
+        Value::Object(members) => {
+            for (name, member) in members {
+                if name == "resourceFieldRef" && member.is_object() {
+                    set_default(member, "divisor", "0");
+                }
+                set_divisors(member);
+            }
+        }
         Value::Array(items) => items.iter_mut().for_each(set_divisors),
         _ => {}
     }
@@ -116,7 +120,7 @@ fn set_container_defaults(container: &mut Value) {
         set_default(port, "protocol", "TCP");
     }
     for variable in items_mut(container, "env") {
-        if let Some(field) = variable.pointer_mut("/valueFrom/fieldRef") {
+        if let Some(field) = find_mut(variable, "/valueFrom/fieldRef") {
             set_default(field, "apiVersion", "v1");
         }
     }
@@ -126,7 +130,7 @@ fn set_container_defaults(container: &mut Value) {
         }
     }
     for hook in ["/lifecycle/postStart/httpGet", "/lifecycle/preStop/httpGet"] {
-        if let Some(action) = container.pointer_mut(hook) {
+        if let Some(action) = find_mut(container, hook) {
             set_http_get_defaults(action);
         }
     }
@@ -151,7 +155,7 @@ fn set_http_get_defaults(action: &mut Value) {
 }
 
 fn set_volume_defaults(volume: &mut Value) {
-    if let Some(template) = volume.pointer_mut("/ephemeral/volumeClaimTemplate") {
+    if let Some(template) = find_mut(volume, "/ephemeral/volumeClaimTemplate") {
         super::storage::claim(template);
     }
     // A volume that has only a name is an `emptyDir`.

@@ -34,7 +34,7 @@ pub(crate) fn container_totals(
 /// Sets the missing pod-level requests of a pod that has pod-level limits. A request defaults to the sum of the
 /// containers' requests. If no container requests the resource, the request defaults to the pod-level limit.
 pub(super) fn default_requests(spec: &mut Value) {
-    let limits = spec.pointer("/resources/limits").and_then(Value::as_object);
+    let limits = spec["resources"]["limits"].as_object();
     let Some(limits) = limits.filter(|limits| !limits.is_empty()).cloned() else {
         return;
     };

@@ -172,28 +172,32 @@ impl KindInfo<'_> {
         if self.group.is_empty() {
             return self.plural.to_owned();
         }
-        format!("{}.{}", self.plural, self.group)
+        [self.plural, self.group].join(".")
     }
 
-    /// The prefix of its store keys.
-    fn store_prefix(&self) -> String {
-        let shared_prefix = self.rules.stored_as;
-        shared_prefix.map_or_else(|| self.qualified_plural(), str::to_owned)
+    /// The parts of the prefix of its store keys.
+    fn store_prefix(&self) -> [&str; 3] {
+        match self.rules.stored_as {
+            Some(shared_prefix) => [shared_prefix, "", ""],
+            None if self.group.is_empty() => [self.plural, "", ""],
+            None => [self.plural, ".", self.group],
+        }
     }
 
     /// The store key of one object.
     pub fn key(&self, namespace: Option<&str>, name: &str) -> String {
-        let prefix = self.store_prefix();
-        format!("{prefix}/{}/{name}", namespace.unwrap_or_default())
+        let ([plural, dot, group], namespace) =
+            (self.store_prefix(), namespace.unwrap_or_default());
+        [plural, dot, group, "/", namespace, "/", name].concat()
     }
 
     /// The common prefix of the store keys in one namespace, or in all namespaces if `namespace` is `None`.
     pub fn key_prefix(&self, namespace: Option<&str>) -> String {
-        let prefix = self.store_prefix();
-        match namespace {
-            Some(namespace) => format!("{prefix}/{namespace}/"),
-            None => format!("{prefix}/"),
+        if namespace.is_some() {
+            return self.key(namespace, "");
         }
+        let [plural, dot, group] = self.store_prefix();
+        [plural, dot, group, "/"].concat()
     }
 
     /// The kind, or "" for a custom resource. Code that treats a built-in kind specially must use this method and not
@@ -221,7 +225,7 @@ impl KindInfo<'_> {
         if self.group.is_empty() {
             return self.version.to_owned();
         }
-        format!("{}/{}", self.group, self.version)
+        [self.group, self.version].join("/")
     }
 
     /// The group, version and plural name used in its URL.

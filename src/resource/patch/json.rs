@@ -14,7 +14,7 @@ use super::super::limits::{
 use super::{PatchError, negative_indexes};
 
 /// Applies a JSON patch, completely or not at all.
-pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError> {
+pub(super) fn apply(mut patched: Value, patch: &Value) -> Result<Value, PatchError> {
     let count = patch.as_array().map_or(0, Vec::len);
     if count > PATCH_OPERATIONS_MAX {
         return Err(PatchError::TooLarge(format!(
@@ -23,7 +23,6 @@ pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError>
     }
     let mut patch: Patch = serde_json::from_value(patch.clone())
         .map_err(|error| PatchError::Malformed(truncated(&error.to_string())))?;
-    let mut patched = current.clone();
     let mut work = Work::default();
     for (index, operation) in patch.0.iter_mut().enumerate() {
         negative_indexes::resolve(&patched, operation);
@@ -205,13 +204,13 @@ mod tests {
         ]);
         let expected =
             json!({"metadata": {"annotations": {"a/b": "2"}}, "spec": {"template": {"x": 2}}});
-        assert_eq!(apply(&current, &patch), Ok(expected));
+        assert_eq!(apply(current.clone(), &patch), Ok(expected));
     }
 
     #[test]
     fn a_failed_test_operation_rejects_the_whole_patch() {
         let patch = json!([{"op": "add", "path": "/b", "value": 1}, {"op": "test", "path": "/a", "value": 2}]);
-        let error = apply(&json!({"a": 1}), &patch).unwrap_err();
+        let error = apply(json!({"a": 1}), &patch).unwrap_err();
         assert_eq!(
             error,
             PatchError::Rejected("operation 1: testing value /a failed".to_owned())
@@ -223,24 +222,24 @@ mod tests {
     fn replace_and_copy_allow_a_missing_field_but_not_a_missing_parent() {
         let replace = |path: &str| json!([{"op": "replace", "path": path, "value": 1}]);
         let current = json!({"a": {}, "b": []});
-        let patched = apply(&current, &replace("/a/new")).unwrap();
+        let patched = apply(current.clone(), &replace("/a/new")).unwrap();
         assert_eq!(patched, json!({"a": {"new": 1}, "b": []}));
         for missing_path in ["/c/new", "/b/0"] {
             assert!(
-                apply(&current, &replace(missing_path)).is_err(),
+                apply(current.clone(), &replace(missing_path)).is_err(),
                 "{missing_path}"
             );
         }
         let copy = |from: &str| json!([{"op": "copy", "from": from, "path": "/a"}]);
-        let patched = apply(&current, &copy("/a/none"));
+        let patched = apply(current.clone(), &copy("/a/none"));
         assert_eq!(patched, Ok(json!({"a": null, "b": []})));
-        assert!(apply(&current, &copy("/b/0")).is_err());
+        assert!(apply(current.clone(), &copy("/b/0")).is_err());
     }
 
     #[test]
     fn the_error_names_a_missing_path() {
         let patch = json!([{"op": "remove", "path": "/spec/none"}]);
-        let error = apply(&json!({"spec": {}}), &patch).unwrap_err();
+        let error = apply(json!({"spec": {}}), &patch).unwrap_err();
         assert_eq!(
             error,
             PatchError::Rejected("operation 0: path /spec/none does not exist".to_owned())
@@ -255,7 +254,7 @@ mod tests {
             json!([{"op": "add", "path": "/a"}]),
         ] {
             assert_eq!(
-                apply(&json!({}), &malformed_patch).unwrap_err().code(),
+                apply(json!({}), &malformed_patch).unwrap_err().code(),
                 400,
                 "{malformed_patch}"
             );
@@ -266,7 +265,7 @@ mod tests {
     fn too_many_operations_are_refused() {
         let operation = json!({"op": "test", "path": "/a", "value": 1});
         let patch = Value::Array(vec![operation; PATCH_OPERATIONS_MAX + 1]);
-        assert_eq!(apply(&json!({"a": 1}), &patch).unwrap_err().code(), 413);
+        assert_eq!(apply(json!({"a": 1}), &patch).unwrap_err().code(), 413);
     }
 
     #[test]
@@ -274,13 +273,13 @@ mod tests {
         let current = json!({"a": vec![1; 1_000_000]});
         let prepend = json!({"op": "add", "path": "/a/0", "value": 1});
         let patch = Value::Array(vec![prepend; 11]);
-        assert_eq!(apply(&current, &patch).unwrap_err().code(), 413);
+        assert_eq!(apply(current.clone(), &patch).unwrap_err().code(), 413);
         let swap = json!({"op": "move", "from": "/a/0", "path": "/a/1"});
         let patch = Value::Array(vec![swap; 6]);
-        assert_eq!(apply(&current, &patch).unwrap_err().code(), 413);
+        assert_eq!(apply(current.clone(), &patch).unwrap_err().code(), 413);
         let append = json!({"op": "add", "path": "/a/-", "value": 1});
         let patch = Value::Array(vec![append; PATCH_OPERATIONS_MAX]);
-        let patched = apply(&current, &patch).unwrap();
+        let patched = apply(current.clone(), &patch).unwrap();
         assert_eq!(patched["a"].as_array().unwrap().len(), 1_010_000);
     }
 
@@ -292,14 +291,14 @@ mod tests {
     #[test]
     fn a_patch_that_copies_too_many_values_is_refused() {
         let current = json!({"a": vec![0; VALUES_MAX / 2 - 1]});
-        assert!(apply(&current, &copies(2)).is_ok());
-        assert_eq!(apply(&current, &copies(3)).unwrap_err().code(), 413);
+        assert!(apply(current.clone(), &copies(2)).is_ok());
+        assert_eq!(apply(current.clone(), &copies(3)).unwrap_err().code(), 413);
     }
 
     #[test]
     fn a_patch_that_copies_too_many_bytes_is_refused() {
         let current = json!({"a": "x".repeat(PATCH_COPIED_BYTES_MAX * 2 / 5)});
-        assert!(apply(&current, &copies(2)).is_ok());
-        assert_eq!(apply(&current, &copies(3)).unwrap_err().code(), 413);
+        assert!(apply(current.clone(), &copies(2)).is_ok());
+        assert_eq!(apply(current.clone(), &copies(3)).unwrap_err().code(), 413);
     }
 }

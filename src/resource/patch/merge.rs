@@ -5,13 +5,12 @@ use serde_json::Value;
 use super::PatchError;
 
 /// Applies a merge patch. As in Kubernetes, the patch must be an object, although the RFC allows any value.
-pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError> {
+pub(super) fn apply(mut patched: Value, patch: &Value) -> Result<Value, PatchError> {
     if !patch.is_object() {
         return Err(PatchError::Malformed(
             "a merge patch is an object".to_owned(),
         ));
     }
-    let mut patched = current.clone();
     json_patch::merge(&mut patched, patch);
     Ok(patched)
 }
@@ -28,12 +27,12 @@ mod tests {
         let patch =
             json!({"metadata": {"labels": {"a": null, "c": "3"}}, "list": [3], "absent": null});
         let expected = json!({"metadata": {"labels": {"b": "2", "c": "3"}}, "list": [3]});
-        assert_eq!(apply(&current, &patch), Ok(expected));
+        assert_eq!(apply(current.clone(), &patch), Ok(expected));
     }
 
     #[test]
     fn a_patch_that_is_not_an_object_is_refused() {
-        let error = apply(&json!({}), &json!([1])).unwrap_err();
+        let error = apply(json!({}), &json!([1])).unwrap_err();
         assert_eq!(error.code(), 400);
     }
 }

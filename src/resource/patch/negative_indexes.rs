@@ -107,7 +107,7 @@ mod tests {
             (json!({"op": "remove", "path": "/-1/b"}), json!([1, 2, 3])),
         ];
         for (operation, expected) in cases {
-            let patched = apply(&current, &json!([operation])).unwrap();
+            let patched = apply(current.clone(), &json!([operation])).unwrap();
             let numbers = patched["a"].as_array().unwrap().iter();
             let numbers: Vec<_> = numbers.map(|item| item["n"].clone()).collect();
             assert_eq!(json!(numbers), expected, "{operation}");
@@ -118,7 +118,7 @@ mod tests {
     fn an_invalid_negative_index_is_refused_and_the_error_names_the_path() {
         for path in ["/a/-4", "/a/-0", "/a/-x", "/a/-99999999999999999999"] {
             let patch = json!([{"op": "replace", "path": path, "value": 1}]);
-            let error = apply(&json!({"a": [1, 2, 3]}), &patch).unwrap_err();
+            let error = apply(json!({"a": [1, 2, 3]}), &patch).unwrap_err();
             assert_eq!(error.code(), 422);
             assert!(error.to_string().contains(path), "{error}");
         }

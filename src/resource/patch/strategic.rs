@@ -25,17 +25,18 @@ const DELETE_FROM_LIST: &str = "$deleteFromPrimitiveList/";
 const SET_ELEMENT_ORDER: &str = "$setElementOrder/";
 
 /// Applies a strategic merge patch.
-pub(super) fn apply(ty: &Type, current: &Value, patch: &Value) -> Result<Value, PatchError> {
+pub(super) fn apply(ty: &Type, current: Value, patch: &Value) -> Result<Value, PatchError> {
     let (Value::Object(current), Value::Object(patch)) = (current, patch) else {
         return Err(PatchError::Malformed(
             "a strategic merge patch is an object".to_owned(),
         ));
     };
-    let mut merged = merge_object(current.clone(), patch, Some(ty), &mut Vec::new())?;
+    let type_fields = ["apiVersion", "kind"].map(|field| (field, current.get(field).cloned()));
+    let mut merged = merge_object(current, patch, Some(ty), &mut Vec::new())?;
     // Keep the object's own kind, whatever the patch says. Ansible, for example, sends patches with `kind: Deployment`
     // to a Deployment's `scale` subresource, whose kind is Scale.
-    for field in ["apiVersion", "kind"] {
-        if let (Some(Value::String(new)), Some(old)) = (merged.get_mut(field), current.get(field)) {
+    for (field, old) in type_fields {
+        if let (Some(Value::String(new)), Some(old)) = (merged.get_mut(field), old) {
             old.as_str().unwrap_or_default().clone_into(new);
         }
     }
@@ -43,7 +44,7 @@ pub(super) fn apply(ty: &Type, current: &Value, patch: &Value) -> Result<Value, 
 }
 
 /// The field names from the root to the value that is being merged. Used in error messages.
-type Path = Vec<String>;
+type Path<'a> = Vec<&'a str>;
 
 /// The value of an object's `$patch` directive.
 enum Directive {
@@ -67,11 +68,11 @@ fn directive_of(patch: &Object, path: &Path) -> Result<Directive, PatchError> {
     }
 }
 
-fn merge_object(
+fn merge_object<'a>(
     mut current: Object,
-    patch: &Object,
+    patch: &'a Object,
     ty: Option<&Type>,
-    path: &mut Path,
+    path: &mut Path<'a>,
 ) -> Result<Object, PatchError> {
     match directive_of(patch, path)? {
         Directive::Merge => {}
@@ -86,7 +87,7 @@ fn merge_object(
         }
     }
     for (key, value) in patch.iter().filter(|(key, _)| !is_directive(key)) {
-        path.push(key.clone());
+        path.push(key);
         let field = ty.and_then(|ty| ty.field(key));
         merge_field(&mut current, key, value, field, path)?;
         path.pop();
@@ -97,16 +98,20 @@ fn merge_object(
     Ok(current)
 }
 
-fn merge_field(
+fn merge_field<'a>(
     current: &mut Object,
     key: &str,
-    patch: &Value,
+    patch: &'a Value,
     field: Option<&Field>,
-    path: &mut Path,
+    path: &mut Path<'a>,
 ) -> Result<(), PatchError> {
+    if patch.is_null() {
+        current.remove(key);
+        return Ok(());
+    }
     let shape = field.map(|field| field.shape);
-    let merged = match (current.remove(key), patch) {
-        (_, Value::Null) => return Ok(()),
+    let mut place = current.get_mut(key);
+    let merged = match (place.as_deref_mut().map(Value::take), patch) {
         (Some(Value::Object(old)), Value::Object(new)) => {
             Value::Object(merge_object(old, new, inner_type(shape), path)?)
         }
@@ -123,7 +128,10 @@ fn merge_field(
         // with the same merge key then stay separate.
         (_, other) => without_directives(other),
     };
-    current.insert(key.to_owned(), merged);
+    match place {
+        Some(place) => *place = merged,
+        None => drop(current.insert(key.to_owned(), merged)),
+    }
     Ok(())
 }
 
@@ -135,12 +143,12 @@ fn inner_type(shape: Option<Shape>) -> Option<&'static Type> {
     }
 }
 
-fn merge_list(
+fn merge_list<'a>(
     current: Vec<Value>,
-    patch: &[Value],
+    patch: &'a [Value],
     merge_key: Option<&'static str>,
     ty: Option<&Type>,
-    path: &mut Path,
+    path: &mut Path<'a>,
 ) -> Result<Vec<Value>, PatchError> {
     let Some(key) = merge_key else {
         return Ok(merge_scalars(current, patch));

@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 
-use super::Context;
+use super::{Context, codec};
 use crate::account_token::MOUNTED_TOKEN_SECONDS;
 use crate::kinds::registry;
 use crate::request::{PlanInputs, names};
@@ -29,14 +29,18 @@ pub(super) fn apply_service_account(
         return;
     }
     let name = non_empty_str(&pod["spec"]["serviceAccountName"]).unwrap_or("default");
-    let account =
-        read_object(ctx, "", "serviceaccounts", ctx.namespace(), name).unwrap_or_default();
+    let automount_field = "automountServiceAccountToken";
+    let account: Value = stored_json(ctx, "", "serviceaccounts", ctx.namespace(), name)
+        .filter(|json| {
+            codec::mentions(json, "imagePullSecrets") || codec::mentions(json, automount_field)
+        })
+        .and_then(|json| serde_json::from_slice(json).ok())
+        .unwrap_or_default();
     if !is_non_empty_list(&pod["spec"]["imagePullSecrets"])
         && is_non_empty_list(&account["imagePullSecrets"])
     {
         pod["spec"]["imagePullSecrets"] = account["imagePullSecrets"].clone();
     }
-    let automount_field = "automountServiceAccountToken";
     let automount = pod["spec"][automount_field]
         .as_bool()
         .or(account[automount_field].as_bool());
@@ -45,21 +49,22 @@ pub(super) fn apply_service_account(
     }
 }
 
-fn read_object(
-    ctx: &Context<'_>,
+fn stored_json<'a>(
+    ctx: &Context<'a>,
     group: &str,
     plural: &str,
     namespace: Option<&str>,
     name: &str,
-) -> Option<Value> {
+) -> Option<&'a [u8]> {
     let key = registry::find(group, "v1", plural)?.key(namespace, name);
-    serde_json::from_slice(&ctx.view.get(&key)?.value).ok()
+    Some(&ctx.view.get(&key)?.value)
 }
 
 fn cluster_issues_tokens(ctx: &Context<'_>) -> bool {
-    let service_cidr = read_object(ctx, "networking.k8s.io", "servicecidrs", None, "kubernetes");
-    service_cidr.is_some_and(|service_cidr| {
-        service_cidr["metadata"]["annotations"][TOKENS_ANNOTATION] == "true"
+    let service_cidr = stored_json(ctx, "networking.k8s.io", "servicecidrs", None, "kubernetes");
+    service_cidr.is_some_and(|json| {
+        let value = codec::locate(json, &["metadata", "annotations", TOKENS_ANNOTATION]);
+        value.is_some_and(|range| json[range] == *br#""true""#)
     })
 }
 
@@ -89,7 +94,7 @@ fn mount_token(spec: &mut Value, inputs: &mut PlanInputs<'_>) {
             let mount = json!({"name": name, "readOnly": true, "mountPath": MOUNT_PATH});
             match mounts.as_array_mut() {
                 Some(mounts) => mounts.push(mount),
-                None => *mounts = json!([mount]),
+                None => *mounts = vec![mount].into(),
             }
             has_added_mount = true;
         }
@@ -97,15 +102,14 @@ fn mount_token(spec: &mut Value, inputs: &mut PlanInputs<'_>) {
     if !has_added_mount || has_volume {
         return;
     }
-    let namespace = json!({"apiVersion": "v1", "fieldPath": "metadata.namespace"});
     let volume = json!({"name": name, "projected": {"defaultMode": 0o644, "sources": [
         {"serviceAccountToken": {"expirationSeconds": MOUNTED_TOKEN_SECONDS, "path": "token"}},
         {"configMap": {"name": ROOT_CA_CONFIG_MAP, "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
-        {"downwardAPI": {"items": [{"path": "namespace", "fieldRef": namespace}]}},
+        {"downwardAPI": {"items": [{"path": "namespace", "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"}}]}},
     ]}});
     match spec["volumes"].as_array_mut() {
         Some(volumes) => volumes.push(volume),
-        None => spec["volumes"] = json!([volume]),
+        None => spec["volumes"] = vec![volume].into(),
     }
 }
 

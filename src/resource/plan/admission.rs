@@ -21,6 +21,7 @@ use super::super::admission::quota::{self, Amounts, OwnedObject};
 use super::super::cache::pods::METADATA_SERVICE_ANNOTATION;
 use super::super::kinds::registry::{self, kinds};
 use super::super::request::{PlanInputs, Request, Status, Verb};
+use super::super::schema::json::find;
 use super::super::schema::quantity::Quantity;
 use super::super::validate::Causes;
 use super::{Context, codec};
@@ -158,16 +159,16 @@ fn check_pod_security(
     let (Some(path), Some(name)) = (ctx.kind.rules.pod_spec_pointer, ctx.namespace()) else {
         return Ok(None);
     };
-    let spec = object.pointer(path).unwrap_or(&Value::Null);
+    let spec = find(object, path).unwrap_or(&Value::Null);
     if current
-        .is_some_and(|old| old.pointer(path) == Some(spec) && !gains_metadata_access(object, old))
+        .is_some_and(|old| find(old, path) == Some(spec) && !gains_metadata_access(object, old))
     {
         return Ok(None);
     }
     let namespace = ctx.namespace_summary()?.unwrap_or(&Value::Null);
     let policy = Policy::of(namespace, default_level, &mut Causes::default());
     let pod_pointer = path.strip_suffix("/spec").unwrap_or_default();
-    let annotations = object.pointer(&format!("{pod_pointer}/metadata/annotations"));
+    let annotations = find(object, &[pod_pointer, "/metadata/annotations"].concat());
     let annotations = annotations.unwrap_or(&Value::Null);
     let is_pod = ctx.kind.built_in_kind() == "Pod";
     let violations_of =
@@ -196,6 +197,9 @@ fn check_pod_security(
             "allowed here, but by default `kagero run` refuses what violates PodSecurity \"{advised}\": {violations}; {}",
             remedy()
         )));
+    }
+    if policy.warn == policy.enforce {
+        return Ok(None);
     }
     let warn_violations = violations_of(policy.warn);
     Ok(warn_violations.map(|violations| {
@@ -500,7 +504,7 @@ fn all_in_namespace<T: DeserializeOwned>(
         return Ok(Vec::new());
     };
     let mut found = Vec::new();
-    for (key, record) in ctx.view.range(&format!("{plural}/{namespace}/")) {
+    for (key, record) in ctx.view.range(&[plural, namespace, ""].join("/")) {
         let stored = StoredRecord {
             key: key.to_owned(),
             value: record.value.clone(),

@@ -48,7 +48,7 @@ pub(super) fn plan(
     let force = true; // A new object has no other managers, so there are no conflicts.
     let object = managers.apply(&Value::Null, &config, value_type, writer, force);
     let decoded = Decoded {
-        object: ctx.decode_patched(&object.map_err(|conflicts| conflict_error(&conflicts))?)?,
+        object: ctx.decode_patched(object.map_err(|conflicts| conflict_error(&conflicts))?)?,
         warnings: Vec::new(),
         managed_fields: ManagedFieldsSource::Applied(managers.to_json()),
     };
@@ -90,7 +90,7 @@ pub(super) fn merge_config(
     let object = object.map_err(|conflicts| conflict_error(&conflicts))?;
     document::check(&object).map_err(|exceeded| Status::too_large(exceeded.to_string()))?;
     Ok(Decoded {
-        object: ctx.decode_patched(&object)?,
+        object: ctx.decode_patched(object)?,
         warnings: Vec::new(),
         managed_fields: ManagedFieldsSource::Applied(managers.to_json()),
     })
@@ -107,7 +107,7 @@ fn unchanged_since_last_applied(
         return fields;
     };
     // Decoding makes `0.5` and `500m` equal. An annotation that cannot be decoded tells of no change.
-    match ctx.decode_patched(&apply::merge(current, &config, value_type)) {
+    match ctx.decode_patched(apply::merge(current, &config, value_type)) {
         Ok(reapplied) => fields.without(&apply::changed_fields(current, &reapplied, value_type)),
         Err(_) => fields,
     }

@@ -4,14 +4,20 @@
 //! because the resourceVersion is the revision of the commit, which is not known before the commit. When the object is
 //! served, the revision is inserted at the start of the metadata.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use kagero_store::Revision;
+use memchr::memmem;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 /// The start of every stored value.
 const STORED_PREFIX: &[u8] = br#"{"metadata":{"#;
 /// The maximum number of bytes that inserting `"resourceVersion"` adds. A revision has at most 20 digits.
 const REVISION_FIELD_BYTES_MAX: usize = 43;
+/// Most objects are smaller, so their buffer need not grow. The store keeps a copy of the exact size.
+const USUAL_OBJECT_BYTES: usize = 2_048;
 
 /// Encodes an object for the store: metadata first, without its resourceVersion.
 ///
@@ -21,24 +27,32 @@ pub fn encode(object: &Value) -> Bytes {
     let members = object.as_object().expect("an API object is a JSON object");
     let metadata = members.get("metadata").and_then(Value::as_object);
     let metadata = metadata.expect("an API object has metadata");
-    let mut out = Vec::with_capacity(512);
+    let mut out = Vec::with_capacity(USUAL_OBJECT_BYTES);
     out.extend_from_slice(br#"{"metadata":"#);
-    write_members(&mut out, metadata, "resourceVersion", b'{');
-    write_members(&mut out, members, "metadata", b',');
+    write_members(&mut out, metadata, Some("resourceVersion"), b'{');
+    write_members(&mut out, members, Some("metadata"), b',');
     Bytes::from(out)
 }
 
 /// Writes all members other than `skipped_name`, and the closing brace. `opening` is the byte before the first member:
 /// `{` starts a new object, and `,` continues an object that is already open. The comma is left out if there are no
 /// members to write.
-fn write_members(out: &mut Vec<u8>, members: &Map<String, Value>, skipped_name: &str, opening: u8) {
+fn write_members(
+    out: &mut Vec<u8>,
+    members: &Map<String, Value>,
+    skipped_name: Option<&str>,
+    opening: u8,
+) {
     let mut separator = opening;
-    for (name, value) in members.iter().filter(|(name, _)| *name != skipped_name) {
+    for (name, value) in members {
+        if skipped_name == Some(name) {
+            continue;
+        }
         out.push(separator);
         separator = b',';
-        write_json(out, name);
+        write_text(out, name);
         out.push(b':');
-        write_json(out, value);
+        write_value(out, value);
     }
     // If there were no members, the opening brace has not been written yet.
     if separator == b'{' {
@@ -47,8 +61,89 @@ fn write_members(out: &mut Vec<u8>, members: &Map<String, Value>, skipped_name: 
     out.push(b'}');
 }
 
+/// Writes the same bytes as `serde_json`, which looks at each byte of a text on its own.
+fn write_value(out: &mut Vec<u8>, value: &Value) {
+    match value {
+        Value::String(text) => write_text(out, text),
+        Value::Object(members) => write_members(out, members, None, b'{'),
+        Value::Array(items) if !items.is_empty() => {
+            for (index, item) in items.iter().enumerate() {
+                out.push(if index == 0 { b'[' } else { b',' });
+                write_value(out, item);
+            }
+            out.push(b']');
+        }
+        _ => write_json(out, value),
+    }
+}
+
+/// Whether any of eight bytes must be escaped (`hasless` of "Bit Twiddling Hacks").
+fn needs_escape(bytes: [u8; 8]) -> bool {
+    let repeated = |byte: u8| u64::from_ne_bytes([byte; 8]);
+    let has_below =
+        |word: u64, limit| word.wrapping_sub(repeated(limit)) & !word & repeated(0x80) != 0;
+    let word = u64::from_ne_bytes(bytes);
+    has_below(word, b' ')
+        || has_below(word ^ repeated(b'"'), 1)
+        || has_below(word ^ repeated(b'\\'), 1)
+}
+
+fn write_text(out: &mut Vec<u8>, text: &str) {
+    let (chunks, rest) = text.as_bytes().as_chunks();
+    if chunks.iter().any(|chunk| needs_escape(*chunk))
+        || rest
+            .iter()
+            .any(|byte| matches!(byte, ..b' ' | b'"' | b'\\'))
+    {
+        return write_json(out, text);
+    }
+    out.push(b'"');
+    out.extend_from_slice(text.as_bytes());
+    out.push(b'"');
+}
+
 fn write_json<T: serde::Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
     serde_json::to_writer(out, value).expect("writing JSON to memory cannot fail");
+}
+
+/// Whether `word` is in any name or text of a stored value. If it is not, the value need not be decoded to look for it.
+/// The word must have no characters that JSON escapes.
+pub(super) fn mentions(value: &[u8], word: &str) -> bool {
+    memmem::find(value, word.as_bytes()).is_some()
+}
+
+/// Finds the JSON at a path of names in a stored value, without decoding anything. The names must have no characters
+/// that JSON escapes.
+pub(super) fn locate(value: &[u8], path: &[&str]) -> Option<Range<usize>> {
+    let end_of = |start: usize| {
+        let mut values =
+            serde_json::Deserializer::from_slice(value.get(start..)?).into_iter::<IgnoredAny>();
+        values.next()?.ok()?;
+        Some(start + values.byte_offset())
+    };
+    let mut position = 0;
+    for wanted in path {
+        let mut separator = b'{';
+        loop {
+            value.get(position).filter(|byte| **byte == separator)?;
+            let colon = end_of(position + 1)?;
+            if value.get(position + 2..colon - 1)? == wanted.as_bytes() {
+                position = colon + 1;
+                break;
+            }
+            (position, separator) = (end_of(colon + 1)?, b',');
+        }
+    }
+    Some(position..end_of(position)?)
+}
+
+/// Copies a stored value, with `part` in place of the JSON that [`locate`] found at `range`.
+pub(super) fn replace(value: &[u8], range: Range<usize>, part: &Value) -> Bytes {
+    let mut out = Vec::with_capacity(range.start + USUAL_OBJECT_BYTES);
+    out.extend_from_slice(&value[..range.start]);
+    write_value(&mut out, part);
+    out.extend_from_slice(&value[range.end..]);
+    Bytes::from(out)
 }
 
 /// Copies a stored value, and inserts `revision` as its resourceVersion.
@@ -79,7 +174,7 @@ pub fn write_start(out: &mut Vec<u8>, value: &[u8], revision: Revision) -> usize
         .expect("a stored value starts with its metadata");
     out.extend_from_slice(STORED_PREFIX);
     out.extend_from_slice(br#""resourceVersion":""#);
-    out.extend_from_slice(revision.to_string().as_bytes());
+    write_json(out, &revision);
     out.push(b'"');
     if rest.first() != Some(&b'}') {
         out.push(b',');
@@ -152,6 +247,29 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn values_are_written_as_by_serde_json(value in json_value(), text in "a{0,40}[\\x00-~]a{0,40}") {
+            let (value, mut out) = (json!([value, text]), Vec::new());
+            write_value(&mut out, &value);
+            prop_assert_eq!(out, value.to_string().into_bytes());
+        }
+
+        #[test]
+        fn a_part_is_replaced_without_decoding(
+            others in members(json_value()),
+            old in json_value(),
+            new in json_value(),
+        ) {
+            let mut object = json!({"metadata": {"status": {"the-member": 1}}, "spec": others, "status": others});
+            let path = ["status", "the-member"];
+            prop_assert_eq!(locate(&encode(&object), &path), None);
+            object["status"]["the-member"] = old;
+            let stored = encode(&object);
+            let replaced = replace(&stored, locate(&stored, &path).unwrap(), &new);
+            object["status"]["the-member"] = new;
+            prop_assert_eq!(replaced, encode(&object));
+        }
+
         #[test]
         fn a_served_object_equals_the_stored_object_plus_its_revision(
             mut object in members(json_value()),

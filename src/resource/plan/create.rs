@@ -11,7 +11,7 @@ use super::super::request::names;
 use super::super::request::time;
 use super::super::request::{MANIFESTS_USER, Plan, PlanInputs, ReplyRevision, Status};
 use super::super::schema;
-use super::super::schema::json::{copy_field, is_non_empty_list, non_empty_str, remove};
+use super::super::schema::json::{find, is_non_empty_list, non_empty_str, remove};
 use super::super::validate::ingress::CLASS_ANNOTATION;
 use super::super::validate::{self, Causes, mistakes};
 use super::codec;
@@ -31,7 +31,7 @@ pub(super) fn plan(
     body: &Value,
     inputs: &mut PlanInputs<'_>,
 ) -> Result<Plan, Status> {
-    let mut decoded = ctx.decode(body)?;
+    let mut decoded = ctx.decode(body.clone())?;
     ctx.check_or_fill_namespace(&mut decoded.object)?;
     if non_empty_str(&decoded.object["metadata"]["resourceVersion"]).is_some() {
         let message = "resourceVersion should not be set on objects to be created";
@@ -192,11 +192,14 @@ fn run_mutating_webhooks(
         "creationTimestamp",
         "generation",
     ];
-    let server_metadata = object["metadata"].clone();
+    let server_metadata = SERVER_FIELDS.map(|field| object["metadata"].get(field).cloned());
     webhooks::mutate(ctx, object, &Value::Null, &mut |patched| {
         let mut object = ctx.decode_patched(patched)?;
-        for field in SERVER_FIELDS {
-            copy_field(&mut object["metadata"], &server_metadata, field);
+        for (field, value) in SERVER_FIELDS.into_iter().zip(&server_metadata) {
+            match value {
+                Some(value) => object["metadata"][field] = value.clone(),
+                None => remove(&mut object["metadata"], field),
+            }
         }
         apply_defaults(ctx, &mut object, inputs)?;
         Ok(object)
@@ -253,13 +256,16 @@ fn require_active_namespace(ctx: &Context<'_>, object: &Value) -> Result<Vec<Com
     };
     let kind = registry::find("", "v1", "namespaces").expect("namespaces are in the registry");
     let key = kind.key(None, namespace);
-    let (Some(record), Some(namespace_object)) = (ctx.view.get(&key), ctx.namespace_summary()?)
-    else {
-        return Err(Status::not_found(kind, namespace));
+    let record = ctx.view.get(&key);
+    let record = record.ok_or_else(|| Status::not_found(kind, namespace))?;
+    let is_terminating = |summary: &Value| {
+        summary["status"]["phase"] == "Terminating"
+            || !summary["metadata"]["deletionTimestamp"].is_null()
     };
-    let is_terminating = namespace_object["status"]["phase"] == "Terminating"
-        || !namespace_object["metadata"]["deletionTimestamp"].is_null();
-    if is_terminating {
+    let mentions = |word| codec::mentions(&record.value, word);
+    if (mentions("Terminating") || mentions("deletionTimestamp"))
+        && ctx.namespace_summary()?.is_some_and(is_terminating)
+    {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         return Err(Status::namespace_terminating(ctx.kind, name, namespace));
     }
@@ -274,7 +280,7 @@ fn require_active_namespace(ctx: &Context<'_>, object: &Value) -> Result<Vec<Com
 /// The account `default` always counts as existing. A controller creates `default` in every new namespace, and a pod
 /// that is created before the controller has run must not fail.
 fn missing_account<'a>(ctx: &Context<'_>, object: &'a Value) -> Option<&'a str> {
-    let spec = object.pointer(ctx.kind.rules.pod_spec_pointer?)?;
+    let spec = find(object, ctx.kind.rules.pod_spec_pointer?)?;
     let account = non_empty_str(&spec["serviceAccountName"])?;
     let kind = registry::find("", "v1", "serviceaccounts")?;
     let exists =
@@ -285,7 +291,7 @@ fn missing_account<'a>(ctx: &Context<'_>, object: &'a Value) -> Option<&'a str> 
 /// A comparison that makes the commit fail if the ServiceAccount of the object's pods is created, changed or deleted in
 /// the meantime.
 fn account_unchanged_guard(ctx: &Context<'_>, object: &Value) -> Option<Compare> {
-    let spec = object.pointer(ctx.kind.rules.pod_spec_pointer?)?;
+    let spec = find(object, ctx.kind.rules.pod_spec_pointer?)?;
     let account = non_empty_str(&spec["serviceAccountName"]).filter(|name| *name != "default")?;
     let key = registry::find("", "v1", "serviceaccounts")?.key(ctx.namespace(), account);
     let mod_revision = ctx.view.get(&key).map_or(0, |record| record.mod_revision);

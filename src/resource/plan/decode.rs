@@ -56,19 +56,19 @@ pub(super) struct ExpectedType<'a> {
 
 impl Context<'_> {
     /// Decodes a body of the request's own kind.
-    pub(super) fn decode(&self, body: &Value) -> Result<Decoded, Status> {
+    pub(super) fn decode(&self, body: Value) -> Result<Decoded, Status> {
         self.decode_with_validation(body, &self.request.options.field_validation)
     }
 
     /// Decodes an object that was changed on the server, by a webhook or by server-side apply. Unknown fields cause no
     /// warning for the client.
-    pub(super) fn decode_patched(&self, body: &Value) -> Result<Value, Status> {
+    pub(super) fn decode_patched(&self, body: Value) -> Result<Value, Status> {
         Ok(self.decode_with_validation(body, "Ignore")?.object)
     }
 
     fn decode_with_validation(
         &self,
-        body: &Value,
+        body: Value,
         field_validation: &str,
     ) -> Result<Decoded, Status> {
         let api_version = self.kind.api_version();
@@ -119,7 +119,7 @@ impl Context<'_> {
             api_version: &api_version,
             kind: self.kind.kind,
         };
-        let config = copy_with_type(body, &expected_type)?;
+        let config = with_type(body.clone(), &expected_type)?;
         super::check_size(min_encoded_bytes(&config), super::OBJECT_BYTES_MAX)?;
         let problems = match self.kind.rules.custom {
             Some(resource) => {
@@ -193,9 +193,8 @@ fn drop_repeated_owners(metadata: &mut Value) -> Option<String> {
         .then(|| "metadata.ownerReferences: repeated entries were dropped".to_owned())
 }
 
-/// Copies a body, and checks or sets its `apiVersion` and `kind`.
-fn copy_with_type(body: &Value, expected_type: &ExpectedType<'_>) -> Result<Value, Status> {
-    let mut object = body.clone();
+/// Checks or sets a body's `apiVersion` and `kind`.
+fn with_type(mut object: Value, expected_type: &ExpectedType<'_>) -> Result<Value, Status> {
     let Some(members) = object.as_object_mut() else {
         let message = "the object provided is unrecognized: the body must be a JSON object";
         return Err(Status::bad_request(message));
@@ -213,12 +212,12 @@ fn copy_with_type(body: &Value, expected_type: &ExpectedType<'_>) -> Result<Valu
 /// Decodes an object of a custom resource. Its metadata is checked against the built-in schema, and the rest against
 /// the schema in the CustomResourceDefinition.
 fn decode_custom(
-    body: &Value,
+    body: Value,
     resource: &custom::Resource,
     expected_type: &ExpectedType<'_>,
     field_validation: &str,
 ) -> Result<Decoded, Status> {
-    let mut object = copy_with_type(body, expected_type)?;
+    let mut object = with_type(body, expected_type)?;
     let managed_fields = sent_managed_fields(&object);
     let mut problems = normalize_metadata(&mut object["metadata"]);
     let unknown_field_messages = resource.normalize(&mut object);
@@ -252,11 +251,11 @@ fn sent_managed_fields(object: &Value) -> ManagedFieldsSource {
 
 /// Decodes a body of a built-in kind. `field_validation` is the query parameter `fieldValidation`.
 pub(super) fn decode(
-    body: &Value,
+    body: Value,
     expected_type: &ExpectedType<'_>,
     field_validation: &str,
 ) -> Result<Decoded, Status> {
-    let mut object = copy_with_type(body, expected_type)?;
+    let mut object = with_type(body, expected_type)?;
     let mut warnings = Vec::new();
     if let Some(ty) = schema::root(expected_type.api_version, expected_type.kind) {
         warnings =
@@ -268,8 +267,9 @@ pub(super) fn decode(
         object["metadata"] = json!({});
     }
     let managed_fields = sent_managed_fields(&object);
-    remove(&mut object["metadata"], "managedFields");
-    remove(&mut object["metadata"], "selfLink");
+    let metadata = &mut object["metadata"];
+    remove(metadata, "managedFields");
+    remove(metadata, "selfLink");
     Ok(Decoded {
         object,
         warnings,

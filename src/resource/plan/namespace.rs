@@ -6,11 +6,12 @@
 use std::cell::OnceCell;
 
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::change::Change;
 use super::{Context, parse, unreadable};
 use crate::request::Status;
+use crate::schema::json::object_of;
 
 /// The decoded forms of a request's Namespace. Each is decoded at most once, and is `None` if there is no Namespace.
 #[derive(Default)]
@@ -43,13 +44,13 @@ struct Phase {
 fn parse_summary(json: &[u8]) -> Result<Value, Status> {
     let Summary { metadata, status } =
         serde_json::from_slice(json).map_err(|error| unreadable(&error))?;
-    let mut summary = json!({
-        "metadata": {"name": metadata.name, "deletionTimestamp": metadata.deletion_timestamp},
-        "status": {"phase": status.and_then(|status| status.phase)},
-    });
-    // `json!` would copy the labels.
-    summary["metadata"]["labels"] = metadata.labels;
-    Ok(summary)
+    let metadata = object_of([
+        ("deletionTimestamp", metadata.deletion_timestamp),
+        ("labels", metadata.labels),
+        ("name", metadata.name),
+    ]);
+    let status = object_of([("phase", status.and_then(|status| status.phase).into())]);
+    Ok(object_of([("metadata", metadata), ("status", status)]))
 }
 
 impl Context<'_> {
@@ -103,6 +104,8 @@ impl Context<'_> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     /// `1e999` is too large for a number, so a decoder would refuse it.

@@ -1,5 +1,6 @@
 //! PATCH requests. The patched object is then handled like the body of a PUT.
 
+use kagero_store::Revision;
 use serde_json::Value;
 
 use super::super::patch;
@@ -41,8 +42,36 @@ pub(super) fn apply_and_decode(
     patch_type: PatchType,
     body: &Value,
 ) -> Result<Decoded, Status> {
-    let patched = apply_to_stored(ctx, stored, patch_type, body)?;
-    let decoded = ctx.decode(&patched).map_err(|status| {
+    apply_to_copy(
+        ctx,
+        stored.object.clone(),
+        stored.revision,
+        patch_type,
+        body,
+    )
+}
+
+/// Like [`apply_and_decode`], for the caller's own copy of the stored object.
+pub(super) fn apply_to_copy(
+    ctx: &Context<'_>,
+    mut current: Value,
+    revision: Revision,
+    patch_type: PatchType,
+    body: &Value,
+) -> Result<Decoded, Status> {
+    // The patch applies to the form that the client sees.
+    current["metadata"]["resourceVersion"] = revision.to_string().into();
+    if let Some(translate) = ctx.kind.rules.translate_stored {
+        translate(&mut current);
+    }
+    let (api_version, kind) = (ctx.kind.api_version(), ctx.kind.kind);
+    let patched = if ctx.request.is_internal() {
+        let root_type = schema::root(&api_version, kind);
+        patch::apply_without_size_limits(root_type, current, patch_type, body)?
+    } else {
+        apply_patch(&api_version, kind, current, patch_type, body)?
+    };
+    let decoded = ctx.decode(patched).map_err(|status| {
         if status.code != 400 {
             return status;
         }
@@ -59,43 +88,16 @@ pub(super) fn apply_and_decode(
     Ok(decoded)
 }
 
-/// Converts the stored object to the form that the client sees, and applies the patch to that form.
-fn apply_to_stored(
-    ctx: &Context<'_>,
-    stored: &StoredObject,
-    patch_type: PatchType,
-    body: &Value,
-) -> Result<Value, Status> {
-    let mut current = stored.object.clone();
-    current["metadata"]["resourceVersion"] = stored.revision.to_string().into();
-    if let Some(translate) = ctx.kind.rules.translate_stored {
-        translate(&mut current);
-    }
-    if ctx.request.is_internal() {
-        let root_type = schema::root(&ctx.kind.api_version(), ctx.kind.kind);
-        return Ok(patch::apply_without_size_limits(
-            root_type, &current, patch_type, body,
-        )?);
-    }
-    apply_patch(
-        &ctx.kind.api_version(),
-        ctx.kind.kind,
-        &current,
-        patch_type,
-        body,
-    )
-}
-
 /// Applies a patch to an object of the given type.
 pub(super) fn apply_patch(
     api_version: &str,
     kind: &str,
-    current: &Value,
+    current: Value,
     patch_type: PatchType,
     body: &Value,
 ) -> Result<Value, Status> {
     reject_server_side_apply(patch_type)?;
-    Ok(patch::apply(
+    Ok(patch::apply_owned(
         schema::root(api_version, kind),
         current,
         patch_type,

@@ -77,6 +77,7 @@ pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare
         let index_of = |range: &Range| Some(range.distance(gateway)? >> node_host_bits(range));
         cluster_ranges.iter().find_map(index_of)
     });
+    let is_recorded = owners.values().any(|owner| *owner == name);
     let is_worker = contact.token.is_some();
     let usable_count = range_count
         - if is_worker {
@@ -87,6 +88,7 @@ pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare
     // In order of preference: the node's recorded range, the range that its pods use, an unused range, a deleted
     // Node's range.
     let index = (0..range_count)
+        .take_while(|_| is_recorded)
         .find(|index| owners_of(*index).any(|owner| *owner == name) && is_available(index))
         .or_else(|| gateway_index.filter(|index| *index < usable_count && is_available(index)))
         .or_else(|| (0..usable_count).find(|index| owners_of(*index).next().is_none()))

@@ -142,7 +142,7 @@ pub(super) fn mutate(
     object: Value,
     before: &Value,
     is_reinvocation: bool,
-    normalize: &mut dyn FnMut(&Value) -> Result<Value, Status>,
+    normalize: &mut dyn FnMut(Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
     if !has_matching_policy(ctx, MUTATING, Change::of(&object, before)) {
         return Ok(object);
@@ -186,7 +186,7 @@ pub(super) fn mutate(
                     patched.map_err(|why| to_status(&Violation::invalid(why.to_string())))?
                 }
             };
-            current = normalize(&patched)?;
+            current = normalize(patched)?;
             ctx.cel_budget
                 .subtract(MUTATION_STEPS + memory_bytes(&current) / BYTES_PER_STEP);
         }

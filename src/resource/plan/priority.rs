@@ -6,7 +6,7 @@ use super::super::kinds::registry::{self, Kind};
 use super::super::request::Status;
 use super::super::schema::json::non_empty_str;
 use super::super::validate::priority_class::SYSTEM_CLASSES;
-use super::Context;
+use super::{Context, codec};
 
 const DEFAULT_PREEMPTION_POLICY: &str = "PreemptLowerPriority";
 
@@ -35,7 +35,7 @@ fn set_priority(ctx: &Context<'_>, pod: &mut Value) -> Result<(), Status> {
                 ));
             }
         },
-        None => default_class(ctx).unwrap_or_else(|| json!({"value": 0})),
+        None => default_class(ctx).unwrap_or_default(),
     };
     let priority = class["value"].as_i64().unwrap_or(0);
     let policy = non_empty_str(&class["preemptionPolicy"]).unwrap_or(DEFAULT_PREEMPTION_POLICY);
@@ -80,6 +80,7 @@ fn find_class(ctx: &Context<'_>, name: &str) -> Option<Value> {
 fn default_class(ctx: &Context<'_>) -> Option<Value> {
     let prefix = priority_class_kind().key_prefix(None);
     let classes = ctx.view.range(&prefix);
+    let classes = classes.filter(|(_, record)| codec::mentions(&record.value, "globalDefault"));
     let classes =
         classes.filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok());
     let defaults = classes.filter(|class| class["globalDefault"] == true);

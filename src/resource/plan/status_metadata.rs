@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::super::request::{Plan, PlanInputs, Status};
 use super::super::schema::json::copy_field;
-use super::super::validate::{Causes, mistakes};
+use super::super::validate::{Causes, has_oversized_collection, mistakes};
 use super::subresource_steps::refuse_new_errors;
 use super::update::{forbid_new_finalizers, put_or_remove};
 use super::{Context, StoredObject, admission, registration, unsupported_fields};
@@ -38,7 +38,9 @@ pub(super) fn check_and_store(
     inputs: &PlanInputs<'_>,
 ) -> Result<Plan, Status> {
     let current = &stored.object;
-    refuse_new_errors(ctx, current, object)?;
+    if may_have_new_errors(ctx, object, current) {
+        refuse_new_errors(ctx, current, object)?;
+    }
     if !is_changed(ctx, object, current) {
         return ctx.plan_put(stored, object, is_conditional);
     }
@@ -61,6 +63,13 @@ pub(super) fn check_and_store(
     warnings.extend(admitted.add_to(ctx, &mut plan.transactions));
     plan.reply.warnings = warnings;
     Ok(plan)
+}
+
+/// A pod's own rules concern only its spec, which has not changed.
+fn may_have_new_errors(ctx: &Context<'_>, object: &Value, current: &Value) -> bool {
+    ctx.kind.built_in_kind() != "Pod"
+        || object["metadata"] != current["metadata"]
+        || has_oversized_collection(&object["status"])
 }
 
 fn is_changed(ctx: &Context<'_>, object: &Value, current: &Value) -> bool {

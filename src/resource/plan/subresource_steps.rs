@@ -25,7 +25,7 @@ pub(super) fn decode_body(
         Verb::Patch(PatchType::Apply, body) => {
             (apply::merge_config(ctx, stored, body, now)?, Some(false))
         }
-        Verb::Update(body) => (ctx.decode(body)?, None),
+        Verb::Update(body) => (ctx.decode(body.clone())?, None),
         Verb::Patch(patch_type, body) => {
             let decoded = patch::apply_and_decode(ctx, stored, *patch_type, body)?;
             (decoded, Some(patch::is_conditional(*patch_type, body)))
@@ -113,7 +113,11 @@ pub(super) fn decode_as_kind(
         schema::root(api_version, kind).is_some(),
         "{kind} should be in the schema"
     );
-    decode::decode(body, &expected, &ctx.request.options.field_validation)
+    decode::decode(
+        body.clone(),
+        &expected,
+        &ctx.request.options.field_validation,
+    )
 }
 
 /// Runs the mutating and validating webhooks on an object that is posted to a subresource.

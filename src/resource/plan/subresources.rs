@@ -21,7 +21,7 @@ use super::subresource_steps::{
 use super::update::{bump_generation, check_preconditions, put_or_remove};
 use super::{
     Context, certificates, create, eviction, managed_fields, patch, resize, status_metadata,
-    webhooks,
+    status_patch, webhooks,
 };
 
 pub(super) fn plan(
@@ -44,6 +44,9 @@ pub(super) fn plan(
 
 /// Changes the status, and for most kinds the labels and annotations.
 fn plan_status(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Result<Plan, Status> {
+    if let Some(plan) = status_patch::plan(ctx)? {
+        return Ok(plan);
+    }
     let now = inputs.now;
     let stored = ctx.load_stored()?;
     let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
@@ -262,11 +265,16 @@ fn plan_scale(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     // A conditional request requires a specific revision. For a PUT, this is not known yet (`None`): it depends on
     // whether the body has a resourceVersion.
     let (mut decoded, is_conditional) = match &ctx.request.verb {
-        Verb::Update(body) => (decode::decode(body, &SCALE, validation)?, None),
+        Verb::Update(body) => (decode::decode(body.clone(), &SCALE, validation)?, None),
         Verb::Patch(patch_type, body) => {
-            let patched =
-                patch::apply_patch(SCALE.api_version, SCALE.kind, &current, *patch_type, body)?;
-            let decoded = decode::decode(&patched, &SCALE, validation)?;
+            let patched = patch::apply_patch(
+                SCALE.api_version,
+                SCALE.kind,
+                current.clone(),
+                *patch_type,
+                body,
+            )?;
+            let decoded = decode::decode(patched, &SCALE, validation)?;
             (decoded, Some(patch::is_conditional(*patch_type, body)))
         }
         _ => return Err(Status::method_not_allowed()),

@@ -36,7 +36,7 @@ pub(super) fn plan(
     body: &Value,
     inputs: &mut PlanInputs<'_>,
 ) -> Result<Plan, Status> {
-    let mut decoded = ctx.decode(body)?;
+    let mut decoded = ctx.decode(body.clone())?;
     ctx.check_or_fill_name(&mut decoded.object)?;
     let name = ctx.name()?;
     let is_missing = || ctx.view.get(&ctx.kind.key(ctx.namespace(), name)).is_none();

@@ -138,7 +138,7 @@ pub(super) fn mutate(
     ctx: &Context<'_>,
     mut object: Value,
     before: &Value,
-    normalize: &mut dyn FnMut(&Value) -> Result<Value, Status>,
+    normalize: &mut dyn FnMut(Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
     let is_reinvocation = false;
     object = policies::mutate(ctx, object, before, is_reinvocation, normalize)?;
@@ -173,7 +173,7 @@ pub(super) fn mutate(
                 "admission webhook {name:?} sent a bad patch: {why}"
             ))
         })?;
-        let normalized = normalize(&ctx.convert_to(&patched, ctx.kind.version)?)?;
+        let normalized = normalize(ctx.convert_to(&patched, ctx.kind.version)?)?;
         let has_changed = normalized != object;
         if has_changed {
             let replaced = std::mem::replace(&mut object, normalized);
@@ -230,7 +230,7 @@ pub(super) fn admit_subresource(
     ctx: &Context<'_>,
     object: Value,
     before: &Value,
-    normalize: &mut dyn FnMut(&Value) -> Result<Value, Status>,
+    normalize: &mut dyn FnMut(Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
     let object = mutate(ctx, object, before, normalize)?;
     validate(ctx, &object, before)?;

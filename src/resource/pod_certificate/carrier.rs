@@ -90,7 +90,7 @@ fn items_at<'a>(
     value: &'a mut Value,
     pointer: &str,
 ) -> impl Iterator<Item = &'a mut Value> + use<'a> {
-    let list = value.pointer_mut(pointer).and_then(Value::as_array_mut);
+    let list = crate::schema::json::find_mut(value, pointer).and_then(Value::as_array_mut);
     list.into_iter().flatten()
 }
 

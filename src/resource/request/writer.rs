@@ -4,11 +4,12 @@
 //! Patches are JSON values and not typed objects, because a patch contains only the changed fields.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Deletion, Options, PatchType, Precondition, Request, ResourceName, Verb};
 use crate::cache::{Cached, CustomObject, ObjectKey};
 use crate::pod_certificate::carrier;
+use crate::schema::json::object_of;
 
 /// Builds requests in the name of one component.
 #[derive(Clone, Copy, Debug)]
@@ -35,14 +36,14 @@ impl Writer {
 
     /// Builds a merge patch of an object's status.
     pub fn patch_status<T: Cached>(self, key: &ObjectKey, status: Value) -> Request {
-        let patch = json!({ "status": status });
+        let patch = object_of([("status", status)]);
         self.patch::<T>(key, patch).on("status")
     }
 
     /// Builds a strategic merge patch of an object's status. Use it to change some elements of a list, such as
     /// `conditions`, without replacing the elements that other components own.
     pub fn merge_status<T: Cached>(self, key: &ObjectKey, status: Value) -> Request {
-        let verb = Verb::Patch(PatchType::StrategicMerge, json!({ "status": status }));
+        let verb = Verb::Patch(PatchType::StrategicMerge, object_of([("status", status)]));
         let resource = ResourceName::of::<T>();
         let request = self.request(resource, &key.namespace, Some(&key.name), verb);
         request.on("status")

@@ -12,6 +12,7 @@ use std::fmt;
 
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::map::Entry;
 use serde_json::{Map, Number, Value};
 
 use crate::limits::{self, Exceeded, Limit, SizeCounter};
@@ -74,7 +75,19 @@ pub fn from_json_part(bytes: &[u8], counter: &SizeCounter) -> Result<Document, D
 
 /// Reads one YAML document.
 pub fn from_yaml(bytes: &[u8]) -> Result<Document, DocumentError> {
-    yaml::body(bytes)
+    // Clients send JSON for a server-side apply, and its parser is much faster. The YAML reader has its own words for
+    // errors and duplicates, and reads `1.0` as an integer.
+    let is_same = |json: &Document| json.duplicates.is_empty() && !has_float(&json.value);
+    let json = from_json(bytes).ok().filter(is_same);
+    json.map_or_else(|| yaml::body(bytes), Ok)
+}
+
+fn has_float(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(has_float),
+        Value::Object(members) => members.values().any(has_float),
+        _ => value.is_f64(),
+    }
 }
 
 /// Checks the limits for a value that this module did not parse, such as the result of a patch. The check stops at the
@@ -151,7 +164,7 @@ impl<'a> ReadState<'a> {
 }
 
 /// The path of a value in the document. A path is converted to text only when it must be reported.
-enum Path<'a> {
+pub(crate) enum Path<'a> {
     Root,
     Field(&'a Path<'a>, &'a str),
     Index(&'a Path<'a>, usize),
@@ -277,11 +290,18 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
             };
             seed.enforce_limit(self.state.counter.count_key(&key))?;
             let value = entries.next_value_seed(seed)?;
-            let mut duplicates = self.state.duplicates.borrow_mut();
-            if object.contains_key(&key) && duplicates.len() < DUPLICATES_REPORTED_MAX {
-                duplicates.push(seed.path.to_truncated_string());
+            match object.entry(key) {
+                Entry::Vacant(entry) => {
+                    entry.insert(value);
+                }
+                Entry::Occupied(mut entry) => {
+                    let mut duplicates = self.state.duplicates.borrow_mut();
+                    if duplicates.len() < DUPLICATES_REPORTED_MAX {
+                        duplicates.push(Path::Field(self.path, entry.key()).to_truncated_string());
+                    }
+                    entry.insert(value);
+                }
             }
-            object.insert(key, value);
         }
         Ok(Value::Object(object))
     }
@@ -350,6 +370,19 @@ mod tests {
         ] {
             let error = list_from_json(text.as_bytes()).unwrap_err();
             assert!(error.to_string().contains("Too large"), "{error}");
+        }
+    }
+
+    #[test]
+    fn json_that_is_sent_as_yaml_reads_as_yaml() {
+        for text in [
+            r#"{"a": ["yes", "1", -1, null, true, {}, "\u00e9\n"], "<<": {"b": 18446744073709551615}}"#,
+            r#"{"a": [1.0, 1e3, -0, 0.5]}"#,
+            r#"{"a": 1, "a": 2}"#,
+            r#"{"a": 010} # octal"#,
+            r#"{"a": "#,
+        ] {
+            assert_eq!(from_yaml(text.as_bytes()), yaml::body(text.as_bytes()));
         }
     }
 }

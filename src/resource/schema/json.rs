@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::io;
 
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 /// Estimated fixed memory of each map in a JSON tree, in bytes. Even the smallest map allocates space for eleven
 /// fields.
@@ -27,7 +27,8 @@ pub fn ensure_object<'a>(value: &'a mut Value, key: &str) -> &'a mut Value {
 
 /// Sets `value[key]` to `default` if that member is missing, null or "".
 pub(crate) fn set_default(value: &mut Value, key: &str, default: impl Into<Value>) {
-    if value[key].is_null() || value[key] == "" {
+    let member = &value[key];
+    if member.is_null() || member == "" {
         value[key] = default.into();
     }
 }
@@ -46,6 +47,49 @@ pub(crate) fn copy_field(value: &mut Value, from: &Value, key: &str) {
     } else {
         value[key] = from[key].clone();
     }
+}
+
+/// The value at a path of names with dots between them, or null. The path "" is `value` itself.
+pub(crate) fn value_at<'a>(mut value: &'a Value, mut path: &str) -> &'a Value {
+    while !path.is_empty() && !value.is_null() {
+        value = &value[take_name(&mut path, b'.')];
+    }
+    value
+}
+
+/// Like `Value::pointer`, which allocates for each name. The pointer must have no escapes and no indexes.
+pub(crate) fn find<'a>(mut value: &'a Value, pointer: &str) -> Option<&'a Value> {
+    let mut path = pointer.strip_prefix('/')?;
+    while !path.is_empty() {
+        value = value.get(take_name(&mut path, b'/'))?;
+    }
+    Some(value)
+}
+
+/// Like [`find`], for changing the value.
+pub(crate) fn find_mut<'a>(mut value: &'a mut Value, pointer: &str) -> Option<&'a mut Value> {
+    let mut path = pointer.strip_prefix('/')?;
+    while !path.is_empty() {
+        value = value.get_mut(take_name(&mut path, b'/'))?;
+    }
+    Some(value)
+}
+
+/// Removes the first name from `path`. For short texts this is much faster than `str::split`.
+fn take_name<'a>(path: &mut &'a str, separator: u8) -> &'a str {
+    let end = path.bytes().position(|byte| byte == separator);
+    let (name, rest) = end.map_or((*path, ""), |end| (&path[..end], &path[end + 1..]));
+    *path = rest;
+    name
+}
+
+/// An object with these members. Unlike `json!`, it does not copy them.
+pub(crate) fn object_of<const N: usize>(members: [(&str, Value); N]) -> Value {
+    let mut object = Map::new();
+    for (name, value) in members {
+        object.insert(name.to_owned(), value);
+    }
+    object.into()
 }
 
 /// The items of a list; none if the value is not a list.

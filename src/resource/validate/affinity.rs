@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::fields::{check_one_of, items_with_paths};
+use super::fields::{check_one_of, field_path, fields_with_paths, items_with_paths};
 use super::{Causes, check_name};
 use crate::limits::INTER_POD_REQUIREMENTS_MAX;
 use crate::request::names;
@@ -24,13 +24,12 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         );
         return causes.invalid(path, &json!(requirement_count), &detail);
     }
-    check_node_affinity(
-        &affinity["nodeAffinity"],
-        &format!("{path}.affinity.nodeAffinity"),
-        causes,
-    );
-    for kind in ["podAffinity", "podAntiAffinity"] {
-        let (rules, path) = (&affinity[kind], format!("{path}.affinity.{kind}"));
+    let affinity_path = field_path(path, "affinity");
+    for (path, rules) in fields_with_paths(affinity, &affinity_path, &["nodeAffinity"]) {
+        check_node_affinity(rules, &path, causes);
+    }
+    let kinds = ["podAffinity", "podAntiAffinity"];
+    for (path, rules) in fields_with_paths(affinity, &affinity_path, &kinds) {
         for (path, term) in items_with_paths(rules, &path, REQUIRED) {
             check_pod_affinity_term(term, &path, causes);
         }

@@ -300,7 +300,7 @@ fn check_failure_policy(spec: &Value, path: &str, causes: &mut Causes) {
     let names: BTreeSet<&str> = containers.filter_map(|c| c["name"].as_str()).collect();
     let path = format!("{path}.podFailurePolicy");
     let rules = items_with_paths(policy, &path, "rules");
-    check_count(RULES_MAX, rules.len(), &format!("{path}.rules"), causes);
+    check_count(RULES_MAX, rules.len(), format_args!("{path}.rules"), causes);
     for (path, rule) in rules.into_iter().take(RULES_MAX) {
         check_failure_rule(spec, rule, &path, causes);
         if !rule["onExitCodes"].is_null() {
@@ -343,7 +343,7 @@ fn check_failure_rule(spec: &Value, rule: &Value, path: &str, causes: &mut Cause
     check_count(
         POD_CONDITIONS_MAX,
         conditions.len(),
-        &format!("{path}.onPodConditions"),
+        format_args!("{path}.onPodConditions"),
         causes,
     );
     for (path, condition) in conditions {
@@ -379,7 +379,7 @@ fn check_exit_codes(codes: &Value, path: &str, containers: &BTreeSet<&str>, caus
     check_count(
         EXIT_CODES_MAX,
         values.len(),
-        &format!("{path}.values"),
+        format_args!("{path}.values"),
         causes,
     );
     let mut seen = BTreeSet::new();
@@ -404,7 +404,7 @@ fn check_success_policy(spec: &Value, path: &str, causes: &mut Causes) {
         let detail = "at least one rules must be specified when the successPolicy is specified";
         causes.required(format!("{path}.rules"), detail);
     }
-    check_count(RULES_MAX, rules.len(), &format!("{path}.rules"), causes);
+    check_count(RULES_MAX, rules.len(), format_args!("{path}.rules"), causes);
     let completions = spec["completions"].as_i64().unwrap_or(0);
     for (path, rule) in rules.into_iter().take(RULES_MAX) {
         let (count, indexes) = (

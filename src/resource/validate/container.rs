@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::fields::{check_one_of, items_with_paths};
+use super::fields::{check_one_of, field_path, items_with_paths};
 use super::probe::check_probes_and_hooks;
 use super::{Causes, check_name};
 use crate::request::names;
@@ -66,7 +66,7 @@ pub(super) fn check_container(
     check_mounts(container, path, volumes, causes);
     check_resources(
         &container["resources"],
-        &format!("{path}.resources"),
+        &field_path(path, "resources"),
         causes,
     );
     check_probes_and_hooks(container, path, causes);
@@ -87,7 +87,12 @@ fn check_ports(container: &Value, path: &str, causes: &mut Causes) {
     for (path, port) in items_with_paths(container, path, "ports") {
         let name = port["name"].as_str().unwrap_or_default();
         if !name.is_empty() {
-            check_name(causes, format!("{path}.name"), name, names::port_name_error);
+            check_name(
+                causes,
+                format_args!("{path}.name"),
+                name,
+                names::port_name_error,
+            );
             if !seen.insert(name) {
                 causes.duplicate(format!("{path}.name"), &json!(name));
             }
@@ -98,7 +103,7 @@ fn check_ports(container: &Value, path: &str, causes: &mut Causes) {
         for field in ["containerPort", "hostPort"] {
             let is_unset = field == "hostPort" && port[field] == 0;
             if !is_unset {
-                check_port_number(&port[field], &format!("{path}.{field}"), causes);
+                check_port_number(&port[field], &field_path(&path, field), causes);
             }
         }
         check_one_of(port, &path, "protocol", &["TCP", "UDP", "SCTP"], causes);
@@ -125,9 +130,9 @@ pub(super) fn check_host_ports(
     for (path, port) in items_with_paths(container, path, "ports") {
         let number = port["hostPort"].as_i64().unwrap_or(0);
         let text = |field: &str| port[field].as_str().unwrap_or_default();
-        let key = format!("{}/{}/{number}", text("protocol"), text("hostIP"));
-        if number != 0 && !seen.insert(key.clone()) {
-            causes.duplicate(format!("{path}.hostPort"), &json!(key));
+        let key = || format!("{}/{}/{number}", text("protocol"), text("hostIP"));
+        if number != 0 && !seen.insert(key()) {
+            causes.duplicate(format!("{path}.hostPort"), &json!(key()));
         }
     }
 }
@@ -154,7 +159,12 @@ fn check_env(container: &Value, path: &str, causes: &mut Causes) {
         if name.is_empty() {
             causes.required(format!("{path}.name"), "");
         } else {
-            check_name(causes, format!("{path}.name"), name, names::env_name_error);
+            check_name(
+                causes,
+                format_args!("{path}.name"),
+                name,
+                names::env_name_error,
+            );
         }
         if let Some(source) = variable["valueFrom"].as_object() {
             let path = format!("{path}.valueFrom");
@@ -176,7 +186,7 @@ fn check_env(container: &Value, path: &str, causes: &mut Causes) {
         if !prefix.is_empty() {
             check_name(
                 causes,
-                format!("{path}.prefix"),
+                format_args!("{path}.prefix"),
                 prefix,
                 names::env_name_error,
             );
@@ -292,11 +302,11 @@ fn is_root_directory(path: &str) -> bool {
 pub(super) fn check_resources(resources: &Value, path: &str, causes: &mut Causes) {
     for field in ["limits", "requests"] {
         for (name, text) in resources[field].as_object().into_iter().flatten() {
-            let path = format!("{path}.{field}[{name}]");
+            let path = || format!("{path}.{field}[{name}]");
             match Quantity::parse(text.as_str().unwrap_or_default()) {
-                Err(error) => causes.invalid(path, text, &error.to_string()),
+                Err(error) => causes.invalid(path(), text, &error.to_string()),
                 Ok(quantity) if quantity.is_negative() => {
-                    causes.invalid(path, text, "must be greater than or equal to 0");
+                    causes.invalid(path(), text, "must be greater than or equal to 0");
                 }
                 Ok(_) => {}
             }

@@ -54,7 +54,7 @@ pub(crate) fn slice(object: &Value, causes: &mut Causes) {
         check_count(
             ADDRESSES_MAX,
             addresses.len(),
-            &format!("{path}.addresses"),
+            format_args!("{path}.addresses"),
             causes,
         );
         for (path, address) in &addresses {

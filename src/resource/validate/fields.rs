@@ -1,5 +1,7 @@
 //! Validation helpers for list fields and enum fields. They work for objects of any kind.
 
+use std::fmt::Write as _;
+
 use serde_json::Value;
 
 use super::Causes;
@@ -10,21 +12,50 @@ pub(super) fn items_with_paths<'a>(
     path: &str,
     field: &str,
 ) -> Vec<(String, &'a Value)> {
-    let items = object[field].as_array().into_iter().flatten().enumerate();
-    let path = field_path(path, field);
-    items
-        .map(|(index, item)| (format!("{path}[{index}]"), item))
-        .collect()
+    let Some(items) = object[field].as_array() else {
+        return Vec::new();
+    };
+    let with_path = |(index, item)| {
+        let mut path = field_path(path, field);
+        push_index(&mut path, index);
+        (path, item)
+    };
+    items.iter().enumerate().map(with_path).collect()
+}
+
+/// Like [`items_with_paths`], for those of `fields` that `object` has.
+pub(super) fn fields_with_paths<'a>(
+    object: &'a Value,
+    path: &str,
+    fields: &[&str],
+) -> Vec<(String, &'a Value)> {
+    let with_path = |field: &&str| {
+        object
+            .get(field)
+            .map(|value| (field_path(path, field), value))
+    };
+    fields.iter().filter_map(with_path).collect()
 }
 
 /// Appends `field` to `path`. The path of the top-level object is "", and the field "" is the object itself.
 pub(super) fn field_path(path: &str, field: &str) -> String {
-    let dot = if path.is_empty() || field.is_empty() {
-        ""
-    } else {
-        "."
-    };
-    format!("{path}{dot}{field}")
+    let mut joined = String::with_capacity(path.len() + field.len() + ".[999]".len());
+    joined.push_str(path);
+    push_field(&mut joined, field);
+    joined
+}
+
+/// Like [`field_path`], in place.
+pub(super) fn push_field(path: &mut String, field: &str) {
+    if !path.is_empty() && !field.is_empty() {
+        path.push('.');
+    }
+    path.push_str(field);
+}
+
+/// Appends `[index]` to `path`.
+pub(super) fn push_index(path: &mut String, index: usize) {
+    write!(path, "[{index}]").expect("a string can always be written to");
 }
 
 /// Whether a value is present, and is not an empty text, list or map.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::affinity;
 use super::container::{self, VolumeNames};
-use super::fields::{check_one_of, is_set, items_with_paths};
+use super::fields::{check_one_of, field_path, is_set, items_with_paths};
 use super::node::TAINT_EFFECTS;
 use super::pod_certificate;
 use super::pod_counts;
@@ -53,12 +53,12 @@ pub(crate) fn check_spec(spec: &Value, path: &str, causes: &mut Causes) {
     for (field, rule) in NAME_FIELDS {
         let text = spec[field].as_str().unwrap_or_default();
         if !text.is_empty() {
-            check_name(causes, format!("{path}.{field}"), text, rule);
+            check_name(causes, format_args!("{path}.{field}"), text, rule);
         }
     }
     check_labels(
         &spec["nodeSelector"],
-        &format!("{path}.nodeSelector"),
+        &field_path(path, "nodeSelector"),
         causes,
     );
     check_tolerations(spec, path, causes);
@@ -76,7 +76,7 @@ pub(crate) fn check_spec(spec: &Value, path: &str, causes: &mut Causes) {
     }
     check_sysctls(
         &spec["securityContext"],
-        &format!("{path}.securityContext"),
+        &field_path(path, "securityContext"),
         causes,
     );
 }
@@ -125,11 +125,11 @@ const NAME_FIELDS: [(&str, names::Rule); 6] = [
 /// Checks that the item's name is a DNS label and is not in `seen` yet. Adds the name to `seen`.
 fn check_unique_name(item: &Value, path: &str, seen: &mut BTreeSet<String>, causes: &mut Causes) {
     let name = item["name"].as_str().unwrap_or_default();
-    let path = format!("{path}.name");
+    let path = field_path(path, "name");
     if name.is_empty() {
         return causes.required(path, "");
     }
-    check_name(causes, path.clone(), name, names::dns_label_error);
+    check_name(causes, &path, name, names::dns_label_error);
     if !seen.insert(name.to_owned()) {
         causes.duplicate(path, &json!(name));
     }
@@ -211,7 +211,7 @@ fn check_volumes(spec: &Value, path: &str, causes: &mut Causes) -> VolumeNames {
         match sources.as_slice() {
             [] => causes.required(path, "must specify a volume type"),
             [(kind, source)] => {
-                check_volume_source(kind, source, &format!("{path}.{kind}"), causes);
+                check_volume_source(kind, source, &field_path(&path, kind), causes);
             }
             [_, rest @ ..] => {
                 for (kind, _) in rest {
@@ -286,7 +286,7 @@ pub(super) fn check_tolerations(spec: &Value, path: &str, causes: &mut Causes) {
         if !key.is_empty() {
             check_name(
                 causes,
-                format!("{path}.key"),
+                format_args!("{path}.key"),
                 key,
                 names::qualified_name_error,
             );
@@ -300,7 +300,7 @@ pub(super) fn check_tolerations(spec: &Value, path: &str, causes: &mut Causes) {
                 let value = toleration["value"].as_str().unwrap_or_default();
                 check_name(
                     causes,
-                    format!("{path}.operator"),
+                    format_args!("{path}.operator"),
                     value,
                     names::label_value_error,
                 );

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::fields::{check_one_of, items_with_paths};
+use super::fields::{check_one_of, field_path, items_with_paths};
 use super::{Causes, certificates, check_annotations, check_count};
 use crate::pod_certificate::carrier::PLACEHOLDER_PREFIX;
 use crate::schema::json::non_empty_str;
@@ -32,9 +32,15 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     for (path, volume) in items_with_paths(spec, path, "volumes") {
         let projections = items_with_paths(
             &volume["projected"],
-            &format!("{path}.projected"),
+            &field_path(&path, "projected"),
             "sources",
         );
+        let is_checked = |(_, projection): &(String, &Value)| {
+            !projection["podCertificate"].is_null() || !projection["clusterTrustBundle"].is_null()
+        };
+        if !projections.iter().any(is_checked) {
+            continue;
+        }
         let mut file_path_counts = BTreeMap::new();
         for file in projections
             .iter()
@@ -70,8 +76,8 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
             check_file_paths(certificate, &path, &file_path_counts, causes);
         }
     }
-    let path = format!("{path}.volumes[*].projected.sources[*].podCertificate");
-    check_count(SOURCES_MAX, source_count, &path, causes);
+    let path = format_args!("{path}.volumes[*].projected.sources[*].podCertificate");
+    check_count(SOURCES_MAX, source_count, path, causes);
 }
 
 /// The paths of all files that one source of a projected volume writes. The source may have any type.

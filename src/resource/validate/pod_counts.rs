@@ -4,10 +4,11 @@
 //! control plane down. `agent/bounds.rs` limits the size of a pod's strings on the node.
 
 use std::collections::BTreeSet;
+use std::fmt::Arguments;
 
 use serde_json::{Value, json};
 
-use super::fields::items_with_paths;
+use super::fields::{field_path, items_with_paths};
 use super::{Causes, check_count};
 
 /// The maximum length of each of a pod's container lists. Each container needs at least two processes: its main process
@@ -56,12 +57,17 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         check_list_length(
             CONTAINERS_MAX,
             &spec[list],
-            &format!("{path}.{list}"),
+            format_args!("{path}.{list}"),
             causes,
         );
         for (path, container) in items_with_paths(spec, path, list) {
             let mounts = &container["volumeMounts"];
-            check_list_length(MOUNTS_MAX, mounts, &format!("{path}.volumeMounts"), causes);
+            check_list_length(
+                MOUNTS_MAX,
+                mounts,
+                format_args!("{path}.volumeMounts"),
+                causes,
+            );
             for (field, amounts) in container["resources"].as_object().into_iter().flatten() {
                 let previous_count = resource_names.len();
                 resource_names.extend(
@@ -93,9 +99,9 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     check_token_count(spec, path, causes);
     check_image_volumes(spec, path, causes);
     for (max, list) in [(VOLUMES_MAX, "volumes"), (TOLERATIONS_MAX, "tolerations")] {
-        check_list_length(max, &spec[list], &format!("{path}.{list}"), causes);
+        check_list_length(max, &spec[list], format_args!("{path}.{list}"), causes);
     }
-    let affinity_path = format!("{path}.affinity");
+    let affinity_path = field_path(path, "affinity");
     check_value_count(
         AFFINITY_VALUES_MAX,
         &spec["affinity"],
@@ -120,8 +126,8 @@ fn check_token_count(spec: &Value, path: &str, causes: &mut Causes) {
     let tokens = sources
         .flatten()
         .filter(|source| !source["serviceAccountToken"].is_null());
-    let path = format!("{path}.volumes[*].projected.sources[*].serviceAccountToken");
-    check_count(TOKENS_MAX, tokens.count(), &path, causes);
+    let path = format_args!("{path}.volumes[*].projected.sources[*].serviceAccountToken");
+    check_count(TOKENS_MAX, tokens.count(), path, causes);
 }
 
 fn check_image_volumes(spec: &Value, path: &str, causes: &mut Causes) {
@@ -137,11 +143,11 @@ fn check_image_volumes(spec: &Value, path: &str, causes: &mut Causes) {
             causes.invalid(path, &json!(reference.len()), &detail);
         }
     }
-    let path = format!("{path}.volumes[*].image");
-    check_count(IMAGE_VOLUMES_MAX, count, &path, causes);
+    let path = format_args!("{path}.volumes[*].image");
+    check_count(IMAGE_VOLUMES_MAX, count, path, causes);
 }
 
-fn check_list_length(items_max: usize, list: &Value, path: &str, causes: &mut Causes) {
+fn check_list_length(items_max: usize, list: &Value, path: Arguments<'_>, causes: &mut Causes) {
     check_count(items_max, list.as_array().map_or(0, Vec::len), path, causes);
 }
 
@@ -166,7 +172,7 @@ fn check_pod_resources(spec: &Value, path: &str, causes: &mut Causes) {
             check_count(
                 RESOURCE_NAMES_MAX,
                 amounts.len(),
-                &format!("{path}.{field}"),
+                format_args!("{path}.{field}"),
                 causes,
             );
         }

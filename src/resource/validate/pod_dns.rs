@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::fields::items_with_paths;
+use super::fields::{field_path, items_with_paths};
 use super::{Causes, address, check_name};
 use crate::request::names;
 
@@ -27,7 +27,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
 }
 
 fn check_dns_config(spec: &Value, path: &str, causes: &mut Causes) {
-    let (config, path) = (&spec["dnsConfig"], format!("{path}.dnsConfig"));
+    let (config, path) = (&spec["dnsConfig"], field_path(path, "dnsConfig"));
     if spec["dnsPolicy"] == "None" {
         if config.is_null() {
             let detail = "must provide `dnsConfig` when `dnsPolicy` is None";

@@ -4,6 +4,7 @@
 //! labels, annotations and volume plug-ins.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 
 use serde_json::Value;
 
@@ -14,7 +15,7 @@ use crate::schema::quantity::Quantity;
 const RESOURCES_IN_BYTES: [&str; 2] = ["memory", "ephemeral-storage"];
 
 /// Adds warnings about the container at `path` to `warnings`.
-pub(crate) fn check_container(container: &Value, path: &str, warnings: &mut Vec<String>) {
+pub(crate) fn check_container(container: &Value, path: impl Display, warnings: &mut Vec<String>) {
     for field in ["limits", "requests"] {
         for name in RESOURCES_IN_BYTES {
             let amount = container["resources"][field][name].as_str();
@@ -34,13 +35,16 @@ pub(crate) fn check_container(container: &Value, path: &str, warnings: &mut Vec<
         let Some(name) = non_empty_str(&variable["name"]) else {
             continue;
         };
+        if seen_names.insert(name) {
+            continue;
+        }
         // A second definition of a variable normally hides the first. A definition such as `PATH=$(PATH):/more` only
         // extends the first, so it gets no warning.
         let extends_previous = variable["value"].as_str().is_some_and(|value| {
             let reference = format!("$({name})");
             value != reference && value.contains(&reference)
         });
-        if !seen_names.insert(name) && !extends_previous {
+        if !extends_previous {
             warnings.push(format!(
                 "{path}.env[{index}]: hides previous definition of {name:?}"
             ));

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::container::check_port_number_or_name;
+use super::fields::{field_path, fields_with_paths};
 use super::{Causes, check_non_negative};
 use crate::urls::HOST_BYTES_MAX;
 
@@ -23,7 +24,7 @@ fn check_probe(container: &Value, name: &str, path: &str, causes: &mut Causes) {
     if probe.is_null() {
         return;
     }
-    let path = format!("{path}.{name}");
+    let path = field_path(path, name);
     let handlers = ["exec", "httpGet", "tcpSocket", "grpc"];
     let present_handlers = handlers
         .iter()
@@ -53,11 +54,8 @@ fn check_probe(container: &Value, name: &str, path: &str, causes: &mut Causes) {
             "must be 1",
         );
     }
-    for handler in ["httpGet", "tcpSocket", "grpc"] {
-        let path = format!("{path}.{handler}");
-        if !probe[handler].is_null() {
-            check_probe_port(&probe[handler]["port"], &path, causes);
-        }
+    for (path, handler) in fields_with_paths(probe, &path, &["httpGet", "tcpSocket", "grpc"]) {
+        check_probe_port(&handler["port"], &path, causes);
     }
     if probe["exec"].is_object()
         && probe["exec"]["command"]
@@ -69,7 +67,7 @@ fn check_probe(container: &Value, name: &str, path: &str, causes: &mut Causes) {
 }
 
 fn check_probe_port(port: &Value, path: &str, causes: &mut Causes) {
-    let path = format!("{path}.port");
+    let path = field_path(path, "port");
     if port.is_null() {
         causes.required(path, "");
     } else {

@@ -295,7 +295,7 @@ fn check_access_modes(spec: &Value, path: &str, causes: &mut Causes) {
     check_count(
         ACCESS_MODES_MAX,
         modes.len(),
-        &format!("{path}.accessModes"),
+        format_args!("{path}.accessModes"),
         causes,
     );
     for (path, mode) in items_with_paths(spec, path, "accessModes") {

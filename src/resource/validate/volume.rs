@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::Causes;
 use super::container::check_path_length;
-use super::fields::{check_one_of, items_with_paths};
+use super::fields::{check_one_of, field_path, fields_with_paths, items_with_paths};
 
 /// The maximum file mode. The limit catches a common mistake: writing the decimal number 600 instead of the octal 0600.
 const MODE_MAX: i64 = 0o777;
@@ -25,31 +25,28 @@ pub(super) const HOST_PATH_TYPES: [&str; 8] = [
 
 /// Validates the file modes, host paths and IDs in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
-    check_user_and_group_ids(
-        &spec["securityContext"],
-        &format!("{path}.securityContext"),
-        causes,
-    );
+    check_user_and_group_ids(spec, path, causes);
     for list in ["containers", "initContainers"] {
         for (path, container) in items_with_paths(spec, path, list) {
-            let path = format!("{path}.securityContext");
-            check_user_and_group_ids(&container["securityContext"], &path, causes);
+            check_user_and_group_ids(container, &path, causes);
         }
     }
     for (path, volume) in items_with_paths(spec, path, "volumes") {
-        for kind in ["configMap", "secret", "downwardAPI", "projected"] {
-            let (source, path) = (&volume[kind], format!("{path}.{kind}"));
+        let kinds = ["configMap", "secret", "downwardAPI", "projected"];
+        for (path, source) in fields_with_paths(volume, &path, &kinds) {
             check_mode(source, &path, "defaultMode", causes);
             check_item_modes(source, &path, causes);
             for (path, projection) in items_with_paths(source, &path, "sources") {
-                for kind in ["configMap", "secret", "downwardAPI"] {
-                    check_item_modes(&projection[kind], &format!("{path}.{kind}"), causes);
+                let kinds = ["configMap", "secret", "downwardAPI"];
+                for (path, source) in fields_with_paths(projection, &path, &kinds) {
+                    check_item_modes(source, &path, causes);
                 }
             }
         }
-        let path = format!("{path}.hostPath");
-        check_one_of(&volume["hostPath"], &path, "type", &HOST_PATH_TYPES, causes);
-        check_path_length(&volume["hostPath"], &path, "path", causes);
+        for (path, source) in fields_with_paths(volume, &path, &["hostPath"]) {
+            check_one_of(source, &path, "type", &HOST_PATH_TYPES, causes);
+            check_path_length(source, &path, "path", causes);
+        }
     }
 }
 
@@ -68,10 +65,12 @@ fn check_mode(object: &Value, path: &str, field: &str, causes: &mut Causes) {
     }
 }
 
-fn check_user_and_group_ids(context: &Value, path: &str, causes: &mut Causes) {
+fn check_user_and_group_ids(owner: &Value, path: &str, causes: &mut Causes) {
+    let context = &owner["securityContext"];
+    let path = &field_path(path, "securityContext");
     let supplemental_groups = items_with_paths(context, path, "supplementalGroups");
     let id_fields = ["runAsUser", "runAsGroup", "fsGroup"];
-    let single_ids = id_fields.map(|field| (format!("{path}.{field}"), &context[field]));
+    let single_ids = fields_with_paths(context, path, &id_fields);
     for (path, value) in single_ids.into_iter().chain(supplemental_groups) {
         if value.as_i64().is_some_and(|id| !(0..=ID_MAX).contains(&id)) {
             let detail = format!("must be between 0 and {ID_MAX}, inclusive");

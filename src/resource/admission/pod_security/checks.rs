@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::Level;
 use crate::cache::pods::METADATA_SERVICE_ANNOTATION;
+use crate::schema::json::items;
 use crate::version::KUBERNETES_MINOR;
 
 // Update the rules when Kagero moves to a later Kubernetes version: 1.34 forbids the field `host` in probes, 1.35
@@ -21,6 +22,8 @@ type CheckResult = Option<(String, String)>;
 /// A pod's spec and its annotations.
 struct Pod<'a> {
     spec: &'a Value,
+    /// The containers of all three lists.
+    containers: Vec<&'a Value>,
     annotations: &'a Value,
     /// The minor version of Kubernetes (1.x) whose rules apply.
     minor: u32,
@@ -65,8 +68,10 @@ pub(super) fn find_violations(
     spec: &Value,
     annotations: &Value,
 ) -> Vec<(String, String)> {
+    let lists = ["initContainers", "containers", "ephemeralContainers"];
     let pod = Pod {
         spec,
+        containers: lists.iter().flat_map(|list| items(&spec[list])).collect(),
         annotations,
         minor,
     };
@@ -79,12 +84,8 @@ pub(super) fn find_violations(
 }
 
 impl<'a> Pod<'a> {
-    fn containers(&self) -> impl Iterator<Item = &'a Value> + use<'a> {
-        let lists = ["initContainers", "containers", "ephemeralContainers"];
-        let spec = self.spec;
-        lists
-            .into_iter()
-            .flat_map(move |list| spec[list].as_array().into_iter().flatten())
+    fn containers(&self) -> impl Iterator<Item = &'a Value> {
+        self.containers.iter().copied()
     }
 
     /// The names of the containers for which `test` returns true.

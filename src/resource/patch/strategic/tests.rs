@@ -17,7 +17,11 @@ fn apply_to_kind(
     current: &Value,
     patch: &Value,
 ) -> Result<Value, PatchError> {
-    apply(schema::root(api_version, kind).unwrap(), current, patch)
+    apply(
+        schema::root(api_version, kind).unwrap(),
+        current.clone(),
+        patch,
+    )
 }
 
 /// Applies `patch` to the pod spec `current`, as part of a Deployment, and returns the new pod spec.

@@ -306,3 +306,58 @@ fn an_emptied_status_gets_its_required_fields_back() {
     let emptied = cluster.send(&put("services", "s/status", service)).unwrap();
     assert_eq!(body(&emptied)["status"], json!({"loadBalancer": {}}));
 }
+
+/// A write that passes admission is planned on the whole object.
+#[test]
+fn the_control_planes_status_patch_is_planned_as_on_the_whole_object() {
+    let mut cluster = Cluster::new();
+    let metadata = cluster.create("pods", pod("p"))["metadata"].take();
+    let (uid, version) = (&metadata["uid"], &metadata["resourceVersion"]);
+    let condition = |name| json!({"type": name, "status": "True", "reason": ""});
+    let answers = std::sync::Arc::new(crate::external_calls::Answers::new(cluster.now, 1));
+    for (change, code) in [
+        (
+            json!({"metadata": {"resourceVersion": version}, "status": {"phase": "Running"}}),
+            200,
+        ),
+        (json!({"metadata": {"resourceVersion": version}}), 409),
+        (json!({"metadata": {"uid": "other"}}), 409),
+        (json!({"metadata": {"name": "other"}}), 400),
+        (
+            json!({"metadata": {"uid": uid}, "status": {"conditions": [condition("a")]}}),
+            200,
+        ),
+        (json!({"status": {"conditions": [condition("b")]}}), 200),
+        (
+            json!({"status": {"startTime": "2026-01-01T01:00:00+01:00"}}),
+            200,
+        ),
+        (json!({"status": {"phase": "Running", "unknown": 1}}), 200),
+        (
+            json!({"metadata": {"labels": {"a": "b"}}, "spec": {"nodeName": "n"}}),
+            200,
+        ),
+        (json!({"status": {"phase": 1}}), 422),
+        (json!({"status": {"message": "x".repeat(3 << 20)}}), 413),
+        (json!({"status": null}), 200),
+        (json!({"status": {"phase": "Failed"}}), 200),
+    ] {
+        let plans = [PatchType::Merge, PatchType::StrategicMerge].map(|patch_type| {
+            let mut request = request(
+                "pods",
+                Some("p/status"),
+                Verb::Patch(patch_type, change.clone()),
+            );
+            request.user = "system:kagero:test".into();
+            let direct = cluster.plan(&request).map_err(|status| status.code);
+            request.options.webhook_answers = Some(answers.clone());
+            let whole = cluster.plan(&request).map_err(|status| status.code);
+            assert_eq!(format!("{direct:?}"), format!("{whole:?}"));
+            assert_eq!(*direct.as_ref().err().unwrap_or(&200), code);
+            direct
+        });
+        if let [_, Ok(plan)] = plans {
+            cluster.commit(&plan);
+        }
+    }
+}

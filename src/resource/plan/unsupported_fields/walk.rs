@@ -7,8 +7,9 @@ use serde_json::Value;
 
 use super::{FieldRow, Handling, TYPES, TypeEntry, When};
 use crate::kinds::registry;
-use crate::schema::json::non_empty_str;
-use crate::schema::{self, Shape, Type};
+use crate::schema::document::Path;
+use crate::schema::json::{items, non_empty_str, value_at};
+use crate::schema::{self, Field, Shape, Type};
 use crate::validate::Causes;
 use crate::validate::pod_warnings;
 
@@ -20,7 +21,7 @@ const BLOCKS_POD_WARNING: &str = "not served by Kagero yet; the pod will not sta
 
 /// The types that can contain an unsupported field, directly or in a nested object. All other types are skipped, which
 /// saves most of the work for a typical object.
-static CHECKED_TYPES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
+fn checked_types() -> BTreeSet<&'static str> {
     let is_reported = |row: &FieldRow| !matches!(row.1, Handling::Info(_));
     let with_reported_fields = TYPES
         .into_iter()
@@ -46,8 +47,39 @@ static CHECKED_TYPES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
             return checked;
         }
     }
-});
+}
+
 const POD_SPEC: &str = "PodSpec";
+
+/// What to look at in an object of one type.
+struct Checks {
+    /// The fields that may cause a warning or an error.
+    reported: Box<[(&'static str, Handling)]>,
+    /// The supported fields that can contain such fields, with the types of their objects.
+    nested: Box<[(&'static Field, &'static Type)]>,
+}
+
+/// The checks of each type, by its index.
+static CHECKS: LazyLock<Vec<Checks>> = LazyLock::new(|| {
+    let checked = checked_types();
+    let checks_of = |ty: &'static Type| {
+        let (supported, rows) = look_up_type(ty);
+        let rows = rows
+            .iter()
+            .filter(|row| !matches!(row.1, Handling::Info(_)));
+        let reported = rows.flat_map(|row| row.0.split(' ').map(|name| (name, row.1)));
+        let nested = supported
+            .split(' ')
+            .filter_map(|name| ty.field(name))
+            .filter_map(|field| Some((field, field.shape.object()?)))
+            .filter(|(_, ty)| checked.contains(ty.short_name()));
+        Checks {
+            reported: reported.collect(),
+            nested: nested.collect(),
+        }
+    };
+    schema::types().iter().map(checks_of).collect()
+});
 
 /// Looks up a type in [`TYPES`]. Returns the names of its supported fields, and the rows that say how its other fields
 /// are handled. Both are empty if the type is not listed.
@@ -83,9 +115,6 @@ pub(crate) fn check(
     let mut warnings = (kind.rules.warn)(object, before);
     let no_effect_reason = kind.rules.no_effect_reason.filter(|_| before.is_none());
     warnings.extend(no_effect_reason.map(|why| format!("{}: {why}", kind.kind)));
-    if !CHECKED_TYPES.contains(ty.short_name()) {
-        return warnings;
-    }
     let is_unchanged = |pointer: &str| {
         before.is_some_and(|before| before.pointer(pointer) == object.pointer(pointer))
     };
@@ -94,11 +123,11 @@ pub(crate) fn check(
         warnings,
         causes,
     };
-    let changed_fields = top_level_fields
-        .iter()
-        .filter(|(key, value)| before.is_none_or(|before| before[key.as_str()] != **value));
-    let changed_fields: Vec<&str> = changed_fields.map(|(key, _)| key.as_str()).collect();
-    walk.check_object(object, ty, "", &|field| changed_fields.contains(&field));
+    let is_changed = |field: &str| {
+        let value = top_level_fields.get(field);
+        value.is_some_and(|value| before.is_none_or(|before| before[field] != *value))
+    };
+    walk.check_object(object, ty, &Path::Root, &is_changed);
     walk.warnings
 }
 
@@ -116,51 +145,43 @@ impl Walk<'_> {
         &mut self,
         object: &Value,
         ty: &Type,
-        path: &str,
+        path: &Path<'_>,
         should_check: &dyn Fn(&str) -> bool,
     ) {
-        let type_name = ty.short_name();
-        if !CHECKED_TYPES.contains(type_name)
-            || (type_name == POD_SPEC && self.should_skip_pod_spec)
-        {
+        let is_pod_spec = ty.short_name() == POD_SPEC;
+        if is_pod_spec && self.should_skip_pod_spec {
             return;
         }
-        let (supported, rows) = look_up_type(ty);
-        for (names, handling) in rows {
-            for name in names.split(' ').filter(|name| should_check(name)) {
-                let value = name
-                    .split('.')
-                    .fold(object, |value, segment| &value[segment]);
-                if handling.is_triggered_by(value) {
-                    self.report_field(*handling, &join_path(path, name));
-                }
+        let checks = &CHECKS[ty.index];
+        for (name, handling) in &checks.reported {
+            if handling.is_triggered_by(value_at(object, name)) && should_check(name) {
+                self.report_field(*handling, &Path::Field(path, name).to_string());
             }
         }
-        if type_name == POD_SPEC {
+        if is_pod_spec {
             for list in ["initContainers", "containers"] {
-                let containers = object[list].as_array().into_iter().flatten();
-                for (index, container) in containers.enumerate() {
-                    let path = format!("{path}.{list}[{index}]");
+                for (index, container) in items(&object[list]).iter().enumerate() {
                     let mut warnings = Vec::new();
-                    pod_warnings::check_container(container, &path, &mut warnings);
+                    pod_warnings::check_container(
+                        container,
+                        format_args!("{path}.{list}[{index}]"),
+                        &mut warnings,
+                    );
                     for text in warnings {
                         self.warn(text);
                     }
                 }
             }
         }
-        for name in supported.split(' ').filter(|name| should_check(name)) {
-            let Some(field) = ty.field(name) else {
-                continue;
-            };
-            let value = &object[name];
-            let Some(ty) = field.shape.object().filter(|_| !value.is_null()) else {
-                continue;
-            };
-            let path = join_path(path, name);
+        for (field, ty) in checks
+            .nested
+            .iter()
+            .filter(|(field, _)| should_check(field.name))
+        {
+            let (value, path) = (&object[field.name], Path::Field(path, field.name));
             if let (Shape::List(_), Some(items)) = (field.shape, value.as_array()) {
                 for (index, item) in items.iter().enumerate() {
-                    self.check_object(item, ty, &format!("{path}[{index}]"), &|_| true);
+                    self.check_object(item, ty, &Path::Index(&path, index), &|_| true);
                 }
             } else if value.is_object() {
                 self.check_object(value, ty, &path, &|_| true);
@@ -185,13 +206,6 @@ impl Walk<'_> {
             self.warnings.push(text);
         }
     }
-}
-
-fn join_path(path: &str, name: &str) -> String {
-    if path.is_empty() {
-        return name.to_owned();
-    }
-    format!("{path}.{name}")
 }
 
 impl Handling {

@@ -240,7 +240,7 @@ fn is_extended(resource: &str) -> bool {
 /// Checks a map from the names of a container's resources to their amounts.
 pub(super) fn check_amounts(amounts: &Value, path: &str, causes: &mut Causes) {
     for (name, amount) in amounts.as_object().into_iter().flatten() {
-        let path = format!("{path}[{name}]");
+        let path = [path, "[", name, "]"].concat();
         if name.contains('/') || is_standard(name) {
             check_name(causes, &path, name, names::qualified_name_error);
         } else {

@@ -1,16 +1,17 @@
 //! The form of the tables of rules, and the search that applies them to each part of an object.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 
 use super::{cluster, container, network, pod, storage, volume, workload};
 use crate::request::names;
+use crate::schema::json::value_at;
 use crate::schema::quantity::Quantity;
 use crate::schema::{self, Shape, Type};
 use crate::selector::Labels;
-use crate::validate::fields::{field_path, is_set};
+use crate::validate::fields::{field_path, is_set, push_field, push_index};
 use crate::validate::{Causes, check_labels, check_name};
 
 /// The names of types, separated by spaces, and the rules for their values. A name is the end of a full name in the
@@ -57,12 +58,14 @@ const TABLES: [&[Entry]; 7] = [
     workload::RULES,
 ];
 
-/// The rows of each type, by the type's full name.
-static ROWS: LazyLock<BTreeMap<&str, Vec<Row>>> = LazyLock::new(|| {
-    let mut rows_by_type = BTreeMap::<_, Vec<Row>>::new();
+/// The rows of each type, by the type's index. Each names one field.
+static ROWS: LazyLock<Vec<Vec<Row>>> = LazyLock::new(|| {
+    let mut rows_by_type = vec![Vec::new(); schema::types().len()];
     for (names, rows) in TABLES.into_iter().flatten() {
         for ty in names.split(' ').flat_map(types_named) {
-            rows_by_type.entry(ty.name).or_default().extend(*rows);
+            for (fields, rule) in *rows {
+                rows_by_type[ty.index].extend(fields.split(' ').map(|field| (field, *rule)));
+            }
         }
     }
     rows_by_type
@@ -78,20 +81,25 @@ fn types_named(name: &str) -> impl Iterator<Item = &'static Type> {
 /// The mistakes in `object`, which has the type `ty`. Its status is not searched.
 pub(super) fn find(object: &Value, ty: &Type) -> Causes {
     let mut causes = Causes::default();
-    search(object, ty, "", &mut causes);
+    search(object, ty, &mut String::new(), &mut causes);
     causes
 }
 
-fn search(object: &Value, ty: &Type, path: &str, causes: &mut Causes) {
-    for (fields, rule) in ROWS.get(ty.name).into_iter().flatten() {
-        for field in fields.split(' ') {
-            let value = value_at(object, field);
-            if matches!(rule, Rule::Required) || !value.is_null() {
-                rule.apply(value, &field_path(path, field), causes);
-            }
+/// `path` is the path of `object`, also after the call.
+fn search(object: &Value, ty: &Type, path: &mut String, causes: &mut Causes) {
+    let object_end = path.len();
+    for (field, rule) in &ROWS[ty.index] {
+        let value = value_at(object, field);
+        if matches!(rule, Rule::Required) || !value.is_null() {
+            push_field(path, field);
+            rule.apply(value, path, causes);
+            path.truncate(object_end);
         }
     }
     for (name, value) in object.as_object().into_iter().flatten() {
+        if !value.is_object() && !value.is_array() {
+            continue;
+        }
         let field = ty.field(name).filter(|_| name != "status");
         let Some((shape, ty)) = field.and_then(|field| Some((field.shape, field.shape.object()?)))
         else {
@@ -101,23 +109,21 @@ fn search(object: &Value, ty: &Type, path: &str, causes: &mut Causes) {
         if ty.short_name() == "JSONSchemaProps" {
             continue;
         }
-        let path = field_path(path, name);
+        push_field(path, name);
         match (shape, value) {
-            (Shape::One(_), Value::Object(_)) => search(value, ty, &path, causes),
+            (Shape::One(_), Value::Object(_)) => search(value, ty, path, causes),
             (Shape::List(_), Value::Array(items)) => {
+                let list_end = path.len();
                 for (index, item) in items.iter().enumerate() {
-                    search(item, ty, &format!("{path}[{index}]"), causes);
+                    push_index(path, index);
+                    search(item, ty, path, causes);
+                    path.truncate(list_end);
                 }
             }
             _ => {}
         }
+        path.truncate(object_end);
     }
-}
-
-/// The value of a field as a [`Row`] names it.
-pub(super) fn value_at<'a>(object: &'a Value, field: &str) -> &'a Value {
-    let names = field.split_terminator('.');
-    names.fold(object, |value, name| &value[name])
 }
 
 impl Rule {
