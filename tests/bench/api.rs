@@ -91,6 +91,23 @@ impl Api {
 }
 
 impl Api {
+    /// Writes a ConfigMap. Repeats an update that the node gave up after too many conflicts, as a client would.
+    async fn write(&self, method: &str, path: String, name: String, value: Bytes) -> Result<()> {
+        // A ConfigMap contains text. Base64 adds a third, so encode only 3/4 of the value. The text is then as long
+        // as the value.
+        let text = base64::engine::general_purpose::STANDARD.encode(&value[..value.len() * 3 / 4]);
+        let body = Bytes::from(format!(
+            r#"{{"apiVersion":"v1","kind":"ConfigMap","metadata":{{"name":"{name}"}},"data":{{"value":"{text}"}}}}"#
+        ));
+        loop {
+            match self.request(method, &path, body.clone()).await? {
+                (200 | 201, _) => return Ok(()),
+                (409, _) if method == "PUT" => {}
+                (status, answer) => anyhow::bail!("{status}: {}", String::from_utf8_lossy(&answer)),
+            }
+        }
+    }
+
     /// Whether the node that this client connects to is the leader.
     pub async fn is_leader(&self) -> Result<bool> {
         let (status, response_body) = self
@@ -112,36 +129,13 @@ fn object_name(key: &str) -> String {
 }
 
 impl Store for Api {
+    fn create(&self, key: String, value: Bytes) -> LocalFuture<'_, ()> {
+        Box::pin(self.write("POST", CONFIG_MAPS.to_owned(), object_name(&key), value))
+    }
+
     fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()> {
-        Box::pin(async move {
-            let name = object_name(&key);
-            // A ConfigMap contains text. Base64 adds a third, so encode only 3/4 of the value. The text is then as long
-            // as the value.
-            let text =
-                base64::engine::general_purpose::STANDARD.encode(&value[..value.len() * 3 / 4]);
-            let body = format!(
-                r#"{{"apiVersion":"v1","kind":"ConfigMap","metadata":{{"name":"{name}"}},"data":{{"value":"{text}"}}}}"#
-            );
-            let body = Bytes::from(body);
-            let (status, response_body) = self
-                .request("PUT", &format!("{CONFIG_MAPS}/{name}"), body.clone())
-                .await?;
-            if status == 404 {
-                let (status, response_body) = self.request("POST", CONFIG_MAPS, body).await?;
-                ensure!(
-                    status == 201,
-                    "{status}: {}",
-                    String::from_utf8_lossy(&response_body)
-                );
-                return Ok(());
-            }
-            ensure!(
-                status == 200,
-                "{status}: {}",
-                String::from_utf8_lossy(&response_body)
-            );
-            Ok(())
-        })
+        let name = object_name(&key);
+        Box::pin(self.write("PUT", format!("{CONFIG_MAPS}/{name}"), name, value))
     }
 
     fn get(&self, key: String) -> LocalFuture<'_, usize> {

@@ -8,6 +8,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -16,13 +17,24 @@ use tokio::time::Instant;
 
 /// Number of different values. Each value begins at a different offset in one random buffer.
 const DISTINCT_VALUES: usize = 1 << 16;
+/// How many requests in flight share a key in [`RequestType::ContendedUpdate`].
+const WRITERS_PER_KEY: u64 = 4;
+/// A round of creates ends after this many, because all their values stay in memory.
+const CREATES_PER_ROUND_MAX: usize = 20_000;
+
+/// It continues from round to round, so that each create has a new key, and each update a new value.
+static NEXT_REQUEST_NUMBER: AtomicU64 = AtomicU64::new(0);
 
 /// A future that stays on this thread.
 pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + 'a>>;
 
 /// A client of a store. It allows many requests at a time.
 pub trait Store {
-    /// Writes a value; returns when the store reports that it is committed.
+    /// Like [`Self::put`], for a key that does not exist.
+    fn create(&self, key: String, value: Bytes) -> LocalFuture<'_, ()> {
+        self.put(key, value)
+    }
+    /// Replaces a value; returns when the store reports that it is committed.
     fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()>;
     /// Reads a value linearizably; returns its length.
     fn get(&self, key: String) -> LocalFuture<'_, usize>;
@@ -33,8 +45,12 @@ pub trait Store {
 /// The kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestType {
-    /// Writes.
-    Put,
+    /// Writes of new keys.
+    Create,
+    /// Writes of existing keys. No two requests in flight have the same key.
+    DisjointUpdate,
+    /// Writes of existing keys that other requests write at the same time. Only in the API can these conflict.
+    ContendedUpdate,
     /// Linearizable reads.
     Get,
 }
@@ -59,15 +75,11 @@ pub struct Dataset {
     pub value_bytes: usize,
 }
 
-impl Dataset {
-    /// The key for a request. The order of the keys looks random, covers all keys evenly, and is the same for every
-    /// store.
-    pub fn key(&self, request_number: u64) -> String {
-        // Fibonacci hashing: the factor is 2^64 divided by the golden ratio.
-        let hash = request_number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
-        format!("bench/key/{:010}", hash % self.keys)
-    }
+fn key(index: u64) -> String {
+    format!("bench/key/{index:010}")
+}
 
+impl Dataset {
     /// The value for a request. The value is a slice of one random buffer, so it costs no time to create, and no
     /// store can compress it.
     pub fn value(&self, request_number: u64) -> Bytes {
@@ -98,19 +110,38 @@ pub async fn run_load(
 ) -> Result<Outcome> {
     let started_at = Instant::now();
     let deadline = started_at + duration;
-    let next_number = Rc::new(Cell::new(0_u64));
+    anyhow::ensure!(
+        concurrency as u64 <= dataset.keys,
+        "{concurrency} requests in flight need as many keys; raise --keys"
+    );
+    let requests_per_task = match request_type {
+        RequestType::Create => CREATES_PER_ROUND_MAX.div_ceil(concurrency) as u64,
+        _ => u64::MAX,
+    };
     let latencies_micros = Rc::new(RefCell::new(Vec::new()));
     let mut tasks = Vec::new();
     for task_index in 0..concurrency {
         let store = connections[task_index % connections.len()].clone();
-        let (next_number, latencies_micros) = (next_number.clone(), latencies_micros.clone());
+        let latencies_micros = latencies_micros.clone();
+        let (task, task_count) = (task_index as u64, concurrency as u64);
         tasks.push(tokio::task::spawn_local(async move {
-            while Instant::now() < deadline {
-                let request_number = next_number.replace(next_number.get() + 1);
-                let (key, value) = (dataset.key(request_number), dataset.value(request_number));
+            for turn in (0..requests_per_task).take_while(|_| Instant::now() < deadline) {
+                let request_number = NEXT_REQUEST_NUMBER.fetch_add(1, Ordering::Relaxed);
+                let key = key(match request_type {
+                    RequestType::Create => dataset.keys + request_number,
+                    RequestType::ContendedUpdate => task / WRITERS_PER_KEY,
+                    // Each task goes round its own keys.
+                    RequestType::DisjointUpdate | RequestType::Get => {
+                        task + task_count * (turn % (dataset.keys / task_count))
+                    }
+                });
+                let value = dataset.value(request_number);
                 let sent_at = Instant::now();
                 match request_type {
-                    RequestType::Put => store.put(key, value).await?,
+                    RequestType::Create => store.create(key, value).await?,
+                    RequestType::DisjointUpdate | RequestType::ContendedUpdate => {
+                        store.put(key, value).await?;
+                    }
                     RequestType::Get => {
                         let bytes = store.get(key).await?;
                         anyhow::ensure!(bytes == dataset.value_bytes, "a value of {bytes} bytes");
@@ -137,9 +168,8 @@ pub async fn run_load(
 /// Writes every key once, so that reads find a value.
 pub async fn fill(store: &dyn Store, dataset: Dataset) -> Result<()> {
     for index in 0..dataset.keys {
-        // Do not use `Dataset::key`: its random order would need many requests to reach every key.
-        let key = format!("bench/key/{index:010}");
-        store.put(key, dataset.value(index)).await?;
+        let value = dataset.value(NEXT_REQUEST_NUMBER.fetch_add(1, Ordering::Relaxed));
+        store.create(key(index), value).await?;
     }
     Ok(())
 }

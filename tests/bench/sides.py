@@ -77,9 +77,15 @@ def compare(only_kagero: bool) -> None:
         print(f"measuring {side}", file=sys.stderr)
         version = run(PROGRAM, "version") if side == KAGERO else run("kube-apiserver", "--version")
         columns[version] = json.loads(run(TOOLS / "closed-host", sys.executable, "-B", *sys.argv, "--side", side))
-    print(f"| | {' | '.join(columns)} |\n|---|{'--:|' * len(columns)}")
+    headings = [*columns] if only_kagero else [*columns, "times better"]
+    print(f"| | {' | '.join(headings)} |\n|---|{'--:|' * len(headings)}")
     for row in next(iter(columns.values())):
-        cells = [f"{column[row]:,.{1 if column[row] < 100 else 0}f}" for column in columns.values()]
+        figures = [column[row] for column in columns.values()]
+        if not only_kagero:
+            kagero, kubernetes = figures
+            # The other rows are times and sizes, where less is better.
+            figures.append(kagero / kubernetes if " a second" in row else kubernetes / kagero)
+        cells = [f"{figure:,.{(figure < 10) + (figure < 100)}f}" for figure in figures]
         print(f"| {row} | {' | '.join(cells)} |")
 
 
@@ -100,25 +106,39 @@ def kubectl(folder: Path) -> list[str]:
     return ["kubectl", f"--kubeconfig={folder}/kubeconfig", f"--cache-dir={folder}/cache"]
 
 
-def start_kagero(folder: Path, runtime: str) -> None:
-    """Starts a cluster of one node, and writes `folder`/kubeconfig."""
+def start_kagero(folder: Path, runtime: str, members: int = 1) -> None:
+    """Starts a cluster whose members all vote, and writes `folder`/kubeconfig for the first, which leads."""
     host, secret = os.environ["CLOSED_HOST"], folder / "secret"
     secret.touch(mode=0o600)
     secret.write_text(run(PROGRAM, "secret"))
     (folder / "kubeconfig").write_text(run(PROGRAM, "kubeconfig", "--secret", secret, "--server", f"{host}:6443"))
-    flags = f"--name bench --init --voters 1 --cloud none --runtime {runtime} --listen {host}:7443 --api {host}:6443"
+    for index in range(members):
+        name = f"bench-{index + 1}" if index else "bench"
+        flags = f"--voters {members} --cloud none --runtime {runtime}"
+        flags += f" --listen {host}:{7443 + 10 * index} --api {host}:{6443 + index}"
+        flags += f" --seeds {host}:7443 --data-dir {folder}/{name}" if index else " --init"
+        start_node(folder, name, flags)
+
+    def count_voters() -> int:
+        status = json.loads(run(*kubectl(folder), "get", "--raw", "/kagero/v1/status"))
+        return sum(member["role"] in ("leader", "voter") for member in status["members"])
+
+    until(f"{members} members vote", lambda: count_voters() == members, interval=0.5)
+
+
+def start_node(folder: Path, name: str, flags: str) -> None:
     # The name of the node's cgroup comes from this path, and all closed hosts share the cgroups.
-    flags += f" --run-dir /run/{folder.name}"
-    with (folder / "kagero.log").open("w") as log:
-        node = subprocess.Popen([PROGRAM, "run", "--secret", secret, *flags.split()], stdout=log, stderr=log)
+    flags += f" --name {name} --run-dir /run/{folder.name}-{name}"
+    with (folder / f"{name}.log").open("w") as log:
+        node = subprocess.Popen([PROGRAM, "run", "--secret", folder / "secret", *flags.split()], stdout=log, stderr=log)
 
     def is_ready() -> bool:
         if node.poll() is not None:
-            sys.exit(f"the node ended with code {node.returncode}; see its log above")
-        command = [*kubectl(folder), "wait", "--for=condition=Ready", "node/bench"]
+            sys.exit(f"the node {name} ended with code {node.returncode}; see its log above")
+        command = [*kubectl(folder), "wait", "--for=condition=Ready", f"node/{name}"]
         return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
-    until("the node is ready", is_ready, interval=0.5)
+    until(f"the node {name} is ready", is_ready, interval=0.5)
 
 
 class Api:

@@ -178,10 +178,12 @@ async fn measure(args: &Args) -> Result<()> {
         args.keys, args.value_bytes, args.rounds, args.seconds
     );
     for (request_type, outstanding) in [
-        (RequestType::Put, 1),
-        (RequestType::Put, args.outstanding),
+        (RequestType::DisjointUpdate, 1),
+        (RequestType::DisjointUpdate, args.outstanding),
+        (RequestType::ContendedUpdate, args.outstanding),
         (RequestType::Get, 1),
         (RequestType::Get, args.outstanding),
+        (RequestType::Create, args.outstanding),
     ] {
         println!("\n{request_type:?}, {outstanding} outstanding");
         let measurements =
@@ -220,7 +222,7 @@ async fn measure_tls(args: &Args) -> Result<()> {
     for _ in 0..turns {
         for (target, measurements) in targets.iter().zip(&mut measurements) {
             measurements
-                .add_round(target, RequestType::Put, dataset, 1, TLS_TURN)
+                .add_round(target, RequestType::DisjointUpdate, dataset, 1, TLS_TURN)
                 .await?;
         }
     }
@@ -321,7 +323,7 @@ fn print_measurements(targets: &[Target], measurements: &[Measurements]) {
 /// Measures writes while there are many watches: throughput, latency, and the changes that watchers received.
 async fn measure_with_watches(args: &Args, targets: &[Target], dataset: Dataset) -> Result<()> {
     println!(
-        "\nPut, 16 outstanding, {} watches of every key",
+        "\nDisjointUpdate, 16 outstanding, {} watches of every key",
         args.watches
     );
     for target in targets.iter().filter(|s| s.name != "kagero API") {
@@ -333,8 +335,14 @@ async fn measure_with_watches(args: &Args, targets: &[Target], dataset: Dataset)
                 .await?;
         }
         let duration = Duration::from_secs(args.seconds);
-        let outcome =
-            run_load(&target.connections, RequestType::Put, dataset, 16, duration).await?;
+        let outcome = run_load(
+            &target.connections,
+            RequestType::DisjointUpdate,
+            dataset,
+            16,
+            duration,
+        )
+        .await?;
         // Wait until no more changes arrive, so that late changes are counted too.
         let mut previous_count = 0;
         while previous_count != event_count.get() {
