@@ -51,11 +51,11 @@ mod pod_range;
 mod policies;
 mod priority;
 mod registration;
-mod related;
 mod resize;
 mod runtime_class;
 mod service_endpoints;
 mod status_metadata;
+mod status_patch;
 mod subresource_steps;
 mod subresources;
 #[cfg(test)]
@@ -63,7 +63,6 @@ mod tests;
 mod unsupported_fields;
 mod update;
 mod webhooks;
-mod work;
 
 pub use account::{ROOT_CA_CONFIG_MAP, TOKENS_ANNOTATION};
 pub use admission::charged_namespace;
@@ -72,7 +71,19 @@ pub use definitions::CLEANUP_FINALIZER;
 pub use delete::{FOREGROUND_FINALIZER, ORPHAN_FINALIZER};
 pub use subresources::scale_of;
 pub use webhooks::may_need_webhooks;
-pub use work::{EXPENSIVE_WORK_BYTES, work_bytes};
+
+/// The result of [`work_bytes`].
+#[deprecated(note = "the cost of a plan is not predicted")]
+pub const EXPENSIVE_WORK_BYTES: usize = 1 << 20;
+
+/// Counts every request as expensive.
+#[deprecated(
+    note = "the cost of a plan is not predicted; plan each client's write on a worker thread"
+)]
+#[expect(deprecated, reason = "the two belong together")]
+pub fn work_bytes(_: &View, _: &Request) -> usize {
+    EXPENSIVE_WORK_BYTES
+}
 
 /// The maximum size of an object that a client stores, in bytes. It equals etcd's limit, which Kubernetes' clients
 /// expect.
@@ -384,27 +395,39 @@ impl<'a> Context<'a> {
     ) -> Result<Plan, Status> {
         let value = codec::encode(object);
         check_size(value.len(), self.object_bytes_max(&stored))?;
-        let revision = stored.revision;
-        let before = self.view.get(&stored.key);
         let (is_changed, stored_value) = match self.kind.rules.custom {
             // Compare the bytes of a custom resource. They can change even if the client changed nothing, because the
             // definition may have a new storage version or a new default value.
             Some(_) => {
                 let value = conversion::encode_for_store(self, object, &value)?;
+                let before = self.view.get(&stored.key);
                 (before.is_none_or(|before| before.value != value), value)
             }
             None => (*object != stored.object, value.clone()),
         };
-        let transaction = Transaction {
+        let changed = is_changed.then_some(stored_value);
+        Ok(self.plan_encoded_put(stored, changed, value, is_conditional))
+    }
+
+    /// A plan that replaces `stored` with the `changed` value, if there is one, and replies with `served`.
+    fn plan_encoded_put(
+        &self,
+        stored: StoredObject,
+        changed: Option<Bytes>,
+        served: Bytes,
+        is_conditional: bool,
+    ) -> Plan {
+        let revision = stored.revision;
+        let transaction = changed.map(|value| Transaction {
             compare: vec![stored.compare_unchanged()],
             operations: vec![Operation::Put {
                 key: stored.key,
-                value: stored_value,
+                value,
             }],
-        };
-        let reply = reply(200, value, Some(ReplyRevision::Committed));
-        let transactions = is_changed.then_some(transaction).into_iter().collect();
-        Ok(self.build_plan(transactions, reply, Some(revision), !is_conditional))
+        });
+        let reply = reply(200, served, Some(ReplyRevision::Committed));
+        let transactions = transaction.into_iter().collect();
+        self.build_plan(transactions, reply, Some(revision), !is_conditional)
     }
 
     /// Adds the object's validation errors to `causes`. `before` is the stored object, if there is one.

@@ -96,9 +96,8 @@ pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
     targets(request, &kind).any(|target| has_matching_hook(view, &target))
 }
 
-/// Whether the rules of any webhook or admission policy match a request. Planning it then decodes all of them and
-/// evaluates their CEL expressions, which may take longer than all its other work.
-pub(super) fn matches_any_rule(view: &View, request: &Request, kind: &KindInfo<'_>) -> bool {
+/// Whether the rules of any webhook or admission policy match a request.
+fn matches_any_rule(view: &View, request: &Request, kind: &KindInfo<'_>) -> bool {
     targets(request, kind).any(|target| {
         let has_policy = |is_mutating| policy::any_policy_matches(view, is_mutating, &target);
         [true, false].into_iter().any(has_policy) || has_matching_hook(view, &target)
@@ -139,7 +138,7 @@ pub(super) fn mutate(
     ctx: &Context<'_>,
     mut object: Value,
     before: &Value,
-    normalize: &mut dyn FnMut(&Value) -> Result<Value, Status>,
+    normalize: &mut dyn FnMut(Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
     let is_reinvocation = false;
     object = policies::mutate(ctx, object, before, is_reinvocation, normalize)?;
@@ -174,7 +173,7 @@ pub(super) fn mutate(
                 "admission webhook {name:?} sent a bad patch: {why}"
             ))
         })?;
-        let normalized = normalize(&ctx.convert_to(&patched, ctx.kind.version)?)?;
+        let normalized = normalize(ctx.convert_to(&patched, ctx.kind.version)?)?;
         let has_changed = normalized != object;
         if has_changed {
             let replaced = std::mem::replace(&mut object, normalized);
@@ -231,7 +230,7 @@ pub(super) fn admit_subresource(
     ctx: &Context<'_>,
     object: Value,
     before: &Value,
-    normalize: &mut dyn FnMut(&Value) -> Result<Value, Status>,
+    normalize: &mut dyn FnMut(Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
     let object = mutate(ctx, object, before, normalize)?;
     validate(ctx, &object, before)?;
@@ -298,7 +297,7 @@ impl Context<'_> {
     }
 
     /// All mutating or all validating webhooks. Empty if the request is exempt from webhooks, or if no rule
-    /// matches the change. Such a request may be planned on the node's thread.
+    /// matches the change.
     fn hooks(&self, hook_kind: HookKind, change: Change<'_>) -> Vec<Arc<Hook>> {
         if !self.is_subject_to_admission()
             || self.kind.group == ADMISSION_GROUP
