@@ -40,7 +40,7 @@ pub const RENDERED_BYTES_MAX: usize = 64 << 20;
 pub const POD_RENDERED_BYTES_MAX: usize = 8 << 20;
 
 /// The maximum number of bytes rendered between two ticks (the agent's periodic timer inputs). This is about ten
-/// milliseconds of work for the node's thread, which also runs Raft. If work remains, the agent requests another tick
+/// milliseconds of work for the lane, which also renews the leases. If work remains, the agent requests another tick
 /// at once.
 pub const BYTES_PER_TICK_MAX: usize = 2 << 20;
 

@@ -243,10 +243,11 @@ impl Agent {
         let mut actions = Vec::new();
         let is_tick = input == Input::Tick;
         self.render_limiter.begin_step(is_tick);
-        let affected_uid: Option<Uid> = match input {
+        let affected_uids = match input {
             Input::Desired(desired) => {
-                self.on_desired(desired, now, wall_time);
-                None
+                let is_full = desired.full;
+                let uids = self.on_desired(desired, now, wall_time);
+                (!is_full).then_some(uids)
             }
             Input::Listed {
                 ended_operation_count,
@@ -270,14 +271,14 @@ impl Agent {
                 }) {
                     actions.push(Action::Relist);
                 }
-                Some(uid)
+                Some([uid].into())
             }
             Input::Probed { probe, verdict } => {
                 let pod = self.pods.get_mut(&probe.uid);
                 if !pod.is_some_and(|pod| pod.on_probed(&probe, &verdict, now)) {
                     return actions;
                 }
-                Some(probe.uid)
+                Some([probe.uid].into())
             }
             Input::LeaseGrant(grant) => {
                 self.on_lease_grant(grant);
@@ -289,15 +290,15 @@ impl Agent {
             }
             Input::Tick => None,
         };
-        self.advance_or_defer(affected_uid, is_tick, (now, wall_time), &mut actions);
+        self.advance_or_defer(affected_uids, is_tick, (now, wall_time), &mut actions);
         actions
     }
 
-    /// Calls [`Self::advance`] for one pod, or for the pods that `rounds.rs` chooses if `affected_uid` is `None`. If
+    /// Calls [`Self::advance`] for `affected_uids`. If that is `None` or too much for one step, `rounds.rs` chooses. If
     /// [`CONTAINERS_PER_TICK_MAX`] containers were checked since the last tick, the work is deferred to the next ticks.
     fn advance_or_defer(
         &mut self,
-        affected_uid: Option<Uid>,
+        affected_uids: Option<BTreeSet<Uid>>,
         is_tick: bool,
         (now, wall_time): (Duration, Timestamp),
         actions: &mut Vec<Action>,
@@ -305,7 +306,11 @@ impl Agent {
         if !is_tick && self.containers_since_tick >= CONTAINERS_PER_TICK_MAX {
             return actions.push(Action::StepAgain);
         }
-        let uids = affected_uid.map_or_else(|| self.take_pods_to_check(), |uid| vec![uid]);
+        let affected_uids = affected_uids.filter(|uids| {
+            let pods = uids.iter().filter_map(|uid| self.pods.get(uid));
+            pods.map(|pod| pod.container_count().max(1)).sum::<u64>() <= CONTAINERS_PER_TICK_MAX
+        });
+        let uids = affected_uids.map_or_else(|| self.take_pods_to_check(), Vec::from_iter);
         for uid in uids {
             self.containers_since_tick += self.pods.get(&uid).map_or(0, PodState::container_count);
             self.advance(&uid, now, wall_time, actions);
@@ -318,12 +323,18 @@ impl Agent {
         }
     }
 
-    fn on_desired(&mut self, desired: Desired, now: Duration, wall_time: Timestamp) {
+    /// Returns the pods that the message names, and those that read an object that it changes.
+    fn on_desired(
+        &mut self,
+        desired: Desired,
+        now: Duration,
+        wall_time: Timestamp,
+    ) -> BTreeSet<Uid> {
         if self
             .check_leader(desired.leader_term, desired.full)
             .is_err()
         {
-            return;
+            return BTreeSet::new();
         }
         self.leader_term = Some(desired.leader_term);
         if desired.full {
@@ -345,8 +356,11 @@ impl Agent {
             self.mark_unwanted(uid);
         }
         let changed = self.maps.update(desired.full, desired.maps);
-        for state in self.pods.values_mut() {
-            state.on_maps_changed(&changed, &self.maps);
+        let mut affected_uids = BTreeSet::from_iter(desired.remove);
+        for (uid, state) in &mut self.pods {
+            if state.on_maps_changed(&changed, &self.maps) {
+                affected_uids.insert(uid.clone());
+            }
         }
         let mut new_uids = Vec::new();
         let mut free_container_count = self.containers_max().saturating_sub(self.container_count());
@@ -363,6 +377,7 @@ impl Agent {
                 self.pods.remove(&pod.uid);
                 continue;
             }
+            affected_uids.insert(pod.uid.clone());
             let state = self.pods.entry(pod.uid.clone());
             let unique = pod.unique;
             let state = state.or_insert_with(|| PodState::new(pod, wall_time));
@@ -386,6 +401,7 @@ impl Agent {
         }
         self.reject_excess_pods(&new_uids);
         self.reject_pods_with_taken_ports(&new_uids);
+        affected_uids
     }
 
     fn on_lease_grant(&mut self, grant: LeaseGrant) {

@@ -21,12 +21,12 @@ use kagero_agent::{HttpCheck, Verdict};
 use kagero_ingress::unverified_tls_config;
 use kagero_resource::urls;
 use rustls::pki_types::ServerName;
+use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use url::{Position, Url};
 
 use super::network::{BoxStream, Network};
-use super::yielding_stream::yielding_stream;
 
 /// The maximum number of bytes that are read from a response body. The probe always reads the body, because some
 /// servers log an error if a client closes the connection before it has read the body.
@@ -34,6 +34,9 @@ const BODY_BYTES_MAX: usize = 10 << 10;
 /// The longest head of a response (its status line and headers), in bytes. The server decides how long it takes to send
 /// them, so a thousand probes may hold this much each.
 const HEAD_BYTES_MAX: usize = 32 << 10;
+/// The most bytes that a probe reads from one connection. hyper, `h2` and rustls discard some input without returning,
+/// such as an endless series of `103` heads, so a pod could keep the lane busy.
+const INPUT_BYTES_MAX: u64 = 64 << 10;
 /// Longer timeouts are shortened, so that the deadline cannot overflow. A hook's timeout is the pod's grace period.
 const TIMEOUT_MAX: Duration = Duration::from_secs(u32::MAX as u64);
 /// Go's message for an HTTP request that has timed out.
@@ -81,7 +84,7 @@ impl NetworkProber {
         let host = url.host_str().unwrap_or_default();
         let address = format!("{host}:{}", url.port_or_known_default().unwrap_or_default());
         let connect = async {
-            let stream = yielding_stream(self.network.connect(&address).await?);
+            let stream = limit_input(self.network.connect(&address).await?);
             if url.scheme() == "http" {
                 return Ok(stream);
             }
@@ -144,6 +147,12 @@ impl NetworkProber {
         }
         Err(format!("stopped after {REDIRECTS_MAX} redirects"))
     }
+}
+
+/// Ends a connection's input after [`INPUT_BYTES_MAX`].
+fn limit_input(stream: BoxStream) -> BoxStream {
+    let (reader, writer) = tokio::io::split(stream);
+    Box::new(tokio::io::join(reader.take(INPUT_BYTES_MAX), writer))
 }
 
 fn get_request(url: &Url, headers: &HeaderMap) -> Result<Request<Empty<Bytes>>, String> {
@@ -279,7 +288,7 @@ impl Prober for NetworkProber {
 impl NetworkProber {
     /// Calls `grpc.health.v1.Health/Check`, and returns the `ServingStatus` value of the response.
     async fn check_grpc_health(&self, address: &str, service: &str) -> Result<u64, String> {
-        let connected = self.network.connect(address).await.map(yielding_stream);
+        let connected = self.network.connect(address).await.map(limit_input);
         let stream = connected.map_err(|error| {
             let error = dial_error(address, &error);
             format!("error: failed to connect service at {address:?}: {error}")

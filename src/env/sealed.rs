@@ -83,7 +83,7 @@ impl Objects for SealedObjects {
             if is_last {
                 return self.objects.create(name, sealed).await;
             }
-            // Let other tasks run, because encrypting a large snapshot in one go would delay Raft's heartbeats.
+            // Let other tasks run, because encrypting a large snapshot in one go would delay the node's heartbeats.
             tokio::task::yield_now().await;
         }
     }

@@ -61,6 +61,7 @@ pub use layer::list_layer;
 pub use name::{NameError, Reference, Version};
 pub use platform::Platform;
 pub use pull::Progress;
+pub use pull_thread::run_on_pull_thread;
 pub use registry::Timeouts;
 #[doc(hidden)] // shared with the other TLS clients in `env`
 pub use registry::TrustedOrSigned;

@@ -1,4 +1,4 @@
-//! The thread on which a node pulls images.
+//! The thread on which a node pulls images and orders certificates.
 //!
 //! hyper reads some parts of a response for seconds without yielding, such as an endless series of `103` heads, and
 //! reqwest has no setting that limits this. So a registry could stop all other tasks of the thread that pulls.
@@ -18,22 +18,28 @@ use crate::{Credentials, Image, ImageError, ImageStore, Progress};
 const NICENESS: i32 = 10;
 
 impl ImageStore {
-    /// Like [`Self::pull`], but on a thread that only pulls share. Dropping the future cancels the pull.
+    /// Like [`Self::pull`], but with [`run_on_pull_thread`]. Dropping the future cancels the pull.
     pub async fn pull_on_other_thread(
         &self,
         name: &str,
         credentials: Credentials,
     ) -> Result<Image, ImageError> {
-        let runtime = runtime().map_err(|error| {
-            ImageError::Unavailable(format!("cannot start the thread for image pulls: {error}"))
-        })?;
         let (store, name) = (self.clone(), name.to_owned());
         let progress = watch::Sender::new(Progress::default());
         let pull = async move { store.pull(&name, &credentials, &progress).await };
-        let (task, result) = pull.remote_handle();
-        runtime.spawn(task);
-        result.await
+        run_on_pull_thread(pull).await.map_err(|error| {
+            ImageError::Unavailable(format!("cannot start the thread for image pulls: {error}"))
+        })?
     }
+}
+
+/// Runs an exchange with a server that may be hostile. Dropping the future cancels it. Fails if the thread cannot start.
+pub async fn run_on_pull_thread<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> io::Result<T> {
+    let (task, result) = work.remote_handle();
+    runtime()?.spawn(task.boxed());
+    Ok(result.await)
 }
 
 /// Returns the thread's runtime. The first successful call starts the thread, which never ends.

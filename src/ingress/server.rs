@@ -1,7 +1,7 @@
 //! [`Proxy`]: accepts the connections of Ingress clients, and serves them with HTTP/1.1 or HTTP/2. It runs on its own
 //! threads.
 //!
-//! A node's actors share one thread, which also sends Raft's heartbeats. User traffic must not delay the heartbeats, so the
+//! The `node` lane answers the leader's polls. User traffic must not delay the answers, so the
 //! proxy does not run on that thread.
 #![expect(
     clippy::disallowed_types,

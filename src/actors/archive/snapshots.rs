@@ -2,7 +2,7 @@
 //! state has changed. A change of a PersistentVolume is saved at once, because it says where data is. A volume that has
 //! moved may be used only after that (`control/volumes/follow.rs`).
 //!
-//! Taking a snapshot is O(1). The snapshot is encoded in pieces, so that the node's only thread is not blocked, and a
+//! Taking a snapshot is O(1). The snapshot is encoded in pieces, so that the lane is not blocked, and a
 //! separate task uploads it. One save runs at a time, so at most one encoded state is in memory.
 //!
 //! API requests never wait for the archive. If the archive is unreachable, the cluster works as usual, and `/metrics`

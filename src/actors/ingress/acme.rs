@@ -203,7 +203,7 @@ impl AcmeClient {
         let hosts = due.hosts.iter().cloned().collect::<Vec<_>>().join(", ");
         tracing::info!(secret = %due.secret, hosts, "ordering a certificate");
         let submit = self.deps.submit.clone();
-        let ordering = order::order_on_own_thread(
+        let ordering = order::order_on_other_thread(
             self.options.clone(),
             due.hosts.clone(),
             view.clone(),

@@ -190,7 +190,7 @@ impl Sources {
     }
 
     /// Builds the proxy's state, and lists the problems that were newly found. `None` if Kagero serves no Ingress.
-    /// This may take seconds, so it must not run on the node's main thread.
+    /// This may take seconds, so it must not run on a lane.
     pub(super) fn build(&mut self, view: &View) -> Option<(State, Vec<Warning>)> {
         let classes = &self.classes;
         let find_class = |class: &str| classes.get(&ObjectKey::new("", class)).map(AsRef::as_ref);

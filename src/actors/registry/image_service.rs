@@ -26,7 +26,7 @@ const WRITER: Writer = Writer {
 /// The key prefix of the ConfigMaps that store image names. The rest of the key is the hash of the image's name.
 pub(super) const IMAGE_KEY_PREFIX: &str = "configmaps/kube-system/kagero-image-";
 const IMAGE_LABEL: &str = "kagero.dev/pushed-image";
-/// The maximum number of image names in a cluster. Each blob lookup scans all names, on the thread that also runs Raft.
+/// The maximum number of image names in a cluster. Each blob lookup scans all names.
 const IMAGE_NAMES_MAX: usize = 2_000;
 /// The maximum number of attempts to store an image name. An attempt fails if another push writes the same name at the
 /// same time. After the first attempt the ConfigMap exists, so the second attempt almost always succeeds.

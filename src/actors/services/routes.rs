@@ -24,7 +24,7 @@ const BACKENDS_MAX: usize = 200_000;
 /// proportional to the size of the slices. The limit on memory (`ServiceTable::limit_memory`) may still remove them.
 const GUARANTEED_BACKENDS_PER_ENDPOINT: usize = 16;
 /// The maximum number of endpoints in the DNS record of a headless Service. After each change, every node builds the
-/// record again on its main thread, which takes a few microseconds for each endpoint.
+/// record again on its `node` lane, which takes a few microseconds for each endpoint.
 const HEADLESS_ENDPOINTS_MAX: usize = 20_000;
 /// The value of `clusterIP` for a Service without an address.
 pub(super) const HEADLESS: &str = "None";

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use kagero_agent::{
-    Action, Agent, Desired, Input, Inventory, LeaderTerm, MEASURE_INTERVAL, NodeInfo, Operation,
-    Outcome, Refusal, Report, Uid,
+    Action, Agent, Input, Inventory, MEASURE_INTERVAL, NodeInfo, Operation, Outcome, Report, Uid,
 };
 use kagero_env::clock::Clock;
 use kagero_env::cloud::{Cloud, NoCloud};
@@ -17,19 +16,17 @@ use kagero_env::machine::Machine;
 use kagero_env::probe::{NetworkProber, Prober};
 use kagero_env::runtime::{ContainerRuntime, ListError};
 use kagero_env::tcp::Tcp;
-use kagero_env::turns::Turns;
+use kagero_env::timers;
 use kagero_env::worker_threads::WorkerThreads;
 use rand::Rng;
 use serde_json::json;
-use tracing::{debug, error, info, warn};
+use tracing::{debug, info, warn};
 
 use super::node_report::Reporter;
 use super::operations::{begin_before, is_slow, perform_with_timeout};
 use crate::periodic::every;
 use crate::protocol::lease::LEASE_CHECK_INTERVAL_MS;
-use crate::protocol::node_messages::{
-    AssignPods, AssignRefused, PodReport, PodReports, WritePodEvents,
-};
+use crate::protocol::node_messages::{PodReport, PodReports, WritePodEvents};
 use crate::tasks::spawn_task;
 
 /// How often back-offs and deadlines are checked.
@@ -41,9 +38,13 @@ const RELIST_INTERVAL: Duration = Duration::from_secs(10);
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(LEASE_CHECK_INTERVAL_MS);
 /// The minimum time between two listings of the containers. An engine needs 10 ms to list 100 containers.
 const RELIST_MIN_INTERVAL: Duration = Duration::from_millis(50);
-/// The maximum number of concurrent starts and removals. In measurements, an engine was fastest with 8.
-const OPERATIONS_MAX: usize = 8;
-/// After this time an operation no longer counts towards [`OPERATIONS_MAX`], so that hanging operations do not keep
+/// A start begins only while fewer operations run for each core. An engine on two cores is fastest with 8.
+const STARTS_PER_CORE: usize = 4;
+/// The same for a kill or a removal. These mostly wait for the kernel, which removes many network devices as fast as one.
+const REMOVALS_PER_CORE: usize = 16;
+/// More cores raise neither limit, because each operation takes a thread, and they share the kernel's locks.
+const CORES_MAX: u64 = 4;
+/// After this time an operation no longer counts towards these limits, so that hanging operations do not keep
 /// other containers from starting. A busy engine needs only a few seconds for each operation.
 const OVERDUE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for the engine to report the pods' usage. It is short, so that metrics do not delay a reply to the
@@ -53,8 +54,8 @@ const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// time.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
+mod assignments;
 mod certificates;
-mod decode;
 mod describe;
 mod fair_queue;
 mod known_pods;
@@ -64,19 +65,14 @@ mod policies;
 mod probes;
 mod services;
 mod slow_queue;
-mod step_pace;
 mod streams;
-mod throttle;
 mod tokens;
 
-use decode::DecodedAssignment;
 use fair_queue::FairQueue;
 use known_pods::KnownPods;
 pub use leases::LeaseStore;
 pub use services::ServicesChanged;
 use slow_queue::SlowQueue;
-use step_pace::StepPace;
-use throttle::Throttle;
 pub use tokens::TokenIssuer;
 use tokens::Tokens;
 
@@ -86,13 +82,13 @@ use tokens::Tokens;
 struct OperationEnded {
     ticket: u64,
     uid: Uid,
-    lane: OperationLane,
+    limit: Limit,
     outcome: Outcome,
 }
 
-/// Which concurrency limit an operation counts towards: [`OPERATIONS_MAX`] or that of the [`SlowQueue`].
+/// Which concurrency limit an operation counts towards: that of the cores, or that of the [`SlowQueue`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum OperationLane {
+enum Limit {
     Ordinary,
     Slow,
     /// An ordinary operation that has run for [`OVERDUE_TIMEOUT`], and now counts as a slow one.
@@ -119,12 +115,17 @@ struct Listed {
 #[rtype(result = "()")]
 struct RuntimeChanged;
 
+/// The lane's other tasks have run since a step left work unfinished.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Yielded;
+
 /// An operation with its ticket (the number that the agent gave it) and the UID of its pod.
 type QueuedOperation = (u64, Uid, Operation);
 
 /// The actor that runs the agent's operations on this node.
 ///
-/// Invariants: at most one listing is in progress. `running_count` never exceeds [`OPERATIONS_MAX`].
+/// Invariants: at most one listing is in progress. `running_count` never exceeds [`REMOVALS_PER_CORE`] for each core.
 pub struct NodeAgent {
     agent: Agent,
     runtime: Rc<dyn ContainerRuntime>,
@@ -141,22 +142,16 @@ pub struct NodeAgent {
     reporter: Option<Rc<Reporter>>,
     queue: FairQueue,
     slow_queue: SlowQueue,
-    /// Makes operations take turns with other tasks. Hundreds of pulls may begin together, and each parses its pull
-    /// secrets. The start of a container may copy tens of thousands of variables.
-    turns: Turns,
     running_count: usize,
-    throttle: Throttle,
     is_listing: bool,
     should_relist: bool,
-    step_pace: StepPace,
+    is_tick_scheduled: bool,
     last_listing_at: Duration,
     /// The time (of `Clock::now`) at which the pods' resource usage must next be measured for the leader.
     next_usage_measurement_at: Duration,
     /// Why the last listing failed.
     listing_error: Option<String>,
     lease_store: LeaseStore,
-    /// Threads that decode large assignments. An assignment lists the pods that the leader wants this node to run.
-    workers: WorkerThreads,
     known_pods: KnownPods,
     tokens: Tokens,
     /// The sandbox starts that wait for the NetworkPolicies; `None` once the policies are enforced.
@@ -175,7 +170,6 @@ impl NodeAgent {
     ) -> Self {
         Self {
             agent: Agent::new(node),
-            turns: Turns::new(Rc::clone(&clock)),
             runtime,
             prober: Rc::new(NetworkProber::new(Rc::new(Tcp))),
             cloud: Rc::new(NoCloud),
@@ -189,15 +183,13 @@ impl NodeAgent {
             queue: FairQueue::default(),
             slow_queue: SlowQueue::default(),
             running_count: 0,
-            throttle: Throttle::new(),
             is_listing: false,
             should_relist: false,
-            step_pace: StepPace::default(),
+            is_tick_scheduled: false,
             last_listing_at: Duration::ZERO,
             next_usage_measurement_at: Duration::ZERO,
             listing_error: None,
             lease_store: LeaseStore::unsaved(),
-            workers: WorkerThreads::none(),
             known_pods: KnownPods::default(),
             tokens: Tokens::default(),
             held_starts: None,
@@ -211,12 +203,11 @@ impl NodeAgent {
         Self { tokens, ..self }
     }
 
-    /// Gives the agent its own threads for decoding large assignments, so that an assignment does not wait behind other
-    /// computations.
+    /// Has no effect.
+    #[deprecated = "the agent decodes on its own lane"]
     #[must_use]
-    pub fn with_workers(self, workers: &WorkerThreads) -> Self {
-        let workers = workers.separate_pool();
-        Self { workers, ..self }
+    pub fn with_workers(self, _: &WorkerThreads) -> Self {
+        self
     }
 
     /// Makes the agent report the resource usage of the whole machine.
@@ -268,89 +259,11 @@ impl Actor for NodeAgent {
             agent.step(Input::Tick, ctx);
         });
         every(ctx, tokens::CHECK_INTERVAL, Self::renew_tokens);
-        ctx.run_later(MEASURE_INTERVAL, Self::measure);
+        ctx.run_later(timers::delay(MEASURE_INTERVAL), Self::measure);
         every(ctx, LEASE_CHECK_INTERVAL, Self::check_leases);
         // Add jitter, so that nodes that share an engine (`kagero dev`) do not all list containers at the same moment.
         let jitter = Duration::from_millis(self.entropy.random_range(0..1_000));
-        ctx.run_interval(RELIST_INTERVAL + jitter, Self::list_periodically);
-    }
-}
-
-impl Handler<AssignPods> for NodeAgent {
-    type Result = ResponseActFuture<Self, Result<(), AssignRefused>>;
-
-    fn handle(&mut self, mut assign: AssignPods, _: &mut Self::Context) -> Self::Result {
-        let leader_term = LeaderTerm {
-            epoch: assign.epoch,
-            term: assign.term,
-        };
-        let full = assign.full;
-        if let Err(refused) = self.check_assignment(leader_term, full) {
-            return Box::pin(actix::fut::ready(Err(refused)));
-        }
-        let is_compact = |uid: &str| self.agent.is_compact(uid);
-        let (upsert, skipped) = self.known_pods.split(&assign, is_compact);
-        let uids: Vec<Uid> = upsert.iter().map(|pod| pod.uid.clone()).collect();
-        let maps = std::mem::take(&mut assign.maps);
-        let bytes = decode::total_bytes(&maps, &upsert);
-        let workers = self.workers.clone();
-        let room = self.agent.definition_room(&uids, full);
-        let decode_all = move || decode::decode_all(maps, upsert, room);
-        let decode_task = async move { workers.run(bytes, decode_all).await };
-        Box::pin(
-            decode_task
-                .into_actor(self)
-                .map(move |decoded, agent, ctx| {
-                    // Another leader may have sent an assignment meanwhile.
-                    agent.check_assignment(leader_term, full)?;
-                    let decoded = decoded.unwrap_or_else(|error| {
-                        error!(%error, "assigned pods cannot be read");
-                        DecodedAssignment::unreadable(uids)
-                    });
-                    let remove = assign.remove.clone();
-                    agent.known_pods.record(assign, &decoded.unreadable);
-                    let mut desired = Desired {
-                        leader_term,
-                        full,
-                        maps: decoded.maps,
-                        upsert: decoded.pods,
-                        remove,
-                        unreadable: [decoded.unreadable, skipped].concat(),
-                    };
-                    agent
-                        .tokens
-                        .add_pod_data_to(&mut desired, agent.clock.wall_time());
-                    agent.step(Input::Desired(desired), ctx);
-                    agent.ask_for_tokens(ctx);
-                    Ok(())
-                }),
-        )
-    }
-}
-
-impl NodeAgent {
-    /// Checks whether the agent would accept an assignment. `full` is true if the assignment lists all pods, and false
-    /// if it lists only changes.
-    fn check_assignment(&self, leader_term: LeaderTerm, full: bool) -> Result<(), AssignRefused> {
-        match self.agent.check_leader(leader_term, full) {
-            Ok(()) => Ok(()),
-            Err(Refusal::Superseded { seen }) => {
-                // These are late messages from a former leader.
-                debug!(
-                    ?leader_term,
-                    ?seen,
-                    "refused an assignment of an earlier leader"
-                );
-                Err(AssignRefused::Superseded {
-                    epoch: seen.epoch,
-                    term: seen.term,
-                })
-            }
-            Err(refusal @ Refusal::FullSetWanted) => {
-                warn!(%refusal, "refused an assignment");
-                Err(AssignRefused::FullSetWanted)
-            }
-        }
+        every(ctx, RELIST_INTERVAL + jitter, Self::list);
     }
 }
 
@@ -358,10 +271,10 @@ impl Handler<OperationEnded> for NodeAgent {
     type Result = ();
 
     fn handle(&mut self, ended: OperationEnded, ctx: &mut Self::Context) {
-        match ended.lane {
-            OperationLane::Ordinary => self.running_count -= 1,
-            OperationLane::Slow => self.slow_queue.on_ended(&ended.uid),
-            OperationLane::Overdue => {
+        match ended.limit {
+            Limit::Ordinary => self.running_count -= 1,
+            Limit::Slow => self.slow_queue.on_ended(&ended.uid),
+            Limit::Overdue => {
                 self.slow_queue.on_ended(&ended.uid);
                 self.queue.on_overdue_ended(&ended.uid);
             }
@@ -412,6 +325,15 @@ impl Handler<Listed> for NodeAgent {
     }
 }
 
+impl Handler<Yielded> for NodeAgent {
+    type Result = ();
+
+    fn handle(&mut self, _: Yielded, ctx: &mut Self::Context) {
+        self.is_tick_scheduled = false;
+        self.step(Input::Tick, ctx);
+    }
+}
+
 impl Handler<RuntimeChanged> for NodeAgent {
     type Result = ();
 
@@ -425,12 +347,9 @@ impl NodeAgent {
     fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
         // This clock keeps counting while the machine is suspended, because leases expire meanwhile.
         let now = self.clock.since_boot();
-        let (is_tick, began) = (input == Input::Tick, self.clock.now());
         let actions = self.agent.step(input, now, self.clock.wall_time());
         self.save_leases();
-        // This counts as a part of the step, because it encodes the pods' statuses.
         self.perform(actions, ctx);
-        self.step_pace.on_step(is_tick, began..self.clock.now());
     }
 
     fn perform(&mut self, actions: Vec<Action>, ctx: &mut Context<Self>) {
@@ -466,55 +385,56 @@ impl NodeAgent {
         self.start_queued(ctx);
     }
 
+    fn schedule_tick(&mut self, ctx: &mut Context<Self>) {
+        if !std::mem::replace(&mut self.is_tick_scheduled, true) {
+            let me = ctx.address();
+            spawn_task(ctx, async move {
+                tokio::task::yield_now().await;
+                me.do_send(Yielded);
+            });
+        }
+    }
+
     fn start_queued(&mut self, ctx: &mut Context<Self>) {
-        while self.running_count < OPERATIONS_MAX
-            && let Some(queued) = self.pop_queued()
-        {
+        while let Some(queued) = self.pop_queued() {
             self.running_count += 1;
-            self.start_operation(queued, OperationLane::Ordinary, ctx);
+            self.start_operation(queued, Limit::Ordinary, ctx);
         }
         while let Some(queued) = self.slow_queue.pop() {
-            self.start_operation(queued, OperationLane::Slow, ctx);
+            self.start_operation(queued, Limit::Slow, ctx);
         }
-        self.measure_lag(ctx);
     }
 
-    /// The throttle never delays a kill, because a pod whose lease has ended may soon run on another node.
+    /// A kill waits for no other pod's start, because a pod whose lease has ended may soon run on another node.
     fn pop_queued(&mut self) -> Option<QueuedOperation> {
-        if self.running_count < self.throttle.limit() {
-            self.queue.pop()
-        } else {
-            self.queue.pop_for_kill()
+        let cores = self.agent.node().cpu_millis.div_ceil(1_000);
+        match self.running_count / cores.clamp(1, CORES_MAX) as usize {
+            ..STARTS_PER_CORE => self.queue.pop(),
+            STARTS_PER_CORE..REMOVALS_PER_CORE => self.queue.pop_for_removal(),
+            _ => None,
         }
     }
 
-    fn start_operation(
-        &self,
-        queued: QueuedOperation,
-        lane: OperationLane,
-        ctx: &mut Context<Self>,
-    ) {
+    fn start_operation(&self, queued: QueuedOperation, limit: Limit, ctx: &mut Context<Self>) {
         let (ticket, uid, operation) = queued;
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
         let (cloud, me) = (Rc::clone(&self.cloud), ctx.address());
-        // The operation may have waited in the queue for minutes, and it still has to wait for its turn.
+        // The operation may have waited in the queue for minutes.
         let deadline = self.agent.begin_deadline(&uid, &operation);
         let clock = Rc::clone(&self.clock);
-        // Each type of operation has its own queue, so a stop does not wait for hundreds of pulls.
-        let turn = self.turns.enter_as(operation.name());
         let work = async move {
             let name = operation.name();
-            let mut lane = lane;
+            let mut limit = limit;
             let operation_future =
                 Box::pin(perform_with_timeout(runtime, prober, cloud, operation));
             let operation_future = begin_before(deadline, clock, operation_future);
-            let mut running_operation = std::pin::pin!(turn.take(operation_future));
+            let mut running_operation = std::pin::pin!(operation_future);
             let in_time = tokio::time::timeout(OVERDUE_TIMEOUT, &mut running_operation).await;
             let outcome = if let Ok(outcome) = in_time {
                 outcome
             } else {
-                if lane == OperationLane::Ordinary {
-                    lane = OperationLane::Overdue;
+                if limit == Limit::Ordinary {
+                    limit = Limit::Overdue;
                     me.do_send(Overdue { uid: uid.clone() });
                 }
                 running_operation.await
@@ -525,7 +445,7 @@ impl NodeAgent {
             me.do_send(OperationEnded {
                 ticket,
                 uid,
-                lane,
+                limit,
                 outcome,
             });
         };
@@ -542,10 +462,6 @@ impl NodeAgent {
         let wait = (self.last_listing_at + RELIST_MIN_INTERVAL).saturating_sub(self.clock.now());
         self.last_listing_at = self.clock.now() + wait;
         ctx.run_later(wait, Self::list_now);
-    }
-
-    fn list_periodically(&mut self, ctx: &mut Context<Self>) {
-        self.list(ctx);
     }
 
     fn list_now(&mut self, ctx: &mut Context<Self>) {

@@ -21,7 +21,7 @@ use kagero_env::exec::{EXEC_PIECES_MAX, Exec, ExecOutput};
 use kagero_env::machine::Machine;
 use kagero_env::runtime::stats::{ContainerStats, Stats};
 use kagero_env::runtime::{ContainerRuntime, ListError};
-use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_env::worker_threads::WorkerThreads;
 use kagero_resource::Status;
 use prometheus::{Registry, TextEncoder};
 use tokio::sync::{Mutex, mpsc};
@@ -90,7 +90,7 @@ impl Reporter {
             runtime: Rc::clone(&env.runtime),
             machine: Rc::clone(&env.machine),
             clock: Rc::clone(&env.clock),
-            workers: env.workers.clone(),
+            workers: env.workers.for_flow("system:kagero:node-report"),
             volumes: VolumeMeter::default(),
             turns: Default::default(),
         }
@@ -170,7 +170,7 @@ impl Reporter {
         }
         let registry = self.registry.clone();
         let write = move || write(report, sample, &registry);
-        self.workers.run(LONG_BYTES_MIN, write).await?
+        self.workers.compute(write).await?
     }
 }
 

@@ -22,7 +22,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit of a pull, long enough for large images over slow connections.
 const PULL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// The maximum total size of a pod's pull secrets, in bytes. The size is limited because each pull copies and parses
-/// the secrets on the node's main thread. Real credentials need only a few KB.
+/// the secrets on the `node` lane. Real credentials need only a few KB.
 const PULL_SECRETS_BYTES_MAX: usize = 128 << 10;
 /// Time limit of a postStart hook. It is very long because Kubernetes has no limit: there, the container is not ready
 /// until the hook has finished.

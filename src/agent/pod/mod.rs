@@ -210,18 +210,17 @@ impl PodState {
         }
     }
 
-    /// Updates the pod's ConfigMaps, Secrets and claims if it refers to any of `changed`.
-    pub(super) fn on_maps_changed(&mut self, changed: &BTreeSet<ReadTarget>, maps: &Maps) {
-        let Some(assignment) = &mut self.desired else {
-            return;
-        };
-        if !self.reads.is_disjoint(changed) {
+    /// Updates the pod's ConfigMaps, Secrets and claims if it refers to any of `changed`. Returns whether it does.
+    pub(super) fn on_maps_changed(&mut self, changed: &BTreeSet<ReadTarget>, maps: &Maps) -> bool {
+        let is_affected = !self.reads.is_disjoint(changed);
+        if is_affected && let Some(assignment) = &mut self.desired {
             // A pod may refer to thousands of objects, so only the changed ones are looked up.
             let mut referenced = assignment.take_referenced();
             maps.copy_to(&mut referenced, self.reads.intersection(changed));
             assignment.set_referenced(referenced);
             self.request_rendering();
         }
+        is_affected
     }
 
     fn store_assignment(&mut self, assignment: Assignment) {

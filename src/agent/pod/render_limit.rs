@@ -1,7 +1,7 @@
 //! Limits how much is rendered. *Rendering* turns a pod's definition into container specs and volume files.
 //!
 //! There are two reasons for the limits. Rendered data stays in memory until the runtime has used it. Also, rendering
-//! blocks the node's only thread.
+//! blocks the lane that renews the leases.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub(crate) struct RenderLimiter {
 impl RenderLimiter {
     /// Called when the agent begins a step, in which it handles one input. Only a tick resets `bytes_since_tick`. Other
     /// inputs must not reset the counter: the outcomes of many operations may arrive together, and the agent then runs
-    /// one step for each outcome without letting Raft run in between.
+    /// one step for each outcome without letting other tasks run in between.
     pub(crate) fn begin_step(&mut self, is_tick: bool) {
         self.has_deferred = false;
         if is_tick {

@@ -145,6 +145,21 @@ async fn an_https_probe_accepts_any_certificate_and_sends_no_name_for_an_address
 }
 
 #[actix::test]
+async fn a_probe_stops_reading_a_long_series_of_interim_responses() {
+    let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
+    let check = http_check(format!("http://{}/", listener.local_addr().unwrap()));
+    let serve = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        assert!(stream.read(&mut [0; 1_000]).await.unwrap() > 0);
+        let heads = "HTTP/1.1 103 Hint\r\n\r\n".repeat(3_200) + "HTTP/1.1 204 Done\r\n\r\n";
+        stream.write_all(heads.as_bytes()).await.unwrap();
+    };
+    let prober = prober();
+    let ((), verdict) = tokio::join!(serve, prober.http(&check, TIMEOUT));
+    assert!(matches!(verdict, Verdict::Failed(_)), "{verdict:?}");
+}
+
+#[actix::test]
 async fn a_closed_port_is_reported_with_the_kubelets_message() {
     let address = reserve_address().to_string();
     let refused = format!("dial tcp {address}: connect: connection refused");

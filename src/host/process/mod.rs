@@ -334,7 +334,7 @@ impl ContainerRuntime for ProcessRuntime {
         self.link_volumes(&directory, spec)
             .await
             .map_err(config_error)?;
-        // Hundreds of containers may start at the same moment, and each start blocks the node's only thread for a
+        // Hundreds of containers may start at the same moment, and each start blocks the `node` lane for a
         // millisecond. So take the lock and yield, to let other tasks run between two starts.
         let start_guard = self.start_lock.lock().await;
         tokio::task::yield_now().await;

@@ -10,7 +10,8 @@ use instant_acme::{
 };
 use k8s_openapi::ByteString;
 use kagero_env::acme_http::AcmeHttp;
-use kagero_env::own_thread::run_on_own_thread;
+use kagero_env::worker_threads::{Panicked, catch_panic_async};
+use kagero_images::run_on_pull_thread;
 use kagero_resource::{ObjectKey, ResourceName, Status};
 use kagero_store::View;
 use serde::Deserialize;
@@ -53,6 +54,8 @@ pub(super) enum OrderError {
     Store(Status),
     #[error("the thread for the order failed: {0}")]
     Thread(#[from] std::io::Error),
+    #[error(transparent)]
+    Panicked(#[from] Panicked),
 }
 
 /// A certificate and its key, in PEM.
@@ -61,15 +64,15 @@ pub(super) struct IssuedCertificate {
     pub(super) key: String,
 }
 
-/// Orders a certificate for these hosts.
-pub(super) async fn order_on_own_thread(
+/// Orders a certificate for these hosts. The server can make the ACME library compute for seconds, or panic.
+pub(super) async fn order_on_other_thread(
     options: AcmeOptions,
     hosts: BTreeSet<String>,
     view: View,
     submit: Recipient<Submit>,
 ) -> Result<IssuedCertificate, OrderError> {
     let ordering = async move { order(&options, &hosts, &view, &submit).await };
-    run_on_own_thread("acme-order", ordering).await?
+    run_on_pull_thread(catch_panic_async(ordering)).await??
 }
 
 async fn order(

@@ -15,7 +15,7 @@ use crate::protocol::wire::{Answer, Call};
 use crate::protocol::workers::{PodCertificateCall, PodName};
 
 /// The maximum number of requests per call of `ask_for_certificates`. A request may need a new key. Generating a key
-/// blocks the thread for a millisecond, and the same thread runs Raft.
+/// blocks the lane for a millisecond.
 const REQUESTS_MAX: usize = 16;
 
 /// A certificate request to the leader has returned a result, or has failed.

@@ -40,7 +40,8 @@ impl Handler<DescribeNode> for NodeAgent {
             ..NodeDescription::default()
         };
         let now = self.clock.now();
-        let should_measure = now >= self.next_usage_measurement_at;
+        let has_pods = counts.active + counts.unassigned > 0;
+        let should_measure = has_pods && now >= self.next_usage_measurement_at;
         if should_measure {
             let interval = USAGE_INTERVAL_PER_POD.saturating_mul(counts.running as u32);
             self.next_usage_measurement_at = now + interval.min(USAGE_INTERVAL_MAX);
@@ -60,7 +61,7 @@ impl Handler<DescribeNode> for NodeAgent {
             description.wall_ms = Some(clock.wall_time().as_millisecond());
             // Ignore errors here: an engine that does not report usage can still run pods.
             let usage = usage.and_then(Result::ok).and_then(Result::ok);
-            description.usage_missing = usage.is_none();
+            description.usage_missing = has_pods && usage.is_none();
             description.usage = usage.unwrap_or_default();
             match version {
                 Ok(Ok(version)) => {

@@ -30,29 +30,24 @@ impl FairQueue {
 
     /// Returns the next operation. A pod with an overdue operation is skipped until that operation has ended.
     pub(super) fn pop(&mut self) -> Option<QueuedOperation> {
-        self.pop_if(|_| true)
+        self.pop_if(|_, _| true)
     }
 
-    /// Like [`Self::pop`], but serves only pods that wait to kill a container or to remove their sandbox.
-    pub(super) fn pop_for_kill(&mut self) -> Option<QueuedOperation> {
-        self.pop_if(|operation| {
-            matches!(
-                operation,
-                Operation::StopContainer { .. } | Operation::RemoveSandbox { .. }
-            )
+    /// Like [`Self::pop`], but serves only pods that wait to kill a container or to remove their sandbox, or whose next
+    /// operation is another removal.
+    pub(super) fn pop_for_removal(&mut self) -> Option<QueuedOperation> {
+        self.pop_if(|position, operation| match operation {
+            Operation::StopContainer { .. } | Operation::RemoveSandbox { .. } => true,
+            Operation::RemoveContainer { .. } | Operation::RemovePod { .. } => position == 0,
+            _ => false,
         })
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.order.is_empty()
-    }
-
     /// Returns the oldest operation of the next pod that has any operation for which `is_wanted` is true.
-    fn pop_if(&mut self, is_wanted: impl Fn(&Operation) -> bool) -> Option<QueuedOperation> {
+    fn pop_if(&mut self, is_wanted: impl Fn(usize, &Operation) -> bool) -> Option<QueuedOperation> {
         let has_wanted = |uid: &Uid| {
-            self.queued[uid]
-                .iter()
-                .any(|(_, operation)| is_wanted(operation))
+            let mut operations = self.queued[uid].iter().enumerate();
+            operations.any(|(position, (_, operation))| is_wanted(position, operation))
         };
         let mut pods = self.order.iter();
         let index =
@@ -91,12 +86,16 @@ mod tests {
     #[test]
     fn a_kill_overtakes_other_pods_but_not_its_own_pods_operations() {
         let (mut queue, id) = (FairQueue::default(), String::new);
-        queue.push((0, "a".to_owned(), Operation::RemoveContainer { id: id() }));
-        queue.push((1, "b".to_owned(), Operation::RemoveContainer { id: id() }));
+        let limits = kagero_agent::Limits::default();
+        let resize = || Operation::ResizeContainer { id: id(), limits };
+        queue.push((0, "a".to_owned(), resize()));
+        queue.push((1, "b".to_owned(), resize()));
         queue.push((2, "b".to_owned(), Operation::RemoveSandbox { id: id() }));
-        let tickets = [(); 3].map(|()| queue.pop_for_kill().map(|(ticket, ..)| ticket));
-        assert_eq!(tickets, [Some(1), Some(2), None]);
-        assert!(!queue.is_empty());
+        queue.push((3, "b".to_owned(), Operation::RemoveContainer { id: id() }));
+        queue.push((4, "a".to_owned(), Operation::RemoveContainer { id: id() }));
+        let tickets = [(); 4].map(|()| queue.pop_for_removal().map(|(ticket, ..)| ticket));
+        assert_eq!(tickets, [Some(1), Some(2), Some(3), None]);
+        assert!(queue.pop().is_some());
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use actix::prelude::*;
 use kagero_agent::{Input, MEASURE_INTERVAL, Measurement, Resource};
+use kagero_env::timers;
 
 use super::{NodeAgent, USAGE_TIMEOUT};
 
@@ -52,7 +53,7 @@ impl Handler<Measured> for NodeAgent {
     type Result = ();
 
     fn handle(&mut self, Measured(measurement): Measured, ctx: &mut Self::Context) {
-        ctx.run_later(MEASURE_INTERVAL, Self::measure);
+        ctx.run_later(timers::delay(MEASURE_INTERVAL), Self::measure);
         self.step(Input::Measured(Box::new(measurement)), ctx);
     }
 }

@@ -72,13 +72,12 @@ impl NodeAgent {
         let delay = probe.at.saturating_sub(self.clock.since_boot());
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
         let (limits, me) = (Rc::clone(&self.probe_limits), ctx.address());
-        // Thousands of probes may be due together, and each may need a TLS handshake.
-        let turn = self.turns.enter_as("probe");
         kagero_env::task::spawn(async move {
             tokio::time::sleep(delay).await;
             let is_command = matches!(probe.check, Check::Exec(_));
             let running_check = check(&*runtime, &*prober, &probe.id, &probe.check, probe.timeout);
-            let running_check = turn.take(Box::pin(running_check));
+            // Boxed, so that a probe takes little memory while it waits.
+            let running_check = Box::pin(running_check);
             let verdict = limits.run(&probe.uid, is_command, running_check).await;
             me.do_send(ProbeEnded { probe, verdict });
         });

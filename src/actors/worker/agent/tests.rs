@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::protocol::lease::LEASE;
-use crate::protocol::node_messages::{DescribeNode, LeasePods, WirePod};
+use crate::protocol::node_messages::{AssignPods, DescribeNode, LeasePods, WirePod};
 
 /// Ignores reports.
 struct ReportSink;
@@ -133,7 +133,7 @@ async fn a_unique_pod_does_not_start_if_its_lease_expires_in_the_queue() {
     runtime.sandbox_start_delay = Some(LEASE + Duration::from_secs(1));
     let started_sandboxes = Rc::clone(&runtime.started_sandboxes);
     let agent = start_agent_with_runtime(runtime);
-    let ordinary_pods = (0..OPERATIONS_MAX).map(|n| pod(&format!("a{n}"), json!("image")));
+    let ordinary_pods = (0..STARTS_PER_CORE).map(|n| pod(&format!("a{n}"), json!("image")));
     let mut unique = pod("z", json!("image"));
     let mut object: Value = serde_json::from_slice(&unique.pod).unwrap();
     object["metadata"]["ownerReferences"] = json!([
@@ -159,7 +159,7 @@ async fn a_unique_pod_does_not_start_if_its_lease_expires_in_the_queue() {
     agent.send(lease()).await.unwrap();
     // Wait until the running containers have been listed.
     tokio::time::sleep(TICK_INTERVAL).await;
-    assert_eq!(started_sandboxes.borrow().len(), OPERATIONS_MAX);
+    assert_eq!(started_sandboxes.borrow().len(), STARTS_PER_CORE);
     tokio::time::sleep(2 * LEASE).await;
     let has_started = || started_sandboxes.borrow().iter().any(|uid| uid == "z");
     assert!(!has_started(), "the pod should not start without a lease");
@@ -173,10 +173,19 @@ async fn a_node_is_ready_even_if_its_engine_reports_no_usage() {
     tokio::time::pause();
     let mut runtime = IdleRuntime::new(Rc::default());
     runtime.usage_hangs = true;
-    let description = start_agent_with_runtime(runtime)
-        .send(DescribeNode::default())
-        .await
-        .unwrap();
+    let agent = start_agent_with_runtime(runtime);
+    let without_pods = agent.send(DescribeNode::default()).await.unwrap();
+    assert!(!without_pods.usage_missing, "the engine is not asked");
+    let assign = AssignPods {
+        epoch: 0,
+        term: 1,
+        full: true,
+        maps: Vec::new(),
+        upsert: vec![pod("a", json!("image"))],
+        remove: Vec::new(),
+    };
+    agent.send(assign).await.unwrap().unwrap();
+    let description = agent.send(DescribeNode::default()).await.unwrap();
     assert_eq!(description.problem, None);
     assert_eq!(description.container_runtime_version, "idle://1");
     assert!(description.usage_missing);
@@ -188,7 +197,7 @@ async fn pods_with_hanging_sandboxes_do_not_block_other_pods() {
     let runtime = IdleRuntime::new(Rc::default());
     let started_sandboxes = Rc::clone(&runtime.started_sandboxes);
     let agent = start_agent_with_runtime(runtime);
-    let pods = (0..2 * OPERATIONS_MAX).map(|n| pod(&format!("p{n:02}"), json!("image")));
+    let pods = (0..2 * STARTS_PER_CORE).map(|n| pod(&format!("p{n:02}"), json!("image")));
     let assign = AssignPods {
         epoch: 0,
         term: 1,
@@ -199,9 +208,9 @@ async fn pods_with_hanging_sandboxes_do_not_block_other_pods() {
     };
     agent.send(assign).await.unwrap().unwrap();
     tokio::time::sleep(TICK_INTERVAL).await;
-    assert_eq!(started_sandboxes.borrow().len(), OPERATIONS_MAX);
+    assert_eq!(started_sandboxes.borrow().len(), STARTS_PER_CORE);
     tokio::time::sleep(OVERDUE_TIMEOUT).await;
-    assert_eq!(started_sandboxes.borrow().len(), 2 * OPERATIONS_MAX);
+    assert_eq!(started_sandboxes.borrow().len(), 2 * STARTS_PER_CORE);
 }
 
 /// The pod has the maximum number of containers, and all its init containers have finished. With a quadratic algorithm,

@@ -13,7 +13,6 @@ use kagero_env::clock::SystemClock;
 use kagero_env::entropy::Entropy;
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::runtime::IdleRuntime;
-use kagero_env::worker_threads::WorkerThreads;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::reads::ReadTarget;
 
@@ -38,14 +37,6 @@ fn session_and_agent(delay: &Rc<Cell<Duration>>) -> (Addr<LeaderSession>, Addr<N
 fn session_with_checkpoint(
     delay: &Rc<Cell<Duration>>,
     checkpoint: Rc<dyn Checkpoint>,
-) -> (Addr<LeaderSession>, Addr<NodeAgent>) {
-    session_with_threads(delay, checkpoint, &WorkerThreads::none())
-}
-
-fn session_with_threads(
-    delay: &Rc<Cell<Duration>>,
-    checkpoint: Rc<dyn Checkpoint>,
-    threads: &WorkerThreads,
 ) -> (Addr<LeaderSession>, Addr<NodeAgent>) {
     let entropy = Entropy::from_seed(1);
     let joiner_config = JoinerConfig {
@@ -73,7 +64,7 @@ fn session_with_threads(
         let (reports, clock) = (ctx.address().recipient(), Rc::new(SystemClock::new()));
         let agent = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
         let lease_store = LeaseStore::new(checkpoint, "boot".to_owned());
-        let agent = agent.with_leases(lease_store).with_workers(threads).start();
+        let agent = agent.with_leases(lease_store).start();
         started_agent = Some(agent.clone());
         LeaderSession::new(OWN_ID, clock, agent, joiner)
     });
@@ -492,11 +483,10 @@ async fn a_lease_starts_when_the_description_is_sent_not_when_it_is_acknowledged
 }
 
 /// Polls must be answered, because a leader that receives nothing for 8 s closes the session and sends the same
-/// assignment again. This test does not use paused time, because another thread decodes the assignment.
+/// assignment again.
 #[actix::test]
 async fn polls_are_answered_but_other_messages_wait_while_an_assignment_is_decoded() {
-    let threads = WorkerThreads::with_threads();
-    let (session, _) = session_with_threads(&Rc::default(), Rc::new(NoCheckpoint), &threads);
+    let (session, _) = session_with_checkpoint(&Rc::default(), Rc::new(NoCheckpoint));
     let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
     assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
     let deliver = async |message| {
@@ -515,13 +505,11 @@ async fn polls_are_answered_but_other_messages_wait_while_an_assignment_is_decod
         ..assignment(uid)
     }
     };
-    let data: Vec<String> = (0..100_000).map(|n| format!(r#""{n}":"""#)).collect();
-    let object = format!(r#"{{"data":{{{}}}}}"#, data.join(","));
-    deliver(ToNode::Maps(vec![WireMap {
-        target: ReadTarget::ConfigMap(ObjectKey::new("default", "large")),
-        object: Some(object.into()),
-    }]))
-    .await;
+    let map = |number: u32| WireMap {
+        target: ReadTarget::ConfigMap(ObjectKey::new("default", number.to_string())),
+        object: Some("{}".into()),
+    };
+    deliver(ToNode::Maps((0..100).map(map).collect())).await;
     let assign = |full, uid| ToNode::Assign {
         full,
         upsert: vec![pod(uid)],
