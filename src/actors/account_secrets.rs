@@ -15,15 +15,15 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
-use kagero_env::pace::Pace;
 use kagero_env::signer::Signer;
-use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_env::timers;
+use kagero_env::worker_threads::WorkerThreads;
 use kagero_resource::account_token::{
     ACCOUNT_NAME_ANNOTATION, Claims, LIFETIME_SECONDS_MAX, TOKEN_SECRET_TYPE, TokenParams,
 };
 use kagero_resource::cache::split_key;
 use kagero_resource::{ObjectKey, PatchType, Request, ResourceName, Verb, Writer};
-use kagero_store::{RECORD_BYTES, Record, View};
+use kagero_store::{Record, View};
 use kagero_trust::signer_fingerprint;
 use memchr::memmem;
 use serde_json::json;
@@ -33,6 +33,7 @@ use tokio::time::Instant;
 use super::protocol::messages::Submit;
 use super::raft::cluster_view::ClusterView;
 use super::replica::{Replica, StateUpdate};
+use super::task_budget::spend;
 
 const WRITER: Writer = Writer {
     user: "system:kagero:token-controller",
@@ -40,8 +41,7 @@ const WRITER: Writer = Writer {
 const SECRETS_PREFIX: &str = "secrets/";
 /// How often all token Secrets are checked, because a ServiceAccount may be created after its Secret.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of Secrets that get a token in one batch. The limit exists because signing a token blocks Raft's
-/// thread for a millisecond.
+/// The maximum number of Secrets that get a token in one batch. Signing a token takes a millisecond.
 const TOKENS_PER_BATCH_MAX: usize = 16;
 
 /// Cached facts about a token Secret. With this cache, a Secret is parsed only when it changes or gets a token.
@@ -54,33 +54,6 @@ struct TokenSecret {
 
 /// The token Secrets, by store key.
 type TokenSecrets = BTreeMap<String, TokenSecret>;
-
-/// Counts the work, in bytes read, that this task has done since it last yielded to other tasks.
-struct WorkCounter {
-    bytes: usize,
-    pace: Pace,
-}
-
-impl WorkCounter {
-    fn start() -> Self {
-        Self {
-            bytes: 0,
-            pace: Pace::start(),
-        }
-    }
-
-    /// Counts one record whose value has this many bytes. Yields to other tasks after about a millisecond of work,
-    /// and pauses if a large Secret took much longer.
-    async fn add(&mut self, bytes: usize) {
-        self.bytes += RECORD_BYTES as usize + bytes;
-        if self.bytes >= LONG_BYTES_MIN {
-            self.bytes = 0;
-            self.pace.pause_if_due().await;
-            tokio::task::yield_now().await;
-            self.pace.restart();
-        }
-    }
-}
 
 /// The background task that writes the tokens into the Secrets.
 pub struct AccountSecrets {
@@ -114,7 +87,7 @@ impl AccountSecrets {
                 // The timeout means that the periodic check is due.
                 Err(_) => {}
             }
-            next_check = Instant::now() + CHECK_INTERVAL;
+            next_check = timers::deadline(CHECK_INTERVAL);
             let view = self
                 .cluster_view
                 .borrow()
@@ -147,10 +120,9 @@ impl AccountSecrets {
         token_secrets: &TokenSecrets,
     ) -> (Vec<String>, Vec<Request>) {
         let (mut keys, mut writes) = (Vec::new(), Vec::new());
-        let (fingerprint, mut work) = (self.signer.fingerprint(), WorkCounter::start());
+        let fingerprint = self.signer.fingerprint();
         for (key, secret) in token_secrets {
-            // The Secret's value is not read here, so only the fixed cost of a record is counted.
-            work.add(0).await;
+            tokio::task::consume_budget().await;
             if secret.signed_by == fingerprint || view.get(&secret.account).is_none() {
                 continue;
             }
@@ -161,8 +133,7 @@ impl AccountSecrets {
             if writes.len() == TOKENS_PER_BATCH_MAX {
                 break;
             }
-            // Signing takes a millisecond, so count enough bytes to make the counter yield.
-            work.add(LONG_BYTES_MIN).await;
+            tokio::task::yield_now().await;
         }
         (keys, writes)
     }
@@ -244,18 +215,15 @@ async fn update_token_secrets(
     state_update: &StateUpdate,
     token_secrets: &mut TokenSecrets,
 ) -> bool {
-    let changed: Vec<(&str, Option<&Record>)> = if let Some(changes) = state_update.changes() {
-        let changes = changes.range(SECRETS_PREFIX.to_owned()..);
-        let changes = changes.take_while(|(key, _)| key.starts_with(SECRETS_PREFIX));
-        changes
-            .map(|(key, record)| (key.as_str(), record.as_ref()))
-            .collect()
-    } else {
-        token_secrets.clear();
-        let secrets = state_update.view.range(SECRETS_PREFIX);
-        secrets.map(|(key, record)| (key, Some(record))).collect()
-    };
-    let (mut has_changed, mut work) = (false, WorkCounter::start());
+    let changed: Vec<(&str, Option<&Record>)> =
+        if let Some(changes) = state_update.changes_under(SECRETS_PREFIX) {
+            changes.collect()
+        } else {
+            token_secrets.clear();
+            let secrets = state_update.view.range(SECRETS_PREFIX);
+            secrets.map(|(key, record)| (key, Some(record))).collect()
+        };
+    let mut has_changed = false;
     for (key, record) in changed {
         if let Some(secret) = record.and_then(|record| parse_token_secret(key, record)) {
             token_secrets.insert(key.to_owned(), secret);
@@ -263,8 +231,7 @@ async fn update_token_secrets(
         } else {
             token_secrets.remove(key);
         }
-        work.add(record.map_or(0, |record| record.value.len()))
-            .await;
+        spend(record.map_or(0, |record| record.value.len())).await;
     }
     has_changed
 }
@@ -336,20 +303,10 @@ mod tests {
         );
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn the_task_pauses_after_a_slow_secret() {
-        let (mut work, decode_time) = (WorkCounter::start(), Duration::from_millis(30));
-        tokio::time::advance(decode_time).await;
-        let before = Instant::now();
-        work.add(LONG_BYTES_MIN).await;
-        assert!(before.elapsed() >= decode_time);
-    }
-
     #[actix::test]
     async fn other_tasks_run_while_large_secrets_are_parsed() {
         let mut state = Store::new();
-        let annotations =
-            json!({ACCOUNT_NAME_ANNOTATION: "ci", "padding": "x".repeat(LONG_BYTES_MIN)});
+        let annotations = json!({ACCOUNT_NAME_ANNOTATION: "ci", "padding": "x".repeat(1 << 20)});
         let secret = json!({"metadata": {"annotations": annotations}, "type": TOKEN_SECRET_TYPE});
         store::write(&mut state, "secrets/default/ci", Some(&secret.to_string()));
         let (_publisher, cluster_view) =

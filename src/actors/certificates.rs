@@ -15,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::network::Network;
+use kagero_env::timers;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_resource::rbac::{ADMINS, MASTERS};
 use kagero_resource::request::{INTERNAL_USER_PREFIX, time};
@@ -36,8 +37,7 @@ const VALIDITY_SECONDS_MAX: u64 = 365 * 24 * 3_600;
 const BACKDATE: Duration = Duration::from_secs(300);
 /// How often the leader looks for unsigned requests, even if nothing has changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of requests signed in one batch. Each signature takes a millisecond on the thread that also runs
-/// Raft.
+/// The maximum number of requests signed in one batch. Each signature takes a millisecond.
 const BATCH_SIZE_MAX: usize = 16;
 /// The maximum size of a PKCS #10 request in PEM, in bytes. A request with the largest RSA key has 3 KB. Parsing a
 /// megabyte can take a tenth of a second.
@@ -70,7 +70,7 @@ impl CertificateSigner {
             Objects::<CertificateSigningRequest>::new(prefix).trimmed_by(trim_request);
         let mut unsigned_keys = BTreeSet::new();
         loop {
-            match tokio::time::timeout(CHECK_INTERVAL, replica.next()).await {
+            match tokio::time::timeout_at(timers::deadline(CHECK_INTERVAL), replica.next()).await {
                 Ok(None) => return,
                 Ok(Some(state_update)) => {
                     unsigned_keys.extend(requests.update(&state_update).await);

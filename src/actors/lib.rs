@@ -29,6 +29,7 @@ pub mod registry;
 pub mod replica;
 pub mod server;
 pub mod services;
+mod task_budget;
 mod tasks;
 #[cfg(test)]
 mod test_leader;

@@ -5,8 +5,8 @@
 //! actor reads a *partial state*, which `follow.rs` receives from a member. A partial state has only the objects for
 //! one job: the pods' network, volumes or Ingresses.
 //!
-//! Several actors read the same kinds, and each decodes every change. So large objects are decoded on worker threads:
-//! even with pauses, two actors together would keep the node's thread busy all the time.
+//! A reader pays only for the kinds that it asks about. Several readers decode the same change, so large objects are
+//! decoded on the pool.
 //!
 //! Changes that arrive while the actor is busy are merged into one update, so there is no queue that could overflow.
 //!
@@ -20,11 +20,10 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use kagero_env::pace::Pace;
-use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_env::worker_threads::WorkerThreads;
 use kagero_raft::PeerId;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::hide_managed_fields;
@@ -35,17 +34,26 @@ use tokio::sync::watch;
 
 use super::protocol::registration;
 use super::raft::cluster_view::ClusterView;
+use super::task_budget::spend;
 
 /// The delay after a change before the state is read. With this delay, a reader gets at most a hundred updates a second,
 /// even if there are thousands of writes a second.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(10);
-/// How long a reader may decode objects without a pause. This is short, because several readers decode the same change.
-const DECODE_TIME_MAX: Duration = Duration::from_millis(2);
 
 impl StateUpdate {
-    /// The changed keys with their records; `None` if all of the state is new to the reader.
+    /// The changed keys of all kinds with their records; `None` if all of the state is new to the reader.
     pub fn changes(&self) -> Option<&BTreeMap<String, Option<Record>>> {
-        self.changes.as_ref()
+        let changes = self.changes_under("")?;
+        let copies = changes.map(|(key, record)| (key.to_owned(), record.cloned()));
+        Some(self.all_changes.get_or_init(|| copies.collect()))
+    }
+
+    /// Like [`Self::changes`] for one kind, such as `secrets/`. It costs nothing if only other kinds have changed.
+    pub fn changes_under<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> Option<impl Iterator<Item = (&'a str, Option<&'a Record>)>> {
+        Some(self.view.changes_under(prefix, self.earlier.as_ref()?))
     }
 
     /// Returns an update with the same state, in which every object counts as new.
@@ -53,7 +61,8 @@ impl StateUpdate {
     pub fn as_full_update(&self) -> Self {
         Self {
             view: self.view.clone(),
-            changes: None,
+            earlier: None,
+            all_changes: OnceLock::new(),
             workers: self.workers.clone(),
         }
     }
@@ -86,8 +95,9 @@ pub struct Replica {
 pub struct StateUpdate {
     /// The newest state.
     pub view: View,
-    /// The changed keys with their records; `None` if all of the state is new to the reader.
-    changes: Option<BTreeMap<String, Option<Record>>>,
+    /// The state of the previous update; `None` if all of the state is new to the reader.
+    pub(crate) earlier: Option<View>,
+    all_changes: OnceLock<BTreeMap<String, Option<Record>>>,
     /// Where [`Objects`] decodes the large objects.
     workers: WorkerThreads,
 }
@@ -201,15 +211,10 @@ impl Replica {
             match view {
                 Some(view) if is_new(&view) => {
                     let earlier = self.last_view.replace(view.clone());
-                    let changes = earlier.map(|earlier| {
-                        let changes = view.changes_since(&earlier);
-                        changes
-                            .map(|(key, record)| (key.to_owned(), record.cloned()))
-                            .collect()
-                    });
                     return Some(StateUpdate {
                         view,
-                        changes,
+                        earlier,
+                        all_changes: OnceLock::new(),
                         workers: self.workers.clone(),
                     });
                 }
@@ -234,6 +239,8 @@ pub struct Objects<T> {
     by_key: BTreeMap<ObjectKey, (Revision, Arc<T>)>,
     /// Removes the parts of a decoded object that the reader does not use.
     trim: fn(&mut T),
+    /// Whether a write has left an object as it was.
+    is_same: fn(&T, &T) -> bool,
 }
 
 impl<T: DeserializeOwned + Send + 'static> Objects<T> {
@@ -243,6 +250,7 @@ impl<T: DeserializeOwned + Send + 'static> Objects<T> {
             prefix,
             by_key: BTreeMap::new(),
             trim: |_| {},
+            is_same: |_, _| false,
         }
     }
 
@@ -253,19 +261,23 @@ impl<T: DeserializeOwned + Send + 'static> Objects<T> {
         Self { trim, ..self }
     }
 
-    /// Applies an update, and pauses for other tasks regularly. Returns the keys of the objects that were added, changed
-    /// or deleted.
+    /// Does not count an object as changed if the fields that the reader keeps are the same.
+    #[must_use]
+    pub fn ignoring_other_fields(self) -> Self
+    where
+        T: PartialEq,
+    {
+        let is_same = T::eq;
+        Self { is_same, ..self }
+    }
+
+    /// Applies an update. Returns the keys of the objects that were added, changed or deleted.
     pub async fn update(&mut self, state_update: &StateUpdate) -> BTreeSet<ObjectKey> {
         let mut changed = BTreeSet::new();
         let prefix = format!("{}/", self.prefix);
-        let mut pace = Pace::pausing_after(DECODE_TIME_MAX);
         for (key, record) in self.changed_records(state_update, &prefix) {
             changed.extend(self.set(key, record, &state_update.workers).await);
-            if record.is_some_and(|record| record.value.len() >= LONG_BYTES_MIN) {
-                // The node's thread was free while a worker thread decoded the object.
-                pace.restart();
-            }
-            pace.pause_if_due().await;
+            spend(record.map_or(0, |record| record.value.len())).await;
         }
         changed
     }
@@ -276,7 +288,7 @@ impl<T: DeserializeOwned + Send + 'static> Objects<T> {
         state_update: &'a StateUpdate,
         prefix: &'a str,
     ) -> BTreeMap<ObjectKey, Option<&'a Record>> {
-        let Some(changes) = &state_update.changes else {
+        let Some(changes) = state_update.changes_under(prefix) else {
             // The whole state is new. Mark all decoded objects as deleted, and then overwrite the entries of the
             // objects that still exist.
             let old_keys = self.by_key.keys().map(|key| (key.clone(), None));
@@ -285,10 +297,8 @@ impl<T: DeserializeOwned + Send + 'static> Objects<T> {
                 current_records.filter_map(|(key, record)| Some((split_key(key)?.1, Some(record))));
             return old_keys.chain(current_records).collect();
         };
-        let changes = changes.range(prefix.to_owned()..);
         changes
-            .take_while(|(key, _)| key.starts_with(prefix))
-            .filter_map(|(key, record)| Some((split_key(key)?.1, record.as_ref())))
+            .filter_map(|(key, record)| Some((split_key(key)?.1, record)))
             .collect()
     }
 
@@ -316,9 +326,12 @@ impl<T: DeserializeOwned + Send + 'static> Objects<T> {
         let decoded = workers.run(record.value.len(), decode).await;
         match decoded.unwrap_or_else(|panicked| Err(panicked.to_string())) {
             Ok(object) => {
+                let is_same = self
+                    .get(&key)
+                    .is_some_and(|old| (self.is_same)(old, &object));
                 let object = (record.mod_revision, Arc::new(object));
                 self.by_key.insert(key.clone(), object);
-                Some(key)
+                (!is_same).then_some(key)
             }
             Err(error) => {
                 tracing::error!(kind = self.prefix, %key, %error, "a stored object cannot be read and is ignored");
@@ -349,7 +362,7 @@ mod tests {
     use crate::testing::host::contact;
     use crate::testing::store;
 
-    #[derive(Debug, Deserialize)]
+    #[derive(Debug, PartialEq, Deserialize)]
     struct Thing {
         colour: String,
     }
@@ -470,7 +483,7 @@ mod tests {
             let thread = std::thread::current();
             thing.colour = thread.name().unwrap().starts_with("worker-").to_string();
         });
-        let large = serde_json::json!({"colour": "a".repeat(LONG_BYTES_MIN)});
+        let large = serde_json::json!({"colour": "a".repeat(1 << 20)});
         node.write("things.example/a/large", Some(&large.to_string()));
         node.write("things.example/a/small", Some(r#"{"colour": "red"}"#));
         node.publish();
@@ -503,6 +516,18 @@ mod tests {
             expected(&[], &["grey"]),
             "an unreadable object keeps its last value"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_can_ignore_the_fields_that_it_does_not_keep() {
+        let mut node = Node::new();
+        node.things = node.things.ignoring_other_fields();
+        for (colour, size, changes) in [("red", 1, 1), ("red", 2, 0), ("blue", 2, 1)] {
+            let thing = serde_json::json!({"colour": colour, "size": size});
+            node.write("things.example/a/one", Some(&thing.to_string()));
+            node.publish();
+            assert_eq!(node.read().await.0.len(), changes, "{thing}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

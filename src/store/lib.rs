@@ -12,6 +12,7 @@ mod apply;
 mod command;
 mod hash;
 mod history;
+mod kind_marks;
 mod outcomes;
 mod recall;
 mod snapshot;

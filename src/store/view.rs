@@ -13,6 +13,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
 use super::hash::StableHash;
+use super::kind_marks::KindMarks;
 use super::{Event, Operation, Record, Revision};
 
 /// Memory for a record without its value, in bytes: its key, its place in the map and the allocation headers.
@@ -34,6 +35,7 @@ pub struct View {
     revision: Revision,
     value_bytes: u64,
     replaced_bytes: u64,
+    kind_marks: KindMarks,
 }
 
 impl View {
@@ -138,6 +140,22 @@ impl View {
             })
     }
 
+    /// The part of [`Self::changes_since`] whose keys start with `prefix`. If that contains a `/`, and no key with the
+    /// same first part has changed, there is usually no search at all.
+    pub fn changes_under<'a>(
+        &'a self,
+        prefix: &'a str,
+        earlier: &'a Self,
+    ) -> impl Iterator<Item = (&'a str, Option<&'a Record>)> {
+        let may_differ = self.kind_marks.may_differ(&earlier.kind_marks, prefix);
+        let changes = may_differ.then(|| self.changes_since(earlier));
+        changes
+            .into_iter()
+            .flatten()
+            .skip_while(move |(key, _)| *key < prefix)
+            .take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
     /// Updates a copy of some of another store's records to that store's `revision`. The records keep their own
     /// revisions, so a conditional write can be based on the copy. `None` removes a key.
     pub fn copy_changes(
@@ -166,6 +184,7 @@ impl View {
     /// Sets a key. `revision` is the revision of the current transaction. The map and all events of the key share one
     /// copy of the key's string.
     pub(super) fn put(&mut self, revision: Revision, key: &str, value: Bytes) -> Event {
+        self.kind_marks.on_changed(revision, key);
         self.value_bytes += value.len() as u64;
         let mut current = Record {
             create_revision: revision,
@@ -196,6 +215,7 @@ impl View {
 
     /// Removes a key. `revision` is the revision of the current transaction. Returns `None` if the key did not exist.
     pub(super) fn delete(&mut self, revision: Revision, key: &str) -> Option<Event> {
+        self.kind_marks.on_changed(revision, key);
         let (key, previous) = self.records.remove_with_key(key)?;
         self.value_bytes -= previous.value.len() as u64;
         self.replaced_bytes += previous.value.len() as u64;

@@ -13,11 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kagero_control::volumes::local_path::{parse_owner_object_name, saved_volumes_folder};
-use kagero_env::pace::Pace;
 use kagero_resource::cache::storage::{LEAVING, RESTORE, parse_move_id};
 use kagero_store::View;
 
 use super::{Archive, ArchiveError};
+use crate::task_budget::spend;
 
 /// Saved volumes younger than this are always kept, because this node may have just lost its leadership, and may not
 /// know about the newest moves.
@@ -42,9 +42,9 @@ impl VolumeMoves {
     /// Reads the moves from the annotations of claims and volumes. Returns `None` if a claim or a volume cannot be
     /// parsed.
     async fn of(view: &View) -> Option<Self> {
-        let (mut moves, mut pace) = (Self::default(), Pace::start());
+        let mut moves = Self::default();
         for (_, record) in view.range("persistentvolumeclaims/") {
-            pace.pause_if_due().await;
+            spend(record.value.len()).await;
             let claim: PersistentVolumeClaim = serde_json::from_slice(&record.value).ok()?;
             let uid = claim.metadata.uid.clone().unwrap_or_default();
             let incoming_move_id = parse_move_id(&claim.metadata, RESTORE);
@@ -54,7 +54,7 @@ impl VolumeMoves {
             moves.last_move_by_claim.insert(uid, None);
         }
         for (_, record) in view.range("persistentvolumes/") {
-            pace.pause_if_due().await;
+            spend(record.value.len()).await;
             let volume: PersistentVolume = serde_json::from_slice(&record.value).ok()?;
             let claim_ref = volume.spec.and_then(|spec| spec.claim_ref);
             let Some(uid) = claim_ref.and_then(|claim_ref| claim_ref.uid) else {

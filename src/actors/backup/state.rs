@@ -9,7 +9,6 @@ use actix::Recipient;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::Level;
-use kagero_env::pace::Pace;
 use kagero_resource::cache::storage::{annotation, phase};
 use kagero_store::{Revision, View};
 use tokio::sync::watch;
@@ -21,6 +20,7 @@ use crate::archive::{Archive, Header, VolumeBackup};
 use crate::raft::cluster_view::ClusterView;
 use crate::raft::peer::archive::TakeSnapshot;
 use crate::raft::peer::snapshot::encode;
+use crate::task_budget::spend;
 
 /// The time between two scheduled copies. A namespace that has lived this long can be restored for an hour.
 const INTERVAL: Duration = Duration::from_secs(600);
@@ -138,9 +138,9 @@ impl StateBackups {
 
     /// Removes the backups of long-deleted claims. Returns whether there is more to remove later.
     async fn prune(&self, view: &View) -> bool {
-        let (mut awaited, mut pace) = (BTreeSet::new(), Pace::start());
+        let mut awaited = BTreeSet::new();
         for (_, record) in view.range("persistentvolumeclaims/") {
-            pace.pause_if_due().await;
+            spend(record.value.len()).await;
             // A claim that still waits for its volume has no other data than its source.
             let claim = serde_json::from_slice::<PersistentVolumeClaim>(&record.value);
             if let Some(claim) = claim.ok().filter(|claim| phase(claim) != "Bound") {

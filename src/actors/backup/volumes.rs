@@ -14,7 +14,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_agent::{ContainerRecord, ContainerState};
 use kagero_control::Level;
 use kagero_env::objects::Pieces;
-use kagero_env::pace::Pace;
 use kagero_env::runtime::{ContainerRuntime, spool};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::storage::{
@@ -161,12 +160,19 @@ impl VolumeBackups {
         let follow = async {
             let mut claims = Objects::<PersistentVolumeClaim>::new("persistentvolumeclaims");
             let mut volumes = Objects::<PersistentVolume>::new("persistentvolumes");
+            // The claims that ask for backups.
+            let mut asking = BTreeSet::new();
             while let Some(update) = replica.next().await {
-                let changes = claims.update(&update).await.len();
-                if changes + volumes.update(&update).await.len() > 0 {
+                let changed = claims.update(&update).await;
+                if changed.len() + volumes.update(&update).await.len() > 0 {
+                    asking.extend(changed);
+                    asking.retain(|key| {
+                        let claim = claims.get(key);
+                        claim.is_some_and(|claim| annotation(&claim.metadata, INTERVAL).is_some())
+                    });
                     let node = &self.reporter.node;
                     let target_of = |claim| Target::of(claim, &volumes, node);
-                    let found = claims.iter().filter_map(|(_, claim)| target_of(claim));
+                    let found = asking.iter().filter_map(|key| target_of(claims.get(key)?));
                     let by_uid = found.map(|target| (target.id().2.to_owned(), target));
                     target_sender.send_replace(by_uid.collect());
                 }
@@ -359,12 +365,12 @@ impl VolumeBackups {
         let containers = inventory.map_err(|error| error.to_string())?.containers;
         let view = newest.view.borrow().clone().ok_or("its claim is gone")?;
         let (namespace, name, _) = target.id();
-        let (mut writers, mut pace) = (Vec::new(), Pace::start());
+        let mut writers = Vec::new();
         for container in containers {
             if container.pod.namespace != namespace {
                 continue;
             }
-            pace.pause_if_due().await;
+            tokio::task::yield_now().await;
             let record = view.get(&format!("pods/{namespace}/{}", container.pod.name));
             let pod = record.and_then(|record| serde_json::from_slice::<Pod>(&record.value).ok());
             let pod = pod.filter(|pod| pod.metadata.uid.as_ref() == Some(&container.pod.uid));

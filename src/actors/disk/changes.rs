@@ -33,7 +33,8 @@ pub(super) async fn urgency(mut known: Urgency, earlier: &View, view: &View) -> 
         BOOKKEEPING.map(key_prefix),
         key_prefix(("", "persistentvolumes")),
     );
-    for (key, record) in view.changes_since(earlier) {
+    let prefix = if known == Urgency::None { "" } else { &volumes };
+    for (key, record) in view.changes_under(prefix, earlier) {
         let at_most = match key {
             _ if key == ledger || bookkeeping.iter().any(|kind| key.starts_with(kind)) => continue,
             _ if key.starts_with(&volumes) => Urgency::Now,
@@ -43,7 +44,7 @@ pub(super) async fn urgency(mut known: Urgency, earlier: &View, view: &View) -> 
             if !is_same_but_for_status(earlier.get(key), record) {
                 known = at_most;
             }
-            // This is Raft's thread, and all pods' status may have changed.
+            // All pods' status may have changed.
             tokio::task::yield_now().await;
         }
     }

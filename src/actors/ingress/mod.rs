@@ -158,6 +158,8 @@ struct IngressServer {
     ports_busy: Option<(Instant, bool)>,
     /// The revision of this node's Node object when [`Self::update_node_annotation`] last checked it.
     checked_node_revision: Revision,
+    /// Whether that check has led to a write.
+    is_annotation_pending: bool,
 }
 
 /// The metadata of a Node, without its spec and status.
@@ -191,6 +193,7 @@ impl IngressServer {
             proxy: None,
             ports_busy: None,
             checked_node_revision: 0,
+            is_annotation_pending: false,
         })
     }
 
@@ -215,7 +218,7 @@ impl IngressServer {
                     }
                     newest_view = Some(state_update.view);
                 }
-                _ = retry.tick() => {
+                _ = retry.tick(), if self.is_annotation_pending || self.ports_busy.is_some() => {
                     // Make `update_node_annotation` check again, in case its last write was lost.
                     self.checked_node_revision = 0;
                     if let Some(view) = newest_view.as_ref().filter(|_| self.ports_busy.is_some()) {
@@ -257,6 +260,7 @@ impl IngressServer {
 
     fn stop_proxy(&mut self) {
         if self.proxy.take().is_some() {
+            self.checked_node_revision = 0;
             tracing::info!("there is no Ingress any more; the ports are free");
         }
         self.ports_busy = None;
@@ -299,6 +303,7 @@ impl IngressServer {
                 let (http, https) = (self.options.http[0], self.options.https[0]);
                 tracing::info!(%http, %https, "serving Ingresses");
                 self.proxy = Some(proxy);
+                self.checked_node_revision = 0;
                 self.ports_busy = None;
             }
             Err(reason) => self.on_ports_busy(&reason, view),
@@ -346,7 +351,7 @@ impl IngressServer {
         if revision == self.checked_node_revision {
             return;
         }
-        self.checked_node_revision = revision;
+        (self.checked_node_revision, self.is_annotation_pending) = (revision, false);
         let Some(meta) = self.own_node_metadata(view) else {
             return;
         };
@@ -362,6 +367,7 @@ impl IngressServer {
         let patch = json!({"metadata": {"annotations": {SERVES_INGRESS: value}}});
         let key = ObjectKey::new("", &self.deps.node_name);
         self.write(WRITER.patch::<Node>(&key, patch));
+        self.is_annotation_pending = true;
     }
 
     fn own_node_metadata(&self, view: &View) -> Option<ObjectMeta> {

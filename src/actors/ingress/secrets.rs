@@ -39,8 +39,8 @@ pub(super) fn revision(view: &View, secret: &ObjectKey) -> Revision {
 /// The Secrets that were written or deleted in an update. `None` if the update replaces the whole state, so that any
 /// Secret may have changed.
 pub(super) fn changed_secrets(state_update: &StateUpdate) -> Option<BTreeSet<ObjectKey>> {
-    let keys = state_update.changes()?.keys();
-    let names = keys.filter_map(|key| key.strip_prefix("secrets/")?.split_once('/'));
+    let keys = state_update.changes_under("secrets/")?;
+    let names = keys.filter_map(|(key, _)| key.strip_prefix("secrets/")?.split_once('/'));
     let secrets = names.map(|(namespace, name)| ObjectKey::new(namespace, name));
     Some(secrets.collect())
 }

@@ -1,8 +1,8 @@
 //! [`PolicyEnforcer`] enforces NetworkPolicies for the pods of this machine, using the node's own copy of the state.
 //!
-//! As long as the cluster has no NetworkPolicy, the enforcer reads no pods and writes no rules. Once there is a policy,
+//! As long as the cluster has no NetworkPolicy, the enforcer reads no pods or Nodes and writes no rules. Once there is a policy,
 //! all connections of a new pod are blocked until the pod's address is in the state and the enforcer has computed the
-//! pod's rules. The delay is some tens of milliseconds.
+//! pod's rules. The delay is some tens of milliseconds, and up to a second among 150,000 pods.
 
 mod packed_labels;
 mod pod_policies;
@@ -12,20 +12,23 @@ mod shared_limit;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use kagero_env::data_plane::{DataPlane, PodPolicies};
-use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_env::worker_threads::WorkerThreads;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::split_key;
 use kagero_store::View;
-use serde::de::DeserializeOwned;
 
 use self::pod_policies::{Cluster, Namespace, Pod, pod_policies};
 use super::replica::{Objects, Replica, StateUpdate};
-use super::services::{nodes_on_same_machine, trim_node};
+use super::services::{trimmed_nodes, update_local_nodes};
 
 const POLICIES_PREFIX: &str = "networkpolicies.networking.k8s.io/";
+/// An evaluation reads all pods. So changes are merged for this long for each pod, or the work of starting many pods
+/// would grow with the square of their number.
+const DEBOUNCE_DELAY_PER_POD: Duration = Duration::from_micros(5);
 
 /// The task that enforces NetworkPolicies. Invariant: `sent_rules` holds the rules that the data plane (the machine's
 /// packet filter) last received.
@@ -36,9 +39,6 @@ pub struct PolicyEnforcer {
     data_plane: Rc<dyn DataPlane>,
     worker_threads: WorkerThreads,
     process_memory_bytes: u64,
-    nodes: Objects<Node>,
-    /// The nodes on this machine, including this one.
-    local_nodes: BTreeSet<String>,
     /// `None` while the cluster has no policy.
     peers: Option<PolicyPeers>,
     /// `None` if the cluster had no policy at the last update.
@@ -51,7 +51,10 @@ pub struct PolicyEnforcer {
 struct PolicyPeers {
     pods: Objects<Pod>,
     namespaces: Objects<Namespace>,
-    /// The pods as they were when the rules were last computed. [`Pod`] has only the fields that policies need. Most
+    nodes: Objects<Node>,
+    /// The nodes on this machine, including this one.
+    local_nodes: BTreeSet<String>,
+    /// The pods that have an address; no rule concerns others. [`Pod`] has only the fields that policies need. Most
     /// updates of a pod change none of these fields, and then the rules need not be computed again.
     evaluated_pods: BTreeMap<ObjectKey, Arc<Pod>>,
 }
@@ -60,16 +63,21 @@ impl PolicyPeers {
     fn new() -> Self {
         Self {
             pods: Objects::new("pods"),
-            namespaces: Objects::new("namespaces"),
+            namespaces: Objects::new("namespaces").ignoring_other_fields(),
+            nodes: trimmed_nodes(),
+            local_nodes: BTreeSet::new(),
             evaluated_pods: BTreeMap::new(),
         }
     }
 
     /// Applies the changes of the state. Returns true if the rules may change.
-    async fn update(&mut self, state_update: &StateUpdate) -> bool {
+    async fn update(&mut self, state_update: &StateUpdate, node: &str) -> bool {
         let mut has_changed = !self.namespaces.update(state_update).await.is_empty();
+        let changed_nodes = self.nodes.update(state_update).await;
+        has_changed |= update_local_nodes(&mut self.local_nodes, &self.nodes, &changed_nodes, node);
         for key in self.pods.update(state_update).await {
             let current = self.pods.get(&key).cloned();
+            let current = current.filter(|pod| pod.addresses().next().is_some());
             let previous = match &current {
                 Some(current) => self.evaluated_pods.insert(key, current.clone()),
                 None => self.evaluated_pods.remove(&key),
@@ -90,13 +98,11 @@ impl PolicyEnforcer {
         process_memory_bytes: u64,
     ) -> Self {
         Self {
-            local_nodes: [node.clone()].into(),
             node,
             replica,
             data_plane,
             worker_threads,
             process_memory_bytes,
-            nodes: Objects::new("nodes").trimmed_by(trim_node),
             peers: None,
             sent_rules: Arc::default(),
             has_sent_rules: false,
@@ -106,36 +112,35 @@ impl PolicyEnforcer {
     /// Keeps the data plane's rules up to date until the node stops.
     pub async fn run(mut self) {
         while let Some(state_update) = self.replica.next().await {
-            let mut has_changed = state_update.changes().is_none_or(|changes| {
-                let first = changes.range(POLICIES_PREFIX.to_owned()..).next();
-                first.is_some_and(|(key, _)| key.starts_with(POLICIES_PREFIX))
-            });
-            if !self.nodes.update(&state_update).await.is_empty() {
-                let local_nodes = nodes_on_same_machine(&self.nodes, &self.node);
-                has_changed |= local_nodes != self.local_nodes;
-                self.local_nodes = local_nodes;
-            }
+            let mut has_changed = state_update
+                .changes_under(POLICIES_PREFIX)
+                .is_none_or(|mut changes| changes.next().is_some());
             if state_update.view.range(POLICIES_PREFIX).next().is_none() {
                 self.peers = None;
             } else if let Some(peers) = &mut self.peers {
-                has_changed |= peers.update(&state_update).await;
+                has_changed |= peers.update(&state_update, &self.node).await;
             } else {
                 let mut peers = PolicyPeers::new();
-                peers.update(&state_update.as_full_update()).await;
+                peers
+                    .update(&state_update.as_full_update(), &self.node)
+                    .await;
                 self.peers = Some(peers);
                 has_changed = true;
             }
             if has_changed || !self.has_sent_rules {
                 self.update_data_plane(&state_update.view).await;
+                if let Some(peers) = &self.peers {
+                    let pod_count = peers.evaluated_pods.len() as u32;
+                    tokio::time::sleep(DEBOUNCE_DELAY_PER_POD * pod_count).await;
+                }
             }
         }
     }
 
     async fn update_data_plane(&mut self, view: &View) {
-        fn snapshot<T: DeserializeOwned + Send + 'static>(
-            objects: &Objects<T>,
+        fn snapshot<'a, T: 'a>(
+            entries: impl Iterator<Item = (&'a ObjectKey, &'a Arc<T>)>,
         ) -> pod_policies::ObjectList<T> {
-            let entries = objects.iter();
             entries
                 .map(|(key, object)| (key.clone(), object.clone()))
                 .collect()
@@ -145,27 +150,23 @@ impl PolicyEnforcer {
                 .range(POLICIES_PREFIX)
                 .filter_map(|(key, record)| Some((split_key(key)?.1, record.value.clone())))
                 .collect(),
-            pods: snapshot(&peers.pods),
-            namespaces: snapshot(&peers.namespaces),
-            nodes: self.local_nodes.clone(),
+            pods: snapshot(peers.evaluated_pods.iter()),
+            namespaces: snapshot(peers.namespaces.iter()),
+            nodes: peers.local_nodes.clone(),
             process_memory_bytes: self.process_memory_bytes,
         });
-        // A single policy may have thousands of selectors, so the node's main thread must not compute, compare or copy
-        // the rules. `run` moves a job to another thread if the job's size is at least `LONG_BYTES_MIN`.
-        let bytes = if cluster.is_some() { LONG_BYTES_MIN } else { 0 };
         let (sent_rules, has_sent_rules) = (self.sent_rules.clone(), self.has_sent_rules);
         let changed_rules = move || {
             let rules = cluster.as_ref().map(pod_policies);
             (!has_sent_rules || rules != *sent_rules).then(|| (Arc::new(rules.clone()), rules))
         };
-        match self.worker_threads.run(bytes, changed_rules).await {
+        // A single policy may have thousands of selectors, which take seconds.
+        let flow = self.worker_threads.for_flow("system:kagero:policies");
+        match flow.compute(changed_rules).await {
             Ok(Some((copy, rules))) => {
                 self.data_plane.set_policies(rules).await;
                 self.has_sent_rules = true;
-                let old_rules = std::mem::replace(&mut self.sent_rules, copy);
-                if old_rules.is_some() {
-                    self.worker_threads.discard(old_rules);
-                }
+                self.sent_rules = copy;
             }
             Ok(None) => {}
             Err(error) => {

@@ -82,7 +82,7 @@ pub(super) struct Namespace {
 
 impl Pod {
     /// The pod's addresses; none if the pod has ended or uses its node's network.
-    fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let ended = matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"));
         let has_own_address = !ended && self.spec.host_network != Some(true);
         let primary = self.status.ip.as_ref();

@@ -26,7 +26,6 @@ use kagero_env::clock::Clock;
 use kagero_env::data_plane::{DataPlane, OVERLAY_PORT, Problems, WIREGUARD_PORT};
 use kagero_env::entropy::Entropy;
 use kagero_env::network::Network;
-use kagero_env::pace::Pace;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::ingresses::{SERVES_INGRESS, serves_ingresses};
 use kagero_resource::cache::nodes::{CONTACT, INCARNATION, address_of};
@@ -96,7 +95,7 @@ impl ServiceProxy {
             deps,
             services: Objects::new("services"),
             slices: Objects::new("endpointslices.discovery.k8s.io"),
-            nodes: Objects::new("nodes").trimmed_by(trim_node),
+            nodes: trimmed_nodes(),
             reserved: BTreeMap::new(),
             slice_index: SliceIndex::default(),
             location: NodeLocation::default(),
@@ -143,12 +142,11 @@ impl ServiceProxy {
         let mut affected = self.services.update(state_update).await;
         let changed_slices = self.slices.update(state_update).await;
         let nodes = self.nodes.update(state_update).await;
-        let mut pace = Pace::start();
         for slice in changed_slices {
             let found = self.slices.get(&slice);
             let service = found.and_then(|found| found.service.as_deref());
             affected.extend(self.slice_index.assign(&slice, service));
-            pace.pause_if_due().await;
+            tokio::task::consume_budget().await;
         }
         if !nodes.is_empty() {
             affected.extend(self.update_location(nodes));
@@ -158,7 +156,6 @@ impl ServiceProxy {
 
     /// Computes the routes and the environment variables of these Services, and reports those that exceed a limit.
     async fn update_services(&mut self, keys: impl IntoIterator<Item = ObjectKey>) -> Changes {
-        let mut pace = Pace::start();
         let mut changes = Changes::default();
         let mut warnings = Vec::new();
         let mut have_links_changed = false;
@@ -169,7 +166,8 @@ impl ServiceProxy {
                 .and_then(|service| service_link(service));
             have_links_changed |= self.service_links.set(&key, service_link);
             warnings.extend(self.update_routes(&key, &mut changes));
-            pace.pause_if_due().await;
+            // One Service may have 200,000 backends.
+            tokio::task::yield_now().await;
         }
         warnings.truncate(WARNINGS_MAX);
         for problem in &warnings {
@@ -210,6 +208,12 @@ impl ServiceProxy {
     /// Updates the addresses that Services may not use, and this node's location (its zone and the nodes on its
     /// machine), after `nodes` have changed. Returns the Services whose routes must be computed again.
     fn update_location(&mut self, nodes: BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
+        let has_machine_changed = update_local_nodes(
+            &mut self.location.nodes,
+            &self.nodes,
+            &nodes,
+            &self.deps.node,
+        );
         let mut have_reserved_ports_changed = false;
         for key in nodes {
             let old = self.reserved.remove(&key).unwrap_or_default();
@@ -218,15 +222,12 @@ impl ServiceProxy {
             have_reserved_ports_changed |= self.location.replace_reserved(&old, new_addresses);
             self.reserved.extend(new.map(|new| (key, new)));
         }
-        let (local_nodes, zone) = (
-            nodes_on_same_machine(&self.nodes, &self.deps.node),
-            self.own_zone(),
-        );
-        let has_location_changed = local_nodes != self.location.nodes || zone != self.location.zone;
+        let zone = self.own_zone();
+        let has_location_changed = has_machine_changed || zone != self.location.zone;
         if !has_location_changed && !have_reserved_ports_changed {
             return Vec::new();
         }
-        (self.location.nodes, self.location.zone) = (local_nodes, zone);
+        self.location.zone = zone;
         // Each new node reserves more addresses. The reserved addresses only affect Services that have addresses outside
         // the cluster, such as a load balancer's address.
         let is_affected = |service: &Service| {
@@ -277,8 +278,14 @@ impl ServiceProxy {
     }
 }
 
+/// An empty set of Nodes that keeps, and follows, only what this module reads.
+pub(super) fn trimmed_nodes() -> Objects<Node> {
+    let nodes = Objects::new("nodes").trimmed_by(trim_node);
+    nodes.ignoring_other_fields()
+}
+
 /// Keeps the parts of a Node that this module reads: its identity, zone, registration and addresses.
-pub(super) fn trim_node(node: &mut Node) {
+fn trim_node(node: &mut Node) {
     if let Some(labels) = &mut node.metadata.labels {
         labels.retain(|name, _| name == ZONE_LABEL);
     }
@@ -331,14 +338,26 @@ fn service_link(service: &Service) -> Option<ServiceLink> {
     })
 }
 
-/// The nodes on the same machine as this node, including itself. Nodes with the same address share a machine, as they
-/// do under `kagero dev`.
-pub(super) fn nodes_on_same_machine(nodes: &Objects<Node>, node: &str) -> BTreeSet<String> {
-    let own_node = nodes.get(&ObjectKey::new("", node));
-    let own_address = own_node.and_then(|node| address_of(node, "InternalIP"));
-    let local_nodes = nodes
-        .iter()
-        .filter(|(_, node)| own_address.is_some() && address_of(node, "InternalIP") == own_address);
-    let names = local_nodes.map(|(key, _)| key.name.clone());
-    names.chain([node.to_owned()]).collect()
+/// Updates `local`, the nodes on the machine of `node`, after some Nodes have `changed`. Returns whether it differs.
+/// Nodes with the same address share a machine, as they do under `kagero dev`.
+pub(super) fn update_local_nodes(
+    local: &mut BTreeSet<String>,
+    nodes: &Objects<Node>,
+    changed: &BTreeSet<ObjectKey>,
+    node: &str,
+) -> bool {
+    let address = |key: &ObjectKey| address_of(nodes.get(key)?, "InternalIP");
+    let own_key = ObjectKey::new("", node);
+    let own_address = address(&own_key);
+    let all = changed.contains(&own_key).then(|| nodes.iter());
+    let others = all.into_iter().flatten().map(|(key, _)| key);
+    let mut differs = false;
+    for key in changed.iter().chain(others).chain([&own_key]) {
+        differs |= if *key == own_key || (own_address.is_some() && address(key) == own_address) {
+            local.insert(key.name.clone())
+        } else {
+            local.remove(&key.name)
+        };
+    }
+    differs
 }

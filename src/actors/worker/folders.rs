@@ -19,7 +19,6 @@ pub(super) mod provision;
 pub(super) mod state;
 mod unnamed;
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -27,9 +26,9 @@ use actix::prelude::*;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kagero_control::Level;
 use kagero_control::volumes::found::FoundFolder;
-use kagero_env::pace::Pace;
 use kagero_resource::cache::storage::{folder_name_of, folder_node};
-use kagero_store::{Record, View};
+use kagero_store::View;
+use tokio::task::consume_budget;
 use tokio::time::{sleep, timeout};
 
 use super::moves::has_unsaved_volume;
@@ -54,7 +53,7 @@ pub fn start(deps: Dependencies, mut replica: Replica) -> Rc<dyn Fn() -> bool> {
     kagero_env::task::spawn(async move {
         let follow_state = async {
             while let Some(update) = replica.next().await {
-                this.advance(update.view.clone(), update.changes()).await;
+                this.advance(update.view, update.earlier.as_ref()).await;
             }
         };
         tokio::select! {
@@ -112,9 +111,9 @@ impl Actor for FolderProvisioner {
 
 impl NodeVolumes {
     /// Takes in a new state.
-    async fn advance(&self, view: View, changes: Option<&BTreeMap<String, Option<Record>>>) {
+    async fn advance(&self, view: View, earlier: Option<&View>) {
         let mut state = self.state();
-        let has_changed = state.advance(&self.deps.node, view, changes).await;
+        let has_changed = state.advance(&self.deps.node, view, earlier).await;
         self.newest_state.replace(state);
         if has_changed {
             self.changed.notify_one();
@@ -138,9 +137,9 @@ impl NodeVolumes {
 
     /// Takes the next step for each volume, folder and claim of this node. Returns false if a step has failed.
     async fn compare(&self, state: &State) -> bool {
-        let (mut is_done, mut pace) = (true, Pace::start());
+        let mut is_done = true;
         for volume in state.volumes.values() {
-            pace.pause_if_due().await;
+            consume_budget().await;
             if let Err(message) = self.reconcile_volume(state, volume).await {
                 let meta = &volume.metadata;
                 let reason = match meta.deletion_timestamp {
@@ -158,7 +157,7 @@ impl NodeVolumes {
         }
         let named = state.named_folders(&self.deps.node);
         for folder in self.catalog.names() {
-            pace.pause_if_due().await;
+            consume_budget().await;
             if !named.contains(folder.as_str())
                 && let Err(message) = self.check_unnamed(state, &folder).await
             {
@@ -167,7 +166,7 @@ impl NodeVolumes {
             }
         }
         for claim in state.claims.values() {
-            pace.pause_if_due().await;
+            consume_budget().await;
             if let Err(message) = self.provision(state, claim).await {
                 self.report_on_claim(
                     &claim.metadata,

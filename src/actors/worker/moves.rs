@@ -34,6 +34,7 @@ use super::folders::catalog::{FolderRecord, Standing};
 use super::folders::provision::{new_record, next_folder};
 use super::folders::state::{claim_key, claim_of, volume_key};
 use super::volume_support::NodeVolumes;
+use crate::task_budget::spend;
 
 /// The delay before a failed operation is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -182,12 +183,13 @@ impl NodeVolumes {
         let this_node = Some(self.deps.node.as_str());
         let name = claim.name.as_deref().unwrap_or_default();
         let prefix = format!("pods/{}/", claim.namespace.as_deref().unwrap_or_default());
+        let reading = self.reading_pods.lock().await;
         for (_, record) in view.range(&prefix) {
-            self.limiter.wait(record.value.len() / SEARCH_SPEEDUP).await;
+            spend(record.value.len() / SEARCH_SPEEDUP).await;
             if memmem::find(&record.value, name.as_bytes()).is_none() {
                 continue;
             }
-            self.limiter.wait(record.value.len()).await;
+            spend(record.value.len()).await;
             let is_used_by_pod = serde_json::from_slice::<Pod>(&record.value).is_ok_and(|pod| {
                 node_name(&pod) == this_node
                     && !is_terminated(&pod)
@@ -197,13 +199,15 @@ impl NodeVolumes {
                 return Ok(true);
             }
         }
+        drop(reading);
         // The containers of a force-deleted pod keep running for a moment, and may even restart. Its Pod object is
         // gone, so its volumes are unknown. Assume that such a pod uses this volume.
         let inventory = self.deps.runtime.list().await;
         let inventory = inventory.map_err(|error| error.to_string())?;
+        let _reading = self.reading_pods.lock().await;
         for pod in inventory.containers.iter().map(|container| &container.pod) {
             let key = format!("pods/{}/{}", pod.namespace, pod.name);
-            self.limiter.wait(stored_bytes(view, &key)).await;
+            spend(stored_bytes(view, &key)).await;
             let stored_uid = read_object::<Pod>(view, &key).and_then(|stored| stored.metadata.uid);
             if stored_uid.as_deref() != Some(&*pod.uid) {
                 return Ok(true);

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
 use kagero_env::data_plane::mode::{PodNetworkInfo, PodNetworkMode, transport};
 use kagero_env::data_plane::{DataPlane, MachineRoutes};
@@ -18,8 +19,12 @@ use serde::Deserialize;
 use crate::protocol::wire::Contact;
 use crate::replica::{Objects, Replica};
 
+/// Each change computes all routes again. So changes are merged for this long for each Node, or the work of adding many
+/// Nodes would grow with the square of their number.
+const DEBOUNCE_DELAY_PER_NODE: Duration = Duration::from_micros(200);
+
 /// The fields of a Node that routing needs.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 struct RoutedNode {
     #[serde(default)]
     metadata: Metadata,
@@ -29,7 +34,7 @@ struct RoutedNode {
     status: Status,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Metadata {
     creation_timestamp: String,
@@ -38,7 +43,7 @@ struct Metadata {
 
 /// The fields that routing needs from a node's [`Contact`]: the data that the node has registered about itself in an
 /// annotation. They are decoded once for each change of the Node.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(from = "Annotations")]
 struct Registration {
     info: PodNetworkInfo,
@@ -66,7 +71,7 @@ impl From<Annotations> for Registration {
     }
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 struct Spec {
     #[serde(rename = "podCIDR")]
     pod_cidr: Option<String>,
@@ -74,13 +79,13 @@ struct Spec {
     pod_cidrs: Option<Vec<String>>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 struct Status {
     #[serde(default)]
     addresses: Vec<Address>,
 }
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 struct Address {
     r#type: String,
     address: String,
@@ -127,7 +132,7 @@ pub async fn keep_routes_updated(
     node_name: String,
     data_plane: Rc<dyn DataPlane>,
 ) {
-    let mut nodes = Objects::<RoutedNode>::new("nodes");
+    let mut nodes = Objects::<RoutedNode>::new("nodes").ignoring_other_fields();
     let mode = data_plane.info().mode;
     let (mut applied_routes, mut has_warned) = (None, false);
     while let Some(state_update) = replica.next().await {
@@ -157,6 +162,7 @@ pub async fn keep_routes_updated(
             data_plane.set_routes(routes.clone()).await;
             applied_routes = Some(routes);
         }
+        tokio::time::sleep(DEBOUNCE_DELAY_PER_NODE * routed_nodes.len() as u32).await;
     }
 }
 

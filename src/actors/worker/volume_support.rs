@@ -13,7 +13,6 @@ use kagero_env::entropy::Entropy;
 use kagero_env::objects::Objects;
 use kagero_env::runtime::ContainerRuntime;
 use kagero_env::volumes::VolumeStore;
-use kagero_env::worker_threads::LONG_BYTES_MIN;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 
@@ -25,26 +24,6 @@ use crate::protocol::messages::{GetView, Submit, Watch};
 const REPORTED_SUBJECTS_MAX: usize = 10_000;
 /// After this time, a problem that is seen again is reported again.
 const REPEAT_DELAY: Duration = Duration::from_secs(600);
-/// The pause for each [`LONG_BYTES_MIN`] bytes of decoded objects. Decoding them takes about half of this time.
-const DECODE_PAUSE: Duration = Duration::from_millis(2);
-
-/// Limits how fast tasks decode objects on the node's main thread. Clones share the limit, and their tasks take turns.
-/// The value is the number of bytes since the last pause.
-#[derive(Clone, Default)]
-pub(super) struct DecodeLimiter(Rc<Mutex<usize>>);
-
-impl DecodeLimiter {
-    /// Waits until the caller may decode this many bytes.
-    pub(super) async fn wait(&self, bytes: usize) {
-        let mut counted = self.0.lock().await;
-        *counted += bytes;
-        let pauses = (*counted / LONG_BYTES_MIN) as u32;
-        if pauses > 0 {
-            *counted = 0;
-            tokio::time::sleep(DECODE_PAUSE * pauses).await;
-        }
-    }
-}
 
 /// The dependencies of the tasks that manage this node's volumes.
 #[derive(Clone)]
@@ -108,8 +87,8 @@ pub(super) struct NodeVolumes {
     pub(super) newest_state: Rc<RefCell<State>>,
     /// Notified when the state should be compared with the disk again.
     pub(super) changed: Rc<Notify>,
-    /// Clients can start any number of moves, and each move reads its objects again and again.
-    pub(super) limiter: DecodeLimiter,
+    /// Held while a move reads pods. Clients can start any number of moves, which together would fill the lane.
+    pub(super) reading_pods: Rc<Mutex<()>>,
     /// The names of the tasks of `folders/owner.rs` that have found another owner.
     pub(super) lost_moves: Rc<RefCell<BTreeSet<String>>>,
     running_tasks: Rc<RefCell<BTreeSet<String>>>,
@@ -124,7 +103,7 @@ impl NodeVolumes {
             deps: Rc::new(deps),
             newest_state: Rc::default(),
             changed: Rc::default(),
-            limiter: DecodeLimiter::default(),
+            reading_pods: Rc::default(),
             lost_moves: Rc::default(),
             running_tasks: Rc::default(),
             reported: Rc::default(),
@@ -251,19 +230,5 @@ impl NodeVolumes {
             ..ObjectMeta::default()
         };
         self.report_on_claim(&claim, level, reason, message);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn tasks_that_decode_large_objects_take_turns() {
-        let (limiter, start) = (DecodeLimiter::default(), Instant::now());
-        limiter.wait(1_000).await;
-        assert_eq!(start.elapsed(), Duration::ZERO);
-        futures::future::join_all((0..10).map(|_| limiter.wait(LONG_BYTES_MIN))).await;
-        assert!(start.elapsed() >= DECODE_PAUSE * 10);
     }
 }

@@ -26,7 +26,6 @@ use super::mode::{PodNetworkInfo, PodNetworkMode};
 use super::taken_ports::TakenPorts;
 use super::writer_lock::WriterLock;
 use super::{DataPlane, MachineRoutes, NameChanges, PodPolicies, Problems, ServiceChanges};
-use crate::pace::Pace;
 use crate::runtime::Gateway;
 
 /// The name of the [`WriterLock`].
@@ -163,10 +162,10 @@ impl DataPlane for KernelDataPlane {
 
     async fn update_names(&self, changes: NameChanges) {
         let records = || self.records.write().unwrap_or_else(PoisonError::into_inner);
-        let mut pace = Pace::start();
         for (name, service) in changes {
             records().set(&name, service);
-            pace.pause_if_due().await;
+            // One record may have 20,000 endpoints.
+            tokio::task::yield_now().await;
         }
         self.names_loaded.send_replace(true);
     }

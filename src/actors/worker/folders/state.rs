@@ -16,7 +16,7 @@ use kagero_store::{Record, View};
 use memchr::memmem;
 use serde::de::DeserializeOwned;
 
-use super::super::volume_support::DecodeLimiter;
+use crate::task_budget::spend;
 
 const VOLUMES_PREFIX: &str = "persistentvolumes//";
 const CLAIMS_PREFIX: &str = "persistentvolumeclaims/";
@@ -33,7 +33,6 @@ pub(crate) struct State {
     pub(crate) view: View,
     pub(crate) volumes: Decoded<PersistentVolume>,
     pub(crate) claims: Decoded<PersistentVolumeClaim>,
-    limiter: DecodeLimiter,
 }
 
 /// The store key of a volume.
@@ -64,19 +63,14 @@ pub(crate) fn claim_of(volume: &PersistentVolume) -> Option<ObjectMeta> {
 }
 
 impl State {
-    /// Goes on to `view`. `changes` is the difference, or `None` if it is unknown. Returns whether a volume, a claim or a
+    /// Goes on to `view`. `earlier` is the previous state, or `None` if it is unknown. Returns whether a volume, a claim or a
     /// class may have changed.
-    pub(crate) async fn advance(
-        &mut self,
-        node: &str,
-        view: View,
-        changes: Option<&BTreeMap<String, Option<Record>>>,
-    ) -> bool {
+    pub(crate) async fn advance(&mut self, node: &str, view: View, earlier: Option<&View>) -> bool {
         let prefixes = [VOLUMES_PREFIX, CLAIMS_PREFIX, CLASSES_PREFIX];
-        let keys: Vec<&str> = if let Some(changes) = changes {
-            let is_relevant = |key: &&str| prefixes.iter().any(|prefix| key.starts_with(prefix));
-            let keys = changes.keys().map(String::as_str);
-            keys.filter(is_relevant).collect()
+        let keys: Vec<&str> = if let Some(earlier) = earlier {
+            let changes_under = |prefix| view.changes_under(prefix, earlier);
+            let changes = prefixes.into_iter().flat_map(changes_under);
+            changes.map(|(key, _)| key).collect()
         } else {
             (self.volumes, self.claims) = Default::default();
             let records = prefixes.into_iter().flat_map(|prefix| view.range(prefix));
@@ -97,7 +91,7 @@ impl State {
                 set(&mut self.claims, key, claim);
             }
         }
-        changes.is_none() || !keys.is_empty()
+        earlier.is_none() || !keys.is_empty()
     }
 
     /// Decodes an object, with its `resourceVersion` set for a conditional write. `None` if it is absent or unreadable.
@@ -106,7 +100,7 @@ impl State {
         T: DeserializeOwned + Metadata<Ty = ObjectMeta>,
     {
         let record = self.view.get(key)?;
-        self.limiter.wait(record.value.len()).await;
+        spend(record.value.len()).await;
         let mut object: T = serde_json::from_slice(&record.value).ok()?;
         let meta = object.metadata_mut();
         (meta.resource_version, meta.managed_fields) =
