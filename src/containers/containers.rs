@@ -26,7 +26,7 @@ use crate::cgroup::{self, Cgroup, Usage};
 use crate::config::{self, ConfigError, STOP_SIGNAL_ANNOTATION};
 use crate::error::{Context, Error, StartError};
 use crate::keeper::{self, Answer, CONTAINERS_DIR, Request};
-use crate::oci::{Config, Resources};
+use crate::oci::{Config, ListedConfig, Resources};
 use crate::sandbox::{self, Sandbox, SandboxDescription};
 use crate::state::{ContainerInfo, Exit, State};
 use crate::wire::Wire;
@@ -196,7 +196,7 @@ impl Containers {
             let mut found = Vec::new();
             for directory in list_directories(&self.settings.state.join(CONTAINERS_DIR))? {
                 // If `config.json` is missing, another thread is creating or removing the container right now.
-                let Some(config) = bundle::read::<Config>(&directory, bundle::CONFIG)? else {
+                let Some(config) = bundle::read::<ListedConfig>(&directory, bundle::CONFIG)? else {
                     continue;
                 };
                 let id = id_of(&directory);
@@ -319,7 +319,7 @@ impl Containers {
 
     /// Sends the image's stop signal to a container.
     pub fn send_stop_signal(&self, id: &str) -> Result<(), Error> {
-        let config: Option<Config> = bundle::read(&self.directory(id)?, bundle::CONFIG)
+        let config: Option<ListedConfig> = bundle::read(&self.directory(id)?, bundle::CONFIG)
             .context(|| format!("cannot read {id}"))?;
         let signal =
             config.and_then(|mut config| config.annotations.remove(STOP_SIGNAL_ANNOTATION));

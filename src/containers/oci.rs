@@ -35,6 +35,19 @@ pub struct Config {
     pub linux: Linux,
 }
 
+/// The part of [`Config`] that a listing needs. Most of the file is the seccomp profile, which is slow to decode.
+#[derive(Deserialize)]
+pub(crate) struct ListedConfig {
+    #[serde(default)]
+    pub(crate) annotations: BTreeMap<String, String>,
+    pub(crate) linux: ListedLinux,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct ListedLinux {
+    pub(crate) resources: Resources,
+}
+
 /// The command and what it may do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -1,5 +1,6 @@
 //! Pod sandboxes: the network, IPC, UTS and user namespaces and the `/dev/shm` that a pod's containers share. The
-//! *agent* (the node's process) starts a short-lived *helper* process that creates the namespaces. Bind mounts in the
+//! *agent* (the node's process) creates them on a short-lived thread. A user or pid namespace needs a
+//! *helper* process instead, whose start takes longer than all the rest. Bind mounts in the
 //! sandbox's directory then keep the namespaces alive. If the containers also share a pid namespace, an idle [`pause`]
 //! process is its first process.
 
@@ -147,11 +148,16 @@ impl Sandbox {
             description: description.clone(),
             directory,
         };
-        let (connection, remote_end) = Wire::pair()?;
-        let mut helper = start_helper(Stdio::from(std::os::fd::OwnedFd::from(remote_end)))?;
-        let result = sandbox.set_up(&connection, helper.id());
-        drop(connection);
-        helper.wait()?;
+        let result = if description.first_host_id.is_some() || description.share_processes {
+            let (connection, remote_end) = Wire::pair()?;
+            let mut helper = start_helper(Stdio::from(std::os::fd::OwnedFd::from(remote_end)))?;
+            let result = sandbox.set_up(&connection, helper.id());
+            drop(connection);
+            helper.wait()?;
+            result
+        } else {
+            sandbox.set_up_on_thread()
+        };
         match result {
             Ok(()) => Ok(sandbox),
             Err(error) => {
@@ -159,6 +165,20 @@ impl Sandbox {
                 Err(error)
             }
         }
+    }
+
+    /// The thread ends afterwards, because it cannot leave the namespaces.
+    fn set_up_on_thread(&self) -> io::Result<()> {
+        let set_up = || {
+            create_namespaces(&self.description)?;
+            self.record("/proc/thread-self", None)
+        };
+        std::thread::scope(|scope| {
+            let result = std::thread::Builder::new()
+                .spawn_scoped(scope, set_up)?
+                .join();
+            result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
     }
 
     /// Asks the helper to create the namespaces, then mounts them in the sandbox's directory.
@@ -182,6 +202,12 @@ impl Sandbox {
                 other => return Err(io::Error::other(format!("the helper ended: {other:?}"))),
             }
         };
+        self.record(&format!("/proc/{helper_pid}"), pause_pid)?;
+        connection.send(&HelperMessage::PauseRecorded, &[])
+    }
+
+    /// Mounts the namespaces of the task with this directory in `/proc`, and writes the sandbox's files.
+    fn record(&self, task_dir: &str, pause_pid: Option<i32>) -> io::Result<()> {
         for name in self.namespace_files() {
             let file = self.directory.join(name);
             File::create(&file)?;
@@ -191,7 +217,7 @@ impl Sandbox {
             } else {
                 name
             };
-            mount_bind(format!("/proc/{helper_pid}/ns/{proc_name}"), &file)?;
+            mount_bind(format!("{task_dir}/ns/{proc_name}"), &file)?;
         }
         if !self.description.host_ipc {
             let shm_path = self.directory.join(SHARED_MEMORY_DIR);
@@ -202,8 +228,7 @@ impl Sandbox {
         if let Some(pause_pid) = pause_pid {
             pause::record(&self.directory, pause_pid)?;
         }
-        crate::bundle::write(&self.directory, DESCRIPTION_FILE, &self.description)?;
-        connection.send(&HelperMessage::PauseRecorded, &[])
+        crate::bundle::write(&self.directory, DESCRIPTION_FILE, &self.description)
     }
 
     fn namespace_files(&self) -> impl Iterator<Item = &'static str> {
@@ -290,7 +315,14 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
             // just as it owns the pid namespace of a single container.
             kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWPID)?;
         }
-        create_namespaces(&description, &connection)?;
+        if description.first_host_id.is_some() {
+            // Create the user namespace first, so that it owns the other namespaces. The sandbox's root user may then
+            // configure the sandbox's network.
+            kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWUSER)?;
+            connection.send(&HelperMessage::UserNamespaceMade, &[])?;
+            connection.receive::<HelperMessage>()?;
+        }
+        create_namespaces(&description)?;
         let pause = description.share_processes.then(pause::start);
         pause.transpose()
     };
@@ -314,14 +346,7 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
     answer.map(drop)
 }
 
-fn create_namespaces(description: &SandboxDescription, connection: &Wire) -> io::Result<()> {
-    if description.first_host_id.is_some() {
-        // Create the user namespace first, so that it owns the other namespaces. The sandbox's root user may then
-        // configure the sandbox's network.
-        kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWUSER)?;
-        connection.send(&HelperMessage::UserNamespaceMade, &[])?;
-        connection.receive::<HelperMessage>()?;
-    }
+fn create_namespaces(description: &SandboxDescription) -> io::Result<()> {
     let mut flags = UnshareFlags::NEWUTS;
     flags.set(UnshareFlags::NEWNET, !description.host_network);
     flags.set(UnshareFlags::NEWIPC, !description.host_ipc);

@@ -37,8 +37,10 @@ use crate::{host_firewall, kernel, legacy_iptables, node_routes, overlay, polici
 pub struct PodNetwork {
     wiring: Wiring,
     state: Mutex<State>,
-    /// Pods waiting to be detached by the next thread that locks `state`.
+    /// Pods waiting to be detached by the next thread that locks `remover`.
     detach_queue: Mutex<BTreeSet<String>>,
+    /// Removes devices, so that `state` is free while the kernel waits. It is locked before `state`.
+    remover: Mutex<Links>,
 }
 
 #[derive(Debug)]
@@ -144,6 +146,7 @@ impl PodNetwork {
             wiring,
             state: Mutex::new(state),
             detach_queue: Mutex::default(),
+            remover: Mutex::new(Links::open().step("open netlink")?),
         })
     }
 
@@ -370,18 +373,27 @@ impl PodNetwork {
     /// Removes a pod's device, routes and host ports. Its address goes to the end of the free list. Succeeds if the pod
     /// or its namespace no longer exists.
     ///
-    /// The kernel takes about 10 ms to remove one device, and hardly longer for a hundred at once. So concurrent calls
+    /// The kernel takes 10 to 100 ms to remove one device, and hardly longer for a hundred at once. So concurrent calls
     /// are batched: the next thread that gets the lock detaches the pods of all waiting threads.
     pub fn detach(&self, pod: &str) -> Result<(), KernelError> {
+        if !self.state().pods.contains_key(pod) {
+            return Ok(());
+        }
         self.detach_queue().insert(pod.to_owned());
-        let mut state = self.state();
-        let batch = std::mem::take(&mut *self.detach_queue());
-        let detached = state.remove_pods(&batch);
-        if batch.len() == 1 && batch.contains(pod) {
-            return detached;
+        let mut remover = self.remover.lock().expect("no lock holder panics");
+        // A thread whose pod was in an earlier batch must not begin the next: all others of its batch would wait.
+        if self.detach_queue().contains(pod) {
+            let batch = std::mem::take(&mut *self.detach_queue());
+            let device_of = |pod| Some(device_name(self.ranges(), *self.state().pods.get(pod)?));
+            let devices: Vec<_> = batch.iter().filter_map(device_of).collect();
+            let removed = remover.remove_all(&devices).step("remove the pod's device");
+            let detached = removed.and_then(|()| self.state().remove_pods(&batch));
+            if batch.len() == 1 {
+                return detached;
+            }
         }
         // If the batch failed, each thread retries its own pod here and so gets its own result.
-        state.remove_pods(&BTreeSet::from([pod.to_owned()]))
+        self.state().remove_pods(&BTreeSet::from([pod.to_owned()]))
     }
 
     /// Restores our rules, the gateway's address and the kernel's settings if another program has changed them. Returns

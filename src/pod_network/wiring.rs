@@ -75,7 +75,9 @@ impl Wiring {
             host.create_veth(&veth).step("create the pod's device")?;
         }
         let has_ipv6 = self.ranges.of(IpFamily::V6).is_some();
-        let restrict_result = self.host.run_inside(|| restrict_pod_ipv6(&name, has_ipv6));
+        let restrict_result = self
+            .host
+            .run_here_or_inside(|| restrict_pod_ipv6(&name, has_ipv6));
         restrict_result
             .map_err(errno)
             .step("enter the host's network namespace")??;

@@ -3,6 +3,7 @@
 
 use std::os::fd::OwnedFd;
 
+use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, sockopt};
 
@@ -231,13 +232,10 @@ impl Socket {
 
     /// The next responses; `None` if there are none and the flags say not to wait.
     fn receive(&self, flags: RecvFlags) -> Result<Option<Vec<u8>>, Errno> {
-        let mut buffer = vec![0; RECEIVE_BUFFER_BYTES];
-        match rustix::io::retry_on_intr(|| rustix::net::recv(&self.socket, &mut buffer[..], flags))
-        {
-            Ok((size, _)) => {
-                buffer.truncate(size);
-                Ok(Some(buffer))
-            }
+        let mut buffer = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
+        let receive = || rustix::net::recv(&self.socket, spare_capacity(&mut buffer), flags);
+        match rustix::io::retry_on_intr(receive) {
+            Ok(_) => Ok(Some(buffer)),
             Err(Errno::AGAIN) => Ok(None),
             Err(other) => Err(other),
         }
