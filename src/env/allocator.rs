@@ -9,7 +9,9 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use rustix::time::{ClockId, clock_gettime};
+
+use super::timers;
 
 /// This many allocations always make mimalloc return its free pages. mimalloc's threshold (`generic_collect`) is
 /// 10,000, and mimalloc checks the threshold every 1,000 allocations. Each time it returns the pages of only a quarter of
@@ -18,8 +20,14 @@ const ALLOCATION_COUNT: usize = 4 * 11_000;
 /// The size of each allocation. It is too large for mimalloc's fast path (`MI_SMALL_SIZE_MAX`, 1 KiB).
 const ALLOCATION_BYTES: usize = 2 << 10;
 
-/// How often a node returns memory.
-const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a lane looks whether the process has been busy.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The process was busy if it has used this much processor time between two checks. An idle leader uses an eighth.
+const BUSY_TIME_MIN: Duration = Duration::from_millis(80);
+/// Memory is also returned at this many checks after a busy one, because mimalloc keeps a free page for a while.
+const CHECKS_AFTER_WORK: u64 = 2;
+/// A process that is never busy returns memory once in this many checks.
+const CHECKS_PER_IDLE_RELEASE: u64 = 150;
 
 /// Returns this thread's unused memory to the operating system.
 pub fn release_memory() {
@@ -28,10 +36,18 @@ pub fn release_memory() {
     }
 }
 
-/// Calls [`release_memory`] on this thread every 10 s, for ever.
+/// Calls [`release_memory`] on this thread during and after work, for ever. The work of all threads counts, because
+/// they free this thread's allocations too.
 pub async fn release_memory_loop() {
+    let (mut used_before, mut idle_checks) = (Duration::ZERO, 0);
     loop {
-        sleep(RELEASE_INTERVAL).await;
-        release_memory();
+        timers::sleep(CHECK_INTERVAL).await;
+        let used = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
+        let used = used.expect("processor time is not negative");
+        let was_busy = used >= std::mem::replace(&mut used_before, used) + BUSY_TIME_MIN;
+        idle_checks = if was_busy { 0 } else { idle_checks + 1 };
+        if idle_checks <= CHECKS_AFTER_WORK || idle_checks % CHECKS_PER_IDLE_RELEASE == 0 {
+            release_memory();
+        }
     }
 }

@@ -266,6 +266,12 @@ pub(super) async fn use_pod_range(
     range: Option<&str>,
     changed: &watch::Sender<u64>,
 ) -> Result<(), NetworkError> {
+    // Each poll of the leader names the range, and a thread costs more than the rest of the answer.
+    if let Ok(State::Open(open)) = network.state.try_read().as_deref()
+        && range.and_then(|range| range.parse().ok()) == Some(open.ranges())
+    {
+        return Ok(());
+    }
     let old_gateway = *network.gateway.borrow();
     let (thread_network, range) = (Arc::clone(network), range.map(str::to_owned));
     let result = run_blocking(move || thread_network.use_assigned_range(range)).await;

@@ -586,6 +586,9 @@ impl ContainerRuntime for NativeRuntime {
 
     async fn disk_usage(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodDiskUse>) {
         let (disk, mut usage_by_pod) = self.inner.volumes.measure(uids).await;
+        if uids.is_empty() {
+            return (disk, usage_by_pod);
+        }
         let pod_uids = uids.to_vec();
         let written_bytes = self.offload(move |inner| inner.disk_usage(&pod_uids)).await;
         for (uid, containers) in written_bytes {
