@@ -212,15 +212,19 @@ impl HostFirewall {
             // does not count the packet as missing.
             let [chain_before, chain_after] =
                 POSITIONS.map(|(position, _)| entry.traffic.chain_name(position));
-            let mut counts = Vec::new();
-            for chain in [&chain_before, &chain_after, &chain_before] {
+            let [previously_arrived, previously_passed] = entry.counts_at_last_pass;
+            let mut read = |chain: &str| {
                 let counted = self.nftables.counted_packets(entry.family, TABLE, chain);
-                counts.extend(counted.step("read nftables")?);
+                counted.step("read nftables")
+            };
+            let arrived = read(&chain_before)?;
+            if arrived == [previously_arrived] && !entry.is_being_dropped {
+                continue;
             }
+            let counts = [arrived, read(&chain_after)?, read(&chain_before)?].concat();
             let [arrived, passed, arrived_at_end] = counts[..] else {
                 return Ok(false);
             };
-            let [previously_arrived, previously_passed] = entry.counts_at_last_pass;
             if passed != previously_passed {
                 (entry.counts_at_last_pass, entry.is_being_dropped) =
                     ([arrived_at_end, passed], false);

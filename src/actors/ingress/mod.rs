@@ -205,6 +205,7 @@ impl IngressServer {
         retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut newest_view: Option<View> = None;
         loop {
+            let needs_retry = self.is_annotation_pending || self.ports_busy.is_some();
             tokio::select! {
                 state_update = replica.next() => {
                     let Some(state_update) = state_update else { return };
@@ -218,13 +219,16 @@ impl IngressServer {
                     }
                     newest_view = Some(state_update.view);
                 }
-                _ = retry.tick(), if self.is_annotation_pending || self.ports_busy.is_some() => {
+                _ = retry.tick(), if needs_retry => {
                     // Make `update_node_annotation` check again, in case its last write was lost.
                     self.checked_node_revision = 0;
                     if let Some(view) = newest_view.as_ref().filter(|_| self.ports_busy.is_some()) {
                         self.update_proxy(view).await;
                     }
                 }
+            }
+            if !needs_retry {
+                retry.reset();
             }
             if let Some(view) = &newest_view {
                 self.update_node_annotation(view);

@@ -339,13 +339,9 @@ impl PodData {
             // The cluster has no secret, so there are no tokens to wait for.
             return no_tokens();
         }
-        let jwt_claims = {
-            let cluster_view = issuer.cluster_view.borrow();
-            let view = cluster_view
-                .as_ref()
-                .map(|cluster_view| &cluster_view.view)?;
-            tokens.claims(view, now, &mut issuer.entropy)?
-        };
+        // A copy, because Raft's lane waits while its view is borrowed.
+        let view = issuer.cluster_view.borrow().as_ref()?.view.clone();
+        let jwt_claims = tokens.claims(&view, now, &mut issuer.entropy)?;
         let renew_at = now.as_second() + tokens.renewal_seconds();
         Some((
             into_file_contents(issuer.signer.sign(jwt_claims)?),
