@@ -351,8 +351,7 @@ impl VolumeStore {
     }
 }
 
-/// Runs file system work on another thread, because it may take long and the node's own thread also serves the API and
-/// Raft.
+/// Runs file system work on another thread, because it may take long.
 #[expect(
     clippy::disallowed_methods,
     reason = "simulations do not use the host's file system"

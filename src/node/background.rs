@@ -242,7 +242,7 @@ pub(super) fn start_follower(
 
 /// Starts the tasks that set up the network of this node's pods: Services, NetworkPolicies, and routes to other nodes.
 pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, options: &Options, id: PeerId) {
-    let (node, threads) = (options.name.as_str(), env.workers.clone());
+    let (node, threads) = (options.name.as_str(), env.workers.for_flow("pod network"));
     let new_replica = || {
         let replica = Replica::new(actors.cluster_view.clone(), threads.clone())
             .with_fallback(actors.partial_view.clone());

@@ -10,6 +10,7 @@ use kagero_actors::leader::dispatcher::Dispatcher;
 use kagero_actors::leader::informer::{CacheReader, Informer};
 use kagero_actors::leader::machines::MachineKeeper;
 use kagero_actors::leader::outside_metrics::{MetricsClient, MetricsReader};
+use kagero_actors::leader::relay::Relay;
 use kagero_actors::leader::scheduler::Scheduler;
 use kagero_actors::mailbox::Mailbox;
 use kagero_actors::raft::peer::LeaderListener;
@@ -96,9 +97,10 @@ impl Control {
         let state = cluster_view.clone();
         let newest_view = move || Some(state.borrow().as_ref()?.view.clone());
         let (metrics_reader, outside_metrics) = MetricsReader::new(metrics_client, newest_view);
-        // Controllers write through the dispatcher, because it knows whether a node may still be running a pod that must
+        // Controllers delete pods through the dispatcher, because it knows whether a node may still be running a pod that must
         // never run on two machines at once.
-        let submit = self.dispatcher.clone().recipient();
+        let relay = Relay::to_dispatcher(&self.dispatcher, self.store.clone().recipient()).start();
+        let submit = relay.clone().recipient();
         let bootstrap = Bootstrap {
             service_ranges: self.service_ranges,
             root_ca: root_ca(signer),
@@ -113,13 +115,13 @@ impl Control {
         .with_admission(admission.with_submit(submit), cluster_view);
         // The dispatcher is first, so that its mailbox has each pod before a controller can try to delete that pod.
         let readers = vec![
-            CacheReader::of(&self.dispatcher),
+            CacheReader::of(&relay),
             CacheReader::of(&controllers.start()),
             CacheReader::of(&Scheduler::new(self.store.recipient(), clock, entropy).start()),
-            CacheReader::of(&self.machines),
+            CacheReader::of(&Relay::to_machine_keeper(&self.machines).start()),
             CacheReader::of(&metrics_reader.start()),
         ];
-        let informer = Informer::new(readers, env.workers.clone())
+        let informer = Informer::of(readers)
             .with_shortage(wiring.memory(env))
             .with_lag(wiring.cache_lag);
         let store = store

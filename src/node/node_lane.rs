@@ -80,7 +80,7 @@ fn start_agent(
     let leader_session = LeaderSession::create(|ctx| {
         let reports = ctx.address().recipient();
         let node_agent = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
-        let node_agent = node_agent.with_leases(leases).with_workers(&env.workers);
+        let node_agent = node_agent.with_leases(leases);
         let node_agent = node_agent.with_machine(env.machine.clone());
         let node_agent = node_agent.with_reporter(reporter);
         let node_agent = node_agent.with_cloud(env.cloud.clone());

@@ -25,6 +25,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::dial::{Connection, DialError, dial_any_role};
 use super::wire::{Answer, Call, FromDialler, FromListener};
+use crate::periodic::every;
 
 /// The maximum number of calls waiting for one node. Further calls fail at once, because the node is overloaded.
 const CALLS_WAITING_MAX: usize = 4_096;
@@ -33,6 +34,9 @@ const CALLS_WAITING_MAX: usize = 4_096;
 const CLEANUP_CALLS_MIN: usize = 64;
 /// While the cluster's secret is being rotated, no call is sent on a connection that is older than this.
 pub const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
+/// A connection is closed after one or two such periods without a call. Each costs heartbeats, and a member may have
+/// thousands of callers.
+const IDLE_PERIOD: Duration = Duration::from_secs(8);
 
 /// The `reason` of the refusal by a node of an incompatible version.
 const INCOMPATIBLE_REASON: &str = "IncompatibleVersion";
@@ -121,6 +125,8 @@ struct Channel {
     secrets: SecretFingerprints,
     /// When `secrets` was last compared with this node's current secrets.
     compared_at: Instant,
+    /// Whether a call was made in the current [`IDLE_PERIOD`].
+    is_used: bool,
 }
 
 /// The fingerprints of a node's cluster secrets. A member has one secret, or two during a rotation. A worker (a node
@@ -140,6 +146,7 @@ impl Channel {
         Self {
             secrets,
             compared_at: Instant::now(),
+            is_used: true,
             outbox: None,
             peer_role: PeerRole::Unauthenticated,
             queued: Vec::new(),
@@ -326,6 +333,20 @@ impl RpcClient {
 
 impl Actor for RpcClient {
     type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        every(ctx, IDLE_PERIOD, |client, ctx| {
+            client.channels.retain(|_, channel| {
+                std::mem::take(&mut channel.is_used)
+                    || channel.outbox.is_none()
+                    || channel.has_waiting_caller()
+            });
+            // The timer alone must not keep this actor alive.
+            if !ctx.connected() && client.channels.is_empty() {
+                ctx.stop();
+            }
+        });
+    }
 }
 
 impl Handler<RpcRequest> for RpcClient {
@@ -351,6 +372,7 @@ impl Handler<RpcRequest> for RpcClient {
         let channel = self.channels.entry(address.clone());
         let channel =
             channel.or_insert_with(|| Channel::new(attempt, secret_fingerprints(&*self.network)));
+        channel.is_used = true;
         channel.remove_abandoned_calls();
         if channel.in_flight.len() + channel.queued.len() >= CALLS_WAITING_MAX {
             let reason = format!("{CALLS_WAITING_MAX} calls wait for {address} already");
