@@ -1,11 +1,13 @@
-//! The actix-web application: routes and middleware.
+//! The actix-web application: its one middleware, and the routes beside those of resources.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use actix_router::Quoter;
-use actix_web::body::{BoxBody, MessageBody};
-use actix_web::dev::{ServiceFactory, ServiceRequest, ServiceResponse};
-use actix_web::middleware::{Next, NormalizePath, TrailingSlash, from_fn};
+use actix_web::body::BoxBody;
+use actix_web::dev::{Extensions, ServiceFactory, ServiceRequest, ServiceResponse};
+use actix_web::http::{Method, Uri};
+use actix_web::middleware::{Next, from_fn};
 use actix_web::{
     App, Error, FromRequest, Handler, HttpMessage, HttpRequest, HttpResponse, Responder, web,
 };
@@ -17,11 +19,11 @@ use super::state::State;
 use crate::auth::identity::Identity;
 use crate::auth::{access_control, audit, tokens};
 use crate::catalog::{discovery, openapi};
-use crate::limits::flow;
+use crate::limits::gate;
 use crate::objects::{paths, resources};
 use crate::operations::metrics::RequestLabels;
 use crate::operations::{backups, eviction, health, history, node_reports, recovery};
-use crate::request::route::OriginalUri;
+use crate::request::route::{self, OriginalUri};
 use crate::response::answer;
 
 /// Creates the application. `state` connects the handlers to the node's actors.
@@ -36,7 +38,7 @@ pub fn app(
         InitError = (),
     >,
 > {
-    app_with_context(web::Data::new(Context::new(state)))
+    app_with_context(web::Data::new(Context::new(state, None)))
 }
 
 /// Like [`app`], but takes an existing context, which the caller may also use.
@@ -52,36 +54,67 @@ pub(crate) fn app_with_context(
     >,
 > {
     App::new()
-        .app_data(context)
         .configure(routes)
-        .default_service(web::to(not_found))
-        .wrap(from_fn(access_control::admit))
-        .wrap(from_fn(record_request))
-        .wrap(from_fn(decode_path))
-        .wrap(NormalizePath::new(TrailingSlash::Trim))
-        .wrap(from_fn(save_original_uri))
+        .default_service(web::to(other_path))
+        .wrap(from_fn(move |request, next| {
+            handle(context.clone(), request, next)
+        }))
 }
 
-/// Stores the URI in the request before `NormalizePath` changes the URI.
-async fn save_original_uri<B: MessageBody>(
-    request: ServiceRequest,
-    next: Next<B>,
-) -> Result<ServiceResponse<B>, Error> {
-    let original_uri = OriginalUri(request.uri().clone());
-    request.extensions_mut().insert(original_uri);
-    next.call(request).await
-}
-
-/// Decodes the `%` escapes of the path that the handlers see. By default the router does not decode `%2B`, but the name
-/// of a role may contain `+`. No name may contain `/` or `%`, so their escapes are kept.
-async fn decode_path<B: MessageBody>(
+/// Answers a request, and records it in the metrics, the log and the audit log.
+async fn handle(
+    server: web::Data<Context>,
     mut request: ServiceRequest,
-    next: Next<B>,
-) -> Result<ServiceResponse<B>, Error> {
+    next: Next<BoxBody>,
+) -> Result<ServiceResponse, Error> {
+    let started = server.now();
+    normalize_path(&mut request);
+    let mut response = match access_control::admit(&server, &request).await {
+        Ok(context) if route::is_below_api(request.match_info().as_str()) => {
+            let (request, payload) = request.into_parts();
+            let response = resources::handle(&request, payload, context).await;
+            ServiceResponse::new(request, response)
+        }
+        Ok(context) => {
+            let mut data = Extensions::new();
+            data.insert(context);
+            request.add_data_container(Rc::new(data));
+            next.call(request).await?
+        }
+        Err(status) => request.into_response(answer::failure(&status)),
+    };
+    access_control::close_if_stranger(&server, &mut response);
+    let elapsed = server.now().saturating_sub(started);
+    let labels = RequestLabels::of(response.request());
+    let code = response.status().as_u16();
+    server.metrics.record(labels, code, elapsed);
+    log(response.request(), code, elapsed);
+    gate::add_headers(&mut response);
+    audit::record(&server, &mut response, labels, elapsed);
+    Ok(response)
+}
+
+/// Removes repeated and trailing slashes, and decodes the `%` escapes of the path that the handlers see.
+fn normalize_path(request: &mut ServiceRequest) {
+    let path = request.uri().path();
+    if path.contains("//") || path.ends_with('/') {
+        let segments: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
+        let query = request.uri().query().map(|query| format!("?{query}"));
+        let uri = Uri::try_from(format!(
+            "/{}{}",
+            segments.join("/"),
+            query.unwrap_or_default()
+        ));
+        let uri = uri.expect("a URI stays valid without some of its slashes");
+        let original = std::mem::replace(&mut request.head_mut().uri, uri);
+        request.extensions_mut().insert(OriginalUri(original));
+    } else if !path.contains('%') {
+        return;
+    }
+    // By default `%2B` is not decoded, but the name of a role may contain `+`. No name may contain `/` or `%`.
     let (uri, quoter) = (request.uri().clone(), Quoter::new(b"", b"/%"));
     let path = request.match_info_mut().get_mut();
     path.update_with_quoter(&uri, &quoter);
-    next.call(request).await
 }
 
 fn routes(config: &mut web::ServiceConfig) {
@@ -94,10 +127,6 @@ fn routes(config: &mut web::ServiceConfig) {
         .service(route_get("/healthz", health::live).route(web::head().to(health::live)))
         .service(route_get("/livez", health::live).route(web::head().to(health::live)))
         .service(route_get("/readyz", health::ready).route(web::head().to(health::ready)))
-        .service(route_get(
-            "/{probe:healthz|livez|readyz}/{check}",
-            paths::single_check,
-        ))
         .service(route_get("/", paths::index))
         .service(route_get("/kagero/v1/status", health::cluster_status))
         .service(route_get("/kagero/v1/history", history::show))
@@ -125,11 +154,8 @@ fn routes(config: &mut web::ServiceConfig) {
         .service(route_get("/openid/v1/jwks", tokens::keys))
         .service(route_get("/openapi/v2", openapi::v2))
         .service(route_get("/openapi/v3", openapi::index))
-        .service(route_get("/openapi/v3/{path:.*}", openapi::document))
         .service(route_get("/api", discovery::core))
-        .service(route_get("/apis", discovery::groups))
-        .route("/api/{path:.*}", web::to(resources::handle))
-        .route("/apis/{path:.*}", web::to(resources::handle));
+        .service(route_get("/apis", discovery::groups));
 }
 
 /// Routes GET requests for `path` to `handler`. Other methods get 405, unless the caller adds routes for them.
@@ -148,27 +174,21 @@ async fn method_not_allowed() -> HttpResponse {
     answer::failure(&Status::method_not_allowed())
 }
 
-async fn not_found(request: HttpRequest) -> HttpResponse {
-    answer::failure(&Status::unknown_path(request.path()))
-}
-
-/// Records each request in the metrics, the log and the audit log. Also adds the flow control headers to the response.
-async fn record_request<B: MessageBody>(
-    context: web::Data<Context>,
-    request: ServiceRequest,
-    next: Next<B>,
-) -> Result<ServiceResponse<B>, Error> {
-    let started = context.now();
-    let mut response = next.call(request).await?;
-    let elapsed = context.now().saturating_sub(started);
-    let request = response.request();
-    let labels = RequestLabels::of(request);
-    let code = response.status().as_u16();
-    context.metrics.record(labels, code, elapsed);
-    log(request, code, elapsed);
-    flow::add_headers(&mut response);
-    audit::record(&context, &mut response, labels, elapsed);
-    Ok(response)
+/// Answers the paths that have a variable part, for which the router would need regular expressions.
+async fn other_path(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
+    let segments: Vec<_> = request.match_info().as_str().splitn(4, '/').collect();
+    match segments[..] {
+        ["", "healthz" | "livez" | "readyz", _] | ["", "openapi", "v3", _]
+            if request.method() != Method::GET =>
+        {
+            answer::failure(&Status::method_not_allowed())
+        }
+        ["", "healthz" | "livez" | "readyz", check] => {
+            paths::single_check(&request, check, &context)
+        }
+        ["", "openapi", "v3", path] => openapi::document(request.clone(), path, context).await,
+        _ => answer::failure(&Status::unknown_path(request.path())),
+    }
 }
 
 /// Logs the user and the action of a request, but never the request or response body.

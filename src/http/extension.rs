@@ -31,8 +31,8 @@ use self::request_info::RequestInfo;
 use super::context::Context;
 use crate::auth::access_control::{self, WhileAllowed};
 use crate::auth::identity::Identity;
-use crate::limits::budget::CompleteBody;
 use crate::operations::metrics::RequestLabels;
+use crate::request::body::CompleteBody;
 use crate::request::query::Query;
 use crate::streams::proxy;
 use crate::transport::connection::SharedWriteTimeout;
@@ -77,7 +77,7 @@ pub(crate) async fn forward(
         resource: "extensions",
     };
     request.extensions_mut().insert(labels);
-    let call_guard = context.extension_calls.begin(&extension.name)?;
+    let call_guard = context.budget.reserve_stream()?;
     let target = proxy::SplitUri::unprefixed(uri);
     let mut outgoing =
         proxy::upstream_request(request.headers(), request.method(), &target, body.bytes())?;
@@ -168,9 +168,8 @@ async fn send(
     let certificate = state
         .signer
         .front_proxy_certificate(context.wall_time().into(), &state.entropy)?;
-    let webhooks = state.admission.webhooks();
-    let stream = connect(webhooks, extension, certificate.as_deref()).await?;
-    proxy::send(&context.turns, stream, request).await
+    let stream = connect(&context.webhooks(), extension, certificate.as_deref()).await?;
+    proxy::send(stream, request).await
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! [`serve`] runs the application over the streams that a [`Listener`] accepts, so the same application works over TCP
 //! and in the simulator. The crate `hyper` reads and writes HTTP, and handles the requests of a connection one after
 //! the other. Handlers decode a request, call an actor, and encode the response; the crate `kagero_resource` decides
-//! what a write changes. The module `identity` authenticates requests, `access_control` authorizes them, and `flow`
+//! what a write changes. The module `identity` authenticates requests, `access_control` authorizes them, and `gate`
 //! prioritizes them. Protobuf responses and HTTP/2 are not supported.
 
 mod app;

@@ -23,8 +23,6 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use kagero_actors::registry::{BlobStream, MANIFEST_BYTES_MAX, Registry, invalid, not_found};
 use kagero_env::local_client::LocalClient;
 use kagero_env::network::Listener;
-use kagero_env::turns::Turns;
-use kagero_env::yielding_stream::yielding_stream;
 use kagero_images::{Digest, Reference, Version};
 use kagero_resource::Status;
 use kagero_resource::limits::shorten_message;
@@ -61,7 +59,6 @@ pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Regist
         [CONNECTIONS_MAX, CONNECTIONS_MAX, UNTRUSTED_CONNECTIONS_MAX]
             .map(Semaphore::new)
             .map(Arc::new);
-    let turns = Turns::new(registry.clock.clone());
     loop {
         let (Ok((stream, peer)), Ok(local_address)) =
             (listener.accept().await, listener.local_addr())
@@ -85,15 +82,14 @@ pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Regist
         };
         let registry = Rc::clone(&registry);
         let service = service_fn(move |request| respond(Rc::clone(&registry), client, request));
-        let turn = turns.enter();
         kagero_env::task::spawn(async move {
             let _permit = permit;
             let mut server = http1::Builder::new();
             // Setting a timer makes hyper close a connection that sends no request for 30 s.
             server.timer(TokioTimer::new()).keep_alive(!is_untrusted);
             server.max_buf_size(BUFFER_BYTES_MAX);
-            let stream = TokioIo::new(yielding_stream(stream));
-            if let Err(error) = turn.take(server.serve_connection(stream, service)).await {
+            let stream = TokioIo::new(stream);
+            if let Err(error) = server.serve_connection(stream, service).await {
                 tracing::debug!(%error, "a connection to the registry broke");
             }
         });

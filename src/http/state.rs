@@ -12,7 +12,7 @@ use kagero_actors::protocol::streams::OpenStream;
 use kagero_env::audit::AuditLog;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
-use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::memory::Memory;
 use kagero_env::signer::Signer;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_store::View;
@@ -65,8 +65,8 @@ pub struct State {
     pub audit: Option<AuditLog>,
     /// The maximum number of open connections.
     pub connections_max: usize,
-    /// Lowers the limits on connections, requests and responses while this node has little memory left.
-    pub memory_shortage: MemoryShortage,
+    /// The accountant, which limits the memory of connections, requests and responses.
+    pub memory_shortage: Memory,
     /// The `host:port` that `/api` advertises to clients.
     pub server_address: String,
 }

@@ -228,6 +228,20 @@ impl Claims {
         metadata: &BoundMetadataCache,
         wall_time: Timestamp,
     ) -> Result<User, String> {
+        self.check(view, metadata, wall_time)?;
+        Ok(self.subject())
+    }
+
+    /// Checks that the token is still valid.
+    ///
+    /// # Errors
+    /// Returns the reason why it is not.
+    pub fn check(
+        &self,
+        view: &View,
+        metadata: &BoundMetadataCache,
+        wall_time: Timestamp,
+    ) -> Result<(), String> {
         let now = wall_time.as_second();
         if self.iss != ISSUER {
             return Err("this token has another issuer".to_owned());
@@ -240,7 +254,11 @@ impl Claims {
         if now < self.nbf.saturating_sub(LEEWAY_SECONDS) {
             return Err("this token begins in the future: compare the clocks".to_owned());
         }
-        self.check_bound_objects(view, metadata, wall_time)?;
+        self.check_bound_objects(view, metadata, wall_time)
+    }
+
+    /// The user that the token names, whether or not the token is valid.
+    pub fn subject(&self) -> User {
         let BoundObjects {
             namespace,
             node,
@@ -262,7 +280,7 @@ impl Claims {
         if let Some(node) = node {
             add_extra("node-name", node.name.clone());
         }
-        Ok(user)
+        user
     }
 
     /// Checks that the token's bound objects (account, pod, Secret) still exist.
@@ -292,7 +310,7 @@ impl Claims {
             |deleted_at: Timestamp| now.as_second() > deleted_at.as_second() + LEEWAY_SECONDS;
         for (plural, kind, reference) in references {
             let Some(reference) = reference else { continue };
-            let key = format!("{plural}/{}/{}", bound.namespace, reference.name);
+            let key = [plural, &bound.namespace, &reference.name].join("/");
             let object = metadata
                 .get(view, &key)
                 .filter(|object| object.uid == reference.uid);

@@ -1,9 +1,8 @@
 //! [`BoundMetadataCache`]: reads and caches the UID and the deletion time of the objects that ServiceAccount tokens are
 //! bound to: ServiceAccounts, pods and Secrets.
 //!
-//! These two fields are checked for each request with a token, and every few seconds for each open watch. A client may
-//! make its ServiceAccount very large. To avoid parsing a large object again and again, the two fields are cached until
-//! the object changes.
+//! These two fields are checked for each request with a token, and every few seconds for each open watch. So they
+//! are cached until the object changes.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,9 +11,6 @@ use jiff::Timestamp;
 use kagero_store::{Revision, View};
 use serde::Deserialize;
 
-/// The minimum size of an object whose fields are cached. A smaller object is parsed each time, which takes only tens
-/// of microseconds.
-const CACHED_BYTES_MIN: usize = 8 << 10;
 /// The maximum number of objects whose fields are cached. A full cache takes about 2 MB.
 const CACHE_ENTRIES_MAX: usize = 8_192;
 
@@ -31,7 +27,7 @@ struct Object {
     metadata: Metadata,
 }
 
-/// Maps the store key of a large object to the object's revision and [`Metadata`].
+/// Maps the store key of an object to the object's revision and [`Metadata`].
 #[derive(Debug, Default)]
 pub struct BoundMetadataCache(RefCell<BTreeMap<String, (Revision, Metadata)>>);
 
@@ -46,12 +42,10 @@ impl BoundMetadataCache {
             return Some(metadata.clone());
         }
         let Object { metadata } = serde_json::from_slice(&record.value).ok()?;
-        if record.value.len() >= CACHED_BYTES_MIN {
-            if entries.len() >= CACHE_ENTRIES_MAX {
-                entries.clear();
-            }
-            entries.insert(key.to_owned(), (record.mod_revision, metadata.clone()));
+        if entries.len() >= CACHE_ENTRIES_MAX {
+            entries.clear();
         }
+        entries.insert(key.to_owned(), (record.mod_revision, metadata.clone()));
         Some(metadata)
     }
 }
@@ -64,10 +58,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_object_is_parsed_again_only_after_a_change() {
+    fn an_object_is_parsed_again_only_after_a_change() {
         let (mut world, cache) = (World::new(), BoundMetadataCache::default());
-        let annotations = json!({"padding": "x".repeat(CACHED_BYTES_MIN)});
-        let meta = json!({"name": "ci", "namespace": "default", "annotations": annotations});
+        let meta = json!({"name": "ci", "namespace": "default"});
         let uid = world.create("serviceaccounts", json!({ "metadata": meta }));
         let key = "serviceaccounts/default/ci";
         assert_eq!(cache.get(&world.view(), key).unwrap().uid, uid);

@@ -77,15 +77,19 @@ pub const FRONT_PROXY_USER: &str = "system:kagero:front-proxy";
 /// How many queues the users that one client impersonates share. With a queue each, that client could get nearly all turns.
 const QUEUES_PER_IMPERSONATOR: usize = 4;
 
+/// The flow of a user's requests. Time and memory are shared fairly among flows.
+pub fn flow_name(user: &str, impersonator: Option<&str>) -> String {
+    let Some(impersonator) = impersonator else {
+        return user.to_owned();
+    };
+    let queue = user.bytes().map(usize::from).sum::<usize>() % QUEUES_PER_IMPERSONATOR;
+    format!("{impersonator} as {queue}")
+}
+
 impl Request {
-    /// The name under which the request waits wherever users take turns.
+    /// The name of the request's flow: see [`flow_name`].
     pub fn queue_name(&self) -> String {
-        let tier = self.options.connection_tier;
-        let Some(impersonator) = &self.options.impersonator else {
-            return tier.queue_name(&self.user);
-        };
-        let queue = self.user.bytes().map(usize::from).sum::<usize>() % QUEUES_PER_IMPERSONATOR;
-        tier.queue_name(format_args!("{impersonator} as {queue}"))
+        flow_name(&self.user, self.options.impersonator.as_deref())
     }
 
     /// Whether one of Kagero's own components sent the request: the dispatcher, the scheduler or a controller.
@@ -170,32 +174,29 @@ pub struct Options {
     /// The user who really sent the request, if it impersonates another user (`kubectl --as`).
     #[serde(skip)]
     pub impersonator: Option<String>,
-    /// The tier of the connection on which the request arrived.
+    /// Whether the API has found that the user may create the object. If not, an update or apply that creates it checks that.
+    #[serde(skip)]
+    pub may_create: bool,
+    /// Has no effect.
     #[serde(skip)]
     pub connection_tier: ConnectionTier,
 }
 
-/// Roughly how many connections a client's address already had when it opened one more.
-///
-/// Many programs may share one address and one user, for example behind a load balancer. Each tier has its own queues.
-/// So if one program opens thousands of connections, only a few of them share a queue with the connections that were
-/// open before.
+/// Has no effect: all connections of a user are one flow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ConnectionTier(usize);
+pub struct ConnectionTier(());
 
 impl ConnectionTier {
-    /// How many open connections an address has when a new tier begins. A few ordinary programs need fewer than 16, and
-    /// a controller with many watches fewer than 256. There are few tiers, because each gets its own turns.
-    const OPEN_CONNECTIONS_MIN: [usize; 2] = [16, 256];
-
-    /// The tier of a new connection whose address has this many other open connections.
-    pub fn after(other_connections: usize) -> Self {
-        Self(Self::OPEN_CONNECTIONS_MIN.partition_point(|min| *min <= other_connections))
+    /// The only tier.
+    #[deprecated = "connections have no tiers"]
+    pub fn after(_other_connections: usize) -> Self {
+        Self(())
     }
 
-    /// The name of this tier's queue for an owner, such as an address or a user.
+    /// The owner's name.
+    #[deprecated = "use `flow_name`"]
     pub fn queue_name(self, owner: impl Display) -> String {
-        format!("{} {owner}", self.0)
+        owner.to_string()
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
+use std::time::Duration;
 
 use actix::Addr;
 use actix_web::http::Method;
@@ -358,4 +359,50 @@ async fn serviceaccount_lifecycle() {
         event_types.collect::<Vec<_>>(),
         ["ADDED", "MODIFIED", "DELETED"]
     );
+}
+
+/// A clock whose wall time follows tokio's, which a test can advance.
+struct MovableClock(SystemClock);
+
+impl Clock for MovableClock {
+    fn now(&self) -> Duration {
+        self.0.now()
+    }
+
+    fn wall_time(&self) -> jiff::Timestamp {
+        self.0.wall_time() + self.now()
+    }
+
+    fn since_boot(&self) -> Duration {
+        self.now()
+    }
+}
+
+#[actix_web::test]
+async fn a_token_that_was_accepted_still_expires_and_can_be_revoked() {
+    let (backend, admin_api, _, token) = apis_with_ci_token().await;
+    let clock = Rc::new(MovableClock(SystemClock::new()));
+    let api = init_service(kagero::http::app(State {
+        clock,
+        ..secured_state(&backend)
+    }))
+    .await;
+    let list = async || send_with_token(&api, &token, TestRequest::get().uri(ACCOUNTS)).await;
+    list().await.assert_fails(403, "Forbidden");
+
+    let namespace = json!({"metadata": {"name": "kube-system"}});
+    post(&admin_api, "/api/v1/namespaces", &namespace).await;
+    let revoked = json!({"metadata": {"name": "kagero-revoked"}, "data": {"users": "system:serviceaccount:default:ci"}});
+    let created = post(
+        &admin_api,
+        "/api/v1/namespaces/kube-system/configmaps",
+        &revoked,
+    )
+    .await;
+    assert_eq!(created.code, 201);
+    assert!(list().await.text().contains("was revoked"));
+
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(2 * 3_600)).await;
+    assert!(list().await.text().contains("this token ended at"));
 }

@@ -158,24 +158,38 @@ async fn a_request_waits_in_its_queue_for_a_seat_but_not_for_ever() {
 }
 
 #[actix::test]
-async fn queues_limit_the_total_size_of_waiting_bodies() {
+async fn the_waiting_bodies_of_one_user_leave_memory_to_another() {
     let queuing = json!({"queues": 1, "handSize": 1, "queueLengthLimit": 50});
     let api = api_with_one_seat(json!({"type": "Queue", "queuing": queuing})).await;
     tokio::time::pause();
-    let large_request =
-        || as_ann(TestRequest::post(), CONFIG_MAPS).set_payload(vec![b' '; 1 << 20]);
-    let mut blocked_requests = vec![until_blocked(send(&api, list_as_ann(PAST_REVISION))).await];
-    // The bodies of queued requests may have 16 MiB in total.
-    for _ in 0..16 {
-        blocked_requests.push(until_blocked(send(&api, large_request())).await);
+    let large = || TestRequest::get().set_payload(vec![b' '; 3 << 20]);
+    let mut blocked = vec![until_blocked(send(&api, list_as_ann(PAST_REVISION))).await];
+    // One user's bodies may have 96 MiB.
+    for _ in 0..32 {
+        blocked.push(until_blocked(send(&api, as_ann(large(), CONFIG_MAPS))).await);
     }
-    assert!(
-        send(&api, large_request())
-            .await
-            .text()
-            .contains("queue-full")
-    );
-    blocked_requests.push(until_blocked(send(&api, list_as_ann(""))).await);
+    let refused = send(&api, as_ann(large(), CONFIG_MAPS)).await;
+    assert!(refused.text().contains("too many unfinished requests"));
+    blocked.push(until_blocked(send(&api, list_as_ann(""))).await);
+    assert_eq!(send(&api, large().uri(CONFIG_MAPS)).await.code, 200);
+}
+
+#[actix::test]
+async fn an_administrator_queues_behind_own_requests_and_delays_no_other_user() {
+    let api = api_with_one_seat(json!({"type": "Reject"})).await;
+    tokio::time::pause();
+    let (stuck, mut seated) = (format!("{CONFIG_MAPS}{PAST_REVISION}"), Vec::new());
+    for _ in 0..100 {
+        seated.push(until_blocked(get(&api, &stuck)).await);
+    }
+    get(&api, CONFIG_MAPS)
+        .await
+        .assert_fails(429, "TooManyRequests");
+    let queued = until_blocked(get(&api, CONFIG_MAPS)).await;
+    assert_eq!(send(&api, list_as_ann("")).await.code, 200);
+    assert_eq!(get(&api, "/api").await.code, 200);
+    drop(seated.pop());
+    assert_eq!(queued.await.code, 200);
 }
 
 #[actix::test]

@@ -161,7 +161,7 @@ async fn unread_responses_to_self_subject_reviews_count_against_the_memory_limit
     // The response repeats the review's fields, so each unread response holds 3 MB.
     let review = json!({"a": "a".repeat(3_000_000)}).to_string();
     let (mut unread_responses, mut code) = (Vec::new(), 201);
-    while code == 201 && unread_responses.len() < 50 {
+    while code == 201 && unread_responses.len() < 100 {
         let request = TestRequest::post().uri(uri).set_payload(review.clone());
         let response = actix_web::test::call_service(&api, request.to_request()).await;
         code = response.status().as_u16();

@@ -5,9 +5,6 @@
 //! answered, so no lock is held and no queue is blocked while a webhook is slow. If the object changes in the meantime,
 //! the webhooks are called again with the new object.
 
-mod reserved;
-
-use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,13 +14,11 @@ use actix::Recipient;
 use futures::stream::{self, StreamExt};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
-use kagero_env::memory_shortage::MemoryShortage;
-use kagero_env::reservation::{Limit, Reservation};
+use kagero_env::memory::{Class, Memory, Reservation};
 use kagero_resource::external_calls::{Answers, Question};
 use kagero_resource::schema::json::memory_bytes;
 use kagero_resource::{Reply, Request, Status};
 use rand::RngCore;
-use reserved::Reserved;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -39,19 +34,6 @@ const CONCURRENT_CALLS_MAX: usize = 16;
 const CONNECTION_BYTES: usize = 64 << 10;
 /// The maximum number of attempts to submit a write whose objects change while the webhooks are called.
 const SUBMIT_ATTEMPTS_MAX: usize = 8;
-/// The maximum memory of the questions and answers of all writes on this node, in bytes. This limit is needed because
-/// thousands of writes may wait for webhooks: a waiting write does not count towards the API's concurrency limit.
-const RESERVED_BYTES_MAX: usize = 192 << 20;
-/// One reservation may hold this many bytes even if other writes have used up [`RESERVED_BYTES_MAX`].
-const ALWAYS_ALLOWED_BYTES: usize = 64 << 10;
-
-/// The limit is strict, because one write may collect many large answers.
-const MEMORY_LIMIT: Limit = Limit {
-    max: RESERVED_BYTES_MAX,
-    always_allowed: ALWAYS_ALLOWED_BYTES,
-    is_strict: true,
-    message: "the requests to admission webhooks and their answers take too much memory on this node",
-};
 
 fn question_bytes(question: &Question) -> usize {
     memory_bytes(&question.body) + question.server.ca_bundle.len()
@@ -65,9 +47,14 @@ pub struct Admission {
     webhooks: Webhooks,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
-    /// The memory of all questions and answers.
-    reserved_bytes: Rc<Cell<usize>>,
-    shortage: MemoryShortage,
+}
+
+/// The webhook calls of one write.
+struct Calls {
+    webhooks: Webhooks,
+    answers: Arc<Answers>,
+    /// The memory of `answers`.
+    reservation: Reservation,
 }
 
 impl Admission {
@@ -85,27 +72,24 @@ impl Admission {
             webhooks,
             clock,
             entropy,
-            reserved_bytes: Rc::default(),
-            shortage: MemoryShortage::default(),
         }
     }
 
-    /// Lowers the memory limit for waiting writes while memory is short. Call it before the service is cloned.
+    /// Sets the accountant for the questions and answers. Call it before the service is cloned.
     #[must_use]
-    pub fn with_shortage(self, shortage: MemoryShortage) -> Self {
-        Self { shortage, ..self }
+    pub fn with_shortage(mut self, memory: Memory) -> Self {
+        self.webhooks.memory = memory;
+        self
     }
 
-    fn reserved<T: Send + Sync + 'static>(&self, value: T) -> Reserved<T> {
-        let reservation = Reservation::new(MEMORY_LIMIT, &self.reserved_bytes, &self.shortage);
-        Reserved::new(value, reservation, self.webhooks.workers().clone())
-    }
-
-    fn empty_answers(&self) -> Reserved<Answers> {
-        self.reserved(Answers::new(
-            self.clock.wall_time(),
-            self.entropy.clone().next_u64(),
-        ))
+    fn begin_calls(&self, request: &Request) -> Calls {
+        let webhooks = self.webhooks.for_flow(&request.queue_name());
+        let answers = Answers::new(self.clock.wall_time(), self.entropy.clone().next_u64());
+        Calls {
+            answers: Arc::new(answers),
+            reservation: webhooks.memory.empty_reservation(Class::Webhooks),
+            webhooks,
+        }
     }
 
     /// The client that calls the webhooks.
@@ -129,11 +113,11 @@ impl Admission {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let mut request = Arc::new(request);
         let mut consistency = Consistency::AtLeast(0);
-        let mut answers = self.empty_answers();
+        let mut calls = self.begin_calls(&request);
         for _ in 0..SUBMIT_ATTEMPTS_MAX {
             self.call_webhooks(
                 &mut request,
-                &mut answers,
+                &mut calls,
                 consistency,
                 deadline,
                 &acquire_permit,
@@ -159,10 +143,10 @@ impl Admission {
     pub async fn check_connect(&self, request: Request) -> Result<(), Status> {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let (mut request, consistency) = (Arc::new(request), Consistency::AtLeast(0));
-        let mut answers = self.empty_answers();
+        let mut calls = self.begin_calls(&request);
         self.call_webhooks(
             &mut request,
-            &mut answers,
+            &mut calls,
             consistency,
             deadline,
             &async || Ok(()),
@@ -170,18 +154,18 @@ impl Admission {
         .await
     }
 
-    /// Calls webhooks until the request has all the answers that it needs. The answers are added to `answers`,
+    /// Calls webhooks until the request has all the answers that it needs. The answers are added to `calls`,
     /// which `request.options.webhook_answers` then refers to.
     async fn call_webhooks<T>(
         &self,
         request: &mut Arc<Request>,
-        answers: &mut Reserved<Answers>,
+        calls: &mut Calls,
         consistency: Consistency,
         deadline: Instant,
         acquire_permit: &impl AsyncFn() -> Result<T, Status>,
     ) -> Result<(), Status> {
         loop {
-            Arc::make_mut(request).options.webhook_answers = Some(answers.value.clone());
+            Arc::make_mut(request).options.webhook_answers = Some(calls.answers.clone());
             let planning_result = {
                 let _permit = acquire_permit().await?;
                 self.planner
@@ -194,7 +178,7 @@ impl Admission {
             }
             // Without the request's reference, the answers can be changed in place.
             Arc::make_mut(request).options.webhook_answers = None;
-            let Ok(result) = timeout_at(deadline, self.ask_all(questions, answers)).await else {
+            let Ok(result) = timeout_at(deadline, calls.ask_all(questions)).await else {
                 let seconds = WEBHOOKS_TIMEOUT.as_secs();
                 let reason = format!("the admission webhooks did not answer within {seconds} s");
                 return Err(Status::timeout(reason));
@@ -202,48 +186,29 @@ impl Admission {
             result?;
         }
     }
+}
 
-    /// Sends one or more questions, and adds their answers to `answers`.
-    async fn ask_all(
-        &self,
-        questions: Vec<Question>,
-        answers: &mut Reserved<Answers>,
-    ) -> Result<(), Status> {
+impl Calls {
+    /// Sends one or more questions, and keeps their answers.
+    async fn ask_all(&mut self, questions: Vec<Question>) -> Result<(), Status> {
         let bytes: usize = questions.iter().map(question_bytes).sum();
         // The first call is not counted, so that a small write with one call at a time is always allowed.
         let further_calls = questions.len().min(CONCURRENT_CALLS_MAX) - 1;
-        let mut questions = self.reserved(questions);
-        questions.grow(bytes + further_calls * CONNECTION_BYTES)?;
+        let _reservation = self
+            .webhooks
+            .memory
+            .reserve(Class::Webhooks, bytes + further_calls * CONNECTION_BYTES)?;
         let parse_lock = Mutex::new(());
-        let calls = stream::iter(questions.value.iter()).map(async |question| {
+        let calls = stream::iter(&questions).map(async |question| {
             let answer = self.webhooks.ask(question, &parse_lock).await;
             (question.id, answer)
         });
         let mut calls = pin!(calls.buffer_unordered(CONCURRENT_CALLS_MAX));
         while let Some((question_id, answer)) = calls.next().await {
             let bytes = answer.as_ref().map_or(0, memory_bytes);
-            Arc::make_mut(&mut answers.value).add(question_id, answer);
-            answers.grow(bytes)?;
+            Arc::make_mut(&mut self.answers).add(question_id, answer);
+            self.reservation.grow(bytes)?;
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_small_writes_may_exceed_the_memory_limit() {
-        let (total, shortage) = (Rc::new(Cell::new(0)), MemoryShortage::default());
-        let reserve = || Reservation::new(MEMORY_LIMIT, &total, &shortage);
-        let (mut large, mut small) = (reserve(), reserve());
-        large.grow(RESERVED_BYTES_MAX).unwrap();
-        assert!(large.grow(1).is_err(), "one write alone has the same limit");
-        small.grow(ALWAYS_ALLOWED_BYTES).unwrap();
-        assert_eq!(small.grow(1).unwrap_err().code, 429);
-        assert_eq!(total.get(), RESERVED_BYTES_MAX + ALWAYS_ALLOWED_BYTES);
-        drop((large, small));
-        assert_eq!(total.get(), 0);
     }
 }

@@ -28,7 +28,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::leader_client::LeaderClient;
 use super::leader_client::commit::ProposalIds;
-use super::leader_client::commit_window::{CommitWindow, topic_of};
+use super::leader_client::commit_window::CommitWindow;
 use super::leader_client::plan_memory::PlanMemory;
 use super::leader_client::prefix_locks::PrefixLocks;
 use crate::cancellation::Cancellable;
@@ -470,8 +470,7 @@ impl Handler<Submit> for StoreService {
                 .first()
                 .map(Request::queue_name)
                 .unwrap_or_default();
-            let topic = requests.first().map_or(0, topic_of);
-            let enter = || turns.enter_as(&user).with_topic(topic);
+            let enter = || turns.enter_as(&user);
             let planning_time = enter().take(estimate).await;
             let turn = enter().with_expected_poll_time(planning_time);
             turn.take(Box::pin(client.submit(requests))).await
@@ -485,7 +484,6 @@ impl Handler<GetWebhookCalls> for StoreService {
     fn handle(&mut self, message: GetWebhookCalls, _: &mut Self::Context) -> Self::Result {
         let GetWebhookCalls(request, _) = &message;
         let turn = self.turns.enter_as(&request.queue_name());
-        let turn = turn.with_topic(topic_of(request));
         let client = self.leader_client_for(Some(request.as_ref()));
         Cancellable::new(turn.take(client.find_webhook_calls(message)))
     }

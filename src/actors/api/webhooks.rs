@@ -14,17 +14,17 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, USER_AGENT};
 use hyper_util::rt::TokioIo;
+use kagero_env::memory::{Class, Memory, Reservation};
 use kagero_env::network::{BoxStream, Network};
 use kagero_env::tls::TlsClient;
-use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
-use kagero_env::yielding_stream::yielding_stream;
+use kagero_env::worker_threads::WorkerThreads;
 use kagero_resource::external_calls::{Address, Answer, Question};
 use kagero_resource::schema::document;
 use kagero_resource::urls;
 use kagero_trust::{ChainAndKey, certificate_pem, key_pem};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde_json::Value;
-use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, SemaphorePermit};
 use tokio::time::timeout;
 use url::Url;
 
@@ -38,12 +38,8 @@ use crate::protocol::streams::OpenStream;
 const RESPONSE_BYTES_MAX: usize = 3 << 20;
 /// The longest head of a response (its status line and headers), in bytes. Thousands of calls may hold this much each.
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// The first bytes of each response, up to this number, do not count towards [`RESPONSES_BUDGET_KIB`].
-const UNBUDGETED_BYTES_MAX: usize = 16 << 10;
-/// The memory limit for all responses together, in KiB.
-const RESPONSES_BUDGET_KIB: usize = 32 << 10;
 
-/// The body of a response, and the permits that reserve its memory until they are dropped.
+/// The body of a response, and an empty list.
 pub type ResponseText<'a> = (Bytes, Vec<SemaphorePermit<'a>>);
 
 /// The HTTP client for webhooks. Cheap to clone.
@@ -53,8 +49,7 @@ pub struct Webhooks {
     pod_connector: Recipient<OpenStream>,
     store_reader: Recipient<GetView>,
     workers: WorkerThreads,
-    /// The memory that is still available for large responses. One permit stands for one KiB.
-    budget: Rc<Semaphore>,
+    pub(super) memory: Memory,
     /// Counts the calls, so that the pods of a Service are called in turn.
     call_count: Rc<Cell<usize>>,
 }
@@ -73,13 +68,19 @@ impl Webhooks {
             pod_connector,
             store_reader,
             workers,
-            budget: Rc::new(Semaphore::new(RESPONSES_BUDGET_KIB)),
+            memory: Memory::default(),
             call_count: Rc::default(),
         }
     }
 
-    pub(super) fn workers(&self) -> &WorkerThreads {
-        &self.workers
+    /// The same client, whose computations and memory belong to the flow `name`.
+    #[must_use]
+    pub fn for_flow(&self, name: &str) -> Self {
+        Self {
+            workers: self.workers.for_flow(name),
+            memory: self.memory.for_flow(name),
+            ..self.clone()
+        }
     }
 
     /// Sends `question`, which is the request for one webhook. The call fails after the webhook's timeout.
@@ -88,7 +89,7 @@ impl Webhooks {
     /// before their memory is counted.
     pub async fn ask(&self, question: &Question, parse_lock: &Mutex<()>) -> Answer {
         let body = Bytes::from(question.body.to_string());
-        let (text, _permits) = self.ask_with_text(question, body).await?;
+        let (text, _reservation) = self.call(question, body).await?;
         // An AdmissionReview concerns one object, so the limits for a client's request body apply to its answer. A
         // ConversionReview has higher limits, because its answer may contain many objects.
         let is_admission_review = question.body["kind"] == "AdmissionReview";
@@ -98,11 +99,11 @@ impl Webhooks {
     }
 
     /// Like [`Self::ask`], but sends `body` instead of the question's body, and does not parse the answer.
-    pub async fn ask_with_text(
+    pub async fn call(
         &self,
         question: &Question,
         body: Bytes,
-    ) -> Result<ResponseText<'_>, String> {
+    ) -> Result<(Bytes, Reservation), String> {
         let limit = Duration::from_secs(question.timeout_seconds.into());
         match timeout(limit, self.send_question(question, body)).await {
             Ok(answer) => answer.map_err(|error| error.to_string()),
@@ -113,11 +114,21 @@ impl Webhooks {
         }
     }
 
+    /// Like [`Self::call`].
+    #[deprecated = "use `call`, which keeps the answer's memory reserved"]
+    pub async fn ask_with_text(
+        &self,
+        question: &Question,
+        body: Bytes,
+    ) -> Result<ResponseText<'_>, String> {
+        Ok((self.call(question, body).await?.0, Vec::new()))
+    }
+
     async fn send_question(
         &self,
         question: &Question,
         body: Bytes,
-    ) -> io::Result<ResponseText<'_>> {
+    ) -> io::Result<(Bytes, Reservation)> {
         let url = urls::parse(&question.server.url()).map_err(io::Error::other)?;
         let host = url.host_str().unwrap_or_default();
         let host = host.trim_matches(['[', ']']).to_owned();
@@ -146,7 +157,7 @@ impl Webhooks {
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
     ) -> io::Result<Value> {
-        let (text, _permits) = self.request(stream, request).await?;
+        let (text, _reservation) = self.request(stream, request).await?;
         let is_one_object = false;
         self.parse(text, is_one_object).await
     }
@@ -174,7 +185,7 @@ impl Webhooks {
         &self,
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
-    ) -> io::Result<ResponseText<'_>> {
+    ) -> io::Result<(Bytes, Reservation)> {
         let mut builder = hyper::client::conn::http1::Builder::new();
         let builder = builder.max_buf_size(HEAD_BYTES_MAX);
         let handshake_result = builder.handshake(TokioIo::new(stream)).await;
@@ -214,7 +225,7 @@ impl Webhooks {
         let [namespace, name, port] = [namespace, name, port].map(str::to_owned);
         let find_endpoint = move || service_endpoint(&view, &namespace, &name, &port, call_number);
         // The search may decode a large Service, a large pod, and all EndpointSlices of the namespace.
-        let backend = self.workers.run(LONG_BYTES_MIN, find_endpoint).await;
+        let backend = self.workers.compute(find_endpoint).await;
         let backend = backend.map_err(io::Error::other)?;
         self.connect_backend(backend.map_err(io::Error::other)?)
             .await
@@ -288,12 +299,14 @@ impl Webhooks {
                 Box::new(into_stream(opened.map_err(io::Error::other)?))
             }
         };
-        Ok(yielding_stream(stream))
+        Ok(stream)
     }
 
     /// Reads a response. Fails if it is too large, or if all responses together use too much memory.
-    async fn read_body(&self, mut body: Incoming) -> io::Result<ResponseText<'_>> {
-        let (mut buffer, mut permits) = (BytesMut::new(), Vec::new());
+    async fn read_body(&self, mut body: Incoming) -> io::Result<(Bytes, Reservation)> {
+        let mut buffer = BytesMut::new();
+        // `Class::Webhooks` has the questions. If they left no room here, a webhook that may fail would be skipped.
+        let mut reservation = self.memory.empty_reservation(Class::WebhookTexts);
         while let Some(frame) = body.frame().await {
             let Ok(chunk) = frame.map_err(io::Error::other)?.into_data() else {
                 continue;
@@ -302,19 +315,9 @@ impl Webhooks {
                 let reason = format!("the answer has more than {RESPONSE_BYTES_MAX} bytes");
                 return Err(io::Error::other(reason));
             }
+            reservation.grow(chunk.len()).map_err(io::Error::other)?;
             buffer.extend_from_slice(&chunk);
-            let needed_kib = buffer
-                .len()
-                .saturating_sub(UNBUDGETED_BYTES_MAX)
-                .div_ceil(1 << 10);
-            let held_kib: usize = permits.iter().map(SemaphorePermit::num_permits).sum();
-            if needed_kib > held_kib {
-                let permit = self.budget.try_acquire_many((needed_kib - held_kib) as u32);
-                permits.push(permit.map_err(|_| {
-                    io::Error::other("this node has no memory left for large responses")
-                })?);
-            }
         }
-        Ok((buffer.freeze(), permits))
+        Ok((buffer.freeze(), reservation))
     }
 }

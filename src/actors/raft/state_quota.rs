@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::ResourceQuota;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::memory::Memory;
 use kagero_env::worker_threads::LONG_BYTES_MIN;
 use kagero_raft::{Configuration, PeerId};
 use kagero_resource::cache::Cached;
@@ -149,7 +149,7 @@ pub(super) struct StateQuota {
 
 impl StateQuota {
     /// Sets the source of this process's memory usage and memory limit.
-    pub(super) fn with_shortage(self, shortage: MemoryShortage) -> Self {
+    pub(super) fn with_shortage(self, shortage: Memory) -> Self {
         let memory = MemoryMonitor::new(shortage);
         Self { memory, ..self }
     }

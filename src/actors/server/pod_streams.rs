@@ -1,4 +1,4 @@
-//! [`PodStreams`] limits the time and memory that a node spends on the logs and streams (`exec`, `attach`,
+//! [`PodStreams`] limits the memory that a node spends on the logs and streams (`exec`, `attach`,
 //! `port-forward`, proxy) of its own pods.
 //!
 //! The API limits the clients of each node. But the clients of all nodes may use the pods of one node.
@@ -14,8 +14,7 @@ use futures::FutureExt;
 use kagero_env::clock::Clock;
 use kagero_env::exec::{ExecError, ExecOutput};
 use kagero_env::frames::{Inbox, Outbox};
-use kagero_env::memory_shortage::MemoryShortage;
-use kagero_env::turns::Turns;
+use kagero_env::memory::{Class, Memory, STREAM_BYTES};
 use kagero_resource::Status;
 
 use crate::api::logs::serve_log;
@@ -25,9 +24,7 @@ use crate::protocol::streams::{FromPod, OpenStream};
 use crate::protocol::wire::{FromDialler, FromListener};
 use crate::worker::agent::NodeAgent;
 
-/// How many logs and streams a node serves for its pods. Each may buffer about 400 KB: 400 MB in all.
-const STREAMS_MAX: usize = 1_024;
-/// Each pod may have this many streams even above [`STREAMS_MAX`]. So the clients of one pod cannot block the others,
+/// Each pod may have this many streams even above the node's limit. So the clients of one pod cannot block the others,
 /// such as a webhook's pod.
 const STREAMS_PER_POD_MIN: usize = 4;
 const LIMIT_MESSAGE: &str = "too many logs and streams are open on the pod's node";
@@ -35,9 +32,7 @@ const LIMIT_MESSAGE: &str = "too many logs and streams are open on the pod's nod
 /// Serves logs and streams. Cheap to clone.
 #[derive(Clone)]
 pub struct PodStreams {
-    /// Without turns, hundreds of streams would all copy their data in each pass over the ready tasks.
-    turns: Turns,
-    shortage: MemoryShortage,
+    memory: Memory,
     counts: Rc<Counts>,
 }
 
@@ -55,11 +50,10 @@ struct Slot {
 }
 
 impl PodStreams {
-    /// `clock` measures how long the streams use the thread.
-    pub fn new(clock: Rc<dyn Clock>, shortage: MemoryShortage) -> Self {
+    /// `memory` sets the limit.
+    pub fn new(_clock: Rc<dyn Clock>, memory: Memory) -> Self {
         Self {
-            turns: Turns::new(clock),
-            shortage,
+            memory,
             counts: Rc::default(),
         }
     }
@@ -117,20 +111,16 @@ impl PodStreams {
 
 impl Slot {
     fn is_allowed(&self) -> bool {
-        let (counts, shortage) = (&self.streams.counts, &self.streams.shortage);
-        shortage.allows(counts.total.get(), STREAMS_MAX)
+        let (counts, memory) = (&self.streams.counts, &self.streams.memory);
+        memory.fits(Class::PodStreams, counts.total.get() * STREAM_BYTES)
             || counts.by_pod.borrow()[&self.pod_uid] <= STREAMS_PER_POD_MIN
     }
 
-    /// Runs `serving` in turns with the other streams. Returns false if the limit has ended it.
+    /// Runs `serving`. Returns false if the limit has ended it.
     ///
     /// The limit is checked in each poll, because it is lower while memory is short. A client could otherwise open its
     /// streams first and fill their buffers later.
     async fn run(self, mut serving: impl Future<Output = ()> + Unpin) -> bool {
-        if !self.is_allowed() {
-            return false;
-        }
-        let turn = self.streams.turns.enter_as(&self.pod_uid);
         let limited = poll_fn(|cx| {
             if self.is_allowed() {
                 serving.poll_unpin(cx).map(|()| true)
@@ -138,7 +128,7 @@ impl Slot {
                 Poll::Ready(false)
             }
         });
-        turn.take(limited).await
+        limited.await
     }
 }
 
@@ -160,18 +150,18 @@ impl Drop for Slot {
 #[cfg(test)]
 mod tests {
     use std::future::pending;
-    use std::time::Duration;
 
-    use futures::future::join_all;
     use kagero_env::clock::SystemClock;
-    use kagero_env::memory_shortage::LIMIT_DIVISOR;
+    use kagero_env::memory::LIMIT_DIVISOR;
 
     use super::*;
 
+    const STREAMS_MAX: usize = 1_024;
+
     #[tokio::test(start_paused = true)]
     async fn a_shortage_ends_the_streams_above_the_lowered_limit_but_not_those_of_another_pod() {
-        let (shortage, set_short) = MemoryShortage::for_test();
-        let streams = PodStreams::new(Rc::new(SystemClock::new()), shortage);
+        let (memory, set_short) = Memory::for_test();
+        let streams = PodStreams::new(Rc::new(SystemClock::new()), memory);
         let open = |pod_uid: &str| Box::pin(streams.add(pod_uid).run(pending()));
         let mut busy: Vec<_> = (0..STREAMS_MAX).map(|_| open("busy")).collect();
         assert!(busy.iter_mut().all(|one| one.now_or_never().is_none()));
@@ -184,34 +174,5 @@ mod tests {
         assert_eq!(busy.len() + 1, STREAMS_MAX / LIMIT_DIVISOR);
         drop((busy, quiet));
         assert!(streams.counts.by_pod.borrow().is_empty());
-    }
-
-    /// Each reading is 3 ms later than the one before.
-    struct SteppingClock(Cell<Duration>);
-
-    impl Clock for SteppingClock {
-        fn now(&self) -> Duration {
-            self.0.replace(self.0.get() + Duration::from_millis(3))
-        }
-
-        fn wall_time(&self) -> jiff::Timestamp {
-            jiff::Timestamp::UNIX_EPOCH
-        }
-
-        fn since_boot(&self) -> Duration {
-            self.now()
-        }
-    }
-
-    #[actix::test]
-    async fn streams_that_have_used_up_their_time_let_other_tasks_run() {
-        let clock = Rc::new(SteppingClock(Cell::default()));
-        let streams = PodStreams::new(clock, MemoryShortage::default());
-        let finished = Cell::new(0);
-        let copy = || Box::pin(async { finished.set(finished.get() + 1) });
-        let mut all = join_all((0..20).map(|_| streams.add("pod").run(copy())));
-        assert_eq!((&mut all).now_or_never(), None);
-        assert_eq!(finished.get(), 4);
-        assert_eq!(all.await, [true; 20]);
     }
 }

@@ -21,8 +21,10 @@ pub enum Class {
     Decoded,
     /// Planned writes that wait for the leader.
     Plans,
-    /// Requests to webhooks, and their answers.
+    /// Requests to webhooks, and their decoded answers.
     Webhooks,
+    /// The answers of webhooks while they arrive.
+    WebhookTexts,
     /// Responses that their clients have not read yet.
     Responses,
     /// Clients' streams to pods and extension API servers.
@@ -38,11 +40,12 @@ pub enum Class {
 }
 
 impl Class {
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 11] = [
         Self::Bodies,
         Self::Decoded,
         Self::Plans,
         Self::Webhooks,
+        Self::WebhookTexts,
         Self::Responses,
         Self::Streams,
         Self::Connections,
@@ -57,11 +60,12 @@ impl Class {
             (bytes + bytes / HELD_PER_FREE).next_multiple_of(1 << 10)
         }
         match self {
-            Self::Bodies => (4, leaving_one_flow(96 << 20)),
+            Self::Bodies => (3, leaving_one_flow(96 << 20)),
             Self::Decoded => (5, leaving_one_flow(128 << 20)),
             Self::Plans => (3, leaving_one_flow(64 << 20)),
-            Self::Webhooks => (4, leaving_one_flow(224 << 20)),
-            Self::Responses => (6, leaving_one_flow(256 << 20)),
+            Self::Webhooks => (4, leaving_one_flow(192 << 20)),
+            Self::WebhookTexts => (2, leaving_one_flow(32 << 20)),
+            Self::Responses => (5, leaving_one_flow(256 << 20)),
             Self::Streams => (6, leaving_one_flow(1_024 * STREAM_BYTES)),
             Self::Connections => (9, 4_096 * CONNECTION_BYTES),
             Self::PodStreams => (4, 1_024 * STREAM_BYTES),
@@ -74,7 +78,7 @@ impl Class {
     /// connections bounds the sum.
     pub const fn uncounted_bytes(self) -> usize {
         match self {
-            Self::Bodies => 16 << 10,
+            Self::Bodies | Self::WebhookTexts => 16 << 10,
             Self::Plans => 32 << 10,
             Self::Decoded | Self::Webhooks => 64 << 10,
             Self::Responses => 96 << 10,
@@ -101,6 +105,7 @@ impl Class {
             Self::Streams => {
                 "too many clients are connected to pods or API servers through this node: use another node"
             }
+            Self::WebhookTexts => "this node has no memory left for large responses",
             _ => "this node is short of memory: use another node",
         }
     }

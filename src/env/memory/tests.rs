@@ -32,7 +32,7 @@ fn a_machine_of_8_gib_has_the_highest_limits() {
 
 #[test]
 fn each_flow_leaves_room_for_the_next_until_the_class_is_full() {
-    let (memory, class) = (machine_of(512), Class::Responses);
+    let (memory, class) = (machine_of(512), Class::Streams);
     let held = ["a", "b", "c", "d", "e"].map(|name| fill(&memory.for_flow(name), class));
     assert_eq!(held.each_ref().map(Vec::len), [23, 5, 2, 1, 0]);
     assert!(memory.reserve(class, class.uncounted_bytes()).is_ok());

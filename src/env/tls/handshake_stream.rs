@@ -1,7 +1,7 @@
 //! [`HandshakeStream`]: the connection under a TLS server. It limits the records and the bytes of the client's handshake.
 //!
 //! The limits of rustls are too high. A handshake in ten thousand records of one byte, or with 15,000 extensions, takes
-//! milliseconds of the node's thread.
+//! milliseconds of the lane.
 
 use std::io;
 use std::pin::Pin;

@@ -63,3 +63,43 @@ async fn a_panic_reaches_the_caller_and_the_pool_goes_on() {
     }
     assert_eq!(workers.compute(|| 1).await, Ok(1));
 }
+
+#[test]
+fn a_caught_panic_propagates_outside_of_a_real_node() {
+    let catch_test_panic = || catch_panic(|| -> () { panic!("broken") });
+    assert!(catch_unwind(catch_test_panic).is_err());
+    assert!(!IS_CATCHING.get());
+}
+
+/// Repeats itself in a child process, because the setting applies to all tests of a process.
+#[test]
+fn a_caught_panic_becomes_an_error_in_a_real_node() {
+    const IS_CHILD: &str = "KAGERO_TEST_IS_CHILD";
+    if std::env::var_os(IS_CHILD).is_none() {
+        let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+        child.arg("a_caught_panic_becomes_an_error_in_a_real_node");
+        let output = child.env(IS_CHILD, "1").output().unwrap().stdout;
+        let output = String::from_utf8_lossy(&output);
+        assert!(output.contains("1 passed"), "{output}");
+        return;
+    }
+    SURVIVES_PANICS.store(true, Ordering::Relaxed);
+    let broken = || -> () { panic!("broken") };
+    assert_eq!(catch_panic(broken), Err(Panicked));
+    let catching = catch_panic_async(async { broken() });
+    assert_eq!(catching.now_or_never(), Some(Err(Panicked)));
+}
+
+#[tokio::test]
+async fn a_panic_is_caught_in_any_poll_of_a_future() {
+    let panics_later = async {
+        tokio::task::yield_now().await;
+        assert!(IS_CATCHING.get());
+        panic!("broken")
+    };
+    let catching = catch_panic_async::<_>(panics_later);
+    let result: Result<Result<(), _>, _> = AssertUnwindSafe(catching).catch_unwind().await;
+    assert!(result.is_err());
+    assert!(!IS_CATCHING.get());
+    assert_eq!(catch_panic_async(async { 1 }).await, Ok(1));
+}

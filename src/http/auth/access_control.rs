@@ -12,8 +12,7 @@ use std::time::Duration;
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::header::{CONNECTION, HeaderValue};
-use actix_web::middleware::Next;
-use actix_web::{Error, HttpMessage, HttpRequest, web};
+use actix_web::{HttpMessage, HttpRequest, web};
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use kagero_actors::protocol::messages::Consistency;
@@ -23,12 +22,13 @@ use kagero_resource::{ObjectKey, Status};
 
 use super::identity::{self, Identity};
 use crate::context::Context;
-use crate::limits::flow::Flow;
+use crate::limits::gate::Pass;
 use crate::operations::node_reports;
 use crate::request::call::{Call, Verb};
-use crate::request::route::ResourcePath;
+use crate::request::route::{self, ResourcePath};
 use crate::request::selection;
 use crate::response::answer;
+use crate::transport::connections::Activity;
 
 /// Paths that need no authentication. Load balancers use them to find a healthy node, and clients use them to read the
 /// server's version.
@@ -43,10 +43,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(4);
 impl Context {
     /// The newest RBAC policy that this node knows.
     pub(crate) async fn policy(&self) -> Result<Rc<Policy>, Status> {
-        let view = match (self.state.newest_view)() {
-            Some(view) => view,
-            None => self.view(ANY_REVISION).await?,
-        };
+        let view = self.view(ANY_REVISION).await?;
         Ok(self.policy_cache.update_to(view))
     }
 
@@ -77,14 +74,15 @@ impl Context {
         let Ok(view) = self.view(ANY_REVISION).await else {
             return identity.user.is_superuser();
         };
-        if let Some(claims) = &identity.claims
-            && claims
+        if let Some(token) = &identity.token
+            && token
+                .claims
                 .check_bound_objects(&view, &self.bound_metadata, self.wall_time())
                 .is_err()
         {
             return false;
         }
-        let user = &identity.user;
+        let user = &*identity.user;
         let real_user = identity.impersonator.as_deref().unwrap_or(user);
         let mut needed_permissions = vec![(user, *access)];
         if identity.impersonator.is_some() && !real_user.is_superuser() {
@@ -112,17 +110,17 @@ impl Context {
     }
 
     /// Fails with 403 unless the client has the permission `access`. Then waits for a seat, which is a concurrency slot
-    /// (see `flow.rs`). Dropping the returned `Flow` frees the seat.
+    /// (see `gate.rs`). Dropping the returned `Pass` frees the seat.
     pub(crate) async fn authorize_and_take_seat(
         &self,
         identity: &Identity,
         request: &HttpRequest,
         access: &Access<'_>,
-    ) -> Result<Flow, Status> {
+    ) -> Result<Pass, Status> {
         self.authorize(identity, access).await?;
         self.policy_cache
-            .flow_control
-            .admit(request, &identity.user, access)
+            .gate
+            .admit(request, &self.flow, &identity.user, access)
             .await
     }
 
@@ -144,70 +142,67 @@ impl Context {
     }
 }
 
-/// Authenticates a request. Passes the request and its [`Identity`] to the handler, or refuses the request.
+/// Authenticates a request, stores its [`Identity`] in it, and returns the context for its handler. Also authorizes a
+/// request for a non-resource path.
 pub(crate) async fn admit(
-    context: web::Data<Context>,
-    request: ServiceRequest,
-    next: Next<BoxBody>,
-) -> Result<ServiceResponse<BoxBody>, Error> {
-    // A node without signing keys checks no credentials. Keys are missing if the cluster has no secret, or if the node
-    // is a worker (a node that only runs pods).
-    let checks_credentials = context.state.signer.keys().is_some();
-    let may_stay_connected = !checks_credentials || has_valid_certificate(&request);
-    let (mut response, is_unauthenticated) = match identify(&context, &request).await {
-        Ok(identity) => {
-            let is_unauthenticated = identity == Identity::anonymous();
-            request.extensions_mut().insert(identity);
-            (next.call(request).await?, is_unauthenticated)
-        }
-        Err(status) => (
-            request.into_response(answer::failure(&status)),
-            status.code == 401,
-        ),
-    };
-    if is_unauthenticated && !may_stay_connected {
-        // Close the connection. Otherwise an unauthenticated client could pipeline thousands of requests, which would
-        // delay other clients.
-        let close = HeaderValue::from_static("close");
-        response.headers_mut().insert(CONNECTION, close);
-    }
-    Ok(response)
-}
-
-/// Whether the client has shown a certificate of this cluster.
-fn has_valid_certificate(request: &ServiceRequest) -> bool {
-    let extensions = request.extensions();
-    let certificate = extensions.get::<Rc<Certificate>>();
-    certificate.is_some_and(|certificate| certificate.problem.is_none())
-}
-
-/// Authenticates a request and applies its impersonation headers. Also authorizes a request for a non-resource path.
-async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identity, Status> {
+    server: &web::Data<Context>,
+    request: &ServiceRequest,
+) -> Result<web::Data<Context>, Status> {
     let path = request.path();
     if PUBLIC_PATHS.contains(&path) {
-        return Ok(Identity::anonymous());
+        request.extensions_mut().insert(Identity::anonymous());
+        return Ok(server.clone());
     }
-    let mut identity = Identity::authenticate(context, request).await?;
+    let mut identity = Identity::authenticate(server, request).await?;
+    let connection = request.extensions().get::<Rc<Activity>>().cloned();
+    if connection
+        .as_ref()
+        .is_some_and(|connection| connection.set_user(&identity.user.name))
+    {
+        // The rest is charged to the user, not to all who have not authenticated yet.
+        tokio::task::yield_now().await;
+    }
     if let Some(user) = identity::impersonated_user(request.headers())? {
         for access in identity::impersonation_permissions(&user) {
-            context.authorize(&identity, &access).await?;
+            server.authorize(&identity, &access).await?;
             if !identity.user.is_superuser() {
                 // A request may have dozens of impersonation headers, and each check may read many roles.
                 tokio::task::yield_now().await;
             }
         }
-        let impersonator = std::mem::replace(&mut identity.user, user);
-        identity.impersonator = Some(Box::new(impersonator));
+        identity.impersonator = Some(std::mem::replace(&mut identity.user, Rc::new(user)));
     }
-    let is_checked_by_handler = path.starts_with("/api/")
-        || path.starts_with("/apis/")
-        || node_reports::is_report(request.method(), path);
-    if !is_checked_by_handler {
+    let waits = connection.map(|connection| connection.waits.clone());
+    let context = server.for_request(identity.flow_name(), waits.unwrap_or_default());
+    if !route::is_below_api(path) && !node_reports::is_report(request.method(), path) {
         context
             .authorize_path(&identity, request.request(), path)
             .await?;
     }
-    Ok(identity)
+    request.extensions_mut().insert(identity);
+    Ok(web::Data::new(context))
+}
+
+/// Ends the connection after a response to a client without credentials, which could otherwise pipeline thousands of
+/// requests. A node without signing keys checks no credentials.
+pub(crate) fn close_if_stranger(server: &Context, response: &mut ServiceResponse) {
+    let request = response.request();
+    let is_unauthenticated = request
+        .extensions()
+        .get()
+        .map_or(response.status() == 401, Identity::is_anonymous);
+    if is_unauthenticated && server.state.signer.keys().is_some() && !has_valid_certificate(request)
+    {
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(CONNECTION, close);
+    }
+}
+
+/// Whether the client has shown a certificate of this cluster.
+fn has_valid_certificate(request: &HttpRequest) -> bool {
+    let extensions = request.extensions();
+    let certificate = extensions.get::<Rc<Certificate>>();
+    certificate.is_some_and(|certificate| certificate.problem.is_none())
 }
 
 /// Returns a future that completes when the client loses the permission for its request, or its user is revoked.
@@ -231,15 +226,18 @@ pub(crate) async fn until_permission_lost(
     identity: &Identity,
     access: &Access<'_>,
 ) {
-    // Two caches that make the repeated checks cheap: the signing keys with which the token was last verified, and the
-    // RBAC bindings that last granted the permissions.
-    let (mut cached_keys, mut cached_bindings) = (None, Vec::new());
+    // The RBAC bindings that last granted the permissions make the repeated checks cheap.
+    let mut cached_bindings = Vec::new();
     while context
         .is_still_allowed(identity, access, &mut cached_bindings)
         .await
     {
         if let Some(token) = &identity.token
-            && !token.is_signed_by(context.state.signer.keys(), &mut cached_keys)
+            && !context
+                .state
+                .signer
+                .keys()
+                .is_some_and(|keys| token.is_signed_by(&keys))
         {
             return;
         }

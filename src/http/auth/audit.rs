@@ -115,8 +115,11 @@ pub(crate) fn record<B: MessageBody>(
     if let Some(Ok(id)) = line["auditId"].as_str().map(HeaderValue::from_str) {
         response.headers_mut().insert(AUDIT_ID_HEADER, id);
     }
-    let is_anonymous =
-        response.request().extensions().get::<Identity>() == Some(&Identity::anonymous());
+    let is_anonymous = response
+        .request()
+        .extensions()
+        .get()
+        .is_some_and(Identity::is_anonymous);
     // Anyone can send unauthenticated requests, so their records are rate-limited.
     if code == 401 || is_anonymous {
         audit.write_anonymous(line, context.now());

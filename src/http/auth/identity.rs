@@ -14,14 +14,13 @@ use actix_web::dev::ServiceRequest;
 use actix_web::http::header::{AUTHORIZATION, HOST, HeaderMap, ORIGIN};
 use actix_web::{HttpMessage, HttpRequest, web};
 use kagero_env::network::Certificate;
-use kagero_resource::account_token::Claims;
 use kagero_resource::rbac::{
     AUTHENTICATED, Access, MASTERS, SERVICE_ACCOUNT_PREFIX, Target, UNAUTHENTICATED, User,
 };
-use kagero_resource::request::INTERNAL_USER_PREFIX;
+use kagero_resource::request::{INTERNAL_USER_PREFIX, flow_name};
 use kagero_resource::{Status, limits};
-use kagero_trust::TokenKeys;
 
+use super::token_cache::SignedToken;
 use crate::context::Context;
 
 /// The user name of a client without credentials.
@@ -30,44 +29,14 @@ const ANONYMOUS: &str = "system:anonymous";
 const EXTRA_HEADER_PREFIX: &str = "impersonate-extra-";
 
 /// The authenticated user of a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone)]
 pub(crate) struct Identity {
     /// The user on whose behalf the request is executed.
-    pub(crate) user: User,
+    pub(crate) user: Rc<User>,
     /// The user who really sent the request, if the request impersonates `user`.
-    pub(crate) impersonator: Option<Box<User>>,
-    /// The JWT claims of the sender's token, if the sender is a ServiceAccount.
-    pub(crate) claims: Option<Box<Claims>>,
+    pub(crate) impersonator: Option<Rc<User>>,
     /// The sender's token, if the sender is a ServiceAccount.
-    pub(crate) token: Option<AccountToken>,
-}
-
-/// The text of a ServiceAccount's token. `Debug` hides it, so that it is never logged.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct AccountToken(String);
-
-impl std::fmt::Debug for AccountToken {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("AccountToken")
-    }
-}
-
-impl AccountToken {
-    /// Whether the token was signed by one of these keys. `verified_keys` caches the keys of the last successful check,
-    /// because thousands of watches repeat the check.
-    pub(crate) fn is_signed_by(
-        &self,
-        keys: Option<Rc<TokenKeys>>,
-        verified_keys: &mut Option<Rc<TokenKeys>>,
-    ) -> bool {
-        *verified_keys = keys.filter(|keys| {
-            let is_already_verified = verified_keys
-                .as_ref()
-                .is_some_and(|verified| Rc::ptr_eq(verified, keys));
-            is_already_verified || keys.claims(&self.0).is_some()
-        });
-        verified_keys.is_some()
-    }
+    pub(crate) token: Option<Rc<SignedToken>>,
 }
 
 impl Identity {
@@ -87,27 +56,23 @@ impl Identity {
         if context.state.signer.keys().is_none() {
             reject_cross_site_request(request.headers())?;
             let user = User::new("system:admin", &[MASTERS, AUTHENTICATED]);
-            return Ok(Self::new(user, None));
+            return Ok(Self::new(user));
         }
-        let mut claims = None;
-        let user = if let Some(certificate) = certificate {
+        let identity = if let Some(certificate) = certificate {
             if let Some(problem) = &certificate.problem {
                 return Err(Self::unauthorized(problem));
             }
             check_not_reserved(&certificate.user)?;
             let mut groups = certificate.groups.clone();
             groups.push(AUTHENTICATED.to_owned());
-            User {
+            Self::new(User {
                 name: certificate.user.clone(),
                 groups,
                 ..User::default()
-            }
+            })
         } else if let Some(token) = bearer_token(request.headers()) {
             let result = context.authenticate_token(token, &[]).await;
-            let (user, _audiences, token_claims) =
-                result.map_err(|why| Self::unauthorized(&why))?;
-            claims = token_claims.map(Box::new);
-            user
+            result.map_err(|why| Self::unauthorized(&why))?
         } else {
             let why = "send a client certificate or a bearer token of this cluster";
             return Err(Self::unauthorized(why));
@@ -120,29 +85,39 @@ impl Identity {
             // Other paths only concern this node, so they are served with an empty policy.
             Err(_) => Rc::default(),
         };
-        if policy.is_revoked(&user.name) {
+        if policy.is_revoked(&identity.user.name) {
             let why = "this user was revoked: ask an administrator for another name";
             return Err(Self::unauthorized(why));
         }
-        let token = bearer_token(request.headers()).filter(|_| claims.is_some());
-        Ok(Self {
-            token: token.map(|text| AccountToken(text.to_owned())),
-            ..Self::new(user, claims)
-        })
+        Ok(identity)
     }
 
-    fn new(user: User, claims: Option<Box<Claims>>) -> Self {
+    pub(super) fn new(user: User) -> Self {
         Self {
-            user,
+            user: Rc::new(user),
             impersonator: None,
-            claims,
             token: None,
         }
     }
 
+    /// The flow that the request's work and memory are charged to.
+    pub(crate) fn flow_name(&self) -> String {
+        flow_name(
+            &self.user.name,
+            self.impersonator.as_ref().map(|user| &*user.name),
+        )
+    }
+
+    /// Whether this is [`Self::anonymous`].
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.user.name == ANONYMOUS
+            && self.user.groups == [UNAUTHENTICATED]
+            && self.impersonator.is_none()
+    }
+
     /// The identity of requests for public paths, such as `/healthz`, which need no authentication.
     pub(crate) fn anonymous() -> Self {
-        Self::new(User::new(ANONYMOUS, &[UNAUTHENTICATED]), None)
+        Self::new(User::new(ANONYMOUS, &[UNAUTHENTICATED]))
     }
 
     /// The identity that the middleware in `access_control.rs` has stored in the request.
@@ -204,13 +179,21 @@ fn is_ip_or_private_name(name: &str) -> bool {
 
 /// The token that a client sent.
 fn bearer_token(headers: &HeaderMap) -> Option<&str> {
-    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    // `HeaderValue::to_str` is slow for a kilobyte.
+    let value = str::from_utf8(headers.get(AUTHORIZATION)?.as_bytes()).ok()?;
+    let (scheme, token) = value.split_once(' ')?;
     let is_bearer = scheme.eq_ignore_ascii_case("bearer");
-    Some(token.trim()).filter(|token| is_bearer && !token.is_empty())
+    Some(token.trim_ascii()).filter(|token| is_bearer && !token.is_empty())
 }
 
 /// The user named by the impersonation headers, if there are any.
 pub(crate) fn impersonated_user(headers: &HeaderMap) -> Result<Option<User>, Status> {
+    if !headers
+        .keys()
+        .any(|name| name.as_str().starts_with("impersonate-"))
+    {
+        return Ok(None);
+    }
     let header_values = |name: &str| {
         let values = headers.get_all(name).map(|value| {
             let text = value.to_str().map(str::to_owned);
@@ -360,18 +343,5 @@ mod tests {
             let headers = [(HOST, "127.0.0.1:6443"), (ORIGIN, origin)];
             assert_eq!(is_refused(&headers), should_be_refused, "{origin}");
         }
-    }
-
-    #[test]
-    fn a_token_becomes_invalid_when_its_signing_secret_is_removed() {
-        let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
-        let keys = |lines: &str| {
-            let secret = kagero_trust::ClusterSecret::parse(lines).unwrap();
-            Rc::new(TokenKeys::new(&secret))
-        };
-        let (token, mut verified_keys) = (AccountToken(keys(&old).sign(b"{}")), None);
-        assert!(token.is_signed_by(Some(keys(&old)), &mut verified_keys));
-        assert!(token.is_signed_by(Some(keys(&format!("{new}\n{old}"))), &mut verified_keys));
-        assert!(!token.is_signed_by(Some(keys(&new)), &mut verified_keys));
     }
 }

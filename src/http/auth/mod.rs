@@ -6,4 +6,5 @@ pub(crate) mod identity;
 pub(crate) mod login;
 pub(crate) mod policy_cache;
 pub(crate) mod reviews;
+pub(crate) mod token_cache;
 pub(crate) mod tokens;

@@ -10,7 +10,7 @@ use kagero_resource::flow;
 use kagero_resource::rbac::{self, Policy};
 use kagero_store::{Revision, View};
 
-use crate::limits::flow::FlowControl;
+use crate::limits::gate::Gate;
 
 /// The cached RBAC policy and flow control configuration.
 pub(crate) struct PolicyCache {
@@ -18,16 +18,13 @@ pub(crate) struct PolicyCache {
     cached: RefCell<Option<(View, Rc<Policy>)>>,
     /// The configuration of API Priority and Fairness. It is updated together with the policy, so that a view's changes
     /// are scanned only once.
-    pub(crate) flow_control: Rc<FlowControl>,
+    pub(crate) gate: Rc<Gate>,
 }
 
 impl PolicyCache {
-    pub(crate) fn new(flow_control: Rc<FlowControl>) -> Self {
+    pub(crate) fn new(gate: Rc<Gate>) -> Self {
         let cached = RefCell::default();
-        Self {
-            cached,
-            flow_control,
-        }
+        Self { cached, gate }
     }
 
     /// The revision of the cached view, or 0.
@@ -63,7 +60,7 @@ impl PolicyCache {
             }
         };
         if should_reload_flow_control {
-            self.flow_control.reload(&view);
+            self.gate.reload(&view);
         }
         *cached = Some((view, policy.clone()));
         policy

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::tokens;
-use crate::limits::budget::CompleteBody;
+use crate::request::body::CompleteBody;
 use crate::request::call::Call;
 use crate::request::{accept, body};
 
@@ -150,7 +150,7 @@ fn review_access(
 }
 
 /// Lists the rules that apply to a user in a namespace. The size of the result is limited, because building it blocks
-/// the thread that also runs Raft. If the rules have more than [`VALUES_MAX`] strings, the result is cut and marked
+/// the API's lane. If the rules have more than [`VALUES_MAX`] strings, the result is cut and marked
 /// `incomplete`.
 fn review_rules(policy: &Policy, user: &User, namespace: &str) -> Value {
     let everything = Rule::everything();

@@ -11,7 +11,6 @@ use actix_web::{HttpResponse, web};
 use jiff::Timestamp;
 use k8s_openapi::api::authentication::v1::{TokenRequestSpec, TokenReviewSpec};
 use kagero_actors::protocol::messages::Consistency;
-use kagero_env::worker_threads::LONG_BYTES_MIN;
 use kagero_resource::Status;
 use kagero_resource::account_token::{
     Claims, ISSUER, LIFETIME_SECONDS_DEFAULT, TokenParams, common_audiences,
@@ -22,8 +21,9 @@ use kagero_trust::TokenKeys;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::identity::Identity;
 use crate::context::Context;
-use crate::limits::budget::CompleteBody;
+use crate::request::body::CompleteBody;
 use crate::request::call::Call;
 use crate::request::{accept, body};
 use crate::response::answer;
@@ -32,37 +32,48 @@ use crate::response::answer;
 const JWKS_PATH: &str = "/openid/v1/jwks";
 
 impl Context {
-    /// Authenticates a bearer token. Returns three values: the user, the requested audiences that the token is valid
-    /// for, and the token's claims. The claims are `None` for a token of the OpenID Connect provider.
+    /// Authenticates a bearer token that must be for one of `audiences`, by default for this API.
     ///
     /// # Errors
     /// Returns the reason why the token is refused, as a sentence without a full stop.
     pub(crate) async fn authenticate_token(
         &self,
-        token: &str,
-        requested_audiences: &[String],
-    ) -> Result<(User, Vec<String>, Option<Claims>), String> {
-        if let Some(login) = &self.state.login
-            && let Some(login_result) = login.user(token, self.wall_time().as_second()).await
+        text: &str,
+        audiences: &[String],
+    ) -> Result<Identity, String> {
+        const OTHER_AUDIENCE: &str = "this token is for another audience";
+        let keys = self.state.signer.keys();
+        let cached = keys
+            .as_ref()
+            .and_then(|keys| self.tokens.borrow().find(keys, text));
+        if cached.is_none()
+            && let Some(login) = &self.state.login
+            && let Some(user) = Box::pin(login.user(text, self.wall_time().as_second())).await
         {
-            // A token of the OpenID Connect provider is valid only for this API. The API's audience name is `ISSUER`.
-            let audiences = common_audiences(&[ISSUER.to_owned()], requested_audiences);
-            if audiences.is_empty() {
-                return Err("this token is for another audience".to_owned());
+            if login_audiences(audiences).is_empty() {
+                return Err(OTHER_AUDIENCE.to_owned());
             }
-            return Ok((login_result?, audiences, None));
+            return user.map(Identity::new);
         }
-        let claims = self.state.signer.keys().and_then(|keys| keys.claims(token));
-        let claims = claims.and_then(|claims| serde_json::from_slice::<Claims>(&claims).ok());
-        let claims = claims.ok_or("this token was not issued by this cluster")?;
-        let audiences = claims.valid_audiences(requested_audiences);
-        if audiences.is_empty() {
-            return Err("this token is for another audience".to_owned());
+        let token = cached.or_else(|| self.tokens.borrow_mut().verify(&keys?, text));
+        let token = token.ok_or("this token was not issued by this cluster")?;
+        let has_audience = match audiences {
+            [] => token.is_for_api,
+            _ => !token.claims.valid_audiences(audiences).is_empty(),
+        };
+        if !has_audience {
+            return Err(OTHER_AUDIENCE.to_owned());
         }
         let view = self.view(Consistency::AtLeast(0)).await;
         let view = view.map_err(|status| status.message)?;
-        let user = claims.user(&view, &self.bound_metadata, self.wall_time())?;
-        Ok((user, audiences, Some(claims)))
+        token
+            .claims
+            .check(&view, &self.bound_metadata, self.wall_time())?;
+        Ok(Identity {
+            user: token.user.clone(),
+            impersonator: None,
+            token: Some(token),
+        })
     }
 
     /// Returns the keys that sign and verify tokens. Fails if authentication is off.
@@ -72,6 +83,11 @@ impl Context {
         let keys = self.state.signer.keys();
         keys.ok_or_else(|| Status::bad_request(reason))
     }
+}
+
+/// A token of the OpenID Connect provider is valid only for this API, whose audience is [`ISSUER`].
+fn login_audiences(requested: &[String]) -> Vec<String> {
+    common_audiences(&[ISSUER.to_owned()], requested)
 }
 
 /// Answers a `TokenRequest`.
@@ -115,8 +131,7 @@ pub(crate) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpRespon
             &mut entropy,
         )
     };
-    let workers = &call.context.state.workers;
-    let claims = workers.run(LONG_BYTES_MIN, build).await??;
+    let claims = call.context.compute(build).await??;
     let claims_json =
         serde_json::to_vec(&claims).expect("serialising claims to memory cannot fail");
     let expires_at = Timestamp::from_second(claims.exp).unwrap_or(Timestamp::MAX);
@@ -150,7 +165,11 @@ pub(crate) async fn review(context: &Context, spec: &Value) -> Result<Value, Sta
             .authenticate_token(&token, &requested_audiences)
             .await
         {
-            Ok((user, audiences, _)) => {
+            Ok(Identity { user, token, .. }) => {
+                let audiences = match token {
+                    Some(token) => token.claims.valid_audiences(&requested_audiences),
+                    None => login_audiences(&requested_audiences),
+                };
                 json!({"authenticated": true, "user": user_info(&user), "audiences": audiences})
             }
             Err(reason) => json!({"user": {}, "error": reason}),

@@ -6,8 +6,6 @@ use actix_web::http::Method;
 use actix_web::http::header::ACCEPT;
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use bytes::Bytes;
-use kagero_env::waits::Wait;
-use kagero_env::worker_threads::LONG_BYTES_MIN;
 use kagero_resource::Status;
 use kagero_resource::custom::{self, Resource};
 use kagero_resource::discovery::extensions::{self, Extension};
@@ -153,7 +151,7 @@ pub(crate) async fn group(
         };
         document.map(|document| document.to_string())
     };
-    let document = context.state.workers.run(work_bytes, build).await?;
+    let document = context.run(work_bytes, build).await?;
     let document =
         document.ok_or_else(|| Status::unknown_path(requested.trim_start_matches('/')))?;
     if method != Method::GET {
@@ -170,7 +168,7 @@ impl Context {
     /// Decodes all APIServices that point to other servers. Other callers wait until the guard is dropped, so that
     /// thousands of waiting requests do not each hold a copy of the servers and their resources.
     pub(crate) async fn all_extensions(&self, view: &View) -> (Vec<Extension>, MutexGuard<'_, ()>) {
-        let _wait = Wait::begin();
+        let _wait = self.waits.begin();
         let lock = self.all_extensions_lock.lock().await;
         (Extension::all(view, None), lock)
     }
@@ -187,7 +185,7 @@ impl Context {
         build: impl FnOnce(&[Resource], Vec<Value>) -> Vec<u8> + Send + 'static,
     ) -> Result<Bytes, Status> {
         let definitions_version = custom::definitions_version(&view);
-        let _wait = Wait::begin();
+        let _wait = self.waits.begin();
         let mut cache = self.custom_discovery.0.lock().await;
         let cached = cache
             .take()
@@ -199,10 +197,9 @@ impl Context {
         {
             return Ok(body.clone());
         }
-        let work_bytes = custom::work_bytes(&view, None).max(LONG_BYTES_MIN);
         let cached_groups = extension_groups.clone();
         let build = move || build(&custom::all(&view, None), extension_groups);
-        let body: Bytes = self.state.workers.run(work_bytes, build).await?.into();
+        let body: Bytes = self.compute(build).await?.into();
         responses.insert(cache_key, (cached_groups, body.clone()));
         Ok(body)
     }

@@ -5,7 +5,6 @@
 use actix_web::http::header::{ACCEPT, CACHE_CONTROL, ETAG, IF_NONE_MATCH};
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
-use kagero_env::worker_threads::LONG_BYTES_MIN;
 use kagero_resource::Status;
 use kagero_resource::custom::{self, Resource};
 use kagero_resource::discovery::extensions::Extension;
@@ -16,8 +15,8 @@ use super::{descriptions, documents};
 use crate::auth::identity::Identity;
 use crate::context::Context;
 use crate::extension;
-use crate::limits::budget::CompleteBody;
 use crate::request::accept;
+use crate::request::body::CompleteBody;
 use crate::request::call::header;
 use crate::response::answer;
 
@@ -99,10 +98,9 @@ pub(crate) async fn index(context: web::Data<Context>) -> HttpResponse {
 /// `/openapi/v3/<path>`: the document of one group version.
 pub(crate) async fn document(
     request: HttpRequest,
-    path: web::Path<String>,
+    path: &str,
     context: web::Data<Context>,
 ) -> HttpResponse {
-    let path = path.trim_matches('/');
     let built_in_hash = context.openapi_documents.index().hashes.get(path).cloned();
     let is_built_in = built_in_hash.is_some();
     let body_and_hash = match built_in_hash {
@@ -155,7 +153,7 @@ async fn built_in_document(
     let not_found = Status::unknown_path(&format!("/openapi/v3/{path}"));
     let owned_path = path.to_owned();
     let build = move || documents::build(&owned_path);
-    let document = context.state.workers.run(LONG_BYTES_MIN, build).await?;
+    let document = context.compute(build).await?;
     Ok((
         context
             .openapi_documents
@@ -190,7 +188,6 @@ async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String
     };
     let view = context.definitions_view().await?;
     // Even a tiny CustomResourceDefinition has a document of 20 KB. The minimum makes `run` always use another thread.
-    let work_bytes = custom::work_bytes(&view, Some(group)).max(LONG_BYTES_MIN);
     let (group, version) = (group.to_owned(), version.to_owned());
     let build = move || {
         let mut resources = custom::all(&view, Some(&group));
@@ -204,7 +201,7 @@ async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String
             hash,
         ))
     };
-    let document = context.state.workers.run(work_bytes, build).await?;
+    let document = context.compute(build).await?;
     let (body, hash) = document.ok_or_else(not_found)?;
     Ok((body.into(), hash))
 }

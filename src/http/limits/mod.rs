@@ -1,5 +1,4 @@
 //! How many requests run at once, and how much memory they may hold.
 
-pub(crate) mod budget;
-pub(crate) mod extension_calls;
-pub(crate) mod flow;
+pub(crate) mod gate;
+pub(crate) mod memory;

@@ -6,23 +6,17 @@
 //! A decoded object may take 35 MB, and thousands of requests may wait for webhooks. So a waiting request holds only
 //! JSON text, and objects are decoded only inside one computation of `WorkerThreads`.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use bytes::Bytes;
-use kagero_env::waits::Wait;
-use kagero_env::weak_map::WeakMap;
+use kagero_env::memory::Reservation;
 use kagero_resource::Status;
 use kagero_resource::custom::Resource;
 use kagero_resource::kinds::registry::AnyKind;
 use kagero_resource::schema::document;
 use rand::RngCore;
 use serde_json::Value;
-use tokio::sync::Semaphore;
 
-use crate::context::{ANSWER_SECONDS_MAX, Context};
-use crate::limits::budget::Reservation;
-use crate::limits::flow::Flow;
+use crate::context::Context;
+use crate::limits::gate::{Heavy, Pass};
 
 /// The most objects in one request to the webhook.
 const BATCH_OBJECTS_MAX: usize = 500;
@@ -30,21 +24,6 @@ const BATCH_OBJECTS_MAX: usize = 500;
 /// limit on the number of JSON values (`LIST_VALUES_MAX` in `resource/limits.rs`), because each JSON value takes at
 /// least two bytes.
 const BATCH_BYTES_MAX: usize = 256 << 10;
-/// The most open calls for the reads of one CustomResourceDefinition. Further reads wait, so that hundreds of watches
-/// do not use up the memory for the answers of webhooks. A slow webhook does not delay the reads of other definitions.
-const CALLS_PER_DEFINITION_MAX: usize = 16;
-
-/// The permits for calls to conversion webhooks, by the key prefix of the custom resource.
-#[derive(Default)]
-pub(crate) struct ConversionPermits(WeakMap<Semaphore>);
-
-impl ConversionPermits {
-    /// The semaphore of one custom resource. It exists as long as a request uses it.
-    fn semaphore(&self, key_prefix: &str) -> Arc<Semaphore> {
-        self.0
-            .get_or_create(key_prefix, || Semaphore::new(CALLS_PER_DEFINITION_MAX))
-    }
-}
 
 /// The converted objects of a request stay cached, and their memory is counted, until this value is dropped.
 #[derive(Default)]
@@ -73,13 +52,13 @@ impl Drop for Conversions {
 
 /// Converts stored objects with the webhook and caches the results, so that the objects can be read in the API version
 /// of `kind` while the returned value lives. `values` holds the objects as JSON. While the webhook works, the request
-/// gives up its concurrency slot (its seat in `flow`).
+/// gives up its concurrency slot (its seat in `pass`).
 ///
 /// # Errors
 /// Fails if the webhook does not convert the objects, or if the node has no memory left for them.
 pub(crate) async fn convert_and_cache(
     context: &Context,
-    flow: &Flow,
+    pass: &Pass,
     kind: &AnyKind,
     values: impl Iterator<Item = Bytes>,
 ) -> Result<Conversions, Status> {
@@ -95,21 +74,15 @@ pub(crate) async fn convert_and_cache(
         values.retain(|value| owned_resource.needs_conversion(value));
         split_into_batches(values)
     };
-    let workers = &context.state.workers;
-    for batch in workers.run(stored_bytes, find_unconverted).await? {
+    for batch in context.run(stored_bytes, find_unconverted).await? {
         let convert = async {
             let key_prefix = kind.info().key_prefix(None);
-            let semaphore = context.conversion_permits.semaphore(&key_prefix);
-            let timeout = Duration::from_secs(ANSWER_SECONDS_MAX);
-            let Ok(_permit) = tokio::time::timeout(timeout, semaphore.acquire()).await else {
-                let message = "too many requests of this node wait for the conversion webhook";
-                return Err(Status::too_many_requests(message, 1));
-            };
+            let _seat = context.admit_heavy(Heavy::Conversion(&key_prefix)).await?;
             let bytes = convert_batch(context, resource, batch).await?;
             Ok((bytes, context.budget.reserve_decoded_bytes(bytes)?))
         };
-        let _wait = Wait::begin();
-        let (bytes, reservation) = flow.without_seat(Box::pin(convert)).await??;
+        let _wait = context.waits.begin();
+        let (bytes, reservation) = pass.without_seat(Box::pin(convert)).await??;
         conversions.reservations.push(reservation);
         conversions.work_bytes += kind.decode_work_bytes(bytes);
     }
@@ -153,10 +126,9 @@ async fn convert_batch(
         .reserve_decoded_bytes(2 * question.server.ca_bundle.len())?;
     let body = encode_with_objects(&question.body, &values);
     let body = context.budget.hold_text(body)?;
-    let webhooks = context.state.admission.webhooks();
-    let (text, _memory_permits) = match webhooks.ask_with_text(&question, body).await {
-        Ok((text, permits)) => (Ok(text), permits),
-        Err(reason) => (Err(reason), Vec::new()),
+    let (text, _reservation) = match context.webhooks().call(&question, body).await {
+        Ok((text, reservation)) => (Ok(text), Some(reservation)),
+        Err(reason) => (Err(reason), None),
     };
     let work_bytes = total_bytes(&values) + text.as_ref().map_or(0, Bytes::len);
     let owned_resource = resource.clone();
@@ -169,7 +141,7 @@ async fn convert_batch(
         let objects = objects.filter_map(|value| serde_json::from_slice::<Value>(value).ok());
         owned_resource.cache_conversions(&objects.collect::<Vec<_>>(), &uid, &answer)
     };
-    let cached = context.state.workers.run(work_bytes, cache_answer).await?;
+    let cached = context.run(work_bytes, cache_answer).await?;
     cached.map_err(Status::internal)
 }
 
@@ -187,17 +159,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    #[test]
-    fn a_webhook_that_hangs_takes_only_the_permits_of_its_own_definition() {
-        let permits = ConversionPermits::default();
-        let available = |name: &str| permits.semaphore(name).available_permits();
-        let hung = permits.semaphore("hung");
-        let calls: Vec<_> = std::iter::from_fn(|| hung.try_acquire().ok()).collect();
-        assert_eq!(calls.len(), CALLS_PER_DEFINITION_MAX);
-        assert_eq!(available("hung"), 0);
-        assert_eq!(available("other"), CALLS_PER_DEFINITION_MAX);
-    }
 
     #[test]
     fn stored_objects_are_put_into_a_review_as_text() {

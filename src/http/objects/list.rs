@@ -1,7 +1,7 @@
 //! Lists a collection or a selected part of it, in pages if requested.
 //!
 //! First the records are selected from a view (a snapshot of the store), without copying them. Then they are rendered
-//! in chunks while the client reads. Other tasks run between two chunks, because Raft uses the same thread. Records
+//! in chunks while the client reads. Other clients are served between two chunks. Records
 //! that must be decoded, for a selector or for kubectl's Table format, are processed on other threads.
 //!
 //! A conversion webhook is called for each chunk, so that a list never holds all its converted objects. If the webhook
@@ -14,7 +14,7 @@ use actix_web::error::ErrorInternalServerError;
 use actix_web::{HttpResponse, web};
 use bytes::Bytes;
 use futures::stream;
-use kagero_env::waits::Wait;
+use kagero_env::memory::Reservation;
 use kagero_resource::Status;
 use kagero_store::{Revision, View};
 use serde_json::{Value, json};
@@ -24,8 +24,8 @@ use super::continuation::ContinueToken;
 use super::convert::convert_and_cache;
 use super::list_start::{self, ListStart};
 use crate::context::Context;
-use crate::limits::budget::Reservation;
-use crate::limits::flow::Flow;
+use crate::limits::gate::Pass;
+use crate::limits::memory::UNREAD_OBJECT_BYTES;
 use crate::request::accept;
 use crate::request::call::{Call, Verb};
 use crate::request::selection::Selection;
@@ -33,6 +33,7 @@ use crate::response::answer;
 use crate::response::render::Renderer;
 use crate::response::text::{CHUNK_BYTES, Pieces, Text};
 use crate::transport::connection::{STALL_TIMEOUT, WriteTimeoutGuard};
+use crate::transport::connections::Wait;
 
 /// The records after a page are counted up to this number, which takes about 20 µs. If there are more, the optional
 /// field `remainingItemCount` is left out.
@@ -51,7 +52,7 @@ pub(crate) async fn list(call: &Call) -> Result<HttpResponse, Status> {
         ListStart::At(start) => start,
         ListStart::Expired(response) => return Ok(response),
     };
-    let (wait, view) = (Wait::begin(), start.view);
+    let (wait, view) = (call.context.waits.begin(), start.view);
     let page = select_page(
         call,
         &view,
@@ -125,13 +126,13 @@ async fn select_page(
             .take(batch_len)
             .take_while(|_| selection.needs_decoding());
         let values = values.map(|(_, record)| record.value.clone());
-        let conversions = convert_and_cache(context, &call.flow, selection.kind(), values).await?;
+        let conversions = convert_and_cache(context, &call.pass, selection.kind(), values).await?;
         let bytes = bytes + conversions.work_bytes();
         let (items_max, owned_view) = (limit - items.len(), view.clone());
         let owned_selection = selection.clone();
         let scan = move || scan(&owned_view, &owned_selection, &start, batch_len, items_max);
-        let scan_result = context.state.workers.run(bytes, scan).await?;
-        reservation.grow(scan_result.items.len())?;
+        let scan_result = context.run(bytes, scan).await?;
+        reservation.grow(scan_result.items.len() * UNREAD_OBJECT_BYTES)?;
         items.extend(scan_result.items);
         let Some(next) = scan_result.next else {
             let (next, remaining) = (None, None);
@@ -223,9 +224,9 @@ struct ListWriter {
 }
 
 impl ListWriter {
-    /// Renders the next chunk, by appending items to `out`. Returns `None` after the last chunk. `flow` has the
+    /// Renders the next chunk, by appending items to `out`. Returns `None` after the last chunk. `pass` has the
     /// request's seat, which is given up while a conversion webhook works.
-    async fn next_chunk(&mut self, mut out: Text, flow: &Flow) -> Result<Option<Pieces>, Status> {
+    async fn next_chunk(&mut self, mut out: Text, pass: &Pass) -> Result<Option<Pieces>, Status> {
         let Some(tail) = self.tail else {
             return Ok(None);
         };
@@ -238,7 +239,7 @@ impl ListWriter {
             }
             let values = items.iter().map(|(_, value)| value.clone());
             let conversions =
-                convert_and_cache(&self.context, flow, self.renderer.kind(), values).await?;
+                convert_and_cache(&self.context, pass, self.renderer.kind(), values).await?;
             let (renderer, now) = (self.renderer.clone(), self.context.wall_time());
             let has_written_items = std::mem::replace(&mut self.has_written_items, true);
             let render = move || renderer.put_items(out, &items, has_written_items, now);
@@ -247,7 +248,7 @@ impl ListWriter {
             } else {
                 0
             };
-            out = self.context.state.workers.run(work_bytes, render).await?;
+            out = self.context.run(work_bytes, render).await?;
         }
         out.finish(&self.context.budget).map(Some)
     }
@@ -263,7 +264,7 @@ impl ListWriter {
                 return Ok(Some(piece));
             }
             tokio::task::yield_now().await;
-            let no_seat = Flow::default();
+            let no_seat = Pass::default();
             match self
                 .next_chunk(Text::with_chunk_capacity(), &no_seat)
                 .await?
@@ -296,7 +297,7 @@ async fn respond(
 ) -> Result<HttpResponse, Status> {
     let mut text = Text::default();
     text.put(head.as_bytes());
-    let first = writer.next_chunk(text, &call.flow).await?;
+    let first = writer.next_chunk(text, &call.pass).await?;
     let first = first.unwrap_or_default();
     if writer.tail.is_none() {
         return Ok(answer::in_pieces(first));

@@ -125,9 +125,7 @@ async fn go_back(
         start.is_whole_store = false;
         start
     };
-    Ok(Some(
-        context.state.workers.run(work_bytes, undo_changes).await?,
-    ))
+    Ok(Some(context.run(work_bytes, undo_changes).await?))
 }
 
 /// Gives each key the record that it had before its first change. `changes` are those after `revision`, in order.

@@ -9,5 +9,6 @@ pub(crate) mod old_kinds;
 pub(crate) mod paths;
 pub(crate) mod read;
 pub(crate) mod resources;
+pub(crate) mod selectable;
 pub(crate) mod watch;
 pub(crate) mod write;

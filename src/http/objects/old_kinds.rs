@@ -8,7 +8,7 @@ use kagero_resource::plan::codec;
 use serde_json::json;
 
 use super::write;
-use crate::limits::budget::CompleteBody;
+use crate::request::body::CompleteBody;
 use crate::request::call::{Call, Verb};
 use crate::request::selection::parse_selector;
 use crate::request::{accept, body};

@@ -1,6 +1,6 @@
 //! Two kinds of paths that people and monitors try on any API server: the index at `/`, and single health checks.
 
-use actix_web::{HttpRequest, HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse};
 use kagero_resource::schema::json::items;
 use kagero_resource::{Status, discovery};
 use serde_json::json;
@@ -41,11 +41,8 @@ pub(crate) async fn index() -> HttpResponse {
 
 /// `/healthz/CHECK`, `/livez/CHECK` and `/readyz/CHECK`. Monitors for Kubernetes ask for `etcd`, whose part the node
 /// plays itself.
-pub(crate) async fn single_check(
-    request: HttpRequest,
-    context: web::Data<Context>,
-) -> HttpResponse {
-    let outcome = match request.match_info().query("check") {
+pub(crate) fn single_check(request: &HttpRequest, check: &str, context: &Context) -> HttpResponse {
+    let outcome = match check {
         "ping" => Ok(()),
         "node" | "etcd" => (context.state.readiness)(),
         _ => return answer::failure(&Status::unknown_path(request.path())),

@@ -22,7 +22,7 @@ pub(crate) async fn get(call: &Call) -> Result<HttpResponse, Status> {
     let record = find(&view, &call.path)?.clone();
     drop(view); // it keeps replaced objects in memory, and the request may wait for a webhook
     let values = std::iter::once(record.value.clone());
-    let conversions = convert_and_cache(&call.context, &call.flow, &call.path.kind, values).await?;
+    let conversions = convert_and_cache(&call.context, &call.pass, &call.path.kind, values).await?;
     // The estimated cost decides whether the object is decoded on another thread.
     let work_bytes =
         call.path.kind.decode_work_bytes(record.value.len()) + conversions.work_bytes();
@@ -46,7 +46,7 @@ pub(crate) async fn get(call: &Call) -> Result<HttpResponse, Status> {
         out.put(b"\n");
         out
     };
-    let out = call.context.state.workers.run(work_bytes, render).await?;
+    let out = call.context.run(work_bytes, render).await?;
     Ok(answer::in_pieces(out.finish(&call.context.budget)?))
 }
 
@@ -87,8 +87,7 @@ async fn extract<T: Send + 'static>(
     let (value, revision) = (record.value, record.mod_revision);
     let kind = call.path.kind.clone();
     let decode = move || select(&render::decode(&kind, &value, revision));
-    let workers = &call.context.state.workers;
-    workers.run(work_bytes, decode).await?
+    call.context.run(work_bytes, decode).await?
 }
 
 /// Finds the stored record of the object that `path` names. `view` is a snapshot of the store.

@@ -3,9 +3,9 @@
 use std::net::Ipv4Addr;
 
 use actix_web::body::MessageBody;
+use actix_web::dev::Payload;
 use actix_web::http::Method;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
-use kagero_env::worker_threads::LONG_BYTES_MIN;
 use kagero_resource::Status;
 use kagero_resource::custom::SCHEMAS_BYTES_MAX;
 use kagero_resource::discovery::extensions::Extension;
@@ -20,10 +20,9 @@ use crate::auth::{access_control, reviews, tokens};
 use crate::catalog::discovery;
 use crate::context::Context;
 use crate::extension;
-use crate::limits::budget::CompleteBody;
-use crate::limits::flow::BodyBytes;
 use crate::operations::metrics::RequestLabels;
 use crate::operations::usage;
+use crate::request::body::CompleteBody;
 use crate::request::call::{Call, Verb};
 use crate::request::query::Query;
 use crate::request::route::{self, OriginalUri, ResourcePath, Route};
@@ -34,35 +33,28 @@ use crate::streams::{exec, logs, port_forward, proxy};
 /// Answers a request below `/api/` or `/apis/`. If the client disconnects first, `audit_guard` writes the request to
 /// the audit log.
 pub(crate) async fn handle(
-    request: HttpRequest,
-    payload: web::Payload,
+    request: &HttpRequest,
+    payload: Payload,
     context: web::Data<Context>,
 ) -> HttpResponse {
-    let audit_guard = DisconnectGuard::new(&context, &request);
-    let response = read_and_dispatch(&request, payload, context.clone()).await;
+    let audit_guard = DisconnectGuard::new(&context, request);
+    let response = dispatch(request, payload, context.clone()).await;
     audit_guard.disarm();
     response.unwrap_or_else(|status| answer::failure(&status))
 }
 
-/// Reads the whole body first, and then dispatches the request. Even if the request is refused, its body must be read
-/// to the end, or the connection could not be reused.
-async fn read_and_dispatch(
-    request: &HttpRequest,
-    payload: web::Payload,
-    context: web::Data<Context>,
-) -> Result<HttpResponse, Status> {
-    let body = body::read(payload, &context.bodies).await?;
-    request.extensions_mut().insert(BodyBytes(body.len()));
-    dispatch(request, body, context).await
-}
-
 /// Parses and authorizes a request, and calls its handler. The request first waits for a seat, which is one of the
-/// limited slots for concurrent requests (see `flow.rs`).
+/// limited slots for concurrent requests (see `gate.rs`).
 async fn dispatch(
     request: &HttpRequest,
-    body: CompleteBody,
+    payload: Payload,
     context: web::Data<Context>,
 ) -> Result<HttpResponse, Status> {
+    // Even if the request is refused, its body must be read to the end, or the connection could not be reused.
+    let body = match payload {
+        Payload::None => CompleteBody::default(),
+        payload => body::read(payload, &context.budget).await?,
+    };
     let identity = Identity::of(request)?;
     let path = request.match_info().as_str();
     let path_without_watch = route::strip_watch_segment(path);
@@ -74,19 +66,35 @@ async fn dispatch(
     };
     if let Some(server) = find_extension(path, view.as_ref())? {
         drop(view);
-        return extension::forward(context, identity, request, body, server).await;
+        return Box::pin(extension::forward(context, identity, request, body, server)).await;
     }
     let mut resource_path = match route::parse(path, view.as_ref())? {
         Route::ResourcePath(resource_path) => resource_path,
         Route::Group(group) => {
             context.authorize_path(&identity, request, path).await?;
-            return discovery::group(&context, request.method(), view, group, None).await;
+            return Box::pin(discovery::group(
+                &context,
+                request.method(),
+                view,
+                group,
+                None,
+            ))
+            .await;
         }
         Route::Version(group, version) => {
             context.authorize_path(&identity, request, path).await?;
-            return discovery::group(&context, request.method(), view, group, Some(version)).await;
+            return Box::pin(discovery::group(
+                &context,
+                request.method(),
+                view,
+                group,
+                Some(version),
+            ))
+            .await;
         }
-        Route::Usage(target) => return usage::get(&context, &identity, request, target).await,
+        Route::Usage(target) => {
+            return Box::pin(usage::get(&context, &identity, request, target)).await;
+        }
     };
     drop(view); // it keeps replaced objects in memory, and the request may wait for a webhook
     let mut query = match resource_path.subresource.as_deref() {
@@ -108,7 +116,7 @@ async fn dispatch(
     request.extensions_mut().insert(labels);
     verb.check_supported(&resource_path)?;
     let access = access_control::required_access(verb, &resource_path, query.text("fieldSelector"));
-    let flow = context
+    let pass = context
         .authorize_and_take_seat(&identity, request, &access)
         .await?;
     load_schema(&context, &resource_path.kind).await?;
@@ -117,11 +125,10 @@ async fn dispatch(
         context,
         path: resource_path,
         query,
-        headers: request.headers().clone(),
+        request: request.clone(),
         client_ip: peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip()),
-        connection_tier: request.extensions().get().copied().unwrap_or_default(),
         identity,
-        flow,
+        pass,
         labels,
         write_timeout: request.extensions().get().cloned().unwrap_or_default(),
         upgrade: request.extensions().get().cloned().unwrap_or_default(),
@@ -166,8 +173,7 @@ async fn load_schema(context: &Context, kind: &AnyKind) -> Result<(), Status> {
             .memory_shortage
             .current_limit(SCHEMAS_BYTES_MAX);
         let load = move || resource.load_schema(bytes_max);
-        // `run` uses another thread for a job of at least `LONG_BYTES_MIN` bytes.
-        let is_loaded = context.state.workers.run(LONG_BYTES_MIN, load).await?;
+        let is_loaded = context.compute(load).await?;
         if !is_loaded {
             let message = "the schemas of the custom resources that clients of this node watch take too much memory";
             return Err(Status::too_many_requests(message, 1));
@@ -196,13 +202,13 @@ async fn respond_while_allowed(
         let context = call.context.clone();
         let response = respond(call, verb, request, body).await?;
         if wants_yaml {
-            return yaml::rewrite(&context, response).await;
+            return Box::pin(yaml::rewrite(&context, response)).await;
         }
         return Ok(response);
     }
     if verb != Verb::Watch {
         // Release the request's concurrency slot, because the request now only waits for a pod.
-        call.flow.release_seat();
+        call.pass.release_seat();
     }
     let (permission_lost, upgrade) = (
         access_control::permission_loss(&call, verb),
@@ -224,6 +230,7 @@ async fn respond_while_allowed(
 }
 
 /// Calls the handler for the request's kind, subresource and verb. Kinds that are never stored have their own handlers.
+/// The futures are boxed, or each get would allocate and copy the largest of them.
 async fn respond(
     call: Call,
     verb: Verb,
@@ -233,25 +240,25 @@ async fn respond(
     if matches!(&call.path.kind, AnyKind::BuiltIn(kind) if registry::is_unstored(kind)) {
         return match call.path.kind.info().plural {
             "bindings" => Box::pin(old_kinds::bind(call, body)).await,
-            "componentstatuses" => old_kinds::component_statuses(&call).await,
-            _ => reviews::review(&call, &body).await,
+            "componentstatuses" => Box::pin(old_kinds::component_statuses(&call)).await,
+            _ => Box::pin(reviews::review(&call, &body)).await,
         };
     }
     match call.path.subresource.as_deref() {
-        Some("exec" | "attach") => return exec::connect(call).await,
-        Some("portforward") => return port_forward::connect(call).await,
-        Some("proxy") => return forward_to_pod(call, request, body).await,
-        Some("token") => return tokens::issue(&call, &body).await,
+        Some("exec" | "attach") => return Box::pin(exec::connect(call)).await,
+        Some("portforward") => return Box::pin(port_forward::connect(call)).await,
+        Some("proxy") => return Box::pin(forward_to_pod(call, request, body)).await,
+        Some("token") => return Box::pin(tokens::issue(&call, &body)).await,
         _ => {}
     }
     match verb {
         Verb::Get => match call.path.subresource.as_deref() {
-            Some("log") => logs::logs(call).await,
+            Some("log") => Box::pin(logs::logs(call)).await,
             _ => read::get(&call).await,
         },
-        Verb::List => list::list(&call).await,
-        Verb::Watch => watch::watch(call).await,
-        write_verb => write::write(call, write_verb, body).await,
+        Verb::List => Box::pin(list::list(&call)).await,
+        Verb::Watch => Box::pin(watch::watch(call)).await,
+        write_verb => Box::pin(write::write(call, write_verb, body)).await,
     }
 }
 

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::stream;
 use jiff::Timestamp;
 use kagero_actors::protocol::messages::Consistency;
+use kagero_env::memory::Reservation;
 use kagero_resource::Status;
 use kagero_store::{Event, Record, Revision, View};
 use rand::Rng;
@@ -25,9 +26,9 @@ use tokio::time::{Instant, sleep_until};
 use super::convert::convert_and_cache;
 use super::definition_change::{self, DefinitionChange};
 use super::read;
+use super::selectable::SelectableCache;
 use crate::context::Context;
-use crate::limits::budget::Reservation;
-use crate::limits::flow::Flow;
+use crate::limits::gate::Pass;
 use crate::operations::metrics::StreamGuard;
 use crate::request::accept::{self, Form};
 use crate::request::call::{Call, Verb};
@@ -58,9 +59,6 @@ const PAUSE_PER_WATCH: Duration = Duration::from_micros(400);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// The shortest pause. A watch skips shorter pauses, because timers count whole milliseconds.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
-/// If a resource has more than this many watches, even small changes may be decoded on worker threads. Normally each
-/// watch decodes a small change on the main thread. That takes up to 1 ms per watch, and other clients must wait.
-const DECODING_WATCHES_MAX: usize = 32;
 
 /// Answers a watch request.
 pub(crate) async fn watch(call: Call) -> Result<HttpResponse, Status> {
@@ -75,7 +73,7 @@ pub(crate) async fn watch(call: Call) -> Result<HttpResponse, Status> {
         Some(consistency) => Some(call.view(consistency).await?),
         None => None,
     };
-    call.flow.release_seat(); // a running watch does not count against the limit of concurrent requests
+    call.pass.release_seat(); // a running watch does not count against the limit of concurrent requests
     let after_revision = view.as_ref().map_or(plan.after_revision, View::revision);
     let subscribe_result = call
         .context
@@ -110,8 +108,9 @@ pub(crate) async fn watch(call: Call) -> Result<HttpResponse, Status> {
                 next_key: selection.scan_prefix().to_owned(),
                 view,
             }),
-        context: call.context,
+        context: call.context.clone(),
         encoder: EventEncoder {
+            selectables: call.context.selectables.clone(),
             selection,
             renderer,
             has_columns: format.form == Form::Table,
@@ -274,6 +273,7 @@ impl PendingChanges {
 /// Converts changes to lines of JSON.
 #[derive(Clone)]
 struct EventEncoder {
+    selectables: SelectableCache,
     selection: Arc<Selection>,
     renderer: Renderer,
     /// Whether the next event includes the Table's column definitions. Only the first event of a Table watch does.
@@ -287,7 +287,10 @@ impl EventEncoder {
     }
 
     fn put_event(&mut self, out: &mut Text, event: &Event, now: Timestamp) {
-        let is_selected = |record: &&Record| self.selection.matches(&event.key, record);
+        let is_selected = |record: &&Record| {
+            let selectable = || self.selectables.get(self.selection.kind(), record);
+            self.selection.matches_with(&event.key, selectable)
+        };
         let previous = event.previous.as_ref().filter(is_selected);
         let current = event.current.as_ref().filter(is_selected);
         let (event_type, record) = match (previous, current) {
@@ -506,22 +509,18 @@ impl Watcher {
         let values = records.map(|record| record.value.clone());
         let kind = self.encoder.selection.kind().clone();
         // Call the conversion webhook, if the kind is a custom resource that has one.
-        let conversions = convert_and_cache(&self.context, &Flow::default(), &kind, values).await?;
+        let conversions = convert_and_cache(&self.context, &Pass::default(), &kind, values).await?;
         let bytes = bytes + conversions.work_bytes();
         let mut encoder = self.encoder.clone();
         let (now, mut text) = (self.context.wall_time(), std::mem::take(out));
-        let work_bytes = if encoder.needs_decoding() {
-            work_bytes_for_all_watches(bytes, self.metrics_guard.other_streams())
-        } else {
-            0
-        };
+        let work_bytes = if encoder.needs_decoding() { bytes } else { 0 };
         let render = move || {
             for event in &events {
                 encoder.put_event(&mut text, event, now);
             }
             (encoder, text)
         };
-        (self.encoder, *out) = self.context.state.workers.run(work_bytes, render).await?;
+        (self.encoder, *out) = self.context.run(work_bytes, render).await?;
         Ok(())
     }
 
@@ -532,12 +531,6 @@ impl Watcher {
             .put_bookmark(out, revision, annotations);
         out.put(b"}\n");
     }
-}
-
-/// Estimates the work of decoding changes, which `WorkerThreads::run` uses to choose a thread. The estimate grows with
-/// the number of other watches of the resource, because they may decode the same changes.
-fn work_bytes_for_all_watches(bytes: usize, other_watches: u32) -> usize {
-    bytes.saturating_mul(1 + other_watches as usize / DECODING_WATCHES_MAX)
 }
 
 /// The total length of a change's old and new value.
@@ -555,17 +548,4 @@ fn put_event_start(out: &mut Text, event_type: &str) {
 fn error_line(status: &Status) -> String {
     let line = json!({"type": "ERROR", "object": status.to_json()});
     format!("{line}\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use kagero_env::worker_threads::LONG_BYTES_MIN;
-
-    use super::*;
-
-    #[test]
-    fn a_small_change_is_decoded_on_another_thread_if_thousands_of_watches_are_open() {
-        assert!(work_bytes_for_all_watches(6_000, 100) < LONG_BYTES_MIN);
-        assert!(work_bytes_for_all_watches(1_000, 2_000) >= LONG_BYTES_MIN);
-    }
 }

@@ -5,20 +5,25 @@
 
 use actix_web::HttpResponse;
 use bytes::Bytes;
+use kagero_resource::rbac::Access;
 use kagero_resource::schema::document::Document;
 use kagero_resource::schema::{self, strict};
-use kagero_resource::{self as resource, Deletion, Options, Status};
+use kagero_resource::{self as resource, Deletion, Options, PatchType, Status};
 use serde_json::Value;
 
 use crate::auth::audit::CreatedName;
 use crate::context::WriteNeeds;
-use crate::limits::budget::{CompleteBody, LARGE_BODY_BYTES};
+use crate::limits::gate::Heavy;
 use crate::request::accept::{self, Form};
 use crate::request::body;
+use crate::request::body::CompleteBody;
 use crate::request::call::{Call, Verb};
 use crate::request::route::ResourcePath;
 use crate::response::answer;
 use crate::response::render::to_partial_metadata;
+
+/// A body with at least this many bytes is heavy work: 3 MB may become 100 MB in memory.
+const LARGE_BODY_BYTES: usize = 256 << 10;
 
 /// Answers a write.
 pub(crate) async fn write(
@@ -30,8 +35,7 @@ pub(crate) async fn write(
     let mut options = call.query.write_options(verb, call.user_agent())?;
     let context = call.context.clone();
     let needs = take_write_needs(&mut call, verb, &body);
-    // Wait until the limits on concurrent writes allow this write to run.
-    let permits = context.acquire_permits(&needs).await?;
+    let seat = context.seat_for(&needs).await?;
     // Reserves memory for the decoded body until the response is built.
     let mut reservation = None;
     let mut warnings = Vec::new();
@@ -65,15 +69,21 @@ pub(crate) async fn write(
         }
         Verb::Get | Verb::List | Verb::Watch => unreachable!("reads are dispatched elsewhere"),
     };
+    if matches!(
+        verb,
+        resource::Verb::Update(_) | resource::Verb::Patch(PatchType::Apply, _)
+    ) {
+        options.may_create = may_create(&call).await?;
+    }
     let translation = call.path.kind.info().translation();
     let is_audited = context.state.audit.is_some();
     let request = call.build_request(verb, options);
-    drop(call); // its headers and query may be large, and the write may wait
-    let mut reply = context.submit(request, permits, &needs).await?;
+    drop(call); // its query may be large, and the write may wait
+    let mut reply = context.submit(request, seat, &needs).await?;
     reply.body = translate_body(reply.body, translation);
     if format.form == Form::PartialMetadata {
-        let (workers, full_body) = (&context.state.workers, reply.body);
-        reply.body = workers
+        let full_body = reply.body;
+        reply.body = context
             .run(full_body.len(), move || {
                 body_to_partial_metadata(full_body, format.meta_version)
             })
@@ -89,14 +99,26 @@ pub(crate) async fn write(
     Ok(response)
 }
 
-/// Describes what a write needs in order to run. Takes the flow out of `call`.
+/// Whether the user may create the object. The planner would have to decode all ClusterRoles to find that out.
+async fn may_create(call: &Call) -> Result<bool, Status> {
+    let policy = call.context.policy().await?;
+    let kind = call.path.kind.info();
+    let [namespace, name] =
+        [&call.path.namespace, &call.path.name].map(|part| part.as_deref().unwrap_or_default());
+    let access = Access::to("create", kind.group, kind.plural, namespace).named(name);
+    Ok(policy.allows(&call.identity.user, &access))
+}
+
+/// Describes what a write needs in order to run. Takes the pass out of `call`.
 fn take_write_needs(call: &mut Call, verb: Verb, body: &CompleteBody) -> WriteNeeds {
     let (namespace, name) = (call.path.namespace.as_deref(), call.path.name.as_deref());
     WriteNeeds {
         key: name.map(|name| call.path.kind.info().key(namespace, name)),
-        flow: std::mem::take(&mut call.flow),
-        deletes_collection: verb == Verb::DeleteCollection,
-        has_large_body: body.len() >= LARGE_BODY_BYTES,
+        pass: std::mem::take(&mut call.pass),
+        heavy: match verb {
+            Verb::DeleteCollection => Some(Heavy::CollectionDeletion),
+            _ => (body.len() >= LARGE_BODY_BYTES).then_some(Heavy::LargeWrite),
+        },
     }
 }
 

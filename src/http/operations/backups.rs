@@ -52,7 +52,7 @@ async fn try_restore(
     payload: web::Payload,
 ) -> Result<RestoreReport, Status> {
     let backups = admit(request, context).await?.clone();
-    let body = body::read(payload, &context.bodies).await?;
+    let body = body::read(payload, &context.budget).await?;
     let restore: RestoreRequest = serde_json::from_slice(&body)
         .map_err(|error| Status::bad_request(format!("not a valid restore request: {error}")))?;
     drop(body);

@@ -14,7 +14,7 @@ use kagero_resource::{Request, Status};
 
 use crate::auth::audit::DisconnectGuard;
 use crate::auth::identity::Identity;
-use crate::context::{Context, WriteNeeds, WritePermits};
+use crate::context::{Context, WriteNeeds};
 use crate::request::body;
 use crate::response::answer;
 
@@ -39,7 +39,7 @@ async fn try_evict(
     context: &Context,
     payload: web::Payload,
 ) -> Result<Evicted, Status> {
-    let body = body::read(payload, &context.bodies).await?;
+    let body = body::read(payload, &context.budget).await?;
     let Evict { node, in_ms } = serde_json::from_slice(&body)
         .map_err(|error| Status::bad_request(format!("not a valid eviction request: {error}")))?;
     if in_ms > EVICT_MS_MAX {
@@ -65,16 +65,12 @@ async fn try_evict(
     }
     let user = Identity::of(request)?.user;
     let write_request = Request {
-        user: user.name,
-        groups: user.groups,
+        user: user.name.clone(),
+        groups: user.groups.clone(),
         ..announce_termination(&node, Some(&notice))
     };
     context
-        .submit(
-            write_request,
-            WritePermits::default(),
-            &WriteNeeds::default(),
-        )
+        .submit(write_request, None, &WriteNeeds::default())
         .await?;
     tracing::warn!(
         node,

@@ -1,22 +1,15 @@
 //! Endpoints for operators and their tools: liveness, readiness, metrics, the cluster's status.
 
-use std::time::Duration;
-
 use actix_web::http::header::USER_AGENT;
 use actix_web::{HttpResponse, web};
 use kagero_actors::protocol::former_names::for_client;
 use kagero_actors::protocol::messages::DescribeCluster;
-use kagero_actors::protocol::streams::NodeReport;
-use kagero_env::pace::Pace;
 use kagero_resource::Status;
 use prometheus::TextEncoder;
 
 use crate::context::{Context, ask};
 use crate::request::query::Query;
 use crate::response::answer;
-
-/// A pause follows each rendering of the metrics that takes at least this long.
-const SLOW_SCRAPE_MIN: Duration = Duration::from_micros(100);
 
 /// `/healthz`, `/livez`: whether the process answers.
 pub(crate) async fn live(request: actix_web::HttpRequest) -> HttpResponse {
@@ -54,15 +47,9 @@ fn report(request: &actix_web::HttpRequest, checks: &[(&str, Result<(), String>)
     answer::text(format!("{lines}{path} check passed\n"))
 }
 
-/// `/metrics` without the kubelet's series, for a client that has not called a Node's address. Scrapes run one at a
-/// time, with pauses, so thousands of them delay each other but not the node's other clients.
-pub(crate) async fn metrics(context: &Context) -> HttpResponse {
-    let _permit = context.report_permits[NodeReport::Metrics as usize]
-        .acquire()
-        .await;
-    let mut pace = Pace::pausing_after(SLOW_SCRAPE_MIN);
+/// `/metrics` without the kubelet's series, for a client that has not called a Node's address.
+pub(crate) fn metrics(context: &Context) -> HttpResponse {
     let text = TextEncoder::new().encode_to_string(&context.state.registry.gather());
-    pace.pause_if_due().await;
     match text {
         Ok(text) => HttpResponse::Ok()
             .content_type(prometheus::TEXT_FORMAT)

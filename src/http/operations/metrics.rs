@@ -3,11 +3,14 @@
 //! Streams (watch, log) are counted when their response starts. As in Kubernetes, their durations are not measured,
 //! because the client decides how long a stream lasts.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix_web::{HttpMessage, HttpRequest};
 use prometheus::{
-    HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, Registry, core::Collector,
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry,
+    core::Collector,
 };
 
 /// Upper bounds of the duration buckets in seconds. They are a subset of Kubernetes' buckets, because each bucket adds
@@ -17,7 +20,7 @@ const BUCKETS_SECONDS: &[f64] = &[
 ];
 
 /// The labels of a request. The handler that routes the request stores them in the request's extensions.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RequestLabels {
     /// `GET`, `LIST`, `WATCH`, `POST`, …
     pub(crate) verb: &'static str,
@@ -42,7 +45,12 @@ pub(crate) struct Metrics {
     requests: IntCounterVec,
     durations: HistogramVec,
     long_running: IntGaugeVec,
+    /// By status code and labels. A look-up in the vectors above formats, hashes and locks.
+    series: RefCell<BTreeMap<(u16, RequestLabels), Series>>,
 }
+
+/// The count of some requests, and their durations unless they are streams.
+type Series = (IntCounter, Option<Histogram>);
 
 impl Metrics {
     /// Registers the metrics. If a second server uses the same registry, its registration fails with a warning, and its
@@ -68,6 +76,7 @@ impl Metrics {
             requests: register(registry, requests),
             durations: register(registry, durations),
             long_running: register(registry, long_running),
+            series: RefCell::default(),
         }
     }
 
@@ -82,18 +91,24 @@ impl Metrics {
 
     /// Counts a request and records its duration.
     pub(crate) fn record(&self, labels: RequestLabels, code: u16, elapsed: Duration) {
-        self.requests
-            .with_label_values(&[labels.verb, labels.resource, &code.to_string()])
-            .inc();
-        if !matches!(labels.verb, "WATCH" | "CONNECT") {
-            self.durations
-                .with_label_values(&[labels.verb, labels.resource])
-                .observe(elapsed.as_secs_f64());
+        let mut series = self.series.borrow_mut();
+        let (count, durations) = series.entry((code, labels)).or_insert_with(|| {
+            let RequestLabels { verb, resource } = labels;
+            let is_timed = !matches!(verb, "WATCH" | "CONNECT");
+            (
+                self.requests
+                    .with_label_values(&[verb, resource, &code.to_string()]),
+                is_timed.then(|| self.durations.with_label_values(&[verb, resource])),
+            )
+        });
+        count.inc();
+        if let Some(durations) = durations {
+            durations.observe(elapsed.as_secs_f64());
         }
     }
 }
 
-/// Registers the counter of requests that API Priority and Fairness has refused (see `flow.rs`).
+/// Registers the counter of requests that API Priority and Fairness has refused (see `gate.rs`).
 pub(crate) fn register_flow_rejections(registry: &Registry) -> IntCounterVec {
     let name = "apiserver_flowcontrol_rejected_requests_total";
     let options = Opts::new(

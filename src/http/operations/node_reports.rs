@@ -18,7 +18,6 @@ use kagero_actors::history::History;
 use kagero_actors::protocol::messages::Consistency;
 use kagero_actors::protocol::streams::{ConnectStream, NodeReport, OpenStream, StreamTarget};
 use kagero_env::exec::{Exec, ExecOutput};
-use kagero_env::worker_threads::LONG_BYTES_MIN;
 use kagero_resource::Status;
 use kagero_resource::limits::truncated;
 use kagero_resource::rbac::{Access, Target};
@@ -27,6 +26,7 @@ use serde_json::json;
 use super::health;
 use crate::auth::identity::Identity;
 use crate::context::{Context, ask};
+use crate::limits::gate::Heavy;
 use crate::request::call::{Call, header};
 use crate::response::answer;
 
@@ -69,7 +69,7 @@ async fn try_at_node_port(
         context.authorize_path(&identity, request, path).await?;
         called?;
         if report == NodeReport::Metrics {
-            return Ok(health::metrics(context).await);
+            return Ok(health::metrics(context));
         }
         let why = format!(
             "no Node has the address {:?}: use its InternalIP or name with the port in status.daemonEndpoints, \
@@ -86,15 +86,13 @@ async fn try_at_node_port(
 
 /// The node that a client has called at `host`, if that is the address and the port of one.
 async fn called_node(context: &Context, host: &str) -> Result<Option<String>, Status> {
-    // Any authenticated client gets here, and the search may read all Nodes.
-    let _permit = context.node_search_permits.acquire().await;
     let (Some(view), Some((address, port))) = ((context.state.newest_view)(), parse_host(host))
     else {
         return Ok(None);
     };
     let own_name = context.local_node.as_ref().map(|node| node.name.clone());
     let find = move || node_at(&view, &address, port, own_name.as_deref());
-    context.state.workers.run(LONG_BYTES_MIN, find).await?
+    context.compute(find).await?
 }
 
 /// Splits a `Host` into the address, spelled as in a Node, and the port.
@@ -156,8 +154,8 @@ pub(crate) async fn through_proxy(
     let text = text.strip_prefix("https:").unwrap_or(text);
     let (node, port) = text.split_once(':').unwrap_or((text, ""));
     let view = call.context.view(Consistency::Linearizable).await?;
-    let (workers, name) = (&call.context.state.workers, node.to_owned());
-    let own_port = workers.run(LONG_BYTES_MIN, move || report_port(&view, &name));
+    let name = node.to_owned();
+    let own_port = call.context.compute(move || report_port(&view, &name));
     let own_port = own_port.await??;
     if !port.is_empty() && ![Ok(own_port), Ok(KUBELET_PORT)].contains(&port.parse()) {
         let why = format!("only the port {own_port} of node {node:?} can be reached this way");
@@ -197,7 +195,7 @@ async fn respond(
     });
     let Some(local_node) = local_node else {
         // The other node may be a worker, so its text has no limit and must not be collected here.
-        let reservation = context.budget.reserve_pod_stream()?;
+        let reservation = context.budget.reserve_stream()?;
         let output = ask(&context.state.streams, message).await??;
         let pieces = stream::unfold((output, reservation), |(mut output, reservation)| async {
             let piece = next_piece(&mut output).await.transpose()?;
@@ -206,8 +204,7 @@ async fn respond(
         });
         return Ok(response.streaming(pieces));
     };
-    // The permit gives each client address its turn.
-    let _permit = context.report_permits[report as usize].acquire().await;
+    let _seat = context.admit_heavy(Heavy::Report(report.path())).await?;
     let mut output = ask(&local_node.agent, ConnectStream(message)).await??;
     let mut text = Vec::new();
     while let Some(piece) = next_piece(&mut output).await? {

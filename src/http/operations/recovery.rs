@@ -33,7 +33,7 @@ pub(crate) async fn recover(
 }
 
 async fn try_recover(context: &Context, payload: web::Payload) -> Result<Recovery, Status> {
-    let body = body::read(payload, &context.bodies).await?;
+    let body = body::read(payload, &context.budget).await?;
     let message: Recover = serde_json::from_slice(&body)
         .map_err(|error| Status::bad_request(format!("not a valid recovery request: {error}")))?;
     ask(&context.state.recovery, message).await?

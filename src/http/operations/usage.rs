@@ -94,7 +94,7 @@ pub(crate) async fn get(
     request: &HttpRequest,
     target: UsageTarget,
 ) -> Result<HttpResponse, Status> {
-    // A seat is one of the limited slots for concurrent requests (`flow.rs`). It is held until the response is built.
+    // A seat is one of the limited slots for concurrent requests (`gate.rs`). It is held until the response is built.
     let _seat = context
         .authorize_and_take_seat(identity, request, &target.access())
         .await?;
@@ -111,7 +111,7 @@ pub(crate) async fn get(
         labels.map_err(|reason| Status::bad_request(format!("labelSelector: {reason}")))?;
     let usage = ask(&context.state.usage, MeasureCluster).await??;
     let view = context.view(Consistency::AtLeast(0)).await?;
-    // `workers.run` builds the response on another thread if `work_bytes` is large. A list may decode most of the
+    // `run` builds the response on another thread if `work_bytes` is large. A list may decode most of the
     // store.
     let work_bytes = match &target {
         UsageTarget::Nodes(None) | UsageTarget::Pods(_, None) => view.value_bytes() as usize,
@@ -128,7 +128,7 @@ pub(crate) async fn get(
         ),
     };
     let encode = move || build().map(|metrics| metrics.to_string());
-    let text = context.state.workers.run(work_bytes, encode).await??;
+    let text = context.run(work_bytes, encode).await??;
     Ok(answer::json(context.budget.hold_text(text)?))
 }
 

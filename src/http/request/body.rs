@@ -3,11 +3,14 @@
 //! JSON, YAML and Kubernetes' protobuf envelope are supported; without a content type, JSON is assumed. Content
 //! encodings (gzip) are not supported, because no client was seen to use them.
 
+use std::ops::Deref;
 use std::time::Duration;
 
+use actix_web::error::PayloadError;
 use actix_web::http::header::{CONTENT_TYPE, HeaderMap};
-use actix_web::web;
-use futures::StreamExt;
+use bytes::Bytes;
+use futures::{Stream, StreamExt};
+use kagero_env::memory::{Class, Reservation};
 use kagero_env::worker_threads::LONG_BYTES_MIN;
 use kagero_resource::limits::BODY_BYTES_MAX;
 use kagero_resource::schema::document::{self, Document, DocumentError};
@@ -20,7 +23,7 @@ use serde_json::json;
 
 use super::call::Call;
 use super::query;
-use crate::limits::budget::{Bodies, CompleteBody, Reservation};
+use crate::limits::memory::MemoryBudget;
 use crate::response::failure;
 
 /// If a body is too long, up to this many bytes of it are read and discarded, so that the client can read the error. If
@@ -36,34 +39,66 @@ const OBJECT_TYPES: &str =
 const PATCH_TYPES: &str = "application/json-patch+json, application/merge-patch+json, \
                            application/strategic-merge-patch+json, application/apply-patch+yaml";
 
-/// Reads a body of at most [`BODY_BYTES_MAX`]. `bodies` tracks the bodies of all requests; the read fails if they take
-/// too much memory.
-pub(crate) async fn read(payload: web::Payload, bodies: &Bodies) -> Result<CompleteBody, Status> {
+/// A complete body. Its memory is counted as long as this lives.
+#[derive(Default)]
+pub(crate) struct CompleteBody {
+    bytes: Bytes,
+    _reservation: Option<Reservation>,
+}
+
+impl CompleteBody {
+    /// Shares the bytes, for use on another thread. Their memory is only counted while `self` lives.
+    pub(crate) fn bytes(&self) -> Bytes {
+        self.bytes.clone()
+    }
+}
+
+impl Deref for CompleteBody {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Reads a body of at most [`BODY_BYTES_MAX`]. Fails if the bodies of the user's requests take too much memory.
+pub(crate) async fn read(
+    payload: impl Stream<Item = Result<Bytes, PayloadError>> + Unpin,
+    budget: &MemoryBudget,
+) -> Result<CompleteBody, Status> {
     let timeout = Duration::from_secs(BODY_SECONDS_MAX);
-    let reading = tokio::time::timeout(timeout, read_all(payload, bodies));
+    let reading = tokio::time::timeout(timeout, read_all(payload, budget));
     reading
         .await
         .unwrap_or_else(|_| Err(failure::timeout(BODY_SECONDS_MAX)))
 }
 
-async fn read_all(mut payload: web::Payload, bodies: &Bodies) -> Result<CompleteBody, Status> {
-    let (body, mut length) = (bodies.begin(), 0);
-    while let Some(chunk) = payload.next().await {
+async fn read_all(
+    mut payload: impl Stream<Item = Result<Bytes, PayloadError>> + Unpin,
+    budget: &MemoryBudget,
+) -> Result<CompleteBody, Status> {
+    let mut body = Ok((Vec::new(), budget.memory.empty_reservation(Class::Bodies)));
+    let mut length = 0;
+    while length <= DRAIN_BYTES_MAX
+        && let Some(chunk) = payload.next().await
+    {
         let chunk =
             chunk.map_err(|error| Status::bad_request(format!("body cut short: {error}")))?;
         length += chunk.len();
-        if length <= BODY_BYTES_MAX {
-            body.add(&chunk);
-        } else if length > DRAIN_BYTES_MAX {
-            break;
-        } else {
-            body.discard();
+        if length > BODY_BYTES_MAX {
+            body = Err(failure::too_large(BODY_BYTES_MAX));
         }
+        body = body.and_then(|(mut bytes, mut reservation)| {
+            reservation.grow(chunk.len())?;
+            bytes.extend_from_slice(&chunk);
+            Ok((bytes, reservation))
+        });
     }
-    if length > BODY_BYTES_MAX {
-        return Err(failure::too_large(BODY_BYTES_MAX));
-    }
-    body.finish()
+    let (bytes, reservation) = body?;
+    Ok(CompleteBody {
+        bytes: bytes.into(),
+        _reservation: Some(reservation),
+    })
 }
 
 /// The media type of a body, in lower case and without parameters; "" if absent.
@@ -128,34 +163,31 @@ async fn decode<T: Decoded>(
     decoder: fn(&str, &[u8]) -> Result<T, Status>,
     reservation: &mut Option<Reservation>,
 ) -> Result<T, Status> {
-    let media_type = media_type(&call.headers);
-    let cost = decoding_cost(&media_type, body.len());
+    let media_type = media_type(call.request.headers());
+    let cost = decoding_cost(&media_type, body);
     let body = body.bytes();
-    // The memory of a body can only be reserved after decoding. So a semaphore limits how many long bodies are decoded
-    // at once.
-    let _permit = match cost {
-        LONG_BYTES_MIN.. => Some(call.context.acquire_decoding_permit(body.len()).await?),
-        _ => None,
-    };
-    let workers = &call.context.state.workers;
-    let decode_and_measure = move || {
+    let mut reserved = call.context.budget.memory.empty_reservation(Class::Decoded);
+    // The job itself reserves the memory, so each thread holds at most one decoded body that is not counted.
+    let decode_and_reserve = move || {
         let decoded = decoder(&media_type, &body)?;
-        let bytes = decoded.memory_bytes();
-        Ok::<_, Status>((decoded, bytes))
+        reserved.grow(decoded.memory_bytes())?;
+        Ok::<_, Status>((decoded, reserved))
     };
-    let (decoded, bytes) = workers.run(cost, decode_and_measure).await??;
-    *reservation = Some(call.context.budget.reserve_decoded_bytes(bytes)?);
+    let (decoded, reserved) = call.context.run(cost, decode_and_reserve).await??;
+    *reservation = Some(reserved);
     Ok(decoded)
 }
 
 /// The cost of decoding a body, as the length of a JSON text that takes equally long.
-fn decoding_cost(media_type: &str, bytes: usize) -> usize {
-    if media_type.contains("yaml") {
-        // A two-byte YAML alias (`*a`) may expand to thousands of values, so even a short text is not decoded on the
-        // node's main thread, which also runs Raft.
-        return LONG_BYTES_MIN.max(YAML_COST_FACTOR * bytes);
+fn decoding_cost(media_type: &str, body: &[u8]) -> usize {
+    if !media_type.contains("yaml") {
+        body.len()
+    } else if body.contains(&b'*') {
+        // An alias of two bytes (`*a`) may expand to thousands of values.
+        LONG_BYTES_MIN
+    } else {
+        YAML_COST_FACTOR * body.len()
     }
-    bytes
 }
 
 /// Decodes an object.
@@ -326,8 +358,9 @@ mod tests {
     }
 
     #[test]
-    fn yaml_is_never_decoded_on_the_main_thread() {
-        assert!(decoding_cost("application/yaml", 1) >= LONG_BYTES_MIN);
-        assert!(decoding_cost("application/json", 1) < LONG_BYTES_MIN);
+    fn a_small_body_is_decoded_at_once_unless_it_may_have_aliases() {
+        assert!(decoding_cost("application/yaml", b"a: *b") >= LONG_BYTES_MIN);
+        assert!(decoding_cost("application/apply-patch+yaml", b"{}") < LONG_BYTES_MIN);
+        assert!(decoding_cost("application/json", br#""*""#) < LONG_BYTES_MIN);
     }
 }

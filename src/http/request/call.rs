@@ -4,10 +4,10 @@ use std::net::IpAddr;
 
 use actix_web::http::Method;
 use actix_web::http::header::{ACCEPT, HeaderMap, HeaderName, USER_AGENT};
-use actix_web::web;
+use actix_web::{HttpRequest, web};
 use kagero_actors::protocol::messages::Consistency;
 use kagero_resource::plan::may_need_webhooks;
-use kagero_resource::{self as resource, ConnectionTier, Options, Request, Status};
+use kagero_resource::{self as resource, Options, Request, Status};
 use kagero_store::View;
 use serde_json::Value;
 
@@ -15,7 +15,7 @@ use super::query::Query;
 use super::route::ResourcePath;
 use crate::auth::identity::Identity;
 use crate::context::Context;
-use crate::limits::flow::Flow;
+use crate::limits::gate::Pass;
 use crate::operations::metrics::{RequestLabels, method_verb};
 use crate::streams::upgrade::Upgrade;
 use crate::transport::connection::SharedWriteTimeout;
@@ -28,16 +28,14 @@ pub(crate) struct Call {
     pub(crate) path: ResourcePath,
     /// The query parameters.
     pub(crate) query: Query,
-    /// The request headers.
-    pub(crate) headers: HeaderMap,
+    /// The head of the request.
+    pub(crate) request: HttpRequest,
     /// The client's address; `0.0.0.0` if it is unknown.
     pub(crate) client_ip: IpAddr,
-    /// Selects the queues in which the request waits.
-    pub(crate) connection_tier: ConnectionTier,
     /// The user.
     pub(crate) identity: Identity,
     /// The request's priority level and its seat (concurrency slot) in API Priority and Fairness.
-    pub(crate) flow: Flow,
+    pub(crate) pass: Pass,
     /// The request's labels in the metrics.
     pub(crate) labels: RequestLabels,
     /// The timeout for a client that does not read the response.
@@ -49,7 +47,7 @@ pub(crate) struct Call {
 impl Call {
     /// The text of a header; "" if it is absent or not ASCII.
     fn header(&self, name: HeaderName) -> &str {
-        header(&self.headers, name)
+        header(self.request.headers(), name)
     }
 
     /// Returns a view (a snapshot of the store) that is as new as the client requires. A client may ask for a revision
@@ -60,7 +58,7 @@ impl Call {
         // exist yet.
         match consistency {
             Consistency::AtLeast(revision) if revision > self.context.policy_cache.revision() => {
-                self.flow.without_seat(view).await?
+                self.pass.without_seat(view).await?
             }
             _ => view.await,
         }
@@ -76,7 +74,6 @@ impl Call {
             subresource: path.subresource.clone(),
             verb,
             options: Options {
-                connection_tier: self.connection_tier,
                 impersonator: identity.impersonator.as_ref().map(|user| user.name.clone()),
                 ..options
             },

@@ -45,7 +45,14 @@ pub(crate) enum Route<'a> {
 
 /// Splits a path into its segments. Leading and trailing slashes are ignored.
 fn segments(path: &str) -> Vec<&str> {
-    path.trim_matches('/').split('/').collect()
+    let mut segments = Vec::with_capacity(8);
+    segments.extend(path.trim_matches('/').split('/'));
+    segments
+}
+
+/// Whether [`parse`] is for this path.
+pub(crate) fn is_below_api(path: &str) -> bool {
+    path.starts_with("/api/") || path.starts_with("/apis/")
 }
 
 /// Refuses a path longer than [`PATH_BYTES_MAX`].
@@ -61,16 +68,16 @@ pub(crate) fn check_length(path: &str) -> Result<(), Status> {
 
 /// Whether a path is in a built-in API group. Other paths may belong to custom resources or extension API servers.
 pub(crate) fn is_built_in(path: &str) -> bool {
-    match segments(path)[..] {
-        ["apis", group, ..] => extensions::is_built_in(group),
-        _ => true,
-    }
+    let group = path
+        .strip_prefix("/apis/")
+        .and_then(|rest| rest.split('/').next());
+    group.is_none_or(extensions::is_built_in)
 }
 
 /// Removes `watch/` from a path of the deprecated form `/api/v1/watch/…`. Returns `None` for other paths. The deprecated
 /// form means `?watch=true`. Ruby's `kubeclient` still uses it, for example in Fluentd's Kubernetes filter.
 pub(crate) fn strip_watch_segment(path: &str) -> Option<String> {
-    let mut parts = segments(path);
+    let mut parts = path.contains("/watch/").then(|| segments(path))?;
     let index = match parts[..] {
         ["api", _, "watch", _, ..] => 2,
         ["apis", _, _, "watch", _, ..] => 3,

@@ -2,11 +2,14 @@
 //!
 //! A record's value is decoded only if the key is not enough to apply the selector.
 
+use std::borrow::Borrow;
+
 use kagero_resource::Status;
 use kagero_resource::kinds::registry::AnyKind;
 use kagero_resource::limits::SELECTOR_VALUES_MAX;
 use kagero_resource::selector::Selector;
 use kagero_store::{Record, View};
+use serde_json::Value;
 
 use super::call::Call;
 use crate::response::render;
@@ -29,7 +32,7 @@ pub(crate) async fn parse_selector(call: &Call) -> Result<Selector, Status> {
     let work_bytes = (labels.len() + fields.len()) * SELECTOR_WORK_PER_BYTE;
     let kind = call.path.kind.clone();
     let parse = move || Selector::parse(&kind.info(), &labels, &fields);
-    call.context.state.workers.run(work_bytes, parse).await?
+    call.context.run(work_bytes, parse).await?
 }
 
 /// The selected part of a collection.
@@ -122,6 +125,17 @@ impl Selection {
 
     /// Whether a record is selected.
     pub(crate) fn matches(&self, key: &str, record: &Record) -> bool {
+        self.matches_with(key, || {
+            render::decode(&self.kind, &record.value, record.mod_revision)
+        })
+    }
+
+    /// Whether the object at `key` is selected. `object` is called only if the key is not enough.
+    pub(crate) fn matches_with<V: Borrow<Value>>(
+        &self,
+        key: &str,
+        object: impl FnOnce() -> V,
+    ) -> bool {
         if self
             .single_key
             .as_deref()
@@ -129,13 +143,7 @@ impl Selection {
         {
             return false;
         }
-        let matches = |selector: &Selector| {
-            selector.matches(&render::decode(
-                &self.kind,
-                &record.value,
-                record.mod_revision,
-            ))
-        };
+        let matches = |selector: &Selector| selector.matches(object().borrow());
         self.selector.as_ref().is_none_or(matches)
     }
 }

@@ -11,24 +11,25 @@ use kagero_resource::{Reply, Status};
 use serde_json::Value;
 
 use super::text::Pieces;
-use crate::limits::budget::MemoryBudget;
+use crate::limits::memory::MemoryBudget;
 
 /// The maximum length of a `Warning` header, in bytes. Longer warnings are truncated, because clients refuse very long
 /// headers.
 const WARNING_BYTES_MAX: usize = 1_024;
 /// The maximum number of `Warning` headers in a response. Further warnings are dropped.
 const WARNINGS_MAX: usize = 32;
+static JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 /// A `200 OK` response with this JSON text.
 pub(crate) fn json(body: impl Into<Bytes>) -> HttpResponse {
     HttpResponse::Ok()
-        .content_type("application/json")
+        .content_type(JSON.clone())
         .body(body.into())
 }
 
 /// A `200 OK` response with this JSON text, which is passed to the connection piece by piece.
 pub(crate) fn in_pieces(text: Pieces) -> HttpResponse {
-    with_pieces(HttpResponse::Ok().content_type("application/json"), text)
+    with_pieces(HttpResponse::Ok().content_type(JSON.clone()), text)
 }
 
 /// Builds a response whose body may have many megabytes, such as an OpenAPI document. The body is passed on in pieces,
@@ -81,7 +82,7 @@ pub(crate) fn reply(
     for warning in warnings.take(WARNINGS_MAX) {
         builder.append_header((header::WARNING, warning_value(warning)));
     }
-    let answer = builder.content_type("application/json").body(body);
+    let answer = builder.content_type(JSON.clone()).body(body);
     with_annotations(answer, reply.annotations)
 }
 
@@ -107,7 +108,7 @@ pub(crate) fn failure_with_body(status: &Status, body: Value) -> HttpResponse {
         builder.insert_header((header::RETRY_AFTER, seconds));
     }
     let answer = builder
-        .content_type("application/json")
+        .content_type(JSON.clone())
         .body(serialize_in_order(&body, &STATUS_FIELDS) + "\n");
     with_annotations(answer, status.annotations.clone())
 }

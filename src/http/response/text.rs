@@ -2,7 +2,7 @@
 //!
 //! Thousands of clients may watch an object of 1.5 MB, so a large value is not copied into each text. Instead, the text
 //! refers to the bytes in the store. Bytes that are built for a single client count against the memory limits in
-//! `budget.rs`.
+//! `limits/memory.rs`.
 
 use std::collections::VecDeque;
 
@@ -12,7 +12,7 @@ use kagero_resource::plan::codec;
 use kagero_store::Revision;
 use serde_json::Value;
 
-use crate::limits::budget::{MemoryBudget, SMALL_TEXT_BYTES};
+use crate::limits::memory::{MemoryBudget, SMALL_TEXT_BYTES};
 
 /// Roughly how many bytes of a text are built at once, and passed to the connection at once.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;

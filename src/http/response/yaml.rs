@@ -38,7 +38,7 @@ pub(crate) async fn rewrite(
     let json = json.map_err(|error| Status::internal(error.to_string()))?;
     let source = json.clone();
     let convert = move || Some(text_of(&document::list_from_json(&source).ok()?.value));
-    let yaml = context.state.workers.run(json.len(), convert).await?;
+    let yaml = context.run(json.len(), convert).await?;
     let yaml: Option<Bytes> = yaml.and_then(|text| context.budget.hold_text(text).ok());
     Ok(head.set_body(BoxBody::new(yaml.unwrap_or(json))))
 }

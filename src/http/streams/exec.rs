@@ -68,7 +68,8 @@ pub(crate) async fn connect(call: Call) -> Result<HttpResponse, Status> {
         open_stream_message(pod, stream_target(&query, is_attach, container)?)
     });
     let open_message = open_message.await?;
-    let upgrade_request = UpgradeRequest::of(&call.headers).ok_or_else(upgrade_required)?;
+    let upgrade_request =
+        UpgradeRequest::of(call.request.headers()).ok_or_else(upgrade_required)?;
     let protocol = match upgrade_request {
         UpgradeRequest::WebSocket { .. } => upgrade_request.choose(&PROTOCOLS)?,
         UpgradeRequest::Spdy { .. } => upgrade_request.choose(&[by_spdy::PROTOCOL])?,
@@ -85,7 +86,7 @@ pub(crate) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     let [_, _, stderr, tty] = flags;
     let stream_count = 1 + flags.iter().filter(|flag| **flag).count() - usize::from(stderr && tty);
     let is_spdy = matches!(upgrade_request, UpgradeRequest::Spdy { .. });
-    let reservation = call.context.budget.reserve_pod_stream()?;
+    let reservation = call.context.budget.reserve_stream()?;
     let metrics_guard = call.context.metrics.begin_stream(RequestLabels {
         verb: "CONNECT",
         ..call.labels

@@ -33,17 +33,22 @@ pub(crate) async fn logs(call: Call) -> Result<HttpResponse, Status> {
         // Kubernetes sends an empty log for a pod without a node.
         return Ok(crate::response::answer::text(Bytes::new()));
     };
-    let upgrade = UpgradeRequest::of(&call.headers);
+    let upgrade = UpgradeRequest::of(call.request.headers());
     let upgrade = upgrade.filter(|request| matches!(request, UpgradeRequest::WebSocket { .. }));
     let protocol = upgrade
         .as_ref()
         .map(|request| request.choose(&by_websocket::PROTOCOLS));
     let protocol = protocol.transpose()?;
+    let reservation = call.context.budget.reserve_stream()?;
     let log = ask(&call.context.state.logs, open_message).await??;
     let (slot, registration) = call.context.log_readers.add(call.client_ip);
+    slot.activity().set_user(&call.context.flow);
     let abort_handle = registration.handle(); // Aborted if too many logs are read at once.
     let (sender, receiver) = mpsc::channel(1);
-    kagero_env::task::spawn(Abortable::new(forward_log(log, sender, slot), registration));
+    kagero_env::task::spawn(async move {
+        let _reservation = reservation;
+        Abortable::new(forward_log(log, sender, slot), registration).await
+    });
     let metrics_guard = call.context.metrics.begin_stream(RequestLabels {
         verb: "CONNECT",
         ..call.labels

@@ -47,7 +47,8 @@ const TUNNEL_PIECE_BYTES_MAX: usize = 16 << 10;
 /// Handles a request to `…/pods/<name>/portforward`. Newer clients use GET, and older clients use POST.
 pub(crate) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     let open_message = read::extract_newest(&call, open_message_for).await?;
-    let upgrade_request = UpgradeRequest::of(&call.headers).ok_or_else(upgrade_required)?;
+    let upgrade_request =
+        UpgradeRequest::of(call.request.headers()).ok_or_else(upgrade_required)?;
     let protocol = match upgrade_request {
         UpgradeRequest::WebSocket { .. } => {
             upgrade_request.choose(&[SPDY_IN_WEBSOCKET, WEBSOCKET_CHANNELS])?
@@ -60,7 +61,7 @@ pub(crate) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     };
     let options = json!({"ports": ports});
     call.admit_connect("PodPortForwardOptions", options).await?;
-    let reservation = call.context.budget.reserve_pod_stream()?;
+    let reservation = call.context.budget.reserve_stream()?;
     let metrics_guard = call.context.metrics.begin_stream(RequestLabels {
         verb: "CONNECT",
         ..call.labels
@@ -142,7 +143,7 @@ impl TargetPod {
             target: StreamTarget::Port(port),
             ..self.open_message
         };
-        let _reservation = match self.context.budget.reserve_forwarded_connection() {
+        let _reservation = match self.context.budget.reserve_stream() {
             Ok(reservation) => reservation,
             Err(status) => {
                 return emit(PortEvent::Ended(Some(error_message(&status.message)))).await;

@@ -7,31 +7,32 @@
 mod links;
 mod server;
 
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use actix_web::http::{Method, StatusCode, Uri};
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
+use futures::stream::LocalBoxStream;
 use futures::stream::{self, StreamExt};
 use futures::{FutureExt, TryFutureExt};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full};
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Body, Frame};
 use hyper_util::rt::TokioIo;
 use kagero_actors::api::ports::into_stream;
 use kagero_actors::protocol::messages::Consistency;
 use kagero_env::network::Stream;
-use kagero_env::turns::Turns;
-use kagero_env::worker_threads::LONG_BYTES_MIN;
-use kagero_env::yielding_stream::yielding_stream;
 use kagero_resource::Status;
 use serde_json::json;
 
 use self::server::Server;
 use crate::context::ask;
-use crate::limits::budget::{CompleteBody, MemoryBudget};
+use crate::limits::memory::MemoryBudget;
 use crate::operations::metrics::RequestLabels;
 use crate::operations::node_reports;
+use crate::request::body::CompleteBody;
 use crate::request::call::Call;
 use crate::response::answer;
 
@@ -123,28 +124,26 @@ pub(crate) async fn forward(
     );
     // The search may decode a large pod, or all EndpointSlices of the namespace.
     let find = move || Server::find(&view, &path, endpoint_seed);
-    let workers = &call.context.state.workers;
-    let server = workers.run(LONG_BYTES_MIN, find).await??;
+    let server = call.context.compute(find).await??;
     let kind = match call.path.kind.info().kind {
         "Service" => "ServiceProxyOptions",
         _ => "PodProxyOptions",
     };
     call.admit_connect(kind, json!({"path": target.path_and_query()}))
         .await?;
-    let reservation = call.context.budget.reserve_pod_stream()?;
+    let reservation = call.context.budget.reserve_stream()?;
     let unreachable_error =
         |why: String| Status::unavailable(format!("error trying to reach service: {why}"));
     let opened = ask(&call.context.state.streams, server.open_message.clone()).await?;
     let opened = opened.map_err(|status| unreachable_error(status.message))?;
-    let stream = yielding_stream(into_stream(opened));
-    let request = upstream_request(&call.headers, method, &target, body.bytes())?;
-    let turns = &call.context.turns;
+    let stream = into_stream(opened);
+    let request = upstream_request(call.request.headers(), method, &target, body.bytes())?;
     let sending = async {
         if server.has_tls {
             let stream = kagero_ingress::connect_tls_unverified(stream, None).await?;
-            send(turns, stream, request).await
+            send(stream, request).await
         } else {
-            send(turns, stream, request).await
+            send(stream, request).await
         }
     };
     let result = tokio::time::timeout(RESPONSE_TIMEOUT, sending).await;
@@ -198,12 +197,11 @@ pub(crate) fn upstream_request(
 }
 
 /// The body of a response that [`send`] returns.
-pub(crate) type ServerBody = UnsyncBoxBody<Bytes, hyper::Error>;
+pub(crate) type ServerBody = StreamBody<LocalBoxStream<'static, hyper::Result<Frame<Bytes>>>>;
 
 /// Sends a request over a connection of its own. Dropping this future or the response's body closes the connection.
 /// hyper itself would first wait until the server has read the whole request, and keep the request in memory meanwhile.
 pub(crate) async fn send(
-    turns: &Turns,
     stream: impl Stream,
     request: hyper::Request<Full<Bytes>>,
 ) -> std::io::Result<hyper::Response<ServerBody>> {
@@ -214,15 +212,21 @@ pub(crate) async fn send(
     let connection = connection.unwrap_or_else(|error| {
         tracing::debug!(%error, "a connection to a pod broke off");
     });
-    let (task, keep_open) = turns.enter_as("proxy").take(connection).remote_handle();
-    kagero_env::task::spawn(task);
-    let upstream_response = sender.send_request(request).await;
-    let keep_with_body = move |frame| {
-        let _keep_open = &keep_open;
-        frame
-    };
-    let upstream_response = upstream_response.map_err(std::io::Error::other)?;
-    Ok(upstream_response.map(|body| body.map_frame(keep_with_body).boxed_unsync()))
+    // The client's own task drives the connection, so its user is charged. The response tells how the connection ends.
+    let mut connection = Box::pin(connection.fuse());
+    let mut response = pin!(sender.send_request(request));
+    let response = poll_fn(|cx| {
+        let _ = connection.poll_unpin(cx);
+        response.as_mut().poll(cx)
+    });
+    let response = response.await.map_err(std::io::Error::other)?;
+    Ok(response.map(|mut body| {
+        let frames = stream::poll_fn(move |cx| {
+            let _ = connection.poll_unpin(cx);
+            Pin::new(&mut body).poll_frame(cx)
+        });
+        StreamBody::new(frames.boxed_local())
+    }))
 }
 
 /// Converts the pod's response to the one that the client receives. Links in pages are rewritten to use this proxy.
@@ -283,9 +287,6 @@ pub(crate) async fn client_response<G: 'static>(
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
-
-    use kagero_env::clock::SystemClock;
 
     use super::*;
 
@@ -295,12 +296,7 @@ mod tests {
         tokio::time::pause();
         let (stream, _server_that_never_reads) = tokio::io::duplex(1);
         let body = Bytes::from(vec![0; 1 << 20]);
-        let turns = Turns::new(Rc::new(SystemClock::new()));
-        let sending = send(
-            &turns,
-            stream,
-            hyper::Request::new(Full::from(body.clone())),
-        );
+        let sending = send(stream, hyper::Request::new(Full::from(body.clone())));
         let wait = Duration::from_secs(1);
         assert!(tokio::time::timeout(wait, sending).await.is_err());
         tokio::time::sleep(wait).await;

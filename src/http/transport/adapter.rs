@@ -23,11 +23,11 @@ use futures::Stream;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::{Request, Response, StatusCode, header};
 use kagero_env::network::Remote;
-use kagero_resource::{ConnectionTier, Status};
+use kagero_resource::Status;
 
 use super::connection::SharedWriteTimeout;
 use super::connections::InProgress;
-use crate::limits::budget::SMALL_TEXT_BYTES;
+use crate::limits::memory::SMALL_TEXT_BYTES;
 use crate::request::route;
 use crate::response::answer;
 use crate::streams::upgrade::Upgrade;
@@ -49,7 +49,8 @@ pub(crate) async fn answer(
     application: &impl Application,
     request: Request<Incoming>,
     peer: &Remote,
-    (write_timeout, upgrade, tier): (SharedWriteTimeout, Upgrade, ConnectionTier),
+    write_timeout: SharedWriteTimeout,
+    upgrade: Upgrade,
     in_progress: InProgress,
 ) -> Response<ResponseBody> {
     let has_unread_body = Rc::new(Cell::new(false));
@@ -61,7 +62,7 @@ pub(crate) async fn answer(
             }
             request.extensions_mut().insert(write_timeout);
             request.extensions_mut().insert(upgrade);
-            request.extensions_mut().insert(tier);
+            request.extensions_mut().insert(in_progress.0.clone());
             match application.call(request).await {
                 Ok(answer) => answer.into_parts().1,
                 Err(error) => error.error_response(),
@@ -175,7 +176,7 @@ impl Stream for RequestBodyStream {
 pub(crate) struct ResponseBody {
     body: BoxBody,
     /// The part of a long chunk that was not passed to hyper yet. Long chunks are passed in small pieces, because hyper
-    /// copies each piece on a connection without TLS. The memory limits in `budget.rs` do not count that copy.
+    /// copies each piece on a connection without TLS. The memory limits in `limits/memory.rs` do not count that copy.
     unsent: Bytes,
     _in_progress: InProgress,
 }

@@ -13,12 +13,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kagero_env::memory::Reservation;
 use kagero_env::network::BoxStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf, Take};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::connections::Activity;
-use crate::limits::budget::ArrivingHead;
 
 /// How long a client may read nothing from a list or a watch before its connection is closed. The unread data may keep
 /// a whole old version of the cluster state in memory. The client can list again, or resume the watch from the last
@@ -90,7 +90,7 @@ pub(crate) struct Connection {
     /// Tracks whether a request is in progress, and whether its response is stalled (waits for the client to read).
     activity: Rc<Activity>,
     /// The part of the next request's head that has arrived, while no request is in progress.
-    head: ArrivingHead,
+    head: Reservation,
     /// Bytes that were read ahead and not passed to hyper yet.
     read_ahead: Vec<u8>,
     /// Whether hyper waits for data.
@@ -108,7 +108,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Creates a connection with the standard write timeout.
-    pub(crate) fn new(stream: BoxStream, activity: Rc<Activity>, head: ArrivingHead) -> Self {
+    pub(crate) fn new(stream: BoxStream, activity: Rc<Activity>, head: Reservation) -> Self {
         Self {
             stream: stream.take(READ_BYTES_MAX),
             activity,
@@ -186,7 +186,7 @@ impl Connection {
     /// and also at each write and flush, because hyper may not read again before the end of the response.
     fn finish_head(&mut self) {
         if self.activity.take_new_request_flag() {
-            self.head.finish();
+            self.head.clear();
         }
     }
 
@@ -268,7 +268,7 @@ impl AsyncRead for Connection {
             self.read_ahead_full_timer = None;
         }
         let bytes_read = buf.filled().len() - filled_before;
-        if !self.activity.has_request_in_progress() && !self.head.add(bytes_read) {
+        if !self.activity.has_request_in_progress() && self.head.grow(bytes_read).is_err() {
             let message =
                 "this node has too many unfinished requests, and this one has a long head";
             return Poll::Ready(Err(io::Error::other(message)));
@@ -322,19 +322,19 @@ impl AsyncWrite for Connection {
 
 #[cfg(test)]
 mod tests {
+    use kagero_env::memory::{Class, Memory};
     use tokio::io::{AsyncWriteExt, duplex};
     use tokio::time::{advance, pause, timeout};
 
     use super::super::connections::Connections;
     use super::*;
-    use crate::limits::budget::{ArrivingHead, HeadBudget};
 
     #[tokio::test]
     async fn client_that_reads_nothing_is_cut_off_unless_it_follows_a_log() {
         pause();
         let (server_end, _client_end) = duplex(8);
         let (slot, _) = Connections::new(1).add([127, 0, 0, 1].into());
-        let head = HeadBudget::default().begin();
+        let head = Memory::default().empty_reservation(Class::Bodies);
         let mut connection = Connection::new(Box::new(server_end), slot.activity(), head);
         let no_timeout_guard = connection.write_timeout().disable();
         let write = timeout(2 * STALL_TIMEOUT, connection.write_all(b"more than fits"));
@@ -349,23 +349,22 @@ mod tests {
         advance(STALL_TIMEOUT).await;
     }
 
-    /// Returns an unfinished head that uses up the whole limit for heads.
-    fn fill_head_limit(heads: &HeadBudget) -> ArrivingHead {
-        let mut head = heads.begin();
-        while head.add(1 << 10) {}
-        head
-    }
-
     #[tokio::test]
     async fn a_body_does_not_count_towards_the_limit_for_heads() {
-        let heads = HeadBudget::default();
-        let _stuck = fill_head_limit(&heads);
+        let memory = Memory::default();
+        let _stuck = memory
+            .reserve(Class::Bodies, memory.share(Class::Bodies))
+            .unwrap();
         let (server_end, mut client_end) = duplex(64 << 10);
         let (slot, _) = Connections::new(1).add([127, 0, 0, 1].into());
-        let mut connection = Connection::new(Box::new(server_end), slot.activity(), heads.begin());
+        let mut connection = Connection::new(
+            Box::new(server_end),
+            slot.activity(),
+            memory.empty_reservation(Class::Bodies),
+        );
         // A short head, and the data after it.
         client_end.write_all(&vec![b'x'; 20 << 10]).await.unwrap();
-        let mut bytes = [0; 16 << 10];
+        let mut bytes = vec![0; 20 << 10];
         let read = connection.read(&mut bytes).await.unwrap();
         let _in_progress = slot.activity().begin();
         connection.read_exact(&mut bytes[read..]).await.unwrap();
@@ -376,7 +375,7 @@ mod tests {
         pause();
         let (server_end, mut client_end) = duplex(64 << 10);
         let (slot, _) = Connections::new(1).add([127, 0, 0, 1].into());
-        let head = HeadBudget::default().begin();
+        let head = Memory::default().empty_reservation(Class::Bodies);
         let mut connection = Connection::new(Box::new(server_end), slot.activity(), head);
         let in_progress = slot.activity().begin();
         client_end

@@ -5,15 +5,17 @@
 //! that it saw.
 
 use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{AbortHandle, AbortRegistration};
-use kagero_env::memory_shortage::{LIMIT_DIVISOR, MemoryShortage};
-use kagero_env::waits::Waits;
-use kagero_resource::ConnectionTier;
+use kagero_env::fair_tasks::TaskFlow;
+use kagero_env::memory::{CONNECTION_BYTES, Class, LIMIT_DIVISOR, Memory};
+use kagero_env::weak_map::WeakMap;
 use kagero_store::View;
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -32,7 +34,8 @@ pub(crate) struct Connections(Rc<RefCell<ConnectionTable>>);
 
 struct ConnectionTable {
     limit: usize,
-    shortage: MemoryShortage,
+    memory: Memory,
+    users: Rc<WeakMap<()>>,
     last_id: u64,
     /// The connections by id, which is the order of their arrival.
     entries: BTreeMap<u64, Entry>,
@@ -55,8 +58,6 @@ pub(crate) struct ConnectionSlot {
     connections: Connections,
     id: u64,
     activity: Rc<Activity>,
-    /// Selects the queues in which the connection's requests wait.
-    pub(crate) tier: ConnectionTier,
 }
 
 /// What a connection is doing.
@@ -71,28 +72,47 @@ pub(crate) struct Activity {
     /// Whether a part of a response waits until the client has read the parts before it.
     waits_for_reader: Cell<bool>,
     /// The request's other waits, such as for a worker thread or a conversion webhook.
-    waits: Waits,
+    pub(crate) waits: Waits,
+    /// The user of the latest request; "" for all who have not authenticated.
+    pub(crate) flow: TaskFlow,
+    /// That user's value in `users`. It has one reference for each connection of the user.
+    user: RefCell<Arc<()>>,
+    users: Rc<WeakMap<()>>,
+}
+
+/// Counts a connection's waits during which a request keeps a view, and so all objects that are replaced meanwhile.
+#[derive(Clone, Default)]
+pub(crate) struct Waits(Rc<()>);
+
+/// A wait that lasts until this value is dropped.
+pub(crate) type Wait = Weak<()>;
+
+impl Waits {
+    pub(crate) fn begin(&self) -> Wait {
+        Rc::downgrade(&self.0)
+    }
 }
 
 /// A guard that marks a request as in progress until the guard is dropped.
-pub(crate) struct InProgress(Rc<Activity>);
+pub(crate) struct InProgress(pub(super) Rc<Activity>);
 
 impl Connections {
     /// Creates an empty set that holds at most `limit` connections.
     pub(crate) fn new(limit: usize) -> Self {
         Self(Rc::new(RefCell::new(ConnectionTable {
             limit,
-            shortage: MemoryShortage::default(),
+            memory: Memory::default(),
+            users: Rc::default(),
             last_id: 0,
             entries: BTreeMap::new(),
             counts_by_address: BTreeMap::new(),
         })))
     }
 
-    /// Lowers the limit while memory is short.
+    /// Lowers the limit on a small machine, and while memory is short.
     #[must_use]
-    pub(crate) fn with_shortage(self, shortage: MemoryShortage) -> Self {
-        self.0.borrow_mut().shortage = shortage;
+    pub(crate) fn with_memory(self, memory: Memory) -> Self {
+        self.0.borrow_mut().memory = memory;
         self
     }
 
@@ -103,7 +123,6 @@ impl Connections {
         table.make_room(1);
         let (abort_handle, registration) = AbortHandle::new_pair();
         let connections_from_address = table.counts_by_address.entry(from).or_default().clone();
-        let tier = ConnectionTier::after(connections_from_address.get());
         connections_from_address.set(connections_from_address.get() + 1);
         let activity = Rc::new(Activity {
             has_request_in_progress: Cell::new(false),
@@ -112,6 +131,9 @@ impl Connections {
             may_begin_request: Cell::new(true),
             waits_for_reader: Cell::new(false),
             waits: Waits::default(),
+            flow: TaskFlow::default(),
+            user: RefCell::new(table.users.get_or_create("", || ())),
+            users: table.users.clone(),
         });
         let entry = Entry {
             from,
@@ -128,7 +150,6 @@ impl Connections {
             connections,
             id,
             activity,
-            tier,
         };
         (slot, registration)
     }
@@ -153,7 +174,7 @@ impl Connections {
             let since = entry.activity.since.get();
             let of_this_request = earlier.filter(|(began, _)| *began == since);
             let stall = of_this_request.unwrap_or_else(|| (since, newest.clone()));
-            if !table.shortage.allows_old_view(&stall.1, newest) {
+            if !table.memory.allows_old_view(&stall.1, newest) {
                 tracing::debug!(from = %entry.from, "closing a connection: its request has waited so long that the answer is outdated");
                 entry.abort_handle.abort();
             }
@@ -168,14 +189,17 @@ impl ConnectionTable {
     fn make_room(&mut self, new_count: usize) {
         for _ in 0..CLOSED_AT_ONCE_MAX {
             let count = self.entries.len() + new_count;
-            if count <= 1 || self.shortage.allows(count, self.limit) {
+            let fits = self
+                .memory
+                .fits(Class::Connections, count * CONNECTION_BYTES);
+            if count <= 1 || fits && self.memory.allows(count, self.limit) {
                 return;
             }
             self.close_one();
         }
     }
 
-    /// Closes one connection from the address that has the most connections. It chooses the connection that has been
+    /// Closes one connection of the user with the most, from the busiest address. It chooses the connection that has been
     /// idle longest. If none is idle, it chooses the connection with the oldest request, which is usually a watch. A
     /// new connection does not count as idle, so clients that connect at the same time do not close each other's
     /// connections.
@@ -187,9 +211,10 @@ impl ConnectionTable {
                 since,
                 ..
             } = &*entry.activity;
-            let busiest_address_first = usize::MAX - entry.connections_from_address.get();
+            let of_user = Arc::strong_count(&entry.activity.user.borrow());
+            let busiest_first = Reverse((of_user, entry.connections_from_address.get()));
             let is_busy = has_request_in_progress.get() || since.get().elapsed() < IDLE_THRESHOLD;
-            (busiest_address_first, is_busy, since.get())
+            (busiest_first, is_busy, since.get())
         });
         if let Some((&id, entry)) = victim {
             tracing::debug!(from = %entry.from, "too many connections: closing one for a new one");
@@ -231,6 +256,16 @@ impl Drop for ConnectionSlot {
 }
 
 impl Activity {
+    /// Says whose connection this is. Returns whether that has changed.
+    pub(crate) fn set_user(&self, name: &str) -> bool {
+        let is_new = *self.flow.name() != *name;
+        if is_new {
+            self.flow.set(name);
+            self.user.replace(self.users.get_or_create(name, || ()));
+        }
+        is_new
+    }
+
     /// Called when a request begins.
     pub(crate) fn begin(self: &Rc<Self>) -> InProgress {
         self.has_request_in_progress.set(true);
@@ -251,7 +286,7 @@ impl Activity {
 
     /// Whether the request waits for its client to read, or for something else while it keeps old state.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.waits_for_reader.get() || self.waits.is_waiting()
+        self.waits_for_reader.get() || Rc::weak_count(&self.waits.0) > 0
     }
 
     /// Sets whether a part of a response waits for the client.
@@ -262,7 +297,7 @@ impl Activity {
     /// Polls the connection's task, by calling `poll`.
     pub(crate) fn poll<T>(&self, poll: impl FnOnce() -> T) -> T {
         self.may_begin_request.set(true);
-        self.waits.track(poll)
+        poll()
     }
 
     /// Yields if a request has already begun in this poll of the task. A client may pipeline thousands of requests, and
@@ -283,7 +318,6 @@ impl Drop for InProgress {
 
 #[cfg(test)]
 mod tests {
-    use kagero_env::waits::Wait;
     use kagero_store::{Command, Operation, ProposalId, Store, Transaction};
     use tokio::time::{advance, pause};
 
@@ -308,8 +342,8 @@ mod tests {
     #[tokio::test]
     async fn requests_close_idle_connections_once_memory_is_short() {
         pause();
-        let (shortage, set_short) = MemoryShortage::for_test();
-        let connections = Connections::new(80).with_shortage(shortage);
+        let (memory, set_short) = Memory::for_test();
+        let connections = Connections::new(80).with_memory(memory);
         let slots: Vec<_> = (0..80).map(|_| connections.add(CLIENT_A).0).collect();
         slots[0].close_excess_connections();
         assert_eq!(open_ids(&connections).len(), 80);
@@ -325,16 +359,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn few_connections_of_a_flood_share_a_queue_with_an_earlier_connection() {
-        let connections = Connections::new(4_096);
-        let open = |from| connections.add(from).0;
-        let earlier = open(CLIENT_A);
-        let flood: Vec<_> = (0..4_000).map(|_| open(CLIENT_A)).collect();
-        let tiers = flood.chunk_by(|a, b| a.tier == b.tier);
-        assert_eq!(tiers.map(<[_]>::len).collect::<Vec<_>>(), [15, 240, 3_745]);
-        assert_eq!(open(CLIENT_B).tier, earlier.tier);
-        drop(flood);
-        assert_eq!(open(CLIENT_A).tier, earlier.tier);
+    async fn a_flood_closes_no_connection_of_another_user_at_its_address() {
+        pause();
+        let connections = Connections::new(3);
+        let _slots = ["quiet", "busy", "busy", "busy", "busy"].map(|user| {
+            let (slot, _) = connections.add(CLIENT_A);
+            slot.activity().set_user(user);
+            slot
+        });
+        assert_eq!(open_ids(&connections), [1, 4, 5]);
     }
 
     #[tokio::test]
@@ -426,7 +459,7 @@ mod tests {
             registration.handle().is_aborted()
         };
         stalled.0.activity().set_stalled(true);
-        let _waits = [&waiting, &busy].map(|(slot, _)| slot.activity().poll(Wait::begin));
+        let _waits = [&waiting, &busy].map(|(slot, _)| slot.activity().waits.begin());
         for sequence in 1..=6 {
             assert!(!is_cut_off(&stalled) && !is_cut_off(&waiting), "{sequence}");
             // The busy connection always waits too, but each time with a new request.

@@ -1,13 +1,13 @@
 //! [`serve`]: accepts connections and passes their requests to the actix-web application.
 //!
-//! hyper handles HTTP/1.1 on the caller's thread. Each connection is a local task. Dropping the future of [`serve`]
+//! hyper handles HTTP/1.1 on the caller's thread. Each connection is a task in its user's flow. Dropping the future of [`serve`]
 //! ends all tasks. A panic ends only the connection in which it happens.
 
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use actix_service::{ServiceFactory, map_config};
@@ -20,20 +20,20 @@ use hyper::{Response, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use kagero_actors::protocol::messages::Consistency;
 use kagero_env::connection_limiter::{ConnectionGuard, ConnectionLimiter};
+use kagero_env::fair_tasks::{FairTasks, TaskFlow};
+use kagero_env::memory::{Class, Reservation};
 use kagero_env::network::{BoxStream, Listener, Remote};
 use kagero_env::timers;
-use kagero_env::turns::Turn;
 use kagero_env::worker_threads::catch_panic_async;
 use kagero_resource::limits::HEAD_BYTES_MAX;
+use kagero_resource::request::INTERNAL_USER_PREFIX;
 use tokio::io::AsyncWriteExt;
-use tokio::task::JoinSet;
 
 use super::adapter::{self, Application};
 use super::connection::Connection;
 use super::connections::{ConnectionSlot, Connections};
 use crate::app::app_with_context;
 use crate::context::Context;
-use crate::limits::budget::HeadBudget;
 use crate::operations::node_reports::LocalNode;
 use crate::state::State;
 use crate::streams::upgrade::Upgrade;
@@ -75,76 +75,95 @@ pub async fn serve(listener: Box<dyn Listener>, state: State) {
 
 /// Like [`serve`]. The API gets the reports of `local_node`, such as its metrics, without a connection.
 pub async fn serve_on_node(
-    mut listener: Box<dyn Listener>,
+    listener: Box<dyn Listener>,
     state: State,
     local_node: Option<LocalNode>,
 ) {
     let connections =
-        Connections::new(state.connections_max).with_shortage(state.memory_shortage.clone());
-    let unauthenticated_limiter = ConnectionLimiter::new(UNAUTHENTICATED_MAX);
-    let mut context = Context::new(state);
-    context.local_node = local_node;
-    let context = web::Data::new(context);
-    let factory = map_config(app_with_context(context.clone()), |()| AppConfig::default());
-    let Ok(application) = factory.new_service(()).await else {
-        unreachable!("the application has no part that can fail to start");
-    };
-    let (application, head_budget) = (Rc::new(application), HeadBudget::default());
-    let mut tasks = JoinSet::new();
-    let mut cleanup_timer = pin!(timers::sleep(CLEANUP_INTERVAL));
+        Connections::new(state.connections_max).with_memory(state.memory_shortage.clone());
+    let context = web::Data::new(Context::new(state, local_node));
+    let tasks = Rc::new(FairTasks::start());
+    let accepting = accept(
+        listener,
+        context.clone(),
+        connections.clone(),
+        Rc::downgrade(&tasks),
+    );
+    // All TLS handshakes together are one flow, under a name that no user may have.
+    tasks.spawn(TaskFlow::new(INTERNAL_USER_PREFIX), accepting);
     loop {
-        tokio::select! {
-            biased;
-            Some(task_result) = tasks.join_next() => {
-                if let Err(error) = task_result {
-                    tracing::error!(%error, "a connection's task failed");
-                }
-            }
-            accepted = listener.accept() => match accepted {
-                Ok((stream, peer)) => {
-                    let (slot, abort_registration) = connections.add(peer.address.ip());
-                    let address = peer.address;
-                    let turn = context.turns.enter_as(&slot.tier.queue_name(address.ip())).among_newcomers();
-                    let unauthenticated_slot = needs_token(&context, &peer).then(|| unauthenticated_limiter.register(address.ip(), abort_registration.handle()));
-                    let connection_future = serve_requests(application.clone(), stream, peer, (slot, unauthenticated_slot), head_budget.clone(), turn);
-                    tasks.spawn_local(async move {
-                        if Abortable::new(connection_future, abort_registration).await.is_err() {
-                            // `connections.rs` has already logged why the connection was aborted.
-                            tracing::debug!(%address, "this node closed the connection");
-                        }
-                    });
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept connections");
-                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
-                }
-            },
-            () = &mut cleanup_timer => {
-                cleanup_timer.set(timers::sleep(CLEANUP_INTERVAL));
-                if context.policy_cache.has_view()
-                    || !context.list_views.is_empty()
-                    || connections.is_any_stalled()
-                {
-                    let (context, connections) = (context.clone(), connections.clone());
-                    tasks.spawn_local(async move {
-                        // An error means that the node is stopping, or that it is no longer a member.
-                        let newest_view = context.view(Consistency::AtLeast(0)).await.unwrap_or_default();
-                        context.list_views.expire(&newest_view, context.now());
-                        connections.close_outdated(&newest_view);
-                        context.policy_cache.update_to(newest_view);
-                    });
-                }
-            }
+        timers::sleep(CLEANUP_INTERVAL).await;
+        context.selectables.clear();
+        if context.policy_cache.has_view()
+            || !context.list_views.is_empty()
+            || connections.is_any_stalled()
+        {
+            // An error means that the node is stopping, or that it is no longer a member.
+            let newest_view = context
+                .view(Consistency::AtLeast(0))
+                .await
+                .unwrap_or_default();
+            context.list_views.expire(&newest_view, context.now());
+            connections.close_outdated(&newest_view);
+            context.policy_cache.update_to(newest_view);
         }
     }
 }
 
-/// Whether a client must authenticate with a token: authentication is on (the signer has keys), and the client has no
-/// valid certificate.
-fn needs_token(context: &Context, peer: &Remote) -> bool {
-    let certificate = peer.certificate.as_deref();
-    context.state.signer.keys().is_some()
-        && certificate.is_none_or(|certificate| certificate.problem.is_some())
+/// Starts a task for each new connection.
+async fn accept(
+    mut listener: Box<dyn Listener>,
+    context: web::Data<Context>,
+    connections: Connections,
+    tasks: Weak<FairTasks>,
+) {
+    let unauthenticated_limiter = ConnectionLimiter::new(UNAUTHENTICATED_MAX);
+    let factory = map_config(app_with_context(context.clone()), |()| AppConfig::default());
+    let Ok(application) = factory.new_service(()).await.map(Rc::new) else {
+        unreachable!("the application has no part that can fail to start");
+    };
+    loop {
+        let (stream, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept connections");
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                continue;
+            }
+        };
+        let Some(tasks) = tasks.upgrade() else { return };
+        let address = peer.address;
+        let (slot, registration) = connections.add(address.ip());
+        let certificate = peer
+            .certificate
+            .as_ref()
+            .filter(|certificate| certificate.problem.is_none());
+        let needs_token = certificate.is_none() && context.state.signer.keys().is_some();
+        let unauthenticated_slot = needs_token
+            .then(|| unauthenticated_limiter.register(address.ip(), registration.handle()));
+        let user = certificate.map_or("", |certificate| &certificate.user);
+        slot.activity().set_user(user);
+        let head = context
+            .budget
+            .memory
+            .for_flow(user)
+            .empty_reservation(Class::Bodies);
+        let flow = slot.activity().flow.clone();
+        let serving = Box::pin(serve_requests(
+            application.clone(),
+            stream,
+            peer,
+            slot,
+            unauthenticated_slot,
+            head,
+        ));
+        tasks.spawn(flow, async move {
+            if Abortable::new(serving, registration).await.is_err() {
+                // `connections.rs` has already logged why the connection was aborted.
+                tracing::debug!(%address, "this node closed the connection");
+            }
+        });
+    }
 }
 
 /// Whether a response proves that the client is authenticated. An unauthenticated client gets either an error or, for a
@@ -157,18 +176,17 @@ fn proves_authentication<B>(response: &Response<B>) -> bool {
 /// Answers the requests of one connection, one after the other.
 ///
 /// `slot` counts the connection as open. `unauthenticated_slot` counts it as unauthenticated until a request succeeds.
-/// `head_budget` limits the memory for request headers that are still arriving. `turn` pauses the connection when the
-/// clients have used up their share of this thread's time.
+/// `head` counts the memory of a request's head while it arrives.
 async fn serve_requests(
     application: Rc<impl Application>,
     stream: BoxStream,
     peer: Remote,
-    (slot, unauthenticated_slot): (ConnectionSlot, Option<ConnectionGuard>),
-    head_budget: HeadBudget,
-    turn: Turn,
+    slot: ConnectionSlot,
+    unauthenticated_slot: Option<ConnectionGuard>,
+    head: Reservation,
 ) {
     let (activity, address) = (slot.activity(), peer.address);
-    let stream = Connection::new(stream, activity.clone(), head_budget.begin());
+    let stream = Connection::new(stream, activity.clone(), head);
     let (write_timeout, upgrade) = (stream.write_timeout(), Upgrade::default());
     let unauthenticated_slot = Cell::new(unauthenticated_slot);
     let service = service_fn(|request| {
@@ -176,11 +194,18 @@ async fn serve_requests(
         slot.close_excess_connections();
         let (application, activity, peer, unauthenticated_slot) =
             (&application, &activity, &peer, &unauthenticated_slot);
-        let extensions = (write_timeout.clone(), upgrade.clone(), slot.tier);
+        let (write_timeout, upgrade) = (write_timeout.clone(), upgrade.clone());
         async move {
             activity.yield_between_requests().await;
-            let answer =
-                adapter::answer(&**application, request, peer, extensions, in_progress).await;
+            let answer = adapter::answer(
+                &**application,
+                request,
+                peer,
+                write_timeout,
+                upgrade,
+                in_progress,
+            )
+            .await;
             if proves_authentication(&answer) {
                 unauthenticated_slot.set(None);
             }
@@ -207,7 +232,7 @@ async fn serve_requests(
         Ok::<_, hyper::Error>(())
     });
     let tracked_connection = poll_fn(|cx| activity.poll(|| connection.as_mut().poll(cx)));
-    match catch_panic_async(turn.take(tracked_connection)).await {
+    match catch_panic_async(tracked_connection).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%address, %error, "connection ended"),
         Err(panicked) => tracing::error!(%address, error = %panicked, "connection ended"),

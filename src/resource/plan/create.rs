@@ -42,6 +42,9 @@ pub(super) fn plan(
 
 /// Checks that the user may create the object. Permission to patch or to update is not enough if the object does not exist yet.
 pub(super) fn check_permission(ctx: &Context<'_>, name: &str) -> Result<(), Status> {
+    if ctx.request.options.may_create {
+        return Ok(());
+    }
     let Some(user) = ctx.unprivileged_user() else {
         return Ok(());
     };

@@ -4,8 +4,6 @@
 //! before it. This limit keeps those queues short. The other writes wait here, where writes of different sizes and users
 //! take turns.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::mem::discriminant;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +24,6 @@ const TIME_FOR_COMMIT: Duration = Duration::from_secs(2);
 /// How many writes of the first window may leave a queue at once. Each must get a turn on the thread before it makes room
 /// for the next, and on a busy node that takes long.
 const SMALL_WRITES_AT_ONCE: usize = 32;
-/// How many topics the writes of one user have.
-const TOPICS: u64 = 8;
 /// A write counts at least this many bytes for each of its JSON objects, such as a volume. Decoded, `{}` may take 1 KB.
 /// The leader notices that memory only after the commit, so it cannot refuse the writes that are already on their way.
 /// With this number, those of one node take about 50 MB.
@@ -46,18 +42,11 @@ pub(super) fn window_bytes(transaction: &Transaction) -> usize {
     transaction_bytes(transaction).max(object_counts.sum::<usize>() * BYTES_PER_OBJECT_MIN)
 }
 
-/// A small hash of a write's verb and resource. Many programs may share one user. With a queue for each topic, a flood
-/// of one kind of write does not delay most other kinds.
-pub(crate) fn topic_of(request: &Request) -> u64 {
-    let operation = (discriminant(&request.verb), &request.resource);
-    BuildHasherDefault::<DefaultHasher>::new().hash_one(operation) % TOPICS
-}
-
 /// The bytes that may still be sent, as permits. Clones share them.
 #[derive(Clone)]
 pub(crate) struct CommitWindow {
     semaphores: [Arc<Semaphore>; WINDOWS.len()],
-    /// A write waits in the queue of its user, topic and size (a power of two), then in that of its size, then for
+    /// A write waits in the queue of its user and size (a power of two), then in that of its size, then for
     /// permits. The writes of the first window skip the second queue.
     queues: Rc<WeakMap<Semaphore>>,
 }
@@ -94,10 +83,8 @@ impl CommitWindow {
             let width = if window == 0 { SMALL_WRITES_AT_ONCE } else { 1 };
             let queue = |name: String| self.queues.get_or_create(&name, || Semaphore::new(width));
             let size = permits.ilog2();
-            let (user, topic) = (request.queue_name(), topic_of(request));
-            let _first_of_user = queue(format!("{size} {topic} {user}"))
-                .acquire_owned()
-                .await?;
+            let user = request.queue_name();
+            let _first_of_user = queue(format!("{size} {user}")).acquire_owned().await?;
             let _first_of_size = match window {
                 0 => None,
                 _ => Some(queue(size.to_string()).acquire_owned().await?),

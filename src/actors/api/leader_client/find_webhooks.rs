@@ -32,6 +32,6 @@ impl LeaderClient {
             questions(&owned_view, &request, &mut inputs)
         };
         let questions = self.workers.run(bytes, job);
-        self.unless_outdated(&view, questions).await??
+        questions.await?
     }
 }

@@ -13,9 +13,8 @@
 //! For the same reason, a client's write to an existing object takes that object's lock once it has lost to another
 //! write. Most writes never lose, and so take no lock.
 //!
-//! Writes with the same user, verb and namespace wait for a lock in one queue. The queues take turns.
+//! The writes of one user wait for a lock in one queue. The queues take turns.
 
-use std::mem::discriminant;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -55,9 +54,7 @@ impl PrefixLocks {
         request: &Request,
         deadline: Instant,
     ) -> Option<Lock> {
-        let verb = discriminant(&request.verb);
-        let user = request.queue_name();
-        let queue = format!("{:?}", (prefix, user, verb, &request.namespace));
+        let queue = format!("{:?}", (prefix, request.queue_name()));
         let queue = self.queues.get_or_create(&queue, Mutex::default);
         let mutex = self.by_prefix.get_or_create(prefix, Mutex::default);
         let head_of_queue = timeout_at(deadline, queue.lock_owned()).await.ok()?;
@@ -123,12 +120,18 @@ impl LeaderClient {
         if bytes == 0 {
             return None;
         }
-        let (owned_view, requests) = (view.clone(), requests.clone());
-        let is_charged = move || charged_namespace(&owned_view, &requests[0]).is_some();
-        let is_charged = self.workers.run(bytes, is_charged);
-        // After a panic, planning fails in the same way, and reports it. If the node is busy, the lock does no harm.
-        let is_charged = self.unless_outdated(&view, is_charged).await;
-        matches!(is_charged, Ok(Ok(true)) | Err(_)).then_some(quotas)
+        drop(view); // it keeps replaced objects in memory, and the job may wait
+        let (cluster_view, requests) = (self.cluster_view.clone(), requests.clone());
+        let is_charged = move || {
+            let view = cluster_view
+                .borrow()
+                .as_ref()
+                .map(|newest| newest.view.clone());
+            view.is_some_and(|view| charged_namespace(&view, &requests[0]).is_some())
+        };
+        // After a panic, planning fails in the same way, and reports it.
+        let workers = self.workers.for_flow(&request.queue_name());
+        (workers.run(bytes, is_charged).await == Ok(true)).then_some(quotas)
     }
 }
 

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kagero_env::reservation::Reservation;
+use kagero_env::memory::Reservation;
 use kagero_env::worker_threads::{LONG_BYTES_MIN, TIME_PER_BYTE, catch_panic};
 use kagero_raft::{Rejected, Term};
 use kagero_resource::plan::{charged_namespace, plan_again, work_bytes};
@@ -373,7 +373,7 @@ impl LeaderClient {
             let planned_group = match committer {
                 Committer::AnyLeader => {
                     let planned = timeout_at(deadline, self.workers.run(bytes, job));
-                    let planned = self.unless_outdated(view, planned).await?;
+                    let planned = planned.await;
                     planned.map_err(|_| node_busy_error())??
                 }
                 Committer::ThisNode(_) => self.workers.run(bytes, job).await?,

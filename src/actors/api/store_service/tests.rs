@@ -7,7 +7,6 @@ mod window;
 
 use std::time::Duration;
 
-use kagero_env::memory_shortage::OLD_BYTES_MAX;
 use kagero_env::network::Listener;
 use kagero_env::testing::network::TestNet;
 use kagero_raft::{ClusterId, Configuration, PeerId, Role};
@@ -341,33 +340,6 @@ async fn large_planned_objects_are_refused_while_too_many_wait_for_the_leader() 
         assert_eq!(refused.iter().filter(|refused| **refused).count(), 2);
         assert_eq!(refused.last(), Some(&false));
     }
-}
-
-/// The attack `crowds.waiting_writes_keep_old_objects` checks the same with real writes and worker threads.
-#[actix::test]
-async fn a_waiting_write_gives_up_when_its_view_keeps_too_much_old_state() {
-    tokio::time::pause();
-    let net = TestNet::default();
-    let (publisher, _cluster_view) = watch::channel(None);
-    let rpc_client = RpcClient::new(net.network()).start();
-    let env = env(&net, 1);
-    let service = StoreService::new(PeerId(1), publisher, silent_peer(), rpc_client, &env, 3);
-    let (client, service) = (service.leader_client(), service.start());
-    let (mut store, value) = (Store::new(), bytes::Bytes::from(vec![b' '; 1 << 20]));
-    let old_view = store.view();
-    let mut waiting = Box::pin(client.unless_outdated(&old_view, std::future::pending::<()>()));
-    // The first write replaces nothing.
-    let writes_max = 1 + (OLD_BYTES_MAX >> 20) as u64;
-    for sequence in 1..=writes_max + 1 {
-        let result = timeout(Duration::from_secs(1), &mut waiting).await;
-        assert!(result.is_err(), "gave up before write {sequence}");
-        put(&mut store, sequence, value.clone());
-        let mut publication = published(&[1, 2], Some(2));
-        publication.view = store.view();
-        service.send(publication).await.unwrap();
-    }
-    let result = timeout(Duration::from_secs(1), waiting).await;
-    assert_eq!(result.unwrap().unwrap_err().code, 429);
 }
 
 /// On a stale copy of the state, the selector would miss objects whose creation was already acknowledged. No

@@ -7,14 +7,11 @@
 //! Checking the leader is enough. Other nodes decode only the objects of their own pods. The next leader will decode
 //! the same objects as this leader, and so will need the same amount of memory.
 
-use kagero_env::memory_shortage::{MemoryShortage, MemoryUsage};
+use kagero_env::memory::{Memory, MemoryUsage, STATE_PERCENT};
 
 use crate::protocol::commit::Refused;
 
-/// Above this percentage of its memory limit, the process rejects writes that make the state larger. The remaining
-/// memory is needed for work in progress, and for one encoded snapshot of the state. Also, another node may become the
-/// leader, and that node needs memory for the pods that it runs.
-const MEMORY_PERCENT_MAX: u64 = 50;
+/// Above [`STATE_PERCENT`] of its memory limit, the process rejects writes that make the state larger.
 /// Above this percentage, the process rejects most updates by clients too. Without this second limit, a
 /// client could fill the memory with updates that do not make the stored objects larger.
 pub(super) const CRITICAL_MEMORY_PERCENT: u64 = 55;
@@ -25,7 +22,7 @@ const CHECK_INTERVAL_BYTES: u64 = 64 << 10;
 /// Tracks the process's memory usage. If the machine does not report it, all writes are allowed.
 #[derive(Default)]
 pub(super) struct MemoryMonitor {
-    shortage: MemoryShortage,
+    memory: Memory,
     /// Bytes written in the current interval of [`CHECK_INTERVAL_BYTES`].
     bytes_since_check: u64,
 }
@@ -37,10 +34,10 @@ impl From<MemoryUsage> for Refused {
 }
 
 impl MemoryMonitor {
-    /// Creates a monitor that gets the memory usage and its limit from `shortage`.
-    pub(super) fn new(shortage: MemoryShortage) -> Self {
+    /// Creates a monitor that gets the memory usage and its limit from `memory`.
+    pub(super) fn new(memory: Memory) -> Self {
         Self {
-            shortage,
+            memory,
             bytes_since_check: 0,
         }
     }
@@ -50,12 +47,12 @@ impl MemoryMonitor {
         self.bytes_since_check += bytes;
         if self.bytes_since_check >= CHECK_INTERVAL_BYTES {
             self.bytes_since_check = 0;
-            self.shortage.forget_reading();
+            self.memory.forget_reading();
         }
-        let usage = self.shortage.usage();
-        if usage.is_above(MEMORY_PERCENT_MAX) {
+        let usage = self.memory.usage();
+        if usage.is_above(STATE_PERCENT) {
             // While the usage is high, each write takes a new reading.
-            self.shortage.forget_reading();
+            self.memory.forget_reading();
             return Err(usage);
         }
         Ok(())
@@ -73,7 +70,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn writes_are_refused_while_memory_usage_is_high() {
         let machine = Rc::new(FakeMachine::default());
-        let mut monitor = MemoryMonitor::new(MemoryShortage::new(machine.clone(), 1_000));
+        let mut monitor = MemoryMonitor::new(Memory::new(machine.clone(), 1_000));
         assert_eq!(monitor.record_write(1), Ok(()));
         machine.0.set(501);
         assert_eq!(

@@ -276,7 +276,7 @@ fn a_worker_can_be_revoked_even_if_the_quota_and_the_reserve_are_full() {
 fn a_clients_update_is_refused_but_not_its_deletion_while_the_leaders_memory_is_almost_full() {
     let machine = Rc::new(FakeMachine::default());
     let mut cluster = cluster();
-    let shortage = MemoryShortage::new(machine.clone(), 1_000);
+    let shortage = Memory::new(machine.clone(), 1_000);
     cluster.quota = cluster.quota.with_shortage(shortage);
     let (key, large) = ("replicasets.apps/a/r", 100_000);
     cluster.write(put(key, object(large))).unwrap();

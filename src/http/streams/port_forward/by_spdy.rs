@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
+use kagero_env::memory::Reservation;
 use kagero_env::network::BoxStream;
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::{PortEvent, QUEUED_PIECES_MAX, TargetPod};
-use crate::limits::budget::Reservation;
 use crate::streams::spdy::{self, Frame};
 
 /// The most connections that one client may have at once.
@@ -155,7 +155,7 @@ impl Forwarder<'_> {
         let id = header("requestid").map_or_else(|| implied_id.to_string(), str::to_owned);
         let (mut pair, reservation) = match self.incomplete_pairs.remove(&id) {
             Some(waiting) => waiting,
-            None => match self.pod.context.budget.reserve_forwarded_connection() {
+            None => match self.pod.context.budget.reserve_stream() {
                 Ok(reservation) => (StreamPair::default(), reservation),
                 Err(_) => return OutgoingFrame::Refuse(stream),
             },

@@ -354,19 +354,6 @@ fn impersonated_users_share_a_few_queues() {
 }
 
 #[test]
-fn each_connection_tier_has_its_own_queue() {
-    for impersonator in [None, Some("admin".to_owned())] {
-        let mut request = post("pods", pod("p"));
-        request.options.impersonator = impersonator;
-        let names = (0..4_096).map(|others| {
-            request.options.connection_tier = crate::ConnectionTier::after(others);
-            request.queue_name()
-        });
-        assert_eq!(names.collect::<std::collections::BTreeSet<_>>().len(), 3);
-    }
-}
-
-#[test]
 fn a_schema_with_malformed_properties_or_defaults_in_metadata_is_refused() {
     let fields = json!({"deletionGracePeriodSeconds": {"type": "integer", "default": 1}});
     for (properties, expected) in [
