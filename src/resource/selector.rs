@@ -420,6 +420,19 @@ static METADATA_FIELDS: [SelectableField; 2] = [
     },
 ];
 
+/// The JSON pointers to all that a field selector can read of a kind's objects.
+pub fn field_pointers<'a>(kind: &'a KindInfo<'_>) -> impl Iterator<Item = &'a str> {
+    let built_in = METADATA_FIELDS.iter().chain(kind.selectable_fields);
+    let custom = kind
+        .rules
+        .custom
+        .into_iter()
+        .flat_map(|resource| &resource.version().fields);
+    built_in
+        .flat_map(|field| field.pointers.iter().copied())
+        .chain(custom.map(|(_, pointer)| pointer.as_str()))
+}
+
 impl FieldRequirement {
     fn is_met_by(&self, object: &Value) -> bool {
         let found = self

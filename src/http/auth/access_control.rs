@@ -27,7 +27,6 @@ use crate::operations::node_reports;
 use crate::request::call::{Call, Verb};
 use crate::request::route::{self, ResourcePath};
 use crate::request::selection;
-use crate::response::answer;
 use crate::transport::connections::Activity;
 
 /// Paths that need no authentication. Load balancers use them to find a healthy node, and clients use them to read the

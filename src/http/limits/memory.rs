@@ -18,11 +18,13 @@ pub(crate) const UNREAD_OBJECT_BYTES: usize = 64;
 pub(crate) struct MemoryBudget {
     pub(crate) memory: Memory,
     /// The cached texts that any client is reading. They are few, because they are large and counted.
-    shared_texts: Rc<RefCell<Vec<Weak<(Bytes, Reservation)>>>>,
+    shared_texts: Rc<RefCell<Vec<Weak<ReservedText>>>>,
 }
 
+type ReservedText = (Bytes, Reservation);
+
 /// A text that is counted as long as any piece of it exists, even if only in hyper's buffers.
-struct CountedText(Arc<(Bytes, Reservation)>);
+struct CountedText(Arc<ReservedText>);
 
 impl AsRef<[u8]> for CountedText {
     fn as_ref(&self) -> &[u8] {

@@ -79,7 +79,7 @@ pub(crate) async fn convert_and_cache(
             let key_prefix = kind.info().key_prefix(None);
             let _seat = context.admit_heavy(Heavy::Conversion(&key_prefix)).await?;
             let bytes = convert_batch(context, resource, batch).await?;
-            Ok((bytes, context.budget.reserve_decoded_bytes(bytes)?))
+            Ok::<_, Status>((bytes, context.budget.reserve_decoded_bytes(bytes)?))
         };
         let _wait = context.waits.begin();
         let (bytes, reservation) = pass.without_seat(Box::pin(convert)).await??;

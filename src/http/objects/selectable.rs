@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use kagero_resource::kinds::registry::AnyKind;
 use kagero_resource::schema::json::memory_bytes;
+use kagero_resource::selector::field_pointers;
 use kagero_store::Record;
 use serde_json::{Value, json};
 
@@ -61,23 +62,8 @@ impl SelectableCache {
 
 fn extract(kind: &AnyKind, record: &Record) -> Value {
     let mut object = render::decode(kind, &record.value, record.mod_revision);
-    let mut pointers = vec!["/metadata/name", "/metadata/namespace"];
-    match kind {
-        AnyKind::BuiltIn(kind) => pointers.extend(
-            kind.selectable_fields
-                .iter()
-                .flat_map(|field| field.pointers),
-        ),
-        AnyKind::Custom(resource) => pointers.extend(
-            resource
-                .version()
-                .fields
-                .iter()
-                .map(|(_, pointer)| &**pointer),
-        ),
-    }
     let mut selectable = Value::Null;
-    for pointer in pointers {
+    for pointer in field_pointers(&kind.info()) {
         let Some(value) = object.pointer(pointer) else {
             continue;
         };

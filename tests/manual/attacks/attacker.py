@@ -1,6 +1,7 @@
 """The client that attacks use. It has an administrator's rights, and counts the answers that it gets."""
 
 import collections
+import copy
 import json
 import threading
 import time
@@ -18,14 +19,23 @@ def pod_spec(**fields):
 
 
 class Attacker:
+    client_type = Client
+
     def __init__(self, cluster):
         self.cluster, self.leader = cluster, cluster.leader()
-        self.follower = next(node for node in NODES if node != self.leader)
+        self.follower = next((node for node in NODES if node != self.leader), self.leader)
+        self.tls = cluster.tls
         self.codes, self.refusals, self.own = collections.Counter(), {}, threading.local()
 
     def connect(self, node=None):
         """A new connection, by default to the leader."""
-        return Client(node or self.leader, self.cluster.tls)
+        return self.client_type(node or self.leader, self.tls)
+
+    def other_user(self) -> "Attacker":
+        """The same client with the login of the user who must not be delayed."""
+        other = copy.copy(self)
+        other.tls, other.own = self.cluster.other_tls, threading.local()
+        return other
 
     def ask(self, method, path, body="", content_type="application/json", headers="", node=None):
         """Returns the status code and the answer; the code is 0 if the connection broke. Each thread keeps its own connections.

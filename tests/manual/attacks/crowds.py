@@ -3,6 +3,7 @@
 import contextlib
 import json
 import socket
+import sys
 import threading
 import time
 
@@ -11,12 +12,12 @@ from admission import rule as admission_rule
 from attacker import MERGE_PATCH, PODS, pod_spec
 from cluster import MAPS, NODES, expect, until
 from custom_resources import DEFINITIONS, definition, things
-from judge import WAIT_SECONDS_MAX
+from judge import WAIT_SECONDS_MAX, WAITED_EXIT_CODE
 from requests import APPLY, running_pod
 from rights import AS_EVE, EVE, RBAC, grant, rule
 
 TEMPLATES = f"{DEFAULT}/podtemplates"
-# Another administrator. Administrators need no seats.
+# Another administrator.
 AS_MALLORY = "Impersonate-User: mallory\r\nImpersonate-Group: system:masters\r\n"
 # 45,000 values: 227 KB as JSON, and 30 MB when decoded.
 DENSE_SPEC = {"x": [json.loads('{"":' * 50 + "0" + "}" * 50)] * 900}
@@ -47,7 +48,8 @@ def expect_fast(what, action):
     action()
     seconds = time.monotonic() - start
     print(f"  {what}: {seconds:.2f} s")
-    expect(seconds < WAIT_SECONDS_MAX, f"{what} took too long")
+    if seconds > WAIT_SECONDS_MAX:
+        sys.exit(WAITED_EXIT_CODE)
 
 
 def create_template(attacker):
@@ -106,10 +108,10 @@ def slow_policy_on_many_connections(attacker):
 
 
 def large_yaml_on_many_connections(attacker):
-    """Large bodies wait for the permits to decode. Another client sends a small body in YAML, as each server-side apply does."""
+    """Large bodies wait to be decoded. Another user sends a small body in YAML, as each server-side apply does."""
     clients = connections(attacker, 250, content_type="application/yaml")
     send_on_all(clients, 1, "POST", MAPS, "a: [" + "{a: 1}, " * 24_000 + "]")
-    expect_fast("a small body", lambda: attacker.must("POST", MAPS, "metadata: {name: m}", "application/yaml"))
+    expect_fast("a small body", lambda: attacker.other_user().must("POST", MAPS, "metadata: {name: m}", "application/yaml"))
 
 
 def limit_ranges_at_once(attacker):
@@ -253,7 +255,7 @@ def tiny_patches_of_objects_of_all_sizes(attacker):
 
 
 def burst_of_small_deployments(attacker):
-    """4,000 connections create Deployments at the same moment, as the same user as the other client."""
+    """4,000 connections create Deployments at the same moment."""
     template = {"metadata": {"labels": {"a": "b"}}, "spec": {"schedulerName": "n", "containers": [{"name": "c", "image": "i"}]}}
     body = {"metadata": {"generateName": "d"}, "spec": {"selector": {"matchLabels": {"a": "b"}}, "template": template}}
     clients = connections(attacker, 4_000)
@@ -262,7 +264,7 @@ def burst_of_small_deployments(attacker):
 
 
 def replace_maps_at_once(attacker, keys, times):
-    """4,000 connections replace ConfigMaps, with the same user, address, verb and resource as the other client."""
+    """4,000 connections replace ConfigMaps, with the same address, verb and resource as the other client."""
     attacker.repeat(lambda n: attacker.must("POST", MAPS, named(f"x{n}")), 4_000)
     clients = connections(attacker, 4_000)
     sent = 0

@@ -1,6 +1,9 @@
-"""Runs each attack on a new cluster, and judges what it does to the nodes and to another client."""
+"""Runs each attack on a new cluster, and judges what it does to the nodes and to another user."""
 
+import base64
+import contextlib
 import importlib
+import json
 import multiprocessing
 import os
 import re
@@ -9,16 +12,20 @@ import sys
 import tempfile
 import time
 import traceback
+from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 
 from attacker import Attacker
-from cluster import MAPS, NODES, Broken, Client, Cluster, run, until
+from cluster import KAGERO, MAPS, NODES, Broken, Client, Cluster, api, run, stranger, until
 
 # The memory of the machine that the nodes see, and what a node may take of it. The state quota is a twelfth: 128 MiB.
 MACHINE_MIB, MEMORY_MB_MAX = 1_536, 1_000
 # Protects the machine that runs the attacks.
 MEMORY_MB_KILL = 3_000
 WAIT_SECONDS_MAX = 2
+# An attack ends with this code if it finds by itself that the other user waits.
+WAITED_EXIT_CODE = 3
 ATTACK_SECONDS_MAX = 90
 # Controllers and agents act after the last request.
 AFTER_SECONDS = 2
@@ -26,15 +33,47 @@ PAUSE_SECONDS = 0.1
 # The attacker's address is 127.0.0.1.
 OTHER_ADDRESS, YAML_ADDRESS = "127.0.0.2", "127.0.0.254"
 NO_ATTACKS = ["attacker", "judge"]
+HARMS = ENDED, WAITED, MEMORY, UNFINISHED = "ended a node or caused an election", "made the other user wait", "took too much memory", "proved nothing"
+Attack = Callable[[Attacker], None]
+
+
+@dataclass
+class Verdict:
+    """Each harm is one of HARMS, with its details."""
+
+    harms: list[tuple[str, str]]
+    longest_wait: float = 0
+    peak_mb: int = 0
+    refusals: int = 0
+
+
+def add_other_user(cluster: Cluster) -> None:
+    """Sets `cluster.other_tls` to the login of a user whose rights come from a binding, and who needs seats."""
+    config, login = cluster.folder / "other-kubeconfig", cluster.folder / "other-user"
+    config.write_text(run(KAGERO, "kubeconfig", "other", "--secret", cluster.secret, "--server", "%s:%d" % api(1)))
+    parts = run("kubectl", "--kubeconfig", config, "config", "view", "--raw", "--output=jsonpath={.users[0].user.*}").split()
+    login.write_bytes(b"\n".join(map(base64.b64decode, parts)))
+    cluster.other_tls = stranger()
+    cluster.other_tls.load_cert_chain(login)
+    binding = {"metadata": {"name": "other"}, "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}, "subjects": [{"kind": "User", "name": "other"}]}
+    cluster.client(1).must("POST", "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", json.dumps(binding))
+    until("the other user has rights", lambda: [Client(node, cluster.other_tls).must("GET", MAPS) for node in NODES])
+
+
+def raft_terms(cluster: Cluster) -> list[str]:
+    """Asks as the other user, because the attacker's own requests may still wait."""
+    texts = until("the metrics", lambda: [Client(node, cluster.other_tls, source=OTHER_ADDRESS).must("GET", "/metrics") for node in NODES])
+    return [re.search(r"^kagero_raft_term (.*)", text, re.MULTILINE)[1] for text in texts]
 
 
 class Bystander:
-    """Another client of one node, in a process of its own. It reads and writes a small object, and notes its longest wait."""
+    """The other user's client of one node, in a process of its own. It reads and writes a small object, and notes its longest wait."""
 
     source = None
 
     def __init__(self, cluster, node):
-        self.node, self.tls = node, cluster.tls
+        self.node, self.tls = node, cluster.other_tls
+        self.refusals = multiprocessing.Value("i", 0, lock=False)
         self.request_began = multiprocessing.Value("d", time.monotonic(), lock=False)
         self.longest_wait = multiprocessing.Value("d", 0, lock=False)
         client = self.connect()
@@ -56,6 +95,7 @@ class Bystander:
                     client = client if code else self.connect()
                 except OSError:
                     pass  # the next request fails too
+            self.refusals.value += code >= 400
             self.longest_wait.value = max(self.longest_wait.value, time.monotonic() - self.request_began.value)
             time.sleep(PAUSE_SECONDS)
 
@@ -85,7 +125,7 @@ class NewBystander(Bystander):
 
 
 class YamlBystander(Bystander):
-    """A bystander that writes YAML, as a server-side apply does. That needs a worker thread. It has its own address."""
+    """A bystander that writes YAML, as a server-side apply does. It has its own address."""
 
     source = YAML_ADDRESS
 
@@ -109,38 +149,55 @@ def attack_in_process(attack, cluster):
         print(f"  answers: {dict(attacker.codes)}", *(f"{code}: {text}" for code, text in attacker.refusals.items()), sep="\n    ")
 
 
-def harms(attack):
-    """Runs one attack, prints its figures, and returns what went wrong."""
-    with Cluster(runtime=attack.__globals__.get("RUNTIME", "process"), node_flags=attack.__globals__.get("FLAGS", "")) as cluster:
-        cluster.start()
-        terms, peaks = cluster.total("kagero_raft_term"), dict.fromkeys(NODES, 0)
-        bystanders = [Bystander(cluster, node) for node in NODES] + [kind(cluster, cluster.leader()) for kind in (NewBystander, YamlBystander)]
-        attacking = multiprocessing.Process(target=attack_in_process, args=(attack, cluster))
-        attacking.start()
-        end = time.monotonic() + ATTACK_SECONDS_MAX
-        while time.monotonic() < end and (alive := [node for node in NODES if cluster.processes[node].poll() is None]) == NODES:
-            for node in NODES:
-                peaks[node] = max(peaks[node], peak_mb(cluster.processes[node].pid))
-                if peaks[node] > MEMORY_MB_KILL:
-                    cluster.processes[node].kill()
-            if not attacking.is_alive():
-                end = min(end, time.monotonic() + AFTER_SECONDS)
-            time.sleep(PAUSE_SECONDS)
-        waits = [bystander.stop() for bystander in bystanders]
-        attacking.kill()
-        print(f"  another client's longest wait at each node {[round(wait, 2) for wait in waits[:-2]]} s, on new connections {waits[-2]:.2f} s, with YAML {waits[-1]:.2f} s; memory {list(peaks.values())} MB")
-        logs = "".join(log.read_text(errors="replace") for log in cluster.folder.glob("*.log"))
-        if folder := os.environ.get("LOGS"):
-            Path(folder, f"{attack.__name__}.log").write_text(logs)
-        checks = [
-            (alive != NODES, "a node ended"),
-            ("panicked" in logs, f"a panic: {logs[max(0, logs.find('panicked')):][:300]}"),
-            (max(waits) > WAIT_SECONDS_MAX, f"another client waited more than {WAIT_SECONDS_MAX} s"),
-            (max(peaks.values()) > MEMORY_MB_MAX, f"a node took more than {MEMORY_MB_MAX} MB"),
-            (alive == NODES and attacking.exitcode != 0, "the attack did not finish, so it proves nothing"),
-        ]
-        found = [harm for has_happened, harm in checks if has_happened]
-        return found or ["there was an election"] * (cluster.total("kagero_raft_term") != terms)
+def on_new_cluster(attack: Attack) -> Verdict:
+    runtime = attack.__globals__.get("RUNTIME", "process")
+    with Cluster(runtime=runtime, node_flags=attack.__globals__.get("FLAGS", "")) as cluster:
+        try:
+            cluster.start()
+            return observe(attack, cluster, WAIT_SECONDS_MAX)
+        finally:
+            cluster.kill()
+            cgroups = container_cgroups(cluster)
+            end_other_processes()
+            remove_cgroups(cgroups)
+
+
+def observe(attack: Attack, cluster: Cluster, wait_seconds_max: float) -> Verdict:
+    """Runs one attack, and prints its figures."""
+    add_other_user(cluster)
+    terms, peaks = raft_terms(cluster), dict.fromkeys(NODES, 0)
+    bystanders = [Bystander(cluster, node) for node in NODES] + [kind(cluster, cluster.leader()) for kind in (NewBystander, YamlBystander)]
+    attacking = multiprocessing.Process(target=attack_in_process, args=(attack, cluster))
+    attacking.start()
+    end = time.monotonic() + ATTACK_SECONDS_MAX
+    while time.monotonic() < end and (alive := [node for node in NODES if cluster.processes[node].poll() is None]) == NODES:
+        for node in NODES:
+            peaks[node] = max(peaks[node], peak_mb(cluster.processes[node].pid))
+            if peaks[node] > MEMORY_MB_KILL:
+                cluster.processes[node].kill()
+        if not attacking.is_alive():
+            end = min(end, time.monotonic() + AFTER_SECONDS)
+        time.sleep(PAUSE_SECONDS)
+    waits = [bystander.stop() for bystander in bystanders]
+    attacking.kill()
+    print(f"  the other user's longest wait at each node {[round(wait, 2) for wait in waits[:-2]]} s, on new connections {waits[-2]:.2f} s, with YAML {waits[-1]:.2f} s; memory {list(peaks.values())} MB")
+    logs = "".join(log.read_text(errors="replace") for log in cluster.folder.glob("*.log"))
+    if folder := os.environ.get("LOGS"):
+        Path(folder, f"{attack.__name__}.log").write_text(logs)
+    checks = [
+        (alive != NODES, ENDED, "a node ended"),
+        ("panicked" in logs, ENDED, f"a panic: {logs[max(0, logs.find('panicked')):][:300]}"),
+        (max(waits) > wait_seconds_max, WAITED, f"{max(waits):.2f} s"),
+        (attacking.exitcode == WAITED_EXIT_CODE, WAITED, "in the attack's own check"),
+        (max(peaks.values()) > MEMORY_MB_MAX, MEMORY, f"{max(peaks.values())} MB"),
+        (alive == NODES and attacking.exitcode not in (0, WAITED_EXIT_CODE), UNFINISHED, "the attack did not finish"),
+    ]
+    try:
+        checks.append((alive == NODES and raft_terms(cluster) != terms, ENDED, "there was an election"))
+    except Broken as error:
+        checks.append((True, ENDED, f"a node no longer answers: {error}"))
+    harms = [(harm, details) for has_happened, harm, details in checks if has_happened]
+    return Verdict(harms, max(waits), max(peaks.values()), sum(bystander.refusals.value for bystander in bystanders))
 
 
 def attacks(names):
@@ -154,18 +211,22 @@ def attacks(names):
         yield from found or sys.exit(f"there is no attack {name}")
 
 
-def show_small_machine():
+def show_small_machine(mib: int) -> None:
     """Replaces /proc/meminfo in this mount namespace, which `run` made. Nodes derive their limits from that file."""
-    text = re.sub(r"^(Mem\w+:).*", rf"\1 {MACHINE_MIB * 1_024} kB", Path("/proc/meminfo").read_text(), flags=re.MULTILINE)
+    text = re.sub(r"^(Mem\w+:).*", rf"\1 {mib * 1_024} kB", Path("/proc/meminfo").read_text(), flags=re.MULTILINE)
     with tempfile.NamedTemporaryFile("w") as file:
         print(text, end="", file=file, flush=True)
         run("mount", "--bind", file.name, "/proc/meminfo")
 
 
-def container_cgroups():
-    """The cgroups of all of Kagero's containers on this machine, in cgroup v2 or v1."""
-    root = Path("/sys/fs/cgroup")
-    return {*root.glob("kagero/*/"), *root.glob("*/kagero/*/")}
+def container_cgroups(cluster: Cluster) -> set[Path]:
+    """The cgroups of this cluster's containers, in cgroup v2 or v1. Those of other clusters on the machine have other names."""
+    texts = []
+    for file in [*Path("/proc").glob("[0-9]*/cgroup"), *cluster.folder.glob("*/data/c/*/*.json"), *cluster.folder.glob("*/data/c/*/*/*.json")]:
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # the container has ended meanwhile
+            texts.append(file.read_text())
+    names = set(re.findall(r"kagero/[0-9a-f]{16}", "".join(texts)))
+    return {cgroup for name in names for pattern in (name, f"*/{name}") for cgroup in Path("/sys/fs/cgroup").glob(pattern)}
 
 
 def remove_cgroups(cgroups):
@@ -174,33 +235,39 @@ def remove_cgroups(cgroups):
         until(f"{cgroup} is removed", lambda: not cgroup.exists() or cgroup.rmdir() is None)
 
 
-def main():
-    show_small_machine()
-    # Keeps the files of `--runtime kagero` away from other clusters on this machine.
-    run("mount", "-t", "tmpfs", "tmpfs", "/run")
-    failed, chosen = [], list(attacks(sys.argv[1:]))
+def end_other_processes() -> None:
+    """Ends the pods that the nodes have left. Call it only in the suite's own PID namespace."""
+    for entry in Path("/proc").glob("[0-9]*"):
+        if int(entry.name) not in (1, os.getpid()):
+            with contextlib.suppress(ProcessLookupError):  # it has ended meanwhile
+                os.kill(int(entry.name), signal.SIGKILL)
+
+
+def judge_all(chosen: list[tuple[str, Attack]], verdict_of: Callable[[Attack], Verdict]) -> None:
+    """Prints the verdicts, and exits."""
+    verdicts = {}
     for name, attack in chosen:
         print(name)
-        cgroups_before = container_cgroups()
         try:
-            found = harms(attack)
+            verdicts[name] = verdict_of(attack)
         except (Broken, OSError):
-            found = [traceback.format_exc(limit=-1)]
-        # Ends the pods that the nodes have left. They are in this PID namespace, which `run` made.
-        for process in multiprocessing.active_children():
-            process.kill()
-        for entry in Path("/proc").glob("[0-9]*"):
-            if int(entry.name) not in (1, os.getpid()):
-                try:
-                    os.kill(int(entry.name), signal.SIGKILL)
-                except ProcessLookupError:
-                    pass  # it has ended meanwhile
-        remove_cgroups(container_cgroups() - cgroups_before)
-        if found:
-            print("  FAILED: " + "; ".join(found))
-            failed.append(name)
-    print(f"{len(chosen) - len(failed)} passed, {len(failed)} failed", *failed)
+            verdicts[name] = Verdict([(UNFINISHED, traceback.format_exc(limit=-1))])
+        for harm, details in verdicts[name].harms:
+            print(f"  FAILED, {harm}: {details}")
+    for harm in HARMS:
+        print(f"{harm}:", *[name for name, verdict in verdicts.items() if harm in dict(verdict.harms)] or ["none"])
+    failed = sum(bool(verdict.harms) for verdict in verdicts.values())
+    wait, peak = max(one.longest_wait for one in verdicts.values()), max(one.peak_mb for one in verdicts.values())
+    print(f"{len(verdicts) - failed} passed, {failed} failed; the other user waited at most {wait:.2f} s, a node took at most {peak} MB")
     sys.exit(bool(failed))
+
+
+def main():
+    show_small_machine(MACHINE_MIB)
+    # Keeps the files of `--runtime kagero` away from other clusters on this machine.
+    run("mount", "-t", "tmpfs", "tmpfs", "/run")
+    part, parts = map(int, os.environ.get("PART", "1/1").split("/"))
+    judge_all(list(attacks(sys.argv[1:]))[part - 1 :: parts] or sys.exit("this PART has no attack"), on_new_cluster)
 
 
 if __name__ == "__main__":

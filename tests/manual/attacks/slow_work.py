@@ -207,7 +207,7 @@ def slow_authorization_on_thousands_of_connections(attacker):
     clients = connections(attacker, 1_000, "Impersonate-User: u\r\n" + "".join(f"Impersonate-Group: {group}\r\n" for group in words(90)))
     send_on_all(clients, 5, "GET", f"{SECRETS}/none")
     for _ in range(5):
-        expect_fast("a new connection from the same address", lambda: attacker.connect().ask("GET", MAPS))
+        expect_fast("a new connection from the same address", lambda: attacker.other_user().connect().ask("GET", MAPS))
 
 
 def webhooks_whose_names_do_not_resolve(attacker):
