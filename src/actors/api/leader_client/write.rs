@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use kagero_env::reservation::Reservation;
+use kagero_env::memory::Reservation;
 use kagero_env::worker_threads::catch_panic;
 use kagero_raft::{Rejected, Term};
 use kagero_resource::plan::{charged_namespace, plan_again};
@@ -431,7 +431,7 @@ fn deletes_collection(request: &Request) -> bool {
     matches!(request.verb, Verb::DeleteCollection { .. })
 }
 
-pub(super) fn node_busy_error() -> Status {
+fn node_busy_error() -> Status {
     Status::too_many_requests("this node is busy with other requests", 1)
 }
 
