@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_env::worker_threads::WorkerThreads;
 use kagero_resource::cache::nodes::REGISTRAR;
 use kagero_resource::cache::split_key;
 use kagero_resource::kinds::registry::kinds;
@@ -191,8 +190,7 @@ impl LeaderHandle {
             + Handler<CacheChanged>
             + Handler<CacheEnded>,
     {
-        let informer =
-            Informer::new(vec![CacheReader::of(subscriber)], WorkerThreads::none()).start();
+        let informer = Informer::of(vec![CacheReader::of(subscriber)]).start();
         let subscriber = Subscriber {
             became_leader: informer.clone().recipient(),
             lost_leadership: informer.clone().recipient(),

@@ -49,6 +49,8 @@ const PORTS_PER_NODE: usize = 4;
 const BUSY_PORTS_MAX: usize = 1_000;
 /// How many bytes from the end of a dead node's log are shown: enough for a panic's message and its stack.
 const LOG_SHOWN_BYTES: usize = 8_000;
+/// Only the first nodes are seeds, because every node connects to every seed four times a second until it has joined.
+const SEEDS_MAX: usize = 5;
 /// The file with the cluster's secret.
 const SECRET_FILE: &str = "secret";
 
@@ -266,7 +268,12 @@ impl LocalCluster {
     }
 
     fn arguments(&self, node: &LocalNode) -> Vec<String> {
-        let seeds: Vec<_> = self.nodes.iter().map(|node| node.listen.as_str()).collect();
+        let seeds: Vec<_> = self
+            .nodes
+            .iter()
+            .take(SEEDS_MAX)
+            .map(|node| node.listen.as_str())
+            .collect();
         // The nodes share one machine, so each node keeps the other nodes' CPU and memory free of its own pods.
         let other_node_count = (self.nodes.len() - 1) as u64;
         let reserved = |total: u64| (total / self.nodes.len() as u64) * other_node_count;
@@ -346,9 +353,10 @@ impl LocalCluster {
         Ok(serde_json::from_value(status)?)
     }
 
-    /// The cluster's status according to each node that answers.
+    /// The cluster's status according to each of the first few running nodes that answers.
     pub async fn statuses(&self) -> Vec<ClusterStatus> {
-        let requests = (0..self.nodes.len()).map(|index| self.status(index));
+        let running = (0..self.nodes.len()).filter(|index| self.nodes[*index].pid().is_some());
+        let requests = running.take(SEEDS_MAX).map(|index| self.status(index));
         let answers = futures::future::join_all(requests).await;
         answers.into_iter().flatten().collect()
     }
@@ -366,7 +374,8 @@ impl LocalCluster {
             match self.check_ready().await {
                 Ok(status) => return Ok(status),
                 Err(reason) if Instant::now() >= deadline => break reason,
-                Err(_) => sleep(POLL_INTERVAL).await,
+                // A check connects to every node, and must leave them the processor.
+                Err(_) => sleep(POLL_INTERVAL * self.nodes.len().div_ceil(SEEDS_MAX) as u32).await,
             }
         };
         bail!(

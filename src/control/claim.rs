@@ -83,9 +83,10 @@ fn owners_matching<T: Resource>(
 
 /// Whether a changed object has the kind `D` and has no controller.
 pub(crate) fn is_orphan<D: Cached>(change: &Change, cache: &Cache) -> bool {
-    let object = cache.get::<D>(&change.key);
     change.kind_prefix == D::KIND_PREFIX
-        && object.is_some_and(|o| controller_of(o.meta()).is_none())
+        && cache
+            .get::<D>(&change.key)
+            .is_some_and(|o| controller_of(o.meta()).is_none())
 }
 
 /// Finds the `T` objects that could adopt the orphan at `key`, because their selector matches it. `D` is the orphan's

@@ -81,7 +81,7 @@ pub use queue::WorkQueue;
 pub use quotas::ResourceQuotas;
 pub use replica_set::{ReplicaSets, ReplicationControllers};
 pub use revoked_nodes::RevokedNodes;
-pub use roles::{Roles, UiRole};
+pub use roles::Roles;
 pub use root_ca::RootCa;
 pub use stateful_set::StatefulSets;
 use volumes::{EphemeralVolumes, VolumeClaims, Volumes};

@@ -23,7 +23,7 @@ const POD_KEY_PREFIX: &str = "pods/";
 /// The component that writes these Events in Kubernetes.
 const COMPONENT: &str = "kubelet";
 /// The maximum number of Events about one change of a pod. `event_filter.rs` would drop any further Events. A limit is
-/// needed, because Events are built on Raft's thread, and one status can be the reason for 4,000 Events.
+/// needed, because one status can be the reason for 4,000 Events.
 const EVENTS_PER_CHANGE_MAX: usize = 25;
 /// Further changes of one batch are ignored after this many Events. It equals the burst that `event_filter.rs` allows
 /// for all objects together.
@@ -38,7 +38,7 @@ struct Pod {
     status: Status,
 }
 
-/// Decodes only the metadata that Events need. Decoding must be fast, because it runs on Raft's thread, and a pod may
+/// Decodes only the metadata that Events need. Decoding must be fast, because a pod may
 /// have 50,000 annotations.
 fn needed_metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
     #[derive(Deserialize)]
@@ -89,12 +89,20 @@ pub fn pod_events(
     now: Timestamp,
     entropy: &mut dyn RngCore,
 ) -> Vec<Request> {
+    let may_have_containers = |record: &&Record| {
+        str::from_utf8(&record.value).is_ok_and(|json| json.contains("ontainerStatuses"))
+    };
     let mut requests = Vec::new();
     for change in changes.iter().filter(|c| c.key.starts_with(POD_KEY_PREFIX)) {
         if requests.len() >= EVENTS_PER_BATCH_MAX {
             break;
         }
-        let Some(pod) = change.current.as_ref().and_then(Pod::read) else {
+        let Some(pod) = change
+            .current
+            .as_ref()
+            .filter(may_have_containers)
+            .and_then(Pod::read)
+        else {
             continue;
         };
         let before = change.previous.as_ref().and_then(Pod::read);

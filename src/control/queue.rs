@@ -133,11 +133,9 @@ impl<K: Ord + Clone> WorkQueue<K> {
 
     /// Moves the keys whose delay has passed to `ready`.
     fn queue_due_keys(&mut self, now: Duration) {
-        while let Some((at, key)) = self.due_by_time.first().cloned() {
-            if at > now {
-                break;
-            }
-            self.due_by_time.remove(&(at, key.clone()));
+        while self.due_by_time.first().is_some_and(|(at, _)| *at <= now)
+            && let Some((_, key)) = self.due_by_time.pop_first()
+        {
             self.due_by_key.remove(&key);
             self.add(key);
         }

@@ -5,7 +5,6 @@
 //! user removes is restored, unless the annotation `rbac.authorization.kubernetes.io/autoupdate` is `false`.
 
 mod common;
-mod ui;
 
 use std::collections::BTreeSet;
 
@@ -20,7 +19,6 @@ use kagero_resource::{Cache, ObjectKey, Request, ResourceName, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-pub use self::ui::UiRole;
 use super::{Controller, EventSource, Level, Outcome, ReconcileError, event};
 
 const WRITER: Writer = Writer {
@@ -76,8 +74,7 @@ impl Controller for Roles {
         entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
-        let mut default_roles = common::ROLES.iter().chain([&common::UI_ROLE]);
-        let default_role = default_roles.find(|role| role.name == key.name);
+        let default_role = common::ROLES.iter().find(|role| role.name == key.name);
         match (cache.get::<ClusterRole>(key), default_role) {
             (None, Some(default_role)) => {
                 let resource = ResourceName::of::<ClusterRole>();

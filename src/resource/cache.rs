@@ -129,6 +129,7 @@ macro_rules! tables {
         pub struct Cache {
             revision: Revision,
             pods_by_node: Index,
+            unique_pods_by_node: Index,
             /// The memory that the pods which were ever released need when they are decoded, in bytes.
             released_pod_bytes: usize,
             /// The current resource usage of nodes and pods. It is not from the store, and only the controllers' cache
@@ -336,6 +337,19 @@ impl Cache {
             .map(|(key, pod)| (key, pod.object()))
     }
 
+    /// The summary of one pod. The pod is not decoded.
+    pub fn pod_summary(&self, key: &ObjectKey) -> Option<&PodSummary> {
+        self.pods.objects.get(key)?.summary()
+    }
+
+    /// Whether a [unique](pods::is_unique) pod is bound to `node`.
+    pub fn has_unique_pods_on(&self, node: &str) -> bool {
+        self.unique_pods_by_node
+            .keys_after(node, None)
+            .next()
+            .is_some()
+    }
+
     /// The summaries of the pods whose keys come after `last`. No pod is decoded.
     pub fn pod_summaries_after<'a>(
         &'a self,
@@ -438,15 +452,11 @@ impl Cache {
             self.released_pod_bytes -= self.pods.objects.get(&key).map_or(0, Entry::released_bytes);
         }
         let (key, old) = T::table_mut(self).replace(key, entry);
-        let node_of = |object: &Option<Arc<T>>| {
-            let spec = object.as_ref()?.as_pod()?.spec.as_ref()?;
-            spec.node_name.clone()
-        };
-        let (old_node, new_node) = (node_of(&old), node_of(&new));
-        if old_node != new_node {
-            old_node.inspect(|node| self.pods_by_node.remove(node, &key));
-            new_node.inspect(|node| self.pods_by_node.insert(node, &key));
-        }
+        let versions = [&old, &new].map(|object| object.as_deref().and_then(T::as_pod));
+        let nodes = versions.map(|pod| pods::node_name(pod?));
+        self.pods_by_node.update(&key, nodes);
+        let nodes = versions.map(|pod| pods::node_name(pod.filter(|pod| pods::is_unique(pod))?));
+        self.unique_pods_by_node.update(&key, nodes);
         let latest = new.as_deref().or(old.as_deref());
         let uid = latest.and_then(|object| object.meta().uid.clone());
         self.update_fingerprint(old.as_deref(), new.as_deref());
@@ -460,8 +470,9 @@ impl Cache {
             meta.deletion_timestamp.as_ref().map(|_| finalizers)
         };
         let is_deleted_or_deleting = !new.as_ref().is_some_and(is_live);
-        let labels = |object: &Option<Arc<T>>| object.as_ref()?.meta().labels.clone();
-        let labels_before = labels(&old).filter(|before| labels(&new).as_ref() != Some(before));
+        let [old_labels, new_labels] =
+            [&old, &new].map(|object| object.as_ref()?.meta().labels.as_ref());
+        let labels_before = old_labels.filter(|_| old_labels != new_labels).cloned();
         Ok(Change {
             kind_prefix: T::KIND_PREFIX.to_owned(),
             key: ObjectKey::clone(&key),
@@ -489,6 +500,9 @@ impl Cache {
             self.fingerprints.remove(old_uid);
         }
         let template = new.and_then(Indexed::template);
+        if old_uid == new_uid && old.and_then(Indexed::template) == template {
+            return;
+        }
         if let Some((uid, template)) = new_uid.zip(template) {
             let fingerprint = templates::fingerprint(template);
             if self.fingerprint(uid) != Some(fingerprint) {

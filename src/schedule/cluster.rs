@@ -202,8 +202,14 @@ impl Cluster {
     /// Undoes [`assume`](Self::assume) when the result of the binding is known. The pod is then counted according to
     /// the cache.
     pub fn end_assumption(&mut self, cache: &Cache, key: &ObjectKey) {
-        self.remove_pod(key);
-        self.refresh_pod(cache, key);
+        if self
+            .placements
+            .get(key)
+            .is_none_or(|placement| placement.is_assumed)
+        {
+            self.remove_pod(key);
+            self.refresh_pod(cache, key);
+        }
     }
 
     /// Counts a pod on a node as if the pod were bound to that node.
@@ -298,10 +304,10 @@ impl Cluster {
 
     fn update_node(&mut self, name: &Arc<str>, change: impl FnOnce(&mut NodeState)) {
         self.numbered_nodes.invalidate(name);
-        let mut state = self.nodes.remove(name).unwrap_or_default();
-        change(Arc::make_mut(&mut state));
-        if state.node.is_some() || state.pod_count > 0 {
-            self.nodes.insert(name.clone(), state);
+        let state = Arc::make_mut(self.nodes.entry(name.clone()).or_default());
+        change(state);
+        if state.node.is_none() && state.pod_count == 0 {
+            self.nodes.remove(name);
         }
     }
 }

@@ -36,4 +36,6 @@ pub use preemption::Preemption;
 pub use queue::{PODS_PER_PLAN_MAX, PendingPods, needs_scheduling};
 pub use requests::{bind, evict, mark_unschedulable};
 pub use storage::{AwaitedClaims, select_node};
-pub use work::{estimate_node_checks, has_pod_rules};
+#[expect(deprecated, reason = "a released name")]
+pub use work::estimate_node_checks;
+pub use work::has_pod_rules;

@@ -21,7 +21,7 @@ pub(super) struct ClockSkewMonitor {
     /// Whether the last measurement was over the limit.
     was_over_limit: bool,
     /// Whether the two clocks differ too much. `None` until the first result is known.
-    is_skewed: Option<bool>,
+    pub(super) is_skewed: Option<bool>,
 }
 
 impl ClockSkewMonitor {

@@ -8,19 +8,17 @@ mod changes;
 mod churn;
 mod event_sweep;
 mod pace;
-mod reconciling;
 #[cfg(test)]
 mod tests;
 mod writing;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
 use batch::{Batch, KeyWrites, events_of_replies, retry_after};
-use changes::{ChangesMapped, PendingChanges};
+use changes::PendingChanges;
 use churn::PodChurn;
 use event_sweep::{SWEEP_DELAY, SWEEP_INTERVAL};
 use kagero_control::{
@@ -28,30 +26,24 @@ use kagero_control::{
 };
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
-use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_env::worker_threads::{WorkerThreads, catch_panic};
 use kagero_resource::cache::Change;
 use kagero_resource::cache::usage::ClusterUsage;
 use kagero_resource::outside_metrics::OutsideMetrics;
 use kagero_resource::{Cache, ObjectKey, Reply, Request, Status};
 use kagero_store::Revision;
 use pace::{KeyWork, Pacer};
-use rand::RngCore;
-use reconciling::{Reconciled, Round, RoundEnded, scan_cost_bytes};
 use tokio::sync::watch;
 use writing::{AdmissionBacklog, AdmissionClient};
 
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
-use super::slow_steps::SlowStepDetector;
 use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::tasks::spawn_task;
 
-/// The maximum number of keys in one *round*, a batch of keys that one job reconciles.
-const KEYS_PER_ROUND_MAX: usize = 256;
 // The writes from reconciling one key must fit into one `Submit` message.
 const _: () = assert!(OUTCOME_WRITES_MAX == SUBMIT_REQUESTS_MAX);
-/// [`ControllerHost::advance`] maps changes to keys in three searches: for the keys that a change affects, for an
-/// owner's dependents, and for owners that may adopt an object. This is the time budget of each search.
-const MAPPING_BUDGET: Duration = Duration::from_millis(3);
+/// The share of each kind of work in [`ControllerHost::advance`]: finding the keys that changes affect, an owner's
+/// dependents or an orphan's adopters, and reconciling. Users can make each of them arbitrarily long.
+const WORK_SHARE: Duration = Duration::from_millis(10);
 /// The maximum number of [`Submit`] messages that await their replies. A few parallel submits hide the commit latency;
 /// more would only queue up.
 const SUBMITS_IN_FLIGHT_MAX: usize = 4;
@@ -64,8 +56,7 @@ type MapStep =
 
 /// Runs all controllers.
 pub struct ControllerHost {
-    controllers: Arc<Vec<Box<dyn Controller>>>,
-    workers: WorkerThreads,
+    controllers: Vec<Box<dyn Controller>>,
     submit: Recipient<Submit>,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
@@ -105,12 +96,6 @@ struct LeaderState {
     churn: PodChurn,
     /// Changes whose affected keys have not been queued yet.
     pending_changes: PendingChanges,
-    /// Notices slow work, so that further work moves to another thread.
-    slow_steps: SlowStepDetector,
-    /// Whether a round is in progress.
-    is_round_running: bool,
-    /// Keys that did not fit into the time budget of the last round, each with the index of its controller.
-    leftover_keys: VecDeque<(usize, ObjectKey)>,
     submits_in_flight: usize,
     /// The writes that wait for admission webhooks.
     admission_backlog: AdmissionBacklog,
@@ -142,8 +127,7 @@ impl ControllerHost {
         entropy: Entropy,
     ) -> Self {
         Self {
-            controllers: Arc::new(controllers),
-            workers: WorkerThreads::none(),
+            controllers,
             submit,
             clock,
             entropy,
@@ -172,51 +156,26 @@ impl ControllerHost {
         }
     }
 
-    /// Sets the worker threads on which the controllers reconcile.
+    /// Has no effect.
+    #[deprecated(note = "this actor computes on its own lane")]
     #[must_use]
-    pub fn with_workers(self, workers: WorkerThreads) -> Self {
-        Self { workers, ..self }
+    pub fn with_workers(self, _: WorkerThreads) -> Self {
+        self
     }
 
-    /// Starts reconciling the keys that are due, and sets the timer for the others.
+    /// Reconciles the keys that are due, and sets the timer for the others.
     fn advance(&mut self, ctx: &mut Context<Self>) {
-        self.map_changes(ctx);
+        self.run_mapping_steps(PendingChanges::map_next);
         self.run_mapping_steps(PendingChanges::queue_dependents);
         let now = self.clock.now();
         self.sweep_events(now, ctx);
         self.resume_paused_keys(now);
-        self.reconcile(now, ctx);
+        self.reconcile_due_keys(now, ctx);
         self.run_mapping_steps(PendingChanges::queue_adopters);
         self.set_timer(now, ctx);
     }
 
-    /// Asks the controllers which keys the changes affect. Uses another thread if there are many objects.
-    fn map_changes(&mut self, ctx: &mut Context<Self>) {
-        let Some(leading) = &mut self.leading else {
-            return;
-        };
-        let bytes = scan_cost_bytes(&leading.cache);
-        let bytes = leading.slow_steps.work_size(bytes, self.clock.now());
-        if bytes < LONG_BYTES_MIN {
-            return self.run_mapping_steps(PendingChanges::map_next);
-        }
-        let job = leading
-            .pending_changes
-            .take_job(&self.controllers, &leading.cache);
-        let Some(job) = job else { return };
-        let (workers, own_address) = (self.workers.clone(), ctx.address());
-        let leadership_id = self.leadership_id;
-        let mapping = async move {
-            let mapped = workers.run(bytes, move || job.run()).await;
-            own_address.do_send(ChangesMapped {
-                leadership_id,
-                mapped: mapped.unwrap_or_default(),
-            });
-        };
-        spawn_task(ctx, mapping);
-    }
-
-    /// Calls `step` until no change is pending or [`MAPPING_BUDGET`] has passed.
+    /// Calls `step` until no change is pending or [`WORK_SHARE`] has passed.
     fn run_mapping_steps(&mut self, step: MapStep) {
         let Some(leading) = &mut self.leading else {
             return;
@@ -225,13 +184,11 @@ impl ControllerHost {
             pending_changes,
             cache,
             queues,
-            slow_steps,
             ..
         } = leading;
         let began = self.clock.now();
         let took = || self.clock.now().saturating_sub(began);
-        while step(pending_changes, &self.controllers, cache, queues) && took() < MAPPING_BUDGET {}
-        slow_steps.record_step(took(), began);
+        while step(pending_changes, &self.controllers, cache, queues) && took() < WORK_SHARE {}
     }
 
     /// The next key of any controller. Controllers take turns, so that a busy one cannot starve the others. `None`
@@ -251,72 +208,31 @@ impl ControllerHost {
         None
     }
 
-    /// Begins a round with the keys that are due, unless a round is already in progress.
-    fn reconcile(&mut self, now: Duration, ctx: &mut Context<Self>) {
-        let may_begin = |leading: &&mut LeaderState| {
-            !leading.is_round_running && leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX
-        };
-        let Some(leading) = self.leading.as_mut().filter(may_begin) else {
-            return;
-        };
-        let leftover_keys = std::mem::take(&mut leading.leftover_keys);
-        let mut keys = VecDeque::new();
-        while keys.len() < KEYS_PER_ROUND_MAX
-            && let Some(next) = self.next_key(now)
-        {
-            keys.push_back(next);
-        }
-        // Reconciling the leftover keys may take a minute. Newly due keys go first, so that they do not wait that long.
-        keys.extend(leftover_keys);
-        let Some(leading) = self.leading.as_mut().filter(|_| !keys.is_empty()) else {
-            return;
-        };
-        leading.is_round_running = true;
-        leading.cache.set_usage(self.usage.borrow().clone());
-        let outside_metrics = self.outside_metrics.borrow().clone();
-        leading.cache.set_outside_metrics(outside_metrics);
-        let round = Round {
-            controllers: self.controllers.clone(),
-            cache: leading.cache.clone(),
-            keys,
-            wall_time: self.clock.wall_time(),
-            seed: self.entropy.next_u64(),
-        };
-        let (workers, own_address) = (self.workers.clone(), ctx.address());
-        let leadership_id = self.leadership_id;
-        let run = async move {
-            // `Round::run` catches a panic for each key separately, so the round itself does not fail and lose its
-            // keys.
-            let ended = workers.run(LONG_BYTES_MIN, move || round.run()).await;
-            let (results, leftover_keys) = ended.unwrap_or_default();
-            own_address.do_send(RoundEnded {
-                leadership_id,
-                results,
-                leftover_keys,
-            });
-        };
-        spawn_task(ctx, run);
-    }
-
-    /// Handles the result of reconciling a key. Returns `None` if there is nothing to submit.
-    fn on_reconciled(&mut self, reconciled: Reconciled, batch: &mut Batch) -> Option<KeyWrites> {
+    /// Reconciles a key, and adds its writes to `batch`. Returns `None` if there is nothing to submit.
+    fn reconcile(
+        &mut self,
+        controller: usize,
+        key: ObjectKey,
+        batch: &mut Batch,
+    ) -> Option<KeyWrites> {
         let leading = self.leading.as_mut()?;
-        let Reconciled {
-            controller,
-            key,
-            mut outcome,
-            took,
-        } = reconciled;
+        let (began, wall_time) = (self.clock.now(), self.clock.wall_time());
+        let reconciler = &self.controllers[controller];
+        // A panic is caught, because otherwise the same object would crash every new leader.
+        let mut outcome = catch_panic(|| {
+            reconciler.reconcile(&leading.cache, &key, wall_time, &mut self.entropy)
+        })
+        .map_err(|error| error.to_string())
+        .and_then(|outcome| outcome.map_err(|error| error.to_string()));
         let now = self.clock.now();
-        leading.slow_steps.record_step(took, now);
         if let Ok(outcome) = &mut outcome {
             leading.churn.delay_pod_creations(outcome, now);
         }
         let mut work = KeyWork {
             controller,
             key: key.clone(),
-            began: now.saturating_sub(took),
-            reconcile_time: took,
+            began,
+            reconcile_time: now.saturating_sub(began),
             write_count: 0,
         };
         let queue = &mut leading.queues[controller];
@@ -383,8 +299,8 @@ impl ControllerHost {
         } else {
             leading.next_sweep
         };
-        // While a round runs or all submit slots are taken, the queues need no timer: `advance` runs afterwards.
-        if leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX && !leading.is_round_running {
+        // While all submit slots are taken, the queues need no timer: `advance` runs afterwards.
+        if leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX {
             let queues = leading.queues.iter().filter_map(|q| q.next_due(now));
             due = queues
                 .chain(leading.pacer.next_due())
@@ -472,9 +388,6 @@ impl Handler<CacheGrew> for ControllerHost {
             pacer: Pacer::default(),
             churn: PodChurn::default(),
             pending_changes: PendingChanges::default(),
-            slow_steps: SlowStepDetector::default(),
-            is_round_running: false,
-            leftover_keys: VecDeque::new(),
             submits_in_flight: 0,
             admission_backlog: AdmissionBacklog::default(),
             next_controller: 0,
@@ -559,17 +472,5 @@ impl Handler<CacheChanged> for ControllerHost {
         let events = pod_events(&message.events, wall_time, &mut self.entropy);
         self.submit_events(events);
         self.advance(ctx);
-    }
-}
-
-impl Handler<ChangesMapped> for ControllerHost {
-    type Result = ();
-
-    fn handle(&mut self, message: ChangesMapped, ctx: &mut Context<Self>) {
-        if let Some(leading) = self.state_if_current(message.leadership_id) {
-            let queues = &mut leading.queues;
-            leading.pending_changes.finish_job(message.mapped, queues);
-            self.advance(ctx);
-        }
     }
 }

@@ -15,10 +15,10 @@ use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::network::Network;
 use kagero_raft::{ClusterId, PeerId, Term};
-use kagero_resource::cache::Change;
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::pods::{is_unique, node_name};
 use kagero_resource::cache::reads::{ReadTarget, objects_read_by};
+use kagero_resource::cache::{Change, PodSummary};
 use kagero_resource::{Cache, ObjectKey};
 use kagero_store::{Outcome, Revision};
 
@@ -26,13 +26,14 @@ use super::adoption::Adoption;
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use super::session::CloseSession;
 use super::session::all_pods::{AssignAll, encode_pod};
+use super::session::dial_queue::DialQueue;
 use super::session::notifications::{NodeReplied, SessionReady};
 use crate::epoch::initial_state::InitialState;
 use crate::membership::last_contact::NodeContact;
 use crate::metrics::ClusterMetrics;
 use crate::periodic::every;
 use crate::protocol::commit::ProposeError;
-use crate::protocol::messages::Submit;
+use crate::protocol::messages::{Submit, SubmitInTerm};
 use crate::protocol::node_messages::WirePod;
 use crate::protocol::wire::Contact;
 use crate::raft::peer::{GetStatus, RaftPeer};
@@ -42,12 +43,15 @@ mod count;
 mod leases;
 mod readers;
 mod sessions;
+mod term_writer;
 mod unique;
 
 use count::PodCounter;
 use leases::Leases;
 use readers::{LoginSecrets, Readers, claim_of_volume};
 use sessions::SessionHandle;
+use term_writer::TermWriter;
+pub(super) use unique::is_forced_pod_deletion;
 
 /// The delay before a failed adoption is retried.
 const ADOPTION_RETRY_DELAY_MS: u64 = 500;
@@ -127,8 +131,11 @@ pub struct Dispatcher {
     loading: Option<LeaderState>,
     leading: Option<LeaderState>,
     pod_counter: PodCounter,
-    /// The timer for the next batch of session updates.
-    next_batch: Option<SpawnHandle>,
+    /// The timer of the counts, while this node leads.
+    count_timer: SpawnHandle,
+    dial_queue: DialQueue,
+    /// If set, each term replaces `submit` by a [`TermWriter`] for this recipient.
+    store: Option<Recipient<SubmitInTerm>>,
 }
 
 /// The Raft peer has answered with the cluster's id.
@@ -161,7 +168,18 @@ impl Dispatcher {
             loading: None,
             leading: None,
             pod_counter: PodCounter::default(),
-            next_batch: None,
+            count_timer: SpawnHandle::default(),
+            dial_queue: DialQueue::default(),
+            store: None,
+        }
+    }
+
+    /// Sends all writes to `store`, with the term in which they were decided. A dispatcher on its own lane needs this.
+    #[must_use]
+    pub fn with_store(self, store: Recipient<SubmitInTerm>) -> Self {
+        Self {
+            store: Some(store),
+            ..self
         }
     }
 }
@@ -223,7 +241,7 @@ impl LeaderState {
             }
         }
         let reads: BTreeSet<ReadTarget> = reads.into_iter().cloned().collect();
-        let poll = self.has_unique_pods(node);
+        let poll = self.cache.has_unique_pods_on(node);
         let Some(handle) = self.sessions.get_mut(node) else {
             return;
         };
@@ -255,7 +273,8 @@ impl LeaderState {
 
     /// Records where a pod is bound now. Returns the previous placement if the pod was moved, replaced or deleted.
     fn update_placement(&mut self, key: &ObjectKey) -> Option<PlacedPod> {
-        let current = self.cache.get::<Pod>(key).and_then(|pod| placement(pod));
+        let node = self.cache.pod_summary(key).and_then(PodSummary::node_name);
+        let current = node.and_then(|_| placement(self.cache.get::<Pod>(key)?));
         let before = match current.clone() {
             Some(current) => self.placed_pods.insert(key.clone(), current),
             None => self.placed_pods.remove(key),
@@ -301,8 +320,8 @@ impl LeaderState {
                 update.remove.push(previous.uid);
                 update.reads.extend(previous.reads);
             }
-            if let (Some(placed_pod), Some(pod)) =
-                (self.placed_pods.get(&key), self.cache.get::<Pod>(&key))
+            if let Some(placed_pod) = self.placed_pods.get(&key)
+                && let Some(pod) = self.cache.get::<Pod>(&key)
             {
                 let assignment = encode_pod(pod, self.has_never_run(&placed_pod.uid));
                 let update = updates.entry(placed_pod.node.clone()).or_default();
@@ -346,10 +365,6 @@ fn placement(pod: &Pod) -> Option<PlacedPod> {
 
 impl Actor for Dispatcher {
     type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        every(ctx, count::INTERVAL, |this, _| this.count_pods());
-    }
 }
 
 impl Handler<CacheGrew> for Dispatcher {
@@ -371,6 +386,11 @@ impl Handler<CacheCompleted> for Dispatcher {
     fn handle(&mut self, CacheCompleted { term, .. }: CacheCompleted, ctx: &mut Self::Context) {
         let loaded_state = self.loading.take();
         self.leading = loaded_state.map(|state| LeaderState { term, ..state });
+        if let Some(store) = self.store.clone() {
+            self.submit = TermWriter { term, store }.start().recipient();
+        }
+        self.pod_counter = PodCounter::default();
+        self.count_timer = every(ctx, count::INTERVAL, |this, _| this.count_pods());
         let status_query = self
             .peer
             .send(GetStatus)
@@ -488,7 +508,8 @@ impl Handler<AdoptionFinished> for Dispatcher {
 impl Handler<CacheEnded> for Dispatcher {
     type Result = ();
 
-    fn handle(&mut self, _: CacheEnded, _: &mut Self::Context) {
+    fn handle(&mut self, _: CacheEnded, ctx: &mut Self::Context) {
+        ctx.cancel_future(self.count_timer);
         self.loading = None;
         if let Some(leading) = self.leading.take() {
             for handle in leading.sessions.values() {

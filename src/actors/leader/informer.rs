@@ -3,32 +3,29 @@
 //! The actors that use the cache are its *readers*. Every object is decoded once and shared. A clone of the cache is
 //! cheap and immutable, so each reader works on the clone that it received last.
 //!
-//! When this node becomes the leader, the cache is filled in batches. Between batches the node's only thread does its
-//! other work, so writes are served and followers still receive heartbeats. On a node that does not lead, the cache is
-//! empty. A periodic *sweep* drops the decoded form of unused pods and keeps only their JSON ([`PodRelease`]).
-//!
-//! Changes of large objects are applied on a worker thread, to a clone of the cache. One of them can take 60 ms.
+//! When this node becomes the leader, the cache is filled in batches. Between batches its lane plans writes. On a
+//! node that does not lead, the cache is empty. A periodic *sweep* drops the decoded form of unused pods and keeps only
+//! their JSON ([`PodRelease`]).
 
 mod backlog;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use actix::prelude::*;
 use backlog::Backlog;
+use kagero_env::allocator::release_memory;
 use kagero_env::memory_shortage::MemoryShortage;
-use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_env::worker_threads::WorkerThreads;
 use kagero_raft::Term;
 use kagero_resource::Cache;
 use kagero_resource::cache::{AppliedChanges, Change, Filling, PodRelease};
-use kagero_store::{Event, Revision, View};
-use tokio::time::{Instant, sleep};
+use kagero_store::{Event, View};
 
 use crate::cache_lag::CacheLag;
 use crate::protocol::messages::{Applied, BecameLeader, LostLeadership};
 
-/// The delay between two batches of a sweep, so that other work can run.
-const SWEEP_BATCH_DELAY: Duration = Duration::from_millis(10);
+/// How many sweeps follow a change of pods quickly. Two release the pods; the allocator returns their memory a little later.
+const QUICK_SWEEPS: u8 = 4;
 
 /// Sent to a reader while a new leader fills its cache. The reader should record these objects but not act on them
 /// yet, because related objects may still be missing. Sent at least once before [`CacheCompleted`].
@@ -73,34 +70,14 @@ pub struct CacheChanged {
 /// complete.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
-pub struct CacheEnded(
-    #[expect(
-        dead_code,
-        reason = "only held, so that the last reader frees the cache"
-    )]
-    Arc<CacheToFree>,
-);
-
-/// The cache that is left after this node has lost its leadership. Freeing it takes a second with 150,000 pods, so it
-/// is freed on a worker thread when the last reader drops it.
-struct CacheToFree {
-    state: State,
-    workers: WorkerThreads,
-}
-
-impl Drop for CacheToFree {
-    fn drop(&mut self) {
-        let state = std::mem::replace(&mut self.state, State::Idle);
-        self.workers.discard(state);
-    }
-}
+pub struct CacheEnded;
 
 /// One of the leader's actors that read the cache.
 pub struct CacheReader {
-    grew: Recipient<CacheGrew>,
-    completed: Recipient<CacheCompleted>,
-    changed: Recipient<CacheChanged>,
-    ended: Recipient<CacheEnded>,
+    pub(super) grew: Recipient<CacheGrew>,
+    pub(super) completed: Recipient<CacheCompleted>,
+    pub(super) changed: Recipient<CacheChanged>,
+    pub(super) ended: Recipient<CacheEnded>,
 }
 
 impl CacheReader {
@@ -137,17 +114,17 @@ enum State {
 }
 
 /// The actor that owns the cache. Invariant: a task that reads the next batch is scheduled if and only if the state is
-/// `Filling`, the backlog must yield, or `revision_on_worker` is set.
+/// `Filling`, or the backlog must yield.
 pub struct Informer {
     readers: Vec<CacheReader>,
-    workers: WorkerThreads,
     state: State,
     /// The task that reads the next batch.
     next_batch: Option<SpawnHandle>,
     /// The changes that are not in the complete cache yet.
     backlog: Backlog,
-    /// The last revision of the batch that a worker thread applies now. The cache must not change meanwhile.
-    revision_on_worker: Option<Revision>,
+    /// The task that sweeps next, while the cache is complete.
+    next_sweep: SpawnHandle,
+    quick_sweeps_left: u8,
     /// Drops the decoded form of unused pods.
     pod_release: PodRelease,
     /// The informer reserves memory here for decoding the backlog, and the released pods again.
@@ -157,18 +134,30 @@ pub struct Informer {
 
 impl Informer {
     /// Creates an informer that sends its messages to these readers, in this order.
-    pub fn new(readers: Vec<CacheReader>, workers: WorkerThreads) -> Self {
+    pub fn of(readers: Vec<CacheReader>) -> Self {
         Self {
             readers,
-            workers,
             state: State::Idle,
             next_batch: None,
             backlog: Backlog::default(),
-            revision_on_worker: None,
+            next_sweep: SpawnHandle::default(),
+            quick_sweeps_left: 0,
             pod_release: PodRelease::default(),
             shortage: MemoryShortage::default(),
             lag: CacheLag::default(),
         }
+    }
+
+    /// The same as [`Self::of`].
+    #[deprecated(note = "the informer computes on its own lane: use `Informer::of`")]
+    pub fn new(readers: Vec<CacheReader>, _: WorkerThreads) -> Self {
+        Self::of(readers)
+    }
+
+    /// Sets where the informer reports how far its cache is behind the store.
+    #[must_use]
+    pub fn with_lag(self, lag: CacheLag) -> Self {
+        Self { lag, ..self }
     }
 
     /// How far this informer's cache is behind the store. Give it to the Raft peer.
@@ -206,11 +195,10 @@ impl Informer {
             }
             tracing::debug!(term, revision = cache.revision(), "the cache is filled");
             self.state = State::Complete(cache);
-            return;
+            self.quick_sweeps_left = QUICK_SWEEPS;
+            return self.schedule_sweep(ctx);
         }
-        let yield_once = tokio::task::yield_now().into_actor(self);
-        self.next_batch =
-            Some(ctx.spawn(yield_once.map(|(), informer, ctx| informer.read_next_batch(ctx))));
+        self.next_batch = Some(after_yield(ctx, Self::read_next_batch));
         self.state = State::Filling {
             term,
             view,
@@ -223,68 +211,25 @@ impl Informer {
         let State::Complete(cache) = &mut self.state else {
             return;
         };
-        if self.revision_on_worker.is_some() {
-            return;
-        }
         let events = self.backlog.take_batch();
-        let Some(last) = events.last() else { return };
-        if !events.iter().any(is_large) {
-            let began = Instant::now();
-            let (changes, unreadable) = cache.apply(&events);
-            self.backlog.on_applied(began.elapsed());
-            log_unreadable(unreadable);
-            self.finish_batch(changes, events, ctx);
+        if events.is_empty() {
             return;
         }
-        let revision = last.revision;
-        self.revision_on_worker = Some(revision);
-        let (mut cache, workers) = (cache.clone(), self.workers.clone());
-        let apply = move || {
-            let (changes, unreadable) = cache.apply(&events);
-            log_unreadable(unreadable);
-            (cache, changes, events)
-        };
-        let applying = async move { workers.run(LONG_BYTES_MIN, apply).await };
-        self.next_batch = Some(ctx.spawn(applying.into_actor(self).map(
-            move |applied, informer, ctx| {
-                // actix may still complete a future that was cancelled because this node has lost its leadership.
-                if informer.revision_on_worker != Some(revision) {
-                    return;
-                }
-                let (cache, changes, events) =
-                    applied.expect("the cache accepts every committed change");
-                (informer.state, informer.revision_on_worker) = (State::Complete(cache), None);
-                informer.backlog.on_applied(Duration::ZERO);
-                informer.finish_batch(changes, events, ctx);
-            },
-        )));
-    }
-
-    /// Sends the readers a batch that the cache now contains, and schedules the next one.
-    fn finish_batch(&mut self, changes: Vec<Change>, events: Vec<Event>, ctx: &mut Context<Self>) {
-        let State::Complete(cache) = &mut self.state else {
-            return;
-        };
+        let (changes, unreadable) = cache.apply(&events);
+        log_unreadable(unreadable);
         self.pod_release.on_changes(cache, &changes);
+        let has_pods = changes.iter().any(|change| change.kind_prefix == "pods");
+        let needs_sweeps = has_pods && PodRelease::quick_interval(cache).is_some();
         announce_changes(&self.readers, cache, changes, &Arc::new(events));
         self.report_load();
+        if needs_sweeps && std::mem::replace(&mut self.quick_sweeps_left, QUICK_SWEEPS) == 0 {
+            self.schedule_sweep(ctx);
+        }
         if self.backlog.must_yield() {
-            let pause = self.backlog.pause();
-            let others_turn = async move {
-                match pause {
-                    Some(pause) => sleep(pause).await,
-                    None => tokio::task::yield_now().await,
-                }
-            };
-            self.next_batch = Some(ctx.spawn(others_turn.into_actor(self).map(
-                |(), informer, ctx| {
-                    informer.backlog.on_yielded();
-                    informer.apply_backlog(ctx);
-                },
-            )));
-        } else {
-            // Changes may have arrived while a worker thread applied the batch.
-            self.apply_backlog(ctx);
+            self.next_batch = Some(after_yield(ctx, |informer, ctx| {
+                informer.backlog.on_yielded();
+                informer.apply_backlog(ctx);
+            }));
         }
     }
 
@@ -313,28 +258,43 @@ impl Informer {
 
     /// Drops the decoded form of a batch of unused pods. Yields to other work before the next batch.
     fn sweep(&mut self, ctx: &mut Context<Self>) {
-        let mut is_finished = true;
-        if self.revision_on_worker.is_some() {
-            is_finished = false;
-        } else if let State::Complete(cache) = &mut self.state {
-            let swept = self.pod_release.sweep(cache);
-            if swept.released_count > 0 {
-                // Send the readers a new clone, because their old clones keep the decoded pods in memory.
-                announce_changes(&self.readers, cache, Vec::new(), &Arc::default());
-            }
-            is_finished = swept.is_finished;
-            self.report_load();
-        }
-        let delay = if is_finished {
-            PodRelease::SWEEP_INTERVAL
-        } else {
-            SWEEP_BATCH_DELAY
+        let State::Complete(cache) = &mut self.state else {
+            return;
         };
-        ctx.run_later(delay, Self::sweep);
+        let swept = self.pod_release.sweep(cache);
+        if swept.released_count > 0 {
+            // Send the readers a new clone, because their old clones keep the decoded pods in memory.
+            announce_changes(&self.readers, cache, Vec::new(), &Arc::default());
+        }
+        self.report_load();
+        if !swept.is_finished {
+            self.next_sweep = after_yield(ctx, Self::sweep);
+            return;
+        }
+        if self.quick_sweeps_left > 0 {
+            self.quick_sweeps_left -= 1;
+            release_memory();
+        }
+        self.schedule_sweep(ctx);
+    }
+
+    /// Replaces the timer of the next sweep. A cluster with few pods needs none.
+    fn schedule_sweep(&mut self, ctx: &mut Context<Self>) {
+        ctx.cancel_future(self.next_sweep);
+        let State::Complete(cache) = &self.state else {
+            return;
+        };
+        match PodRelease::quick_interval(cache) {
+            Some(delay) if self.quick_sweeps_left > 0 => {
+                self.next_sweep = ctx.run_later(delay, Self::sweep)
+            }
+            Some(_) => self.next_sweep = ctx.run_later(PodRelease::SWEEP_INTERVAL, Self::sweep),
+            None => self.quick_sweeps_left = 0,
+        }
     }
 
     fn cancel_batches(&mut self, ctx: &mut Context<Self>) {
-        (self.backlog, self.revision_on_worker) = (Backlog::default(), None);
+        self.backlog = Backlog::default();
         self.lag.set_waiting_since(None);
         if let Some(next_batch) = self.next_batch.take() {
             ctx.cancel_future(next_batch);
@@ -342,10 +302,13 @@ impl Informer {
     }
 }
 
-/// Whether decoding the old or the new version of an object may take long.
-fn is_large(event: &Event) -> bool {
-    let mut records = event.previous.iter().chain(&event.current);
-    records.any(|record| record.value.len() >= LONG_BYTES_MIN)
+/// Calls `step` when the lane's other tasks have had a turn.
+fn after_yield(
+    ctx: &mut Context<Informer>,
+    step: fn(&mut Informer, &mut Context<Informer>),
+) -> SpawnHandle {
+    let turn = fut::wrap_future(tokio::task::yield_now());
+    ctx.spawn(turn.map(move |(), informer, ctx| step(informer, ctx)))
 }
 
 /// Sends all readers these changes, together with the cache that contains them.
@@ -375,10 +338,6 @@ fn log_unreadable(unreadable: Vec<(String, serde_json::Error)>) {
 
 impl Actor for Informer {
     type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.run_later(PodRelease::SWEEP_INTERVAL, Self::sweep);
-    }
 }
 
 impl Handler<BecameLeader> for Informer {
@@ -413,14 +372,13 @@ impl Handler<Applied> for Informer {
             }
             State::Complete(cache) => {
                 self.backlog.add(&events);
-                let revision = self.backlog.last_revision().or(self.revision_on_worker);
-                let revision = revision.unwrap_or(cache.revision());
+                let revision = self.backlog.last_revision().unwrap_or(cache.revision());
                 assert_eq!(revision, view.revision(), "the cache has missed an event");
             }
         }
         self.state = state;
-        self.apply_backlog(ctx);
         self.report_load();
+        self.apply_backlog(ctx);
     }
 }
 
@@ -431,12 +389,9 @@ impl Handler<LostLeadership> for Informer {
         self.cancel_batches(ctx);
         self.pod_release.reset();
         self.shortage.set_reserved_bytes(0);
-        let cache_to_free = Arc::new(CacheToFree {
-            state: std::mem::replace(&mut self.state, State::Idle),
-            workers: self.workers.clone(),
-        });
+        self.state = State::Idle;
         for reader in &self.readers {
-            reader.ended.do_send(CacheEnded(cache_to_free.clone()));
+            reader.ended.do_send(CacheEnded);
         }
     }
 }

@@ -121,7 +121,10 @@ impl LeaderState {
             .iter()
             .filter(|change| change.kind_prefix == Pod::KIND_PREFIX)
         {
-            let pod = cache.get::<Pod>(&change.key);
+            let summary = cache
+                .pod_summary(&change.key)
+                .filter(|pod| pod.is_unschedulable());
+            let pod = summary.and_then(|_| cache.get::<Pod>(&change.key));
             self.pending.update(&change.key, pod.map(|pod| &**pod));
         }
         self.cache = cache;
@@ -412,7 +415,7 @@ impl Actor for MachineKeeper {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.run_interval(TICK, Self::tick);
+        crate::periodic::every(ctx, TICK, Self::tick);
     }
 }
 

@@ -21,7 +21,7 @@ use kagero_control::metric_queries;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::signer::Signer;
-use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_env::worker_threads::{WorkerThreads, catch_panic};
 use kagero_resource::Cache;
 use kagero_resource::cache::Cached;
 use kagero_resource::limits::shorten_message;
@@ -80,11 +80,9 @@ pub struct MetricsClient {
 
 impl MetricsClient {
     /// Reads a metric. `view` is used to find the APIService.
-    async fn read(&self, view: &View, query: &MetricQuery, workers: &WorkerThreads) -> Readings {
-        // Finding the kind of an object may parse many CustomResourceDefinitions.
-        let (view, owned_query) = (view.clone(), query.clone());
-        let found = workers.run(LONG_BYTES_MIN, move || owned_query.server_and_path(&view));
-        let (server, path) = found.await.map_err(|error| error.to_string())??;
+    async fn read(&self, view: &View, query: &MetricQuery) -> Readings {
+        let found = catch_panic(|| query.server_and_path(view));
+        let (server, path) = found.map_err(|error| error.to_string())??;
         let fetch = async {
             let request = hyper::Request::get(path).header("accept", "application/json");
             let mut request = request
@@ -103,10 +101,7 @@ impl MetricsClient {
         };
         let answer: io::Result<Value> = fetch.await;
         let answer = answer.map_err(|error| format!("{}: {error}", server.name))?;
-        // Reading and freeing a large answer takes long.
-        let query = query.clone();
-        let readings = workers.run(LONG_BYTES_MIN, move || query.parse_response(&answer));
-        readings.await.map_err(|error| error.to_string())?
+        catch_panic(|| query.parse_response(&answer)).map_err(|error| error.to_string())?
     }
 
     /// Reads metrics, and gives up on those that take too long, or that do not fit into `free_bytes`.
@@ -114,7 +109,6 @@ impl MetricsClient {
         &self,
         view: &View,
         queries: Vec<MetricQuery>,
-        workers: &WorkerThreads,
         free_bytes: usize,
     ) -> BTreeMap<MetricQuery, Readings> {
         let free_bytes = Cell::new(free_bytes);
@@ -128,7 +122,7 @@ impl MetricsClient {
                 if Instant::now() >= deadline {
                     return (query, timed_out());
                 }
-                let readings = timeout_at(deadline, self.read(view, &query, workers)).await;
+                let readings = timeout_at(deadline, self.read(view, &query)).await;
                 let readings = readings.unwrap_or_else(|_| timed_out());
                 (query, limit_memory(readings, &free_bytes))
             });
@@ -156,7 +150,6 @@ struct MetricsFetched {
 /// The actor that fetches the metrics.
 pub struct MetricsReader {
     client: MetricsClient,
-    workers: WorkerThreads,
     /// Returns the newest view of the store, in which the APIServices are looked up.
     view: Box<dyn Fn() -> Option<View>>,
     publisher: watch::Sender<OutsideMetrics>,
@@ -182,7 +175,6 @@ impl MetricsReader {
         let (publisher, receiver) = watch::channel(OutsideMetrics::default());
         let reader = Self {
             client,
-            workers: WorkerThreads::none(),
             view: Box::new(view),
             publisher,
             leadership_id: 0,
@@ -195,10 +187,11 @@ impl MetricsReader {
         (reader, receiver)
     }
 
-    /// Sets the worker threads on which the reader looks through the autoscalers.
+    /// Has no effect.
+    #[deprecated(note = "this actor computes on its own lane")]
     #[must_use]
-    pub fn with_workers(self, workers: WorkerThreads) -> Self {
-        Self { workers, ..self }
+    pub fn with_workers(self, _: WorkerThreads) -> Self {
+        self
     }
 
     /// Finds the metrics that the autoscalers need, and reads those that are due.
@@ -210,18 +203,9 @@ impl MetricsReader {
             self.publish(BTreeMap::new());
             return;
         }
-        let (cache, workers, leadership_id) =
-            (cache.clone(), self.workers.clone(), self.leadership_id);
-        self.is_reading = true;
-        // `workers.run` uses a worker thread only for large jobs. Passing `LONG_BYTES_MIN` marks this job as large.
-        let job = move || metric_queries(&cache);
-        let queries = async move { workers.run(LONG_BYTES_MIN, job).await };
-        ctx.spawn(queries.into_actor(self).map(move |queries, reader, ctx| {
-            if reader.leadership_id == leadership_id {
-                reader.is_reading = false;
-                reader.send_due_queries(queries.unwrap_or_default(), ctx);
-            }
-        }));
+        // A panic has been logged.
+        let queries = catch_panic(|| metric_queries(cache)).unwrap_or_default();
+        self.send_due_queries(queries, ctx);
     }
 
     /// Sends the queries that are due. A new query is due at once, and all queries are due every [`READ_INTERVAL`].
@@ -251,11 +235,8 @@ impl MetricsReader {
         }
         self.is_reading = true;
         let (client, leadership_id, me) = (self.client.clone(), self.leadership_id, ctx.address());
-        let workers = self.workers.clone();
         let read = async move {
-            let readings = client
-                .read_all(&view, due_queries, &workers, free_bytes)
-                .await;
+            let readings = client.read_all(&view, due_queries, free_bytes).await;
             me.do_send(MetricsFetched {
                 leadership_id,
                 readings,

@@ -22,28 +22,21 @@ use kagero_env::worker_threads::{WorkerThreads, catch_panic};
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::{Cache, ObjectKey, Reply, Request, Status};
 use kagero_schedule::{
-    AwaitedClaims, Cluster, PendingPods, Plan, Preemption, Retry, bind, estimate_node_checks,
-    evict, has_pod_rules, mark_unschedulable, needs_scheduling, plan, select_node,
+    AwaitedClaims, Cluster, PendingPods, Plan, Preemption, Retry, bind, evict, has_pod_rules,
+    mark_unschedulable, needs_scheduling, plan, select_node,
 };
 use kagero_store::Revision;
-use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
-use tokio::time::Instant;
 
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use super::session::SILENCE_NOT_READY_MS;
-use super::slow_steps::SlowStepDetector;
 use crate::epoch::initial_state::InitialState;
 use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::tasks::spawn_task;
 
-/// No plan starts while this many [`Submit`] messages await their replies. More would only delay client requests.
+/// No plan starts while this many [`Submit`] messages await their replies. More would only queue up.
 const SUBMITS_IN_FLIGHT_MAX: usize = 2;
-/// The maximum number of pods that one plan evicts. Each victim needs three requests, which are built on Raft's thread
-/// and must fit into one [`Submit`]. A later plan picks the remaining victims again.
+/// The maximum number of pods that one plan evicts. Each victim needs three requests, which
+/// must fit into one [`Submit`]. A later plan picks the remaining victims again.
 const VICTIMS_PER_PLAN_MAX: usize = SUBMIT_REQUESTS_MAX / 3;
-/// Estimates the cost of checking one node for one pod: it takes as long as parsing this many bytes.
-const BYTES_PER_NODE_CHECK: usize = 32;
 /// The shortest delay of the timer, so that the actor does not run in a busy loop while the clock stands still.
 const TIMER_DELAY_MIN: Duration = Duration::from_millis(1);
 
@@ -52,17 +45,6 @@ const TIMER_DELAY_MIN: Duration = Duration::from_millis(1);
 /// reported its pods or counts as silent. The extra 2 s are for storing the last reported pods. The wait is shorter
 /// than the 15 s after which a silent node's pods are replaced.
 const RECOVERY_WAIT_MS: u64 = SILENCE_NOT_READY_MS + 2_000;
-
-/// A plan is ready.
-#[derive(Message)]
-#[rtype(result = "()")]
-struct Planned {
-    leadership: u64,
-    pods: Vec<(ObjectKey, Arc<Pod>)>,
-    plan: Plan,
-    /// How long planning took.
-    took: Duration,
-}
 
 /// The answer to a [`Submit`] of a plan.
 #[derive(Message)]
@@ -85,7 +67,6 @@ struct Attempt {
 /// Finds nodes for pods, while this node leads.
 pub struct Scheduler {
     submit: Recipient<Submit>,
-    workers: WorkerThreads,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
     event_filter: EventFilter,
@@ -112,9 +93,6 @@ struct LeaderState {
     bound_by_revision: BTreeMap<Revision, Vec<ObjectKey>>,
     /// UIDs of pods that are not scheduled before [`RECOVERY_WAIT_MS`] have passed.
     deferred_uids: BTreeSet<String>,
-    /// Whether a plan is being made.
-    is_planning: bool,
-    slow_steps: SlowStepDetector,
     submits_in_flight: usize,
 }
 
@@ -129,15 +107,13 @@ impl LeaderState {
             cache_revision: 0,
             bound_by_revision: BTreeMap::new(),
             deferred_uids,
-            is_planning: false,
-            slow_steps: SlowStepDetector::default(),
             submits_in_flight: 0,
         }
     }
 
     /// Whether a new plan may start.
     fn may_plan(&self) -> bool {
-        !self.is_planning && self.submits_in_flight < SUBMITS_IN_FLIGHT_MAX
+        self.submits_in_flight < SUBMITS_IN_FLIGHT_MAX
     }
 
     /// Applies changes. Returns which unschedulable pods should be retried.
@@ -171,8 +147,7 @@ impl LeaderState {
         }
     }
 
-    /// Takes the pods that should be scheduled now from the queue. No plan is running, so a pod whose claims changed
-    /// during the last plan is woken too.
+    /// Takes the pods that should be scheduled now from the queue.
     fn take_due_pods(&mut self, now: Duration) -> Vec<(ObjectKey, Arc<Pod>)> {
         for key in self.claims.take_pods_to_wake() {
             self.pending.wake(&key, now);
@@ -197,7 +172,6 @@ impl Scheduler {
     pub fn new(submit: Recipient<Submit>, clock: Rc<dyn Clock>, entropy: Entropy) -> Self {
         Self {
             submit,
-            workers: WorkerThreads::none(),
             clock,
             entropy,
             event_filter: EventFilter::default(),
@@ -208,51 +182,42 @@ impl Scheduler {
         }
     }
 
-    /// Sets the worker threads on which plans are made in a cluster with many nodes.
+    /// Has no effect.
+    #[deprecated(note = "this actor computes on its own lane")]
     #[must_use]
-    pub fn with_workers(self, workers: WorkerThreads) -> Self {
-        Self { workers, ..self }
+    pub fn with_workers(self, _: WorkerThreads) -> Self {
+        self
     }
 
-    /// Starts a plan for the pods that are due, and sets the timer for the pods that are due later.
+    /// Makes a plan for the pods that are due, and sets the timer for the pods that are due later.
     fn schedule_due_pods(&mut self, ctx: &mut Context<Self>) {
         let now = self.clock.now();
         if let Some(leading) = self.leading.as_mut().filter(|leading| leading.may_plan()) {
             let pods = leading.take_due_pods(now);
             if !pods.is_empty() {
-                leading.is_planning = true;
-                self.start_plan(pods, ctx);
+                self.place(&pods, now, ctx);
             }
         }
         self.set_timer(now, ctx);
     }
 
-    /// Makes a plan. With many nodes, one pod may take seconds, so the plan is then made outside of Raft's thread.
-    fn start_plan(&self, pods: Vec<(ObjectKey, Arc<Pod>)>, ctx: &mut Context<Self>) {
+    /// Makes a plan for these pods, and submits its writes.
+    fn place(&mut self, pods: &[(ObjectKey, Arc<Pod>)], now: Duration, ctx: &mut Context<Self>) {
         let Some(leading) = &self.leading else {
             return;
         };
         let cluster = leading.cluster.with_cache(&leading.cache);
-        let seed = self.entropy.clone().next_u64();
-        let bytes = estimate_node_checks(&cluster, &pods) * BYTES_PER_NODE_CHECK;
-        let bytes = leading.slow_steps.work_size(bytes, self.clock.now());
-        let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
-        let run = async move {
-            let job = move || {
-                let began = Instant::now();
-                let plan = plan_catching_panics(cluster, &pods, &mut StdRng::seed_from_u64(seed));
-                (pods, plan, began.elapsed())
-            };
-            // The job catches the planner's panics itself, so it always returns its pods.
-            let (pods, plan, took) = workers.run(bytes, job).await.unwrap_or_default();
-            me.do_send(Planned {
-                leadership,
-                pods,
-                plan,
-                took,
-            });
-        };
-        spawn_task(ctx, run);
+        let plan = plan_catching_panics(cluster, pods, &mut self.entropy);
+        // A selection tells the volume provisioner on which node a PersistentVolumeClaim needs its volume.
+        let selections = plan.selected_nodes.iter();
+        let selections = selections.map(|(claim, node)| select_node(claim, node));
+        // If these writes are lost, the pods are scheduled again after a minute. They must count as in flight: each
+        // changed claim wakes its pod, and the next plan selects the pod's other claims again.
+        self.submit_writes(Vec::new(), selections.collect(), ctx);
+        self.preempt(&plan.preemptions, ctx);
+        let planned = self.build_attempts(pods, plan, now);
+        let (attempts, requests) = planned.into_iter().unzip();
+        self.submit_writes(attempts, requests, ctx);
     }
 
     /// Returns the leader state if `leadership`, taken from a message, is still the current leadership.
@@ -398,7 +363,7 @@ fn first_victims(preemptions: &[Preemption]) -> impl Iterator<Item = (&Preemptio
 fn plan_catching_panics(
     mut cluster: Cluster,
     pods: &[(ObjectKey, Arc<Pod>)],
-    entropy: &mut StdRng,
+    entropy: &mut Entropy,
 ) -> Plan {
     if let Ok(plan) = catch_panic(|| plan(&cluster, pods, entropy)) {
         return plan;
@@ -489,30 +454,6 @@ impl Handler<CacheChanged> for Scheduler {
         for key in in_cache.into_values().flatten() {
             self.finish_binding(&key, now);
         }
-        self.schedule_due_pods(ctx);
-    }
-}
-
-impl Handler<Planned> for Scheduler {
-    type Result = ();
-
-    fn handle(&mut self, message: Planned, ctx: &mut Context<Self>) {
-        let now = self.clock.now();
-        let Some(leading) = self.state_if_current(message.leadership) else {
-            return;
-        };
-        leading.is_planning = false;
-        leading.slow_steps.record_step(message.took, now);
-        // A selection tells the volume provisioner on which node a PersistentVolumeClaim needs its volume.
-        let selections = message.plan.selected_nodes.iter();
-        let selections = selections.map(|(claim, node)| select_node(claim, node));
-        // If these writes are lost, the pods are scheduled again after a minute. They must count as in flight: each
-        // changed claim wakes its pod, and the next plan selects the pod's other claims again.
-        self.submit_writes(Vec::new(), selections.collect(), ctx);
-        self.preempt(&message.plan.preemptions, ctx);
-        let planned = self.build_attempts(&message.pods, message.plan, now);
-        let (attempts, requests) = planned.into_iter().unzip();
-        self.submit_writes(attempts, requests, ctx);
         self.schedule_due_pods(ctx);
     }
 }

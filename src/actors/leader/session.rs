@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use dial_queue::{DialQueue, Turn};
 use frames::{PART_BYTES, send_frames, split_into_frames};
 use guard::WorkerGuard;
 use jiff::Timestamp;
@@ -35,13 +36,14 @@ use crate::metrics::ClusterMetrics;
 use crate::periodic::every;
 use crate::protocol::dial::{Connection, DialError, dial_node};
 use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::protocol::node_messages::{HeldPod, PodReport, WireMap, WirePod};
+use crate::protocol::node_messages::{HeldPod, NodeDescription, PodReport, WireMap, WirePod};
 use crate::protocol::registration::{patch_pod_status, patch_status, remove_pod};
 use crate::protocol::wire::{ToLeader, ToNode};
 
 mod addresses;
 pub(super) mod all_pods;
 mod describe;
+pub(super) mod dial_queue;
 mod frames;
 mod guard;
 mod listening;
@@ -143,6 +145,7 @@ pub(super) struct SessionDependencies {
     pub(super) on_ready: Recipient<SessionReady>,
     pub(super) on_reply: Recipient<NodeReplied>,
     pub(super) last_contact: Recipient<NodeContact>,
+    pub(super) dial_queue: DialQueue,
     pub(super) metrics: ClusterMetrics,
 }
 
@@ -156,10 +159,17 @@ pub(super) struct NodeSession {
     backoff: Backoff,
     /// Whether all the node's pods were sent on the open connection. Partial updates are sent only after that.
     has_sent_all_pods: bool,
+    /// When the node last sent something, plus the time since then in which the leader did not listen.
     last_heard: Instant,
+    silence_checked_at: Instant,
+    /// How often the node was dialled since it last sent something.
+    dial_count: u64,
+    is_in_dial_queue: bool,
     readiness: Readiness,
     /// The status that was last written from the node's own description.
     last_status: Option<Value>,
+    /// The parts of the last description that a status depends on.
+    last_description: NodeDescription,
     clock_skew: ClockSkewMonitor,
     usage_meter: UsageMeter,
     pod_usage_meter: PodUsageMeter,
@@ -174,6 +184,8 @@ pub(super) struct NodeSession {
     held_pods: Vec<HeldPod>,
     /// Rate-limits the Events about pods.
     event_filter: EventFilter,
+    /// The number of Events whose writes are not answered yet.
+    events_in_flight: usize,
     /// When the node's machine will be terminated. This is the value that this session last wrote to the Node object.
     terminates_at: Option<Timestamp>,
     /// The task that writes `terminates_at` to the Node object.
@@ -214,7 +226,11 @@ impl NodeSession {
             backoff: Backoff::default(),
             has_sent_all_pods: false,
             last_heard: Instant::now(),
+            silence_checked_at: Instant::now(),
+            dial_count: 0,
+            is_in_dial_queue: false,
             last_status: None,
+            last_description: NodeDescription::default(),
             clock_skew: ClockSkewMonitor::default(),
             usage_meter: UsageMeter::default(),
             pod_usage_meter: PodUsageMeter::default(),
@@ -224,17 +240,26 @@ impl NodeSession {
             guard: None,
             held_pods: Vec::new(),
             event_filter: EventFilter::default(),
+            events_in_flight: 0,
             notice_task: None,
         }
     }
 
     fn dial(&mut self, ctx: &mut Context<Self>) {
+        self.is_in_dial_queue = true;
+        let turn = self.deps.dial_queue.clone().wait().into_actor(self);
+        ctx.spawn(turn.map(|turn, session, ctx| session.dial_now(turn, ctx)));
+    }
+
+    fn dial_now(&mut self, turn: Turn, ctx: &mut Context<Self>) {
+        self.is_in_dial_queue = false;
+        self.dial_count += 1;
         let (network, address) = (self.deps.network.clone(), self.target.address.clone());
         let (node, token) = (self.target.name.clone(), self.target.token.clone());
         let dialling = async move { dial_node(&*network, &address, &node, token.as_deref()).await };
         // A connection belongs to this thread and cannot be sent in a message, so the future calls a method instead.
         ctx.spawn(
-            dialling
+            turn.spend_on(Box::pin(dialling))
                 .into_actor(self)
                 .map(|result, session, ctx| session.on_dialled(result, ctx)),
         );
@@ -297,8 +322,19 @@ impl NodeSession {
         }
     }
 
+    /// A node answers only when it is asked. So it is not silent while this lane stalls, or while its first dial waits.
+    fn excuse_own_delay(&mut self) {
+        let now = Instant::now();
+        let mut delay = now - std::mem::replace(&mut self.silence_checked_at, now);
+        if !self.is_in_dial_queue || self.dial_count > 0 {
+            delay = delay.saturating_sub(Duration::from_millis(2 * CHECK_INTERVAL_MS));
+        }
+        self.last_heard = now.min(self.last_heard + delay);
+    }
+
     /// Reconnects if polls are not answered. Marks the node as not ready if the node stays silent for even longer.
     fn check_silence(&mut self, ctx: &mut Context<Self>) {
+        self.excuse_own_delay();
         let timeout = Duration::from_millis(POLL_TIMEOUT_MS);
         if self.outbox.is_some() && self.last_heard.max(self.opened_at).elapsed() >= timeout {
             tracing::info!(
@@ -416,7 +452,7 @@ impl Actor for NodeSession {
             Duration::from_millis(CHECK_INTERVAL_MS),
             Self::check_silence,
         );
-        ctx.run_interval(Duration::from_millis(POLL_MS), |session, _| {
+        every(ctx, Duration::from_millis(POLL_MS), |session, _| {
             session.send(ToNode::Poll);
         });
     }
@@ -448,8 +484,13 @@ impl Handler<Received> for NodeSession {
             Some(guard) => guard.filter(message),
             None => message,
         };
-        self.last_heard = Instant::now();
-        self.deps.last_contact.do_send(NodeContact(self.target.id));
+        (self.last_heard, self.dial_count) = (Instant::now(), 0);
+        // This wakes another lane, which only wants to know who could become a member.
+        if self.target.token.is_none()
+            && matches!(message, ToLeader::Opened(_) | ToLeader::Alive(_))
+        {
+            self.deps.last_contact.do_send(NodeContact(self.target.id));
+        }
         // `number` is the description's sequence number. It is 0 only if the node runs a version without leases.
         if let ToLeader::Opened(description) | ToLeader::Alive(description) = &message
             && description.number > 0
@@ -472,7 +513,7 @@ impl Handler<Received> for NodeSession {
             ToLeader::HeldPods(pods) => self.held_pods.extend(pods),
             ToLeader::Opened(description) => {
                 self.backoff.reset();
-                self.store_description(&description, ctx);
+                self.store_description(description, ctx);
                 let (name, id) = (self.target.name.clone(), self.target.id);
                 let held = std::mem::take(&mut self.held_pods);
                 self.deps.on_ready.do_send(SessionReady { name, id, held });
@@ -486,7 +527,7 @@ impl Handler<Received> for NodeSession {
                     let nodes = &self.deps.metrics.usage;
                     nodes.send_modify(|nodes| drop(nodes.insert(node, Arc::new(usage))));
                 }
-                self.store_description(&description, ctx);
+                self.store_description(description, ctx);
             }
             ToLeader::Reports(reports) => {
                 self.pending_reports.extend(
@@ -496,7 +537,7 @@ impl Handler<Received> for NodeSession {
                 );
                 self.write_pending(ctx);
             }
-            ToLeader::PodEvents(events) => self.write_events(events),
+            ToLeader::PodEvents(events) => self.write_events(events, ctx),
             ToLeader::TerminationNotice(in_ms) => self.on_termination_notice(in_ms, ctx),
             ToLeader::Refused(_) => unreachable!("handled above"),
         }

@@ -1,6 +1,7 @@
 //! [`PodUsageMeter`] computes the current CPU usage of a node and its containers from their cumulative CPU time.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use kagero_resource::cache::usage::{NodeUsage, ResourceUsage};
@@ -10,7 +11,7 @@ use crate::protocol::node_messages::NodeDescription;
 
 /// The window over which CPU usage is averaged. It is the same as in Kubernetes' metrics-server.
 const WINDOW: Duration = Duration::from_secs(15);
-/// The minimum time between two samples. Each sample takes a few kilobytes of memory.
+/// The minimum time between two samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A sample of the cumulative CPU time of a node and its containers, in nanoseconds.
@@ -18,8 +19,13 @@ struct Sample {
     at: Instant,
     /// The CPU time of the whole machine.
     machine: Option<u64>,
-    /// The CPU time of each container, by pod UID and container name.
-    pods: BTreeMap<String, BTreeMap<String, u64>>,
+    /// The CPU time of each container, by [`container_id`].
+    containers: BTreeMap<u64, u64>,
+}
+
+/// A hash of a pod's UID and a container's name. With the texts, the samples would take more memory than the pods.
+fn container_id(uid: &str, name: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((uid, name))
 }
 
 /// Measures the usage of one node and its pods.
@@ -52,7 +58,8 @@ impl PodUsageMeter {
             let uid = pod.uid.clone();
             let mut containers = BTreeMap::new();
             for (name, used) in &pod.containers {
-                let sampled_nanos = |sample: &Sample| sample.pods.get(&uid)?.get(name).copied();
+                let sampled_nanos =
+                    |sample: &Sample| sample.containers.get(&container_id(&uid, name)).copied();
                 if let Some(cpu_nanos) = self.cpu_rate(now, used.cpu_nanos, sampled_nanos) {
                     let memory_bytes = used.memory_bytes;
                     containers.insert(
@@ -112,15 +119,14 @@ impl PodUsageMeter {
         {
             self.samples.pop_front();
         }
-        let pods = description.usage.iter().map(|pod| {
+        let containers = description.usage.iter().flat_map(|pod| {
             let containers = pod.containers.iter();
-            let nanos = containers.map(|(name, used)| (name.clone(), used.cpu_nanos));
-            (pod.uid.clone(), nanos.collect())
+            containers.map(|(name, used)| (container_id(&pod.uid, name), used.cpu_nanos))
         });
         self.samples.push_back(Sample {
             at: now,
             machine: description.machine.map(|used| used.cpu_nanos),
-            pods: pods.collect(),
+            containers: containers.collect(),
         });
     }
 }

@@ -381,3 +381,8 @@ pub struct Applied {
     /// The changes, in order.
     pub events: Arc<Vec<Event>>,
 }
+
+/// Like [`Submit`], but each request fails with `NotLeader` unless this node leads in this term.
+#[derive(Message)]
+#[rtype(result = "Vec<Result<Reply, Status>>")]
+pub struct SubmitInTerm(pub kagero_raft::Term, pub Vec<Request>);

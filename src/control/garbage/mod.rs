@@ -52,6 +52,9 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
     /// Returns the changed object and its owners, but only those of kind `T`.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         let mut keys = Vec::new();
+        if change.owners.is_empty() && !change.is_deleted_or_deleting {
+            return keys;
+        }
         if change.kind_prefix == T::KIND_PREFIX {
             keys.push(change.key.clone());
         }
@@ -63,13 +66,15 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
             ));
             return keys;
         }
-        let namespace = if is_cluster_scoped(T::KIND) {
-            ""
-        } else {
-            &change.key.namespace
+        let namespace = || {
+            if is_cluster_scoped(T::KIND) {
+                ""
+            } else {
+                &change.key.namespace
+            }
         };
         let owners = change.owners.iter().filter(|owner| owner.kind == T::KIND);
-        keys.extend(owners.map(|owner| ObjectKey::new(namespace, &owner.name)));
+        keys.extend(owners.map(|owner| ObjectKey::new(namespace(), &owner.name)));
         keys
     }
 

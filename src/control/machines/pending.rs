@@ -57,8 +57,8 @@ struct Group {
     last_created: Timestamp,
 }
 
-/// The pods that wait for capacity. The set is updated whenever a pod changes. Scanning all pods instead would block
-/// the leader's thread, which also runs Raft.
+/// The pods that wait for capacity. The set is updated whenever a pod changes. Scanning all pods instead would take
+/// seconds in a large cluster.
 ///
 /// Invariant: a group's `count` is the number of pods that have its id in `group_ids`, and is not zero.
 #[derive(Debug, Default)]

@@ -287,18 +287,17 @@ pub(super) static ROLES: &[Role] = &[
             "/.well-known/openid-configuration /openid/v1/jwks",
         )],
     ),
+    // What the page of `kagero ui` reads of the cluster as a whole. The status has the age of the last backup.
+    role(
+        "kagero:ui",
+        &[
+            ("get", "/", "/kagero/v1/history /kagero/v1/status"),
+            (READ, "", "nodes"),
+            (READ, "metrics.k8s.io", "nodes"),
+            (READ, "", "configmaps=kagero-machines"),
+        ],
+    ),
 ];
-
-/// What the page of `kagero ui` reads of the cluster as a whole. The status has the age of the last backup.
-pub(super) static UI_ROLE: Role = role(
-    "kagero:ui",
-    &[
-        ("get", "/", "/kagero/v1/history /kagero/v1/status"),
-        (READ, "", "nodes"),
-        (READ, "metrics.k8s.io", "nodes"),
-        (READ, "", "configmaps=kagero-machines"),
-    ],
-);
 
 pub(super) static BINDINGS: &[Binding] = &[
     binding("cluster-admin", "cluster-admin", &[MASTERS]),

@@ -25,11 +25,9 @@ const MAP_ENTRY_BYTES: usize = 64;
 /// Estimates the memory that a decoded pod takes, in bytes.
 pub fn decoded_pod_bytes(pod: &Pod, json: &[u8]) -> usize {
     // Braces and commas in a text are counted too. At worst, a pod then stays decoded without need.
-    let small_value_bytes = json.iter().map(|byte| match byte {
-        b'{' => OBJECT_BYTES,
-        b',' => size_of::<String>(),
-        _ => 0,
-    });
+    let small_value_bytes = [(b'{', OBJECT_BYTES), (b',', size_of::<String>())]
+        .into_iter()
+        .map(|(sign, bytes)| memchr::memchr_iter(sign, json).count() * bytes);
     let maps = pod.metadata.labels.iter().chain(&pod.metadata.annotations);
     let map_bytes = maps.map(|map| map.len() * MAP_ENTRY_BYTES);
     let value_bytes: usize = small_value_bytes.chain(map_bytes).sum();
@@ -147,6 +145,11 @@ impl PodSummary {
         self.is_unique
     }
 
+    /// Whether the scheduler has found no node for the pod.
+    pub fn is_unschedulable(&self) -> bool {
+        self.is_unschedulable
+    }
+
     /// Whether the pod uses a PersistentVolumeClaim.
     pub fn has_claims(&self) -> bool {
         self.has_claims
@@ -247,8 +250,7 @@ impl<T: Cached> Entry<T> {
     /// Returns a copy of the entry without the decoded pod. Returns `None` if the pod is already released, has changed
     /// after `unchanged_since`, or is unschedulable.
     ///
-    /// Unschedulable pods stay decoded because the scheduler reads them all at once, on the thread that runs Raft.
-    /// Decoding them would block that thread for too long.
+    /// Unschedulable pods stay decoded because the scheduler reads them all at once, again and again.
     pub(super) fn to_released(&self, unchanged_since: Revision) -> Option<Self> {
         let lazy = self.as_lazy().filter(|_| self.is_decoded())?;
         let must_stay_decoded =

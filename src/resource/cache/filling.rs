@@ -1,6 +1,6 @@
 //! [`Filling`]: fills a cache in pieces while the store keeps changing.
 //!
-//! All tasks of a node share one thread, so reading hundreds of megabytes at once would block them. Instead, the store
+//! Reading hundreds of megabytes at once would hold up the leader's own writes for seconds. Instead, the store
 //! is read in key order, one small piece at a time, and each piece comes from the newest state.
 //!
 //! If a key changes after it was read, the change is applied to the cache at once. If a key changes before it was read,

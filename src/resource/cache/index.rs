@@ -28,6 +28,14 @@ impl Index {
         self.0.remove(&(Arc::from(value), key.clone()));
     }
 
+    /// Replaces an object's old value, if any, by its new one.
+    pub(super) fn update(&mut self, key: &Arc<ObjectKey>, [old, new]: [Option<&str>; 2]) {
+        if old != new {
+            old.inspect(|value| self.remove(value, key));
+            new.inspect(|value| self.insert(value, key));
+        }
+    }
+
     /// The keys of the objects with this value, in order, starting after `last`.
     pub(super) fn keys_after<'a>(
         &'a self,

@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use k8s_openapi::Resource;
@@ -98,8 +99,10 @@ impl<T> Decode for Partial<T> {
 /// hundred times the size of its text. Labels, annotations and strings do not match: their values are not lists, and
 /// quotes inside of strings are escaped.
 pub fn hide_managed_fields(json: &[u8]) -> Cow<'_, [u8]> {
+    static FIELD: LazyLock<memmem::Finder<'_>> =
+        LazyLock::new(|| memmem::Finder::new(br#""managedFields":["#));
     let mut hidden = Cow::Borrowed(json);
-    for start in memmem::find_iter(json, br#""managedFields":["#) {
+    for start in FIELD.find_iter(json) {
         hidden.to_mut()[start + 1] = b'_';
     }
     hidden
@@ -113,7 +116,7 @@ mod tests {
     use super::super::CachedRevision;
     use super::*;
 
-    /// Regression test: the leader decoded `managedFields` on Raft's thread, only to drop them. These are too deep for
+    /// Regression test: the leader decoded `managedFields`, only to drop them. These are too deep for
     /// serde_json to decode.
     #[test]
     fn managed_fields_are_not_decoded() {

@@ -48,9 +48,17 @@ pub struct SweepResult {
 }
 
 impl PodRelease {
-    /// The pause between two sweeps. It is longer than the 15 s between an autoscaler's reads of its pods, so those
-    /// pods stay decoded.
+    /// The pause between two sweeps while no pod changes. It is longer than the 15 s between an autoscaler's reads of
+    /// its pods, so those pods stay decoded.
     pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+
+    /// The pause between two sweeps while pods change. It grows with the work of a sweep. `None` if there are so few
+    /// pods that sweeps do nothing.
+    pub fn quick_interval(cache: &Cache) -> Option<Duration> {
+        let count = cache.pods.objects.len();
+        let interval = Duration::from_secs(1) + Duration::from_micros(30) * count as u32;
+        (count > RECENT_CHANGES_MAX).then_some(interval.min(Self::SWEEP_INTERVAL))
+    }
 
     /// For a process that may use this many bytes of memory.
     pub fn new(memory_bytes: u64) -> Self {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kagero_control::{Outcome, Write, replica_set};
-use kagero_resource::cache::pods::{is_active, phase};
+use kagero_resource::cache::pods::is_active;
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::{Cache, ObjectKey, Verb};
 
@@ -83,17 +83,16 @@ impl PodChurn {
             let Some(backoff) = self.owners.get_mut(&owner.uid) else {
                 continue;
             };
-            let is_active_in =
-                |cache: &Cache| cache.get::<Pod>(&change.key).is_some_and(|p| is_active(p));
+            // A pod that has succeeded is not lost: a Job's pod may finish its work within a second.
+            let after = new.pod_summary(&change.key);
+            if after.is_some_and(|pod| pod.is_active() || pod.phase() == "Succeeded") {
+                continue;
+            }
             // A pod that is in neither cache was created and deleted in between.
             let before = old.get::<Pod>(&change.key);
             let was_active = before.is_none_or(|pod| is_active(pod));
             let is_young = before.is_none_or(|pod| is_young(pod, now));
-            // A pod that has succeeded is not lost: a Job's pod may finish its work within a second.
-            let after = new.get::<Pod>(&change.key);
-            let has_succeeded = after.is_some_and(|pod| phase(pod) == "Succeeded");
-            let is_lost = !is_active_in(new) && !has_succeeded;
-            if was_active && is_young && is_lost && !backoff.is_backing_off() {
+            if was_active && is_young && !backoff.is_backing_off() {
                 backoff.lost_count += 1;
             }
         }

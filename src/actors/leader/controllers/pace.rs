@@ -1,4 +1,4 @@
-//! Pauses a key after an expensive reconciliation, because the node must also serve users' requests. A *key* is the
+//! Pauses a key after an expensive reconciliation, so that other keys and the scheduler get their share. A *key* is the
 //! namespace and name of an object that a controller reconciles.
 //!
 //! The pause is proportional to the time that the work took, so controllers slow down more on a node with a high load.
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kagero_resource::ObjectKey;
 
-/// The pause of a key is its reconcile time multiplied by this factor, so one key uses at most a tenth of the thread's
+/// The pause of a key is its reconcile time multiplied by this factor, so one key uses at most a tenth of the lane's
 /// time. A ReplicaSet with ten thousand pods needs this limit: each change of a pod costs a few milliseconds.
 const RECONCILE_PAUSE_FACTOR: u32 = 10;
 /// A reconciliation with at least this many writes is a *burst*.
@@ -17,7 +17,7 @@ const BURST_WRITES: usize = 200;
 /// A burst's writes take some time to reach the cache. The pause after the burst is this many times as long. If
 /// several keys have bursts, their pauses add up. The pauses leave time for the work that the writes cause (Events,
 /// scheduling, messages to nodes), which takes several times longer than the writes themselves.
-const BURST_PAUSE_FACTOR: u32 = 12;
+const BURST_PAUSE_FACTOR: u32 = 3;
 /// A *write cycle* is a reconciliation with at least one write. A key is throttled after this many write cycles in
 /// quick succession. Even large tasks, such as deleting a namespace with half a million objects or creating a quarter
 /// of a million pods, stay below this limit.
@@ -206,7 +206,7 @@ mod tests {
             );
         }
         let due: Vec<_> = pacer.paused.iter().map(|(until, ..)| *until).collect();
-        // Each burst took 20 ms, so each adds a pause of 12 * 20 ms = 240 ms.
-        assert_eq!(due, [ms(260), ms(500), ms(740)]);
+        // Each burst took 20 ms, so each adds a pause of 3 * 20 ms = 60 ms.
+        assert_eq!(due, [ms(80), ms(140), ms(200)]);
     }
 }

@@ -5,25 +5,17 @@
 //! exactly `count` objects match.
 
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
-use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use actix::prelude::*;
 use kagero_control::{
-    Bootstrap, Controller, DEPENDENTS_MAX, Outcome, ReconcileError, ReplicaSets,
-    ReplicationControllers, controllers,
+    Bootstrap, Controller, DEPENDENTS_MAX, ReplicaSets, ReplicationControllers, controllers,
 };
 use kagero_env::clock::{Clock, SystemClock};
 use kagero_env::entropy::Entropy;
-use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
-use kagero_resource::cache::Change;
-use kagero_resource::{Cache, ObjectKey};
-use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::ControllerHost;
-use super::reconciling::BYTES_PER_OBJECT;
 use crate::test_leader::LeaderHandle;
 
 fn start_host(
@@ -398,94 +390,4 @@ async fn many_dependents_are_deleted_with_their_owner() {
     leader
         .wait_for("configmaps/", 0, is_owner_or_dependent)
         .await;
-}
-
-/// A controller that records on which threads it is called. `keys_for` never returns a key, so the controller
-/// reconciles only the Leases that exist when the leadership begins.
-#[derive(Clone, Default)]
-struct ThreadRecorder(Arc<Mutex<Vec<ThreadId>>>);
-
-impl Controller for ThreadRecorder {
-    fn name(&self) -> &'static str {
-        "thread-recorder"
-    }
-
-    fn keys_for(&self, _: &Change, _: &Cache) -> Vec<ObjectKey> {
-        self.0.lock().unwrap().push(thread::current().id());
-        Vec::new()
-    }
-
-    fn kind_prefix(&self) -> &'static str {
-        "leases.coordination.k8s.io"
-    }
-
-    fn reconcile(
-        &self,
-        _: &Cache,
-        _: &ObjectKey,
-        _: jiff::Timestamp,
-        _: &mut dyn RngCore,
-    ) -> Result<Outcome, ReconcileError> {
-        self.0.lock().unwrap().push(thread::current().id());
-        Ok(Outcome::default())
-    }
-}
-
-/// Regression test: the first slow key of a small cluster was reconciled on Raft's thread.
-#[actix::test]
-async fn in_a_small_cluster_keys_are_reconciled_on_another_thread() {
-    let leader = LeaderHandle::start();
-    leader
-        .create("namespaces", json!({"metadata": {"name": "default"}}))
-        .await;
-    let lease = json!({"metadata": {"name": "l", "namespace": "default"}, "spec": {}});
-    leader.create("leases.coordination.k8s.io", lease).await;
-    let recorder = ThreadRecorder::default();
-    let controllers: Vec<Box<dyn Controller>> = vec![Box::new(recorder.clone())];
-    let host = unstarted_host(&leader, controllers).with_workers(WorkerThreads::with_threads());
-    leader.connect(&host.start()).await;
-    while recorder.0.lock().unwrap().is_empty() {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    assert_ne!(recorder.0.lock().unwrap()[0], thread::current().id());
-}
-
-/// Regression test: with 3,000 Services of a hundred labels each, finding the keys that one pod's change affects
-/// blocked Raft for a second.
-#[actix::test]
-async fn in_a_large_cluster_changes_are_mapped_on_another_thread() {
-    let leader = LeaderHandle::start();
-    let config_map = |name| json!({"metadata": {"name": name, "namespace": "default"}});
-    leader
-        .create("namespaces", json!({"metadata": {"name": "default"}}))
-        .await;
-    let recorder = ThreadRecorder::default();
-    let controllers: Vec<Box<dyn Controller>> = vec![Box::new(recorder.clone())];
-    let host = unstarted_host(&leader, controllers).with_workers(WorkerThreads::with_threads());
-    leader.connect(&host.start()).await;
-    // Creates a ConfigMap, and returns the thread on which `keys_for` was called for that change.
-    let mapping_thread = async |name: String| {
-        recorder.0.lock().unwrap().clear();
-        leader.create("configmaps", config_map(name)).await;
-        loop {
-            if let Some(id) = recorder.0.lock().unwrap().last() {
-                return *id;
-            }
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    assert_eq!(
-        mapping_thread("first".to_owned()).await,
-        thread::current().id()
-    );
-    // With this many objects, the cluster counts as large.
-    for index in 0..LONG_BYTES_MIN / BYTES_PER_OBJECT {
-        leader
-            .create("configmaps", config_map(format!("m{index}")))
-            .await;
-    }
-    assert_ne!(
-        mapping_thread("last".to_owned()).await,
-        thread::current().id()
-    );
 }

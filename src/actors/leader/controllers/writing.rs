@@ -17,13 +17,14 @@ use kagero_store::View;
 use tokio::sync::watch;
 
 use super::batch::{Batch, KeyWrites};
-use super::reconciling::RoundEnded;
-use super::{ControllerHost, Duration};
+use super::{ControllerHost, Duration, WORK_SHARE};
 use crate::api::admission::Admission;
 use crate::protocol::errors::stopping;
 use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::raft::cluster_view::ClusterView;
 
+/// The maximum number of keys that are reconciled in a row, however quick they are.
+const KEYS_PER_ROUND_MAX: usize = 4_096;
 /// The maximum number of keys that wait for webhooks at once. Further keys are retried after [`RETRY_DELAY`].
 const BACKLOG_KEYS_MAX: usize = 256;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -270,20 +271,23 @@ impl ControllerHost {
         };
         ctx.spawn(wait.into_actor(self));
     }
-}
 
-impl Handler<RoundEnded> for ControllerHost {
-    type Result = ();
-
-    fn handle(&mut self, message: RoundEnded, ctx: &mut Context<Self>) {
-        let Some(leading) = self.state_if_current(message.leadership_id) else {
+    /// Reconciles keys for one [`WORK_SHARE`], and submits their writes.
+    pub(super) fn reconcile_due_keys(&mut self, now: Duration, ctx: &mut Context<Self>) {
+        let Some(leading) = &mut self.leading else {
             return;
         };
-        leading.is_round_running = false;
-        leading.leftover_keys = message.leftover_keys;
+        leading.cache.set_usage(self.usage.borrow().clone());
+        let outside_metrics = self.outside_metrics.borrow().clone();
+        leading.cache.set_outside_metrics(outside_metrics);
         let (mut batch, mut lookup) = (Batch::default(), WebhookLookup::default());
-        for reconciled in message.results {
-            let Some(writes) = self.on_reconciled(reconciled, &mut batch) else {
+        let deadline = self.clock.now() + WORK_SHARE;
+        for _ in 0..KEYS_PER_ROUND_MAX {
+            let has_time = self.clock.now() < deadline;
+            let Some((controller, key)) = has_time.then(|| self.next_key(now)).flatten() else {
+                break;
+            };
+            let Some(writes) = self.reconcile(controller, key, &mut batch) else {
                 continue;
             };
             let Some(writes) = self.divert_to_webhooks(writes, &mut batch, &mut lookup, ctx) else {
@@ -295,7 +299,6 @@ impl Handler<RoundEnded> for ControllerHost {
             }
         }
         self.submit_batch(batch, ctx);
-        self.advance(ctx);
     }
 }
 

@@ -29,7 +29,6 @@ impl Dispatcher {
     /// updated in every call.
     pub(super) fn count_pods(&mut self) {
         let Some(leading) = &self.leading else {
-            self.pod_counter = PodCounter::default();
             return;
         };
         let nodes = leading.cache.list::<Node>();

@@ -1,9 +1,5 @@
 //! Keeps one session (the leader's connection to a node) for each registered node. A node is *registered* if its Node
 //! object has the Raft id and the address of the node's process. Only nodes whose Node object has changed are checked.
-//!
-//! A new leader has thousands of sessions to open. It opens them in batches, and yields to other work between batches.
-
-use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::Node;
@@ -19,11 +15,6 @@ use crate::leader::session::{CloseSession, NodeSession, SessionDependencies, Ses
 use crate::protocol::registration::read_registration;
 use crate::protocol::wire::Contact;
 
-/// The maximum number of nodes checked in one batch. Opening connections to all of them takes a few milliseconds.
-const NODES_PER_BATCH_MAX: usize = 50;
-/// The delay between two batches, so that new connections do not overflow the operating system's queues.
-const BATCH_DELAY: Duration = Duration::from_millis(2);
-
 /// The dispatcher's handle to one session.
 pub(super) struct SessionHandle {
     pub(super) session: Addr<NodeSession>,
@@ -38,28 +29,13 @@ pub(super) struct SessionHandle {
 }
 
 impl Dispatcher {
-    /// Opens and closes sessions for the Node objects that have changed. If many have changed, handles one batch now
-    /// and schedules the next batch.
+    /// Opens and closes sessions for the Node objects that have changed.
     pub(super) fn update_sessions(&mut self, ctx: &mut Context<Self>) {
-        for _ in 0..NODES_PER_BATCH_MAX {
-            let leading = self
-                .leading
-                .as_mut()
-                .filter(|leading| leading.cluster.is_some());
-            let Some(name) = leading.and_then(|leading| leading.changed_nodes.pop_first()) else {
-                return;
-            };
+        while let Some(leading) = &mut self.leading
+            && leading.cluster.is_some()
+            && let Some(name) = leading.changed_nodes.pop_first()
+        {
             self.update_session(name, ctx);
-        }
-        let has_more = self
-            .leading
-            .as_ref()
-            .is_some_and(|leading| !leading.changed_nodes.is_empty());
-        if has_more && self.next_batch.is_none() {
-            self.next_batch = Some(ctx.run_later(BATCH_DELAY, |dispatcher, ctx| {
-                dispatcher.next_batch = None;
-                dispatcher.update_sessions(ctx);
-            }));
         }
     }
 
@@ -122,6 +98,7 @@ impl Dispatcher {
             on_ready: ctx.address().recipient(),
             on_reply: ctx.address().recipient(),
             last_contact: self.last_contact.clone(),
+            dial_queue: self.dial_queue.clone(),
             metrics: self.metrics.clone(),
         };
         let handle = SessionHandle {

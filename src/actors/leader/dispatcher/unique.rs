@@ -3,7 +3,7 @@
 //! granting a lease. The dispatcher also prevents controllers from deleting a unique pod while the pod's node may still
 //! be running it (`protocol/lease.rs`).
 //!
-//! Controllers send their writes through the dispatcher. It rejects the forced deletion of a unique pod until the
+//! Controllers send their forced deletions through the dispatcher. It rejects the forced deletion of a unique pod until the
 //! node's lease has expired. After that, the forced deletion is allowed, and is called a *release*. A client's deletion
 //! with `--force --grace-period=0` does not pass through here, because with these flags the client confirms that the
 //! pod is gone.
@@ -19,10 +19,10 @@ use kagero_resource::{Cache, ObjectKey, Reply, Request, Status, Verb};
 use super::{Dispatcher, LeaderState};
 use crate::leader::session::notifications::NodeReplied;
 use crate::leader::session::{Assign, GrantLease};
-use crate::protocol::errors::{stopping, too_early_to_delete};
+use crate::protocol::errors::{not_leader, stopping, too_early_to_delete};
 use crate::protocol::messages::Submit;
 use crate::protocol::node_messages::{WireMap, WirePod};
-use crate::raft::peer::ReadIndex;
+use crate::raft::peer::{GetStatus, ReadIndex};
 
 /// Time limit for a quorum to confirm that this node leads. Nodes send a new reply every two seconds.
 const CONFIRM_TIMEOUT_MS: u64 = 1_000;
@@ -58,12 +58,6 @@ struct Release {
 }
 
 impl LeaderState {
-    /// Whether unique pods are bound to a node.
-    pub(super) fn has_unique_pods(&self, node: &str) -> bool {
-        let mut pods = self.cache.pod_summaries_on(node, None);
-        pods.any(|(_, pod)| pod.is_unique())
-    }
-
     /// Whether it is certain that no node has run this pod before. That is the case if this leader bound the pod in
     /// this term, and the cluster has never been recovered (its epoch is 0). A recovery can lose writes, so a pod with
     /// the same name might still be running without being in the store.
@@ -82,7 +76,7 @@ impl LeaderState {
     ) {
         // A node without a session receives all its pods when its session opens.
         if let Some(handle) = self.sessions.get(node) {
-            let poll = !upsert.is_empty() && self.has_unique_pods(node);
+            let poll = !upsert.is_empty() && self.cache.has_unique_pods_on(node);
             handle.session.do_send(Assign {
                 full: false,
                 maps,
@@ -94,13 +88,16 @@ impl LeaderState {
     }
 }
 
+/// Whether this request deletes a pod without waiting for its node.
+pub(in crate::leader) fn is_forced_pod_deletion(request: &Request) -> bool {
+    matches!(&request.verb, Verb::Delete(deletion) if deletion.grace_period_seconds == Some(0))
+        && request.resource.plural == "pods"
+        && request.subresource.is_none()
+}
+
 /// If this request deletes a unique pod without waiting for its node, returns the pod and the node.
 fn forced_deletion(cache: &Cache, request: &Request) -> Option<(ObjectKey, String)> {
-    let Verb::Delete(deletion) = &request.verb else {
-        return None;
-    };
-    let is_pod = request.resource.plural == "pods" && request.subresource.is_none();
-    if !is_pod || deletion.grace_period_seconds != Some(0) {
+    if !is_forced_pod_deletion(request) {
         return None;
     }
     let key = ObjectKey::new(
@@ -133,11 +130,14 @@ impl Dispatcher {
         let term = leading.term;
         let replies = std::mem::take(&mut leading.unacknowledged_replies);
         let (read_index, me) = (self.peer.send(ReadIndex), ctx.address());
+        let peer = self.peer.clone();
         let confirmation = async move {
             let timeout_duration = Duration::from_millis(CONFIRM_TIMEOUT_MS);
             let answer = tokio::time::timeout(timeout_duration, read_index).await;
             // The three nested `Ok`s mean: no timeout, the Raft actor answered, and a quorum confirmed the leader.
-            let is_leader = matches!(answer, Ok(Ok(Ok(_))));
+            // The term is checked too, because this lane may not yet have heard of later elections.
+            let is_leader = matches!(answer, Ok(Ok(Ok(_))))
+                && matches!(peer.send(GetStatus).await, Ok(Some((_, status))) if status.term == term);
             me.do_send(LeadershipChecked {
                 term,
                 replies,
@@ -169,7 +169,7 @@ impl Handler<NodeReplied> for Dispatcher {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        if leading.has_unique_pods(&reply.name) {
+        if leading.cache.has_unique_pods_on(&reply.name) {
             let replies = &mut leading.unacknowledged_replies;
             replies.retain(|older| older.name != reply.name);
             replies.push(reply);
@@ -217,12 +217,12 @@ impl Handler<Submit> for Dispatcher {
 
     fn handle(&mut self, Submit(requests): Submit, ctx: &mut Self::Context) -> Self::Result {
         let now = self.clock.now();
+        let Some(leading) = &mut self.leading else {
+            return Box::pin(std::future::ready(vec![Err(not_leader()); requests.len()]));
+        };
         let (mut other_requests, mut replies, mut releases) = (Vec::new(), Vec::new(), Vec::new());
         for (index, request) in requests.into_iter().enumerate() {
-            let leading = self.leading.as_mut();
-            let forced = leading
-                .and_then(|leading| Some((forced_deletion(&leading.cache, &request)?, leading)));
-            let Some(((pod, node), leading)) = forced else {
+            let Some((pod, node)) = forced_deletion(&leading.cache, &request) else {
                 other_requests.push((index, request));
                 continue;
             };

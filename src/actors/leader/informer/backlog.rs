@@ -8,11 +8,8 @@
 //! the old version until they have had a turn, and a few kilobytes of JSON may take megabytes when they are decoded.
 //!
 //! The leader's memory guard must know of new objects at once. So the backlog estimates the memory that they will take.
-//!
-//! A request needs about thirty turns, so to yield is not enough after a slow batch. Then the informer also pauses.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use kagero_resource::limits::VALUES_MAX;
 use kagero_store::{Event, Revision};
@@ -26,10 +23,6 @@ const BATCH_DIVISOR: usize = 32;
 /// The cost of each JSON object in a version, such as a volume. Decoded, one takes about 1 KB. So the old
 /// versions of the smallest batch take about 32 MB.
 const OBJECT_COST_BYTES: usize = 16;
-/// The informer pauses after a batch that took at least this long. Batches of ordinary objects take less.
-const SLOW_BATCH_MIN: Duration = Duration::from_millis(20);
-/// The longest pause. A batch may seem to have taken much longer, for example if the process was stopped.
-const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// About how much memory a JSON object takes when it is decoded. Most take less; a volume takes 2 KB.
 const DECODED_OBJECT_BYTES: usize = 1 << 10;
 /// The same for one byte of other JSON, such as annotations.
@@ -37,19 +30,14 @@ const DECODED_BYTES_PER_BYTE: usize = 8;
 /// Up to this number, all braces of a version count as JSON objects. That is much faster than skipping the texts.
 const FEW_BRACES_MAX: usize = 128;
 
-/// The changes that wait. Invariant: `cost_bytes` is the sum over `waiting`, and `added_memory_bytes` is the sum over
-/// `waiting` and `taken`.
+/// The changes that wait. Invariant: `cost_bytes` and `added_memory_bytes` are the sums over `waiting`.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     waiting: VecDeque<WaitingChange>,
-    /// The batch that the informer has taken, but not applied yet.
-    taken: Option<TakenBatch>,
     cost_bytes: usize,
     added_memory_bytes: usize,
     /// The cost of the changes since the last yield.
     batch_bytes: usize,
-    /// How long it took to apply them.
-    batch_time: Duration,
     /// Whether the informer must yield before it takes more changes.
     must_yield: bool,
 }
@@ -61,13 +49,6 @@ struct WaitingChange {
     /// How much of a batch the change takes.
     cost_bytes: usize,
     /// About how much more memory the new version takes than the old one, when both are decoded.
-    added_memory_bytes: usize,
-}
-
-#[derive(Debug)]
-struct TakenBatch {
-    /// When its first change was added.
-    added_at: Instant,
     added_memory_bytes: usize,
 }
 
@@ -96,20 +77,11 @@ impl Backlog {
 
     /// When the oldest change that is not in the cache yet was added; `None` if there is none.
     pub(super) fn waiting_since(&self) -> Option<Instant> {
-        let taken = self.taken.as_ref().map(|batch| batch.added_at);
-        taken.or(self.waiting.front().map(|change| change.added_at))
+        self.waiting.front().map(|change| change.added_at)
     }
 
     pub(super) fn must_yield(&self) -> bool {
         self.must_yield
-    }
-
-    /// Records that the cache contains the result of [`Self::take_batch`]. `time` is what that took on the node's thread.
-    pub(super) fn on_applied(&mut self, time: Duration) {
-        if let Some(batch) = self.taken.take() {
-            self.added_memory_bytes -= batch.added_memory_bytes;
-        }
-        self.batch_time += time;
     }
 
     /// About how much more memory the cache may take when it contains all changes, in bytes.
@@ -117,14 +89,9 @@ impl Backlog {
         self.added_memory_bytes as u64
     }
 
-    /// How long the informer should pause when it yields; `None` if it should only yield.
-    pub(super) fn pause(&self) -> Option<Duration> {
-        (self.batch_time >= SLOW_BATCH_MIN).then(|| self.batch_time.min(PAUSE_MAX))
-    }
-
     /// Records that other work has had a turn.
     pub(super) fn on_yielded(&mut self) {
-        (self.batch_bytes, self.batch_time, self.must_yield) = (0, Duration::ZERO, false);
+        (self.batch_bytes, self.must_yield) = (0, false);
     }
 
     /// Takes the next changes. The changes of one revision stay together.
@@ -142,11 +109,7 @@ impl Backlog {
             self.cost_bytes -= change.cost_bytes;
             self.batch_bytes += change.cost_bytes;
             self.must_yield = self.batch_bytes >= bytes_max;
-            let taken = self.taken.get_or_insert(TakenBatch {
-                added_at: change.added_at,
-                added_memory_bytes: 0,
-            });
-            taken.added_memory_bytes += change.added_memory_bytes;
+            self.added_memory_bytes -= change.added_memory_bytes;
             batch.push(change.event);
         }
         batch
@@ -217,23 +180,11 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_batch_causes_one_pause() {
-        let mut backlog = Backlog::default();
-        backlog.on_applied(SLOW_BATCH_MIN / 2);
-        assert_eq!(backlog.pause(), None);
-        backlog.on_applied(SLOW_BATCH_MIN / 2);
-        assert_eq!(backlog.pause(), Some(SLOW_BATCH_MIN));
-        backlog.on_yielded();
-        assert_eq!(backlog.pause(), None);
-    }
-
-    #[test]
-    fn a_new_object_counts_as_memory_until_the_cache_contains_it() {
+    fn a_new_object_counts_as_memory_while_it_waits() {
         let mut backlog = Backlog::default();
         backlog.add(&[change(1, None, &dense())]);
-        backlog.take_batch();
         assert!(backlog.added_memory_bytes() > 10_000_000);
-        backlog.on_applied(Duration::ZERO);
+        backlog.take_batch();
         assert_eq!(backlog.added_memory_bytes(), 0);
     }
 

@@ -113,7 +113,7 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
     );
     let ((reader, mut received), (other_reader, mut other_received)) =
         (ForwardingReader::start(), ForwardingReader::start());
-    let informer = Informer::new(vec![reader, other_reader], WorkerThreads::none()).start();
+    let informer = Informer::of(vec![reader, other_reader]).start();
 
     let change_before_leading = put(
         &mut store,
@@ -165,7 +165,7 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
     assert!(matches!(received.recv().await, Some(ReaderMessage::Ended)));
 }
 
-/// The informer shares its thread with Raft, so other tasks run between two batches. The cache must contain the changes
+/// Other tasks run between two batches. The cache must contain the changes
 /// that these tasks commit.
 #[actix::test]
 async fn a_large_state_is_read_in_batches_while_it_changes() {
@@ -178,7 +178,7 @@ async fn a_large_state_is_read_in_batches_while_it_changes() {
         );
     }
     let (reader, mut received) = ForwardingReader::start();
-    let informer = Informer::new(vec![reader], WorkerThreads::none()).start();
+    let informer = Informer::of(vec![reader]).start();
     let view = store.view();
     informer.send(BecameLeader { term: 1, view }).await.unwrap();
     // Delete one object that the informer has already read, and one that it has not. Then create a Namespace, a kind
@@ -225,7 +225,7 @@ async fn cache_sizes_after_batches(
         apply(&mut store, Operation::Put { key, value });
     }
     let (reader, mut received) = ForwardingReader::start();
-    let informer = Informer::new(vec![reader], WorkerThreads::none()).start();
+    let informer = Informer::of(vec![reader]).start();
     let view = store.view();
     informer.do_send(BecameLeader { term: 1, view });
     while !matches!(received.recv().await.unwrap(), ReaderMessage::Completed(_)) {}
@@ -260,7 +260,7 @@ async fn updates_of_large_objects_reach_the_readers_in_batches() {
     assert_eq!(sizes, [6, 6, 6]);
 }
 
-/// Starts a leader's informer whose only job is one large ConfigMap. The job cannot end before the caller awaits.
+/// Starts a leader's informer that has applied a large ConfigMap, and must yield before a second change.
 async fn informer_with_a_large_change(
     store: &mut Store,
 ) -> (
@@ -269,23 +269,26 @@ async fn informer_with_a_large_change(
     mpsc::UnboundedReceiver<ReaderMessage>,
 ) {
     let (reader, mut received) = ForwardingReader::start();
-    let informer = Informer::new(vec![reader], WorkerThreads::with_threads());
+    let informer = Informer::of(vec![reader]);
     let (lag, informer, view) = (informer.lag(), informer.start(), store.view());
     informer.do_send(BecameLeader { term: 1, view });
     while !matches!(received.recv().await.unwrap(), ReaderMessage::Completed(_)) {}
-    let object = json!({"metadata": {}, "data": {"a": "x".repeat(LONG_BYTES_MIN)}});
+    let object = json!({"metadata": {}, "data": {"a": "x".repeat(600_000)}});
     let (key, value) = ("configmaps/default/large".into(), object.to_string().into());
     informer.do_send(apply(store, Operation::Put { key, value }));
+    informer.do_send(put(store, "configmaps/default/a", r#"{"metadata":{}}"#));
     (informer, lag, received)
 }
 
 #[actix::test]
-async fn a_change_that_arrives_while_a_worker_thread_applies_a_large_one_comes_after_it() {
+async fn changes_that_wait_behind_a_large_one_come_in_one_batch() {
     let mut store = Store::new();
     let (informer, _, mut received) = informer_with_a_large_change(&mut store).await;
-    for key in ["configmaps/default/a", "configmaps/default/b"] {
-        informer.do_send(put(&mut store, key, r#"{"metadata":{}}"#));
-    }
+    informer.do_send(put(
+        &mut store,
+        "configmaps/default/b",
+        r#"{"metadata":{}}"#,
+    ));
     for (size, change_count) in [(1, 1), (3, 2)] {
         let Some(ReaderMessage::Changed(cache, count)) = received.recv().await else {
             panic!("the reader should get a batch");
@@ -311,13 +314,15 @@ async fn the_informer_reports_a_change_until_the_cache_contains_it() {
     let (informer, lag, mut received) = informer_with_a_large_change(&mut Store::new()).await;
     assert!(informer.send(IsWaiting).await.unwrap());
     received.recv().await.unwrap();
+    received.recv().await.unwrap();
     assert_eq!(lag.waiting_since(), None);
 }
 
 #[actix::test]
-async fn a_large_change_is_forgotten_when_leadership_is_lost() {
+async fn a_waiting_change_is_forgotten_when_leadership_is_lost() {
     let (informer, lag, mut received) = informer_with_a_large_change(&mut Store::new()).await;
     informer.do_send(LostLeadership);
+    received.recv().await.unwrap();
     assert!(matches!(received.recv().await, Some(ReaderMessage::Ended)));
     assert_eq!(lag.waiting_since(), None);
 }
@@ -341,7 +346,7 @@ async fn filling_the_cache_stops_when_leadership_is_lost() {
         );
     }
     let (reader, mut received) = ForwardingReader::start();
-    let informer = Informer::new(vec![reader], WorkerThreads::none()).start();
+    let informer = Informer::of(vec![reader]).start();
     for term in [1, 2] {
         let view = store.view();
         informer.do_send(BecameLeader { term, view });
@@ -370,7 +375,7 @@ async fn an_idle_leader_drops_its_decoded_pods_and_reserves_their_memory() {
     }
     let (reader, mut received) = ForwardingReader::start();
     let shortage = MemoryShortage::new(Rc::new(FakeMachine::default()), 1 << 30);
-    let informer = Informer::new(vec![reader], WorkerThreads::none());
+    let informer = Informer::of(vec![reader]);
     let informer = informer.with_shortage(shortage.clone()).start();
     let view = store.view();
     informer.send(BecameLeader { term: 1, view }).await.unwrap();

@@ -1,15 +1,13 @@
 //! Sends a node all its pods when a session opens. These pods may be most of the cluster's state, so the session
-//! encodes them with pauses. Meanwhile it handles no other message, so later changes and leases arrive after these pods.
+//! yields while it encodes them. Meanwhile it handles no other message, so later changes and leases arrive after these pods.
 
 use actix::prelude::*;
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::Pod;
-use kagero_env::pace::Pace;
 use kagero_resource::cache::pods::has_finished_without_containers;
 use kagero_resource::{Cache, ObjectKey};
-use tokio::time::Instant;
 
-use super::{Assign, NodeSession};
+use super::{Assign, NodeSession, PART_BYTES};
 use crate::protocol::node_messages::{WireMap, WirePod};
 
 /// Sends the node all its pods, like an [`Assign`] with `full`.
@@ -38,15 +36,20 @@ pub(in crate::leader) fn encode_pod(pod: &Pod, never_ran: bool) -> WirePod {
 }
 
 async fn encode_all(all: AssignAll) -> Assign {
-    let (mut upsert, mut pace) = (Vec::new(), Pace::start());
+    let (mut upsert, mut bytes) = (Vec::new(), 0);
     for (key, never_ran) in all.pods {
         // Skip finished pods that never had a container. There may be thousands, and the node has nothing to clean up.
         if let Some(pod) = all.cache.get::<Pod>(&key)
             && !has_finished_without_containers(pod)
         {
-            upsert.push(encode_pod(pod, never_ran));
+            let encoded = encode_pod(pod, never_ran);
+            bytes += encoded.pod.len();
+            upsert.push(encoded);
         }
-        pace.pause_if_due().await;
+        if bytes >= PART_BYTES {
+            bytes = 0;
+            tokio::task::yield_now().await;
+        }
     }
     Assign {
         full: true,
@@ -62,10 +65,7 @@ impl Handler<AssignAll> for NodeSession {
 
     fn handle(&mut self, all: AssignAll, ctx: &mut Self::Context) {
         let encoding = encode_all(all).into_actor(self);
-        let began = Instant::now();
-        ctx.wait(encoding.map(move |assign, session, ctx| {
-            // The session has neither polled the node nor read its messages, so this time does not count as silence.
-            session.last_heard += began.elapsed();
+        ctx.wait(encoding.map(|assign, session, ctx| {
             <Self as Handler<Assign>>::handle(session, assign, ctx);
         }));
     }

@@ -12,16 +12,34 @@ impl NodeSession {
     /// Writes the node's description to the store, if it has changed.
     pub(super) fn store_description(
         &mut self,
-        description: &NodeDescription,
+        description: NodeDescription,
         ctx: &mut Context<Self>,
     ) {
         let name = &self.target.name;
+        let was_skewed = self.clock_skew.is_skewed;
         // `wall_ms` is the time on the node's clock. Comparing it with the leader's clock detects clock skew.
         if let Some(reported_ms) = description.wall_ms {
             let now = self.deps.clock.wall_time();
             self.clock_skew
                 .compare(name, reported_ms, now, &self.deps.metrics);
         }
+        let description = NodeDescription {
+            active_pods: 0,
+            running_pods: 0,
+            usage: Vec::new(),
+            usage_missing: false,
+            machine: None,
+            number: 0,
+            wall_ms: None,
+            ..description
+        };
+        let is_unchanged =
+            description == self.last_description && was_skewed == self.clock_skew.is_skewed;
+        if is_unchanged && self.last_status.is_some() {
+            return;
+        }
+        self.last_description = description;
+        let description = &self.last_description;
         let mut status = node_status(name, &self.target.machine, description, &self.clock_skew);
         let is_ready = description.problem.is_none();
         // `readiness.written` says whether the node was ready in the status that this session last wrote.

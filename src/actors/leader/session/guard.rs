@@ -153,7 +153,9 @@ impl WorkerGuard {
         }
         for assignment in upsert {
             assignment.signature = self.seals.seal(&self.node, &assignment.pod).into();
-            if let Ok(PodHeader { metadata }) = serde_json::from_slice(&assignment.pod) {
+            if !self.pods.contains_key(&assignment.uid)
+                && let Ok(PodHeader { metadata }) = serde_json::from_slice(&assignment.pod)
+            {
                 let key = ObjectKey::new(metadata.namespace, metadata.name);
                 self.pods.insert(assignment.uid.clone(), key);
             }

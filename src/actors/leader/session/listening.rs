@@ -1,5 +1,5 @@
 //! Forwards a node's messages to its session. The messages of a *worker* (a node that is not a Raft member) are
-//! rate-limited, because an attacker may control the worker, and the session shares its thread with Raft. `guard.rs`
+//! rate-limited, because an attacker may control the worker, and all sessions share one lane. `guard.rs`
 //! checks the content of the messages.
 
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Writes the Events that a node sends about its pods. An Event is lost if the leader changes before the Event is
 //! written. The loss is acceptable, because an Event is only a hint for people.
 
+use actix::prelude::*;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::{EventSource, Level, event};
 
@@ -9,11 +10,15 @@ use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::protocol::node_messages::PodEvent;
 
 impl NodeSession {
-    /// Writes the Events. They are rate-limited for each pod, and Events above the limit are dropped.
-    pub(super) fn write_events(&mut self, pod_events: Vec<PodEvent>) {
+    /// Writes the Events. They are rate-limited for each pod, and Events above the limit are dropped. So are those
+    /// that would pile up while the store does not answer.
+    pub(super) fn write_events(&mut self, pod_events: Vec<PodEvent>, ctx: &mut Context<Self>) {
         let wall_time = self.deps.clock.wall_time();
         let mut events = Vec::new();
-        for pod_event in pod_events.into_iter().take(SUBMIT_REQUESTS_MAX) {
+        for pod_event in pod_events
+            .into_iter()
+            .take(SUBMIT_REQUESTS_MAX - self.events_in_flight)
+        {
             let meta = ObjectMeta {
                 name: Some(pod_event.name),
                 namespace: Some(pod_event.namespace),
@@ -45,7 +50,10 @@ impl NodeSession {
             .event_filter
             .retain_allowed(events, self.deps.clock.now());
         if !events.is_empty() {
-            self.deps.submit.do_send(Submit(events));
+            let count = events.len();
+            self.events_in_flight += count;
+            let written = self.deps.submit.send(Submit(events)).into_actor(self);
+            ctx.spawn(written.map(move |_, session, _| session.events_in_flight -= count));
         }
     }
 }

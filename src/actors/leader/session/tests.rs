@@ -13,7 +13,6 @@ use super::frames::FRAMES_BETWEEN_POLLS;
 use super::*;
 use crate::leader::controllers::ControllerHost;
 use crate::protocol::dial::{AcceptedConnection, receive_hello};
-use crate::protocol::node_messages::NodeDescription;
 use crate::protocol::wire::{FromDialler, FromListener};
 use crate::test_leader::LeaderHandle;
 
@@ -84,6 +83,7 @@ async fn start_session_with(
         on_ready: stub.clone().recipient(),
         on_reply: stub.clone().recipient(),
         last_contact: stub.recipient(),
+        dial_queue: DialQueue::default(),
         metrics: ClusterMetrics::new(&Registry::new()).unwrap(),
     };
     (NodeSession::new(target, deps).start(), listener)
@@ -439,4 +439,27 @@ fn a_status_that_is_not_a_json_object_is_rejected() {
     for status in ["1", "[]", "true", r#""text""#] {
         assert!(report_request(&report(status)).is_err(), "{status}");
     }
+}
+
+#[actix::test]
+async fn a_stall_of_the_leader_does_not_count_as_silence_of_the_node() {
+    tokio::time::pause();
+    let leader = LeaderHandle::start();
+    leader.add_node("n1").await;
+    let _session = start_session_with(
+        &leader,
+        SessionTarget {
+            ready: true,
+            ..target()
+        },
+    )
+    .await;
+    let readiness_after = async |ms| {
+        tokio::time::sleep(Duration::from_millis(ms)).await;
+        leader.objects("nodes/").await[0]["status"]["conditions"][0]["status"].clone()
+    };
+    assert_eq!(readiness_after(POLL_MS).await, "True");
+    tokio::time::advance(Duration::from_millis(2 * SILENCE_NOT_READY_MS)).await;
+    assert_eq!(readiness_after(POLL_MS).await, "True");
+    assert_eq!(readiness_after(SILENCE_NOT_READY_MS).await, "Unknown");
 }

@@ -8,15 +8,15 @@ use kagero_control::PodCleanup;
 use kagero_env::clock::SystemClock;
 use kagero_env::entropy::Entropy;
 use kagero_env::testing::network::TestNet;
-use kagero_resource::cache::{Cached, Partial, PodRelease};
+use kagero_resource::cache::{Cached, Partial};
 use kagero_resource::{Deletion, Options, ResourceName};
 use prometheus::Registry;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::epoch::initial_state::InitialState;
 use crate::leader::controllers::ControllerHost;
+use crate::leader::relay::Relay;
 use crate::membership::last_contact::NodeContact;
 use crate::metrics::ClusterMetrics;
 use crate::protocol::lease::DELETION_DELAY;
@@ -63,10 +63,11 @@ async fn start_dispatcher_and_cleanup(leader: &LeaderHandle) -> Addr<Dispatcher>
         metrics,
     )
     .start();
-    let (via_dispatcher, clock) = (dispatcher.clone().recipient(), Rc::new(SystemClock::new()));
+    let relay = Relay::to_dispatcher(&dispatcher, leader.0.clone().recipient()).start();
+    let (via_dispatcher, clock) = (relay.clone().recipient(), Rc::new(SystemClock::new()));
     let cleanup = vec![Box::new(PodCleanup) as Box<dyn kagero_control::Controller>];
     let host = ControllerHost::new(cleanup, via_dispatcher, clock, Entropy::from_seed(1)).start();
-    leader.connect(&dispatcher).await;
+    leader.connect(&relay).await;
     leader.connect(&host).await;
     dispatcher
 }
@@ -132,19 +133,11 @@ fn only_forced_deletions_of_unique_pods_are_delayed() {
 }
 
 #[test]
-fn checking_a_node_for_unique_pods_decodes_no_pod() {
+fn only_a_unique_pod_makes_its_node_need_a_lease() {
     let mut world = kagero_control::world::World::new();
-    for index in 0..501 {
-        world.create("pods", pod(&format!("web-{index}"), &json!([])));
-    }
-    let mut leading = LeaderState::new(InitialState::default(), Duration::ZERO);
-    leading.cache = world.cache;
-    // `PodRelease` drops the decoded form of unused pods from the cache, and keeps only their JSON. It needs two full
-    // passes (sweeps) for that.
-    let mut pod_release = PodRelease::default();
-    for _ in 0..2 {
-        while !pod_release.sweep(&mut leading.cache).is_finished {}
-    }
-    assert!(!leading.has_unique_pods("gone"));
-    assert_eq!(leading.cache.decoded_pod_count(), 0);
+    world.create("pods", pod("web", &json!([])));
+    assert!(!world.cache.has_unique_pods_on("gone"));
+    world.create("pods", unique_pod("db-0"));
+    assert!(world.cache.has_unique_pods_on("gone"));
+    assert!(!world.cache.has_unique_pods_on("another"));
 }

@@ -1,0 +1,35 @@
+//! [`TermWriter`] ties the writes of the dispatcher and its sessions to the term in which they were decided.
+//!
+//! Their lane may learn seconds late that this node has lost its leadership and won it again. Another leader may have
+//! granted leases in between.
+
+use actix::prelude::*;
+use kagero_raft::Term;
+use kagero_resource::{Reply, Status};
+
+use crate::protocol::errors::stopping;
+use crate::protocol::messages::{Submit, SubmitInTerm};
+
+/// The actor. It ends with the last session of its term.
+pub(super) struct TermWriter {
+    pub(super) term: Term,
+    pub(super) store: Recipient<SubmitInTerm>,
+}
+
+impl Actor for TermWriter {
+    type Context = Context<Self>;
+}
+
+impl Handler<Submit> for TermWriter {
+    type Result = ResponseFuture<Vec<Result<Reply, Status>>>;
+
+    fn handle(&mut self, Submit(requests): Submit, _: &mut Self::Context) -> Self::Result {
+        let count = requests.len();
+        let replies = self.store.send(SubmitInTerm(self.term, requests));
+        Box::pin(async move {
+            replies
+                .await
+                .unwrap_or_else(|_| vec![Err(stopping()); count])
+        })
+    }
+}
