@@ -400,16 +400,6 @@ impl PodsByTraits {
         })
     }
 
-    /// The number of distinct `PodTraits`.
-    pub(super) fn len(&self) -> usize {
-        self.groups.len()
-    }
-
-    /// Whether any bound pod has an affinity or anti-affinity term.
-    pub(super) fn has_terms(&self) -> bool {
-        !self.terms.is_empty()
-    }
-
     /// Whether any bound pod has a term whose selector uses a label in [`PER_POD_LABELS`].
     pub(super) fn has_single_pod_rules(&self) -> bool {
         self.single_pod_rule_count > 0

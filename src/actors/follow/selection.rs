@@ -8,13 +8,12 @@
 //! An object is selected by its kind, by its content, or because an object that is selected by its content names it.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kagero_control::volumes::local_path;
-use kagero_env::pace::Pace;
-use kagero_env::worker_threads::WorkerThreads;
 use kagero_resource::cache::ingresses::{class_of, is_served_by_kagero};
 use kagero_resource::cache::storage::{
     FORMER_NODE, SELECTED_NODE, annotation, class_name, folder_node,
@@ -23,7 +22,8 @@ use kagero_store::{Record, View};
 use memchr::memmem;
 use serde::Deserialize;
 
-use super::{PART_TIME_MAX, PODS_PREFIX};
+use super::PODS_PREFIX;
+use super::hub::Changes;
 use crate::ingress::{acme, named_secrets, secrets};
 use crate::protocol::workers::Topic;
 
@@ -97,8 +97,7 @@ impl Reader {
 ///
 /// Invariant: `named` counts how often each key is among the reader's fixed keys and the values of `passed`.
 pub(super) struct Selection {
-    reader: Reader,
-    threads: WorkerThreads,
+    pub(super) reader: Reader,
     rules: &'static [Rule],
     /// The objects that have passed their test, each with the keys that it names.
     passed: BTreeMap<String, Vec<String>>,
@@ -107,10 +106,9 @@ pub(super) struct Selection {
 
 impl Selection {
     /// Creates a selection, which is empty until [`Self::start`].
-    pub(super) fn new(reader: Reader, threads: WorkerThreads) -> Self {
+    pub(super) fn new(reader: Reader) -> Self {
         Self {
             reader,
-            threads,
             rules: &[],
             passed: BTreeMap::new(),
             named: BTreeMap::new(),
@@ -118,41 +116,65 @@ impl Selection {
     }
 
     /// Whether these changes may affect the selection of any object, so that it must start again.
-    pub(super) fn is_outdated(
-        &self,
-        view: &View,
-        changes: &BTreeMap<String, Option<Record>>,
-    ) -> bool {
-        let is_class = |key: &String| key.starts_with(INGRESS_CLASSES_PREFIX);
+    pub(super) fn is_outdated(&self, view: &View, changes: &Changes) -> bool {
         self.reader.topic == Topic::Ingresses
             && (self.rules.is_empty() != self.reader.rules(view).is_empty()
-                || changes.keys().any(is_class))
+                || keys_with_prefix(changes, INGRESS_CLASSES_PREFIX)
+                    .next()
+                    .is_some())
     }
 
-    /// Selects from the whole state. Returns all selected records.
-    pub(super) async fn start(&mut self, view: &View) -> Vec<(String, Option<Record>)> {
+    /// Selects from the whole state. Returns all selected records. `pods` includes the keys of the node's pods.
+    pub(super) fn start<'a>(
+        &mut self,
+        view: &View,
+        pods: impl Iterator<Item = &'a str>,
+    ) -> Vec<(String, Option<Record>)> {
         let (rules, fixed_keys) = (self.reader.rules(view), self.reader.fixed_keys());
         self.rules = rules;
         self.passed.clear();
         self.named = fixed_keys.iter().map(|key| (key.clone(), 1)).collect();
-        let records = rules.iter().flat_map(|(prefix, _)| view.range(prefix));
-        let keys = records.map(|(key, _)| key);
-        self.update(view, keys.chain(fixed_keys.iter().map(String::as_str)))
-            .await
+        let mut keys: Vec<&str> = pods.collect();
+        let records = self
+            .searched_prefixes()
+            .flat_map(|prefix| view.range(prefix));
+        keys.extend(records.map(|(key, _)| key));
+        keys.extend(fixed_keys.iter().map(String::as_str));
+        self.update(view, keys)
+    }
+
+    /// Returns the reader's part of these changes. `pods` includes the changed pods that are or were on the node.
+    pub(super) fn advance<'a>(
+        &mut self,
+        view: &View,
+        changes: &'a Changes,
+        pods: impl Iterator<Item = &'a str>,
+    ) -> Vec<(String, Option<Record>)> {
+        let by_kind = self
+            .searched_prefixes()
+            .flat_map(|prefix| keys_with_prefix(changes, prefix));
+        let named = self
+            .named
+            .keys()
+            .filter_map(|key| Some(changes.get_key_value(key)?.0.as_str()));
+        let keys = pods.chain(by_kind).chain(named).collect();
+        self.update(view, keys)
+    }
+
+    /// The kinds of which any object may be selected. There are too many pods to search them for each node.
+    fn searched_prefixes(&self) -> impl Iterator<Item = &'static str> + use<> {
+        self.rules
+            .iter()
+            .map(|(prefix, _)| *prefix)
+            .filter(|prefix| *prefix != PODS_PREFIX)
     }
 
     /// Takes in the keys that have changed. Returns the changes for the reader; `None` removes a key.
-    pub(super) async fn update<'a>(
-        &mut self,
-        view: &View,
-        changed_keys: impl Iterator<Item = &'a str>,
-    ) -> Vec<(String, Option<Record>)> {
+    fn update(&mut self, view: &View, changed_keys: Vec<&str>) -> Vec<(String, Option<Record>)> {
         // For each key that the reader may have to get: whether it was selected before, and whether its object changed.
         let mut affected = BTreeMap::<String, (bool, bool)>::new();
-        let mut pace = Pace::pausing_after(PART_TIME_MAX);
         for key in changed_keys {
-            pace.pause_if_due().await;
-            let (was_selected, names) = (self.contains(key), self.test(view, key).await);
+            let (was_selected, names) = (self.contains(key), self.test(view, key));
             if !was_selected && names.is_none() && !affected.contains_key(key) {
                 continue;
             }
@@ -205,23 +227,29 @@ impl Selection {
     }
 
     /// Runs the test of an object's rule, if there are both.
-    async fn test(&self, view: &View, key: &str) -> Option<Vec<String>> {
+    fn test(&self, view: &View, key: &str) -> Option<Vec<String>> {
         let (test, json) = (self.rule(key)?.1?, &view.get(key)?.value);
         let node = &self.reader.node;
-        // Most pods, claims and volumes belong to other nodes, and a search is much faster than decoding them.
+        // Most claims and volumes belong to other nodes, and a search is much faster than decoding them.
         if self.reader.topic == Topic::Volumes {
             memmem::find(json, node.as_bytes())?;
         }
-        let (view, node, json) = (view.clone(), node.clone(), json.clone());
-        let tested = self
-            .threads
-            .run(json.len(), move || test(&view, &node, &json));
-        // A panic has been logged.
-        tested.await.ok()?
+        test(view, node, json)
     }
 }
 
+fn keys_with_prefix<'a>(changes: &'a Changes, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    let later = changes.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+    later
+        .map(|(key, _)| key.as_str())
+        .take_while(move |key| key.starts_with(prefix))
+}
+
 fn own_pod(_: &View, node: &str, json: &[u8]) -> Option<Vec<String>> {
+    (node_of_pod(json)? == node).then(Vec::new)
+}
+
+pub(super) fn node_of_pod(json: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
     struct Pod {
         spec: Spec,
@@ -232,7 +260,7 @@ fn own_pod(_: &View, node: &str, json: &[u8]) -> Option<Vec<String>> {
         node_name: String,
     }
     let pod: Pod = serde_json::from_slice(json).ok()?;
-    (pod.spec.node_name == node).then(Vec::new)
+    Some(pod.spec.node_name)
 }
 
 /// Selects a claim that was scheduled to the node. It names its class, and its volume, which may still be on another node.

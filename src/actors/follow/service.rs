@@ -12,22 +12,26 @@ use kagero_env::network::PeerRole;
 use kagero_env::timers;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_resource::{Request, Status};
-use kagero_trust::WorkerCertificate;
+use kagero_store::View;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::selection::{Reader, Selection};
-use super::{SEND_INTERVAL, has_leader, send_changes, send_parts, split_into_parts, worker_writes};
-use crate::membership::workers::{WorkerService, owns_node_name};
+use super::hub::{Hub, Join};
+use super::selection::Reader;
+use super::topics::{Subscription, Update};
+use super::{has_leader, split_into_parts, worker_writes};
+use crate::membership::workers::WorkerService;
 use crate::protocol::errors::stopping;
 use crate::protocol::messages::Submit;
 use crate::protocol::wire::{Answer, FromDialler, FromListener};
 use crate::protocol::workers::{Topic, TopicRequest};
-use crate::replica::Replica;
 
 /// How often a member checks that it still has a leader. Without a leader, its state may be out of date.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The same while it streams a topic, for which a volume may be waiting on a machine that has only seconds left.
 const TOPIC_LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a member that has lost its leader waits for the next. An election must not disconnect thousands of nodes.
+const ELECTION_WAIT: Duration = Duration::from_secs(1);
 /// How many writes a worker may ask of one member within [`WRITE_WINDOW`]: a volume and an Event for each of 110 pods.
 const WRITES_PER_WINDOW_MAX: u32 = 256;
 const WRITE_WINDOW: Duration = Duration::from_secs(30);
@@ -36,8 +40,7 @@ const WRITE_WINDOW: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct FollowerService {
     workers: WorkerService,
-    /// Decode large objects.
-    threads: WorkerThreads,
+    hub: mpsc::Sender<Join>,
     submit: Recipient<Submit>,
     write_counts: Rc<RefCell<WriteCounts>>,
 }
@@ -77,8 +80,11 @@ impl FollowerService {
     /// Creates the service. `submit` plans writes on this node's replica.
     pub fn new(workers: WorkerService, threads: WorkerThreads, submit: Recipient<Submit>) -> Self {
         Self {
+            hub: Hub::start(
+                workers.cluster_view.clone(),
+                threads.for_flow("system:kagero:followers"),
+            ),
             workers,
-            threads,
             submit,
             write_counts: Rc::new(RefCell::new(WriteCounts::new())),
         }
@@ -95,7 +101,7 @@ impl FollowerService {
             biased;
             frame = inbox.next() => frame,
             () = self.until_leader_is_lost(LEADER_CHECK_INTERVAL) => return,
-            () = send_changes(self.replica(), outbox, &self.workers.queue) => return,
+            _ = self.send_network(outbox) => return,
         };
         // A follower sends nothing else, so any other input means that the connection has ended.
         let Some(Ok(FromDialler::Subscribe(request))) = frame else {
@@ -127,13 +133,48 @@ impl FollowerService {
         reply.ok_or_else(stopping)?.map(Answer::Written)
     }
 
-    fn replica(&self) -> Replica {
-        Replica::new(self.workers.cluster_view.clone(), WorkerThreads::none())
+    /// Streams the objects for the pods' network, and their changes, until the connection or the hub ends.
+    async fn send_network(&self, outbox: &Outbox<FromListener>) -> Option<()> {
+        let (reply, copy) = oneshot::channel();
+        self.hub.send(Join::Network(reply)).await.ok()?;
+        let (mut copy, mut sent, mut is_first) = (copy.await.ok()?, View::default(), true);
+        loop {
+            // Thousands of connections wake at once. They take turns, and a late one sends more changes in one message.
+            self.workers.queue.wait().await;
+            let view = copy.borrow_and_update().clone();
+            let changes = view.changes_since(&sent);
+            let changes = changes
+                .map(|(key, record)| (key.to_owned(), record.map(|record| record.value.clone())));
+            for part in split_into_parts(is_first, changes) {
+                self.send_part(outbox, part.is_last, FromListener::StateUpdate(part))
+                    .await?;
+            }
+            (sent, is_first) = (view, false);
+            copy.changed().await.ok()?;
+        }
+    }
+
+    /// Sends a part of a message, and waits for another turn unless it is the last.
+    async fn send_part(
+        &self,
+        outbox: &Outbox<FromListener>,
+        is_last: bool,
+        part: FromListener,
+    ) -> Option<()> {
+        outbox.send_when_ready(&part).await.ok()?;
+        drop(part);
+        if !is_last {
+            self.workers.queue.wait().await;
+        }
+        Some(())
     }
 
     async fn until_leader_is_lost(&self, check_interval: Duration) {
         while has_leader(self.workers.cluster_view.borrow().as_ref()) {
             timers::sleep(check_interval).await;
+            if !has_leader(self.workers.cluster_view.borrow().as_ref()) {
+                sleep(ELECTION_WAIT).await;
+            }
         }
     }
 
@@ -180,48 +221,31 @@ impl FollowerService {
                 .into(),
             is_worker: worker.is_some(),
         };
-        self.send_topic(reader, worker, outbox).await;
-    }
-
-    /// Streams a topic. A worker gets nothing while its name belongs to another process, or is not registered.
-    async fn send_topic(
-        &self,
-        reader: Reader,
-        worker: Option<&WorkerCertificate>,
-        outbox: &Outbox<FromListener>,
-    ) {
-        let (mut replica, node_key) = (self.replica(), reader.node_key());
-        let mut selection = Selection::new(reader, self.threads.clone());
-        let mut is_owner = false;
-        while let Some(update) = replica.next().await {
-            let was_owner = is_owner;
-            if update
-                .changes()
-                .is_none_or(|changes| changes.contains_key(&node_key))
-            {
-                is_owner = worker.is_none_or(|worker| owns_node_name(&update.view, worker));
-            }
-            if is_owner {
-                let changes = update.changes();
-                let changes = changes
-                    .filter(|changes| was_owner && !selection.is_outdated(&update.view, changes));
-                let queue = changes.is_none().then_some(&self.workers.queue);
-                let records = if let Some(changes) = changes {
-                    selection
-                        .update(&update.view, changes.keys().map(String::as_str))
-                        .await
-                } else {
-                    self.workers.queue.wait().await;
-                    selection.start(&update.view).await
-                };
-                let revision = update.view.revision();
-                let parts = split_into_parts(changes.is_none(), records.into_iter());
-                let parts = parts.map(|part| FromListener::TopicUpdate { revision, part });
-                if !send_parts(outbox, parts, queue).await {
+        let (subscription, mut updates) = Subscription::new(reader, worker.cloned());
+        if self
+            .hub
+            .send(Join::Topic(Box::new(subscription)))
+            .await
+            .is_err()
+        {
+            return;
+        }
+        while let Some(Update {
+            revision,
+            is_full_state,
+            records,
+        }) = updates.recv().await
+        {
+            for part in split_into_parts(is_full_state, records.into_iter()) {
+                let sent = self.send_part(
+                    outbox,
+                    part.is_last,
+                    FromListener::TopicUpdate { revision, part },
+                );
+                if sent.await.is_none() {
                     return;
                 }
             }
-            sleep(SEND_INTERVAL).await;
         }
     }
 }

@@ -26,8 +26,8 @@ use super::adoption::Adoption;
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use super::session::CloseSession;
 use super::session::all_pods::{AssignAll, encode_pod};
-use super::session::dial_queue::DialQueue;
 use super::session::notifications::{NodeReplied, SessionReady};
+use super::session::queues::Queues;
 use crate::epoch::initial_state::InitialState;
 use crate::membership::last_contact::NodeContact;
 use crate::metrics::ClusterMetrics;
@@ -133,7 +133,7 @@ pub struct Dispatcher {
     pod_counter: PodCounter,
     /// The timer of the counts, while this node leads.
     count_timer: SpawnHandle,
-    dial_queue: DialQueue,
+    queues: Queues,
     /// If set, each term replaces `submit` by a [`TermWriter`] for this recipient.
     store: Option<Recipient<SubmitInTerm>>,
 }
@@ -169,7 +169,7 @@ impl Dispatcher {
             leading: None,
             pod_counter: PodCounter::default(),
             count_timer: SpawnHandle::default(),
-            dial_queue: DialQueue::default(),
+            queues: Queues::default(),
             store: None,
         }
     }

@@ -286,7 +286,7 @@ impl Informer {
         };
         match PodRelease::quick_interval(cache) {
             Some(delay) if self.quick_sweeps_left > 0 => {
-                self.next_sweep = ctx.run_later(delay, Self::sweep)
+                self.next_sweep = ctx.run_later(delay, Self::sweep);
             }
             Some(_) => self.next_sweep = ctx.run_later(PodRelease::SWEEP_INTERVAL, Self::sweep),
             None => self.quick_sweeps_left = 0,

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use dial_queue::{DialQueue, Turn};
 use frames::{PART_BYTES, send_frames, split_into_frames};
 use guard::WorkerGuard;
 use jiff::Timestamp;
@@ -23,6 +22,7 @@ use kagero_raft::{ClusterId, PeerId, Term};
 use kagero_resource::{ObjectKey, Reply, Request, Status, limits};
 use listening::listen;
 use notifications::{NodeReplied, SessionReady};
+use queues::{Queues, Turn};
 use readiness::Readiness;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -43,12 +43,12 @@ use crate::protocol::wire::{ToLeader, ToNode};
 mod addresses;
 pub(super) mod all_pods;
 mod describe;
-pub(super) mod dial_queue;
 mod frames;
 mod guard;
 mod listening;
 mod notes;
 pub(super) mod notifications;
+pub(super) mod queues;
 pub(super) mod readiness;
 mod termination_notice;
 #[cfg(test)]
@@ -145,7 +145,7 @@ pub(super) struct SessionDependencies {
     pub(super) on_ready: Recipient<SessionReady>,
     pub(super) on_reply: Recipient<NodeReplied>,
     pub(super) last_contact: Recipient<NodeContact>,
-    pub(super) dial_queue: DialQueue,
+    pub(super) queues: Queues,
     pub(super) metrics: ClusterMetrics,
 }
 
@@ -178,6 +178,8 @@ pub(super) struct NodeSession {
     /// The Node's status to write, if any.
     pending_status: Option<Value>,
     is_writing: bool,
+    /// The task that waits for a turn to write the reports.
+    write_waiter: Option<SpawnHandle>,
     /// Checks the node's messages, if it is a worker.
     guard: Option<WorkerGuard>,
     /// The pods from an earlier epoch that the node has reported while the session is opening.
@@ -237,6 +239,7 @@ impl NodeSession {
             pending_reports: BTreeMap::new(),
             pending_status: None,
             is_writing: false,
+            write_waiter: None,
             guard: None,
             held_pods: Vec::new(),
             event_filter: EventFilter::default(),
@@ -247,7 +250,7 @@ impl NodeSession {
 
     fn dial(&mut self, ctx: &mut Context<Self>) {
         self.is_in_dial_queue = true;
-        let turn = self.deps.dial_queue.clone().wait().into_actor(self);
+        let turn = self.deps.queues.turn_to_dial().into_actor(self);
         ctx.spawn(turn.map(|turn, session, ctx| session.dial_now(turn, ctx)));
     }
 
@@ -374,7 +377,23 @@ impl NodeSession {
     }
 
     /// Writes the pending status and reports, one batch at a time, so that an older report never overtakes a newer one.
+    /// A status waits for no turn, because it may save the node's pods from eviction.
     fn write_pending(&mut self, ctx: &mut Context<Self>) {
+        if self.pending_status.is_some() {
+            self.write_now(None, ctx);
+        } else if !self.is_writing
+            && !self.pending_reports.is_empty()
+            && self.write_waiter.is_none()
+        {
+            let turn = self.deps.queues.turn_to_write().into_actor(self);
+            self.write_waiter = Some(ctx.spawn(turn.map(|turn, session, ctx| {
+                session.write_waiter = None;
+                session.write_now(Some(turn), ctx);
+            })));
+        }
+    }
+
+    fn write_now(&mut self, turn: Option<Turn>, ctx: &mut Context<Self>) {
         if self.is_writing || (self.pending_reports.is_empty() && self.pending_status.is_none()) {
             return;
         }
@@ -399,6 +418,7 @@ impl NodeSession {
         }
         let (submit, me) = (self.deps.submit.clone(), ctx.address());
         let writing = async move {
+            let _turn = turn;
             // No answer means that the leader's own node is stopping.
             if let Ok(replies) = submit.send(Submit(requests)).await {
                 me.do_send(WriteFinished {

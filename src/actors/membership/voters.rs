@@ -17,10 +17,11 @@ use kagero_raft::{
     self as raft, Change, ClusterId, MemberCandidate, MembershipLimits, PeerId, plan_membership,
 };
 use kagero_resource::Status;
-use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
-use kagero_store::{Event, Revision, View};
+use kagero_resource::cache::nodes::is_ready;
+use kagero_store::{Revision, View};
 use known_nodes::{KnownNode, KnownNodes};
 use token_limit::TokenLimit;
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::admission::{Admit, Holder};
@@ -37,7 +38,7 @@ use crate::protocol::client::RpcClient;
 use crate::protocol::errors::{not_leader, stopping};
 use crate::protocol::machine::is_same_machine;
 use crate::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
-use crate::protocol::registration::{decode_registered_node, read_registration, register};
+use crate::protocol::registration::{read_registration, register};
 use crate::protocol::standing::HandOver;
 use crate::protocol::wire::Contact;
 use crate::raft::peer::transfer::TransferLeadership;
@@ -90,6 +91,9 @@ pub struct Membership {
     nodes: KnownNodes,
     /// Limits how many nodes may join with one token.
     token_limit: TokenLimit,
+    /// Held while a new worker's Node is written. All new Nodes change the one record of pod ranges, so of several
+    /// concurrent writes only one would succeed.
+    registration_lock: Rc<Mutex<()>>,
     /// Whether a check or a change is under way.
     is_busy: bool,
     /// Whether to check again as soon as the current check or change ends.
@@ -126,6 +130,7 @@ impl Membership {
             view: None,
             nodes: KnownNodes::default(),
             token_limit: TokenLimit::default(),
+            registration_lock: Rc::default(),
             is_busy: false,
             should_recheck: false,
             timer: None,
@@ -166,7 +171,7 @@ impl Membership {
                 },
             );
         }
-        for node in self.nodes.iter() {
+        for node in self.nodes.iter().filter(|node| node.contact.may_vote) {
             candidates
                 .entry(node.id)
                 .or_insert_with(|| MemberCandidate {
@@ -203,17 +208,6 @@ impl Membership {
         if std::mem::take(&mut self.should_recheck) {
             self.start_check(ctx);
         }
-    }
-
-    /// Whether the events contain a termination notice for this process.
-    fn has_own_termination_notice(&self, events: &[Event]) -> bool {
-        let nodes = events.iter().filter(|e| e.key.starts_with("nodes/"));
-        let mut nodes = nodes.filter_map(|event| event.current.as_ref());
-        nodes.any(|record| {
-            let node = decode_registered_node(&record.value);
-            let notice = node.and_then(|(node, _, _)| termination_notice_of(&node));
-            notice.is_some_and(|notice| notice.incarnation == self.id.to_string())
-        })
     }
 
     /// Transfers leadership if this node is going away and another voter can lead. Returns whether a transfer started.
@@ -303,19 +297,16 @@ fn healthy_candidate(contact: &Contact) -> MemberCandidate {
 
 impl Actor for Membership {
     type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.set_timer(ctx);
-    }
 }
 
 impl Handler<BecameLeader> for Membership {
     type Result = ();
 
     fn handle(&mut self, BecameLeader { view, .. }: BecameLeader, ctx: &mut Self::Context) {
+        self.nodes = KnownNodes::of(&view);
         self.view = Some(view);
-        self.speed_up_checks(ctx);
-        self.nodes = KnownNodes::default();
+        self.fast_checks_until = Instant::now() + FAST_CHECK_PERIOD;
+        self.set_timer(ctx);
         self.last_contact = LastContact::default();
         self.is_busy = false;
         self.shutdown.on_became_leader();
@@ -331,7 +322,7 @@ impl Handler<Applied> for Membership {
     fn handle(&mut self, Applied { view, events }: Applied, ctx: &mut Self::Context) {
         self.view = Some(view);
         self.speed_up_checks(ctx);
-        if self.has_own_termination_notice(&events) {
+        if self.nodes.apply(&events).contains(&self.id) {
             self.check_soon(ctx);
         }
     }
@@ -340,8 +331,11 @@ impl Handler<Applied> for Membership {
 impl Handler<LostLeadership> for Membership {
     type Result = ();
 
-    fn handle(&mut self, _: LostLeadership, _: &mut Self::Context) {
-        self.view = None;
+    fn handle(&mut self, _: LostLeadership, ctx: &mut Self::Context) {
+        (self.view, self.nodes) = (None, KnownNodes::default());
+        if let Some(timer) = self.timer.take() {
+            timer.cancel(ctx);
+        }
     }
 }
 
@@ -390,14 +384,9 @@ impl Handler<RaftStatusReceived> for Membership {
         RaftStatusReceived { status }: RaftStatusReceived,
         ctx: &mut Self::Context,
     ) {
-        let (Some(view), Some(status)) = (&self.view, status) else {
+        let Some(status) = status.filter(|_| self.view.is_some()) else {
             return self.finish_check(ctx);
         };
-        if !self.nodes.refresh(view) {
-            // Some Nodes are not decoded yet. The next check decodes more of them.
-            self.should_recheck = true;
-            return self.finish_check(ctx);
-        }
         self.last_contact
             .set_members(status.configuration.members());
         if status.progress.values().any(|member| !member.caught_up) {
@@ -462,10 +451,14 @@ impl Handler<Admit> for Membership {
         let Some(view) = self.view.clone() else {
             return Box::pin(async { Err(not_leader()) });
         };
-        let nodes = &mut self.nodes;
-        let reservation = self.token_limit.reserve(nodes, &view, &request.contact);
+        let nodes = || self.nodes.iter().map(|node| (node.id, &node.contact));
+        let uniqueness = check_unique_id(nodes(), &request.contact.name, request.id)
+            .and_then(|()| check_unique_wireguard_key(nodes(), &request.contact));
+        let reservation = self
+            .token_limit
+            .reserve(&self.nodes, &view, &request.contact);
         let (peer, submit) = (self.peer.clone(), self.submit.clone());
-        let rpc_client = self.rpc_client.clone();
+        let (rpc_client, lock) = (self.rpc_client.clone(), self.registration_lock.clone());
         Box::pin(async move {
             let reservation = reservation?;
             let stopping = |_| stopping();
@@ -485,8 +478,7 @@ impl Handler<Admit> for Membership {
             if request.contact.token.is_some() {
                 check_name_not_of_trusted_node(&view, &request.contact.name)?;
                 check_name_not_in_configuration(&status.configuration, &request.contact.name)?;
-                check_unique_id(&view, &request.contact.name, request.id)?;
-                check_unique_wireguard_key(&view, &request.contact)?;
+                uniqueness?;
             }
             let existing_node = stored_node(&view, &request.contact.name);
             if let Some((node, _)) = &existing_node
@@ -509,6 +501,7 @@ impl Handler<Admit> for Membership {
             }
             let Admit { id, contact, .. } = request;
             let registration = register(existing_node.as_ref(), id, &contact);
+            let _guard = OptionFuture::from(reservation.as_ref().map(|_| lock.lock())).await;
             let replies = submit
                 .send(Submit(vec![registration]))
                 .await

@@ -26,7 +26,6 @@ use kagero_store::{Revision, View};
 use kagero_trust::{
     Authorities, ClusterSecret, JoinTokenIssuer, Realm, TokenScope, WorkerCertificate,
 };
-use memchr::memmem;
 use tokio::sync::{Semaphore, watch};
 
 use crate::protocol::registration::decode_registered_node;
@@ -67,7 +66,7 @@ pub struct WorkerService {
 }
 
 /// Starts workers' calls one at a time, and yields to other tasks between two calls. A call may sign something, which
-/// takes a millisecond on the thread that also runs Raft. Clones share the same queue.
+/// takes a millisecond. Clones share the same queue.
 #[derive(Clone)]
 pub struct CallQueue(Rc<Semaphore>);
 
@@ -125,13 +124,12 @@ pub(super) fn check_name_not_in_configuration(
 
 /// Rejects a worker that uses another node's incarnation id (the id of that node's current process). The leader would
 /// confuse the two nodes' heartbeats.
-pub(super) fn check_unique_id(view: &View, name: &str, id: PeerId) -> Result<(), Status> {
-    let text = id.to_string();
-    let finder = memmem::Finder::new(&text);
-    let nodes = view.range("nodes/").map(|(_, record)| &record.value);
-    let candidates = nodes.filter(|node| finder.find(node).is_some());
-    let mut matching_nodes = candidates.filter_map(|node| decode_registered_node(node));
-    if matching_nodes.any(|(_, other_id, other)| other_id == id && other.name != name) {
+pub(super) fn check_unique_id<'a>(
+    mut nodes: impl Iterator<Item = (PeerId, &'a Contact)>,
+    name: &str,
+    id: PeerId,
+) -> Result<(), Status> {
+    if nodes.any(|(other_id, other)| other_id == id && other.name != name) {
         return Err(forbidden(format!("another node has the incarnation {id}")));
     }
     Ok(())
@@ -150,22 +148,20 @@ fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), Status> {
 
 /// Rejects a worker that uses another worker's WireGuard key, because the other worker's pods would become unreachable.
 /// Members' keys need no check: if a worker reports a member's key, the nodes use that key only for the member.
-pub(super) fn check_unique_wireguard_key(view: &View, contact: &Contact) -> Result<(), Status> {
+pub(super) fn check_unique_wireguard_key<'a>(
+    mut nodes: impl Iterator<Item = (PeerId, &'a Contact)>,
+    contact: &Contact,
+) -> Result<(), Status> {
     let Some(key) = &contact.pod_network.public_key else {
         return Ok(());
     };
-    // Searching the bytes of thousands of Nodes is much faster than decoding them.
-    let finder = memmem::Finder::new(key);
-    let nodes = view.range("nodes/").map(|(_, record)| &record.value);
-    let candidates = nodes.filter(|node| finder.find(node).is_some());
-    let mut matching_nodes = candidates.filter_map(|node| decode_registered_node(node));
     let has_conflict = |other: &Contact| {
         let is_same_key = other.pod_network.public_key.as_ref() == Some(key);
         is_same_key && other.token.is_some() && other.name != contact.name
     };
-    match matching_nodes.find(|(_, _, other)| has_conflict(other)) {
+    match nodes.find(|(_, other)| has_conflict(other)) {
         None => Ok(()),
-        Some((_, _, Contact { name, .. })) => Err(forbidden(format!(
+        Some((_, Contact { name, .. })) => Err(forbidden(format!(
             "the worker {name:?} has the same WireGuard key, and one machine can be only one worker: if that was this machine's \
              earlier name, run: kubectl delete node {name}"
         ))),
@@ -429,17 +425,18 @@ mod tests {
 
     #[test]
     fn a_worker_never_gets_another_workers_key() {
-        let view = view_with_two_nodes();
+        let stored: Vec<_> = registration::registered_nodes(&view_with_two_nodes()).collect();
+        let nodes = || stored.iter().map(|(_, id, contact)| (*id, contact));
         assert!(
-            check_unique_wireguard_key(&view, &contact_with_key(4, 4)).is_ok(),
+            check_unique_wireguard_key(nodes(), &contact_with_key(4, 4)).is_ok(),
             "a worker may reuse its own key"
         );
-        assert!(check_unique_wireguard_key(&view, &contact_with_key(5, 5)).is_ok());
+        assert!(check_unique_wireguard_key(nodes(), &contact_with_key(5, 5)).is_ok());
         assert!(
-            check_unique_wireguard_key(&view, &contact_with_key(5, 1)).is_ok(),
+            check_unique_wireguard_key(nodes(), &contact_with_key(5, 1)).is_ok(),
             "a member's key is not checked"
         );
-        let refused = check_unique_wireguard_key(&view, &contact_with_key(5, 4)).unwrap_err();
+        let refused = check_unique_wireguard_key(nodes(), &contact_with_key(5, 4)).unwrap_err();
         assert!(refused.message.contains("kubectl delete node n4"));
     }
 
@@ -460,13 +457,14 @@ mod tests {
 
     #[test]
     fn a_worker_never_gets_another_nodes_incarnation() {
-        let view = view_with_two_nodes();
+        let stored: Vec<_> = registration::registered_nodes(&view_with_two_nodes()).collect();
+        let nodes = || stored.iter().map(|(_, id, contact)| (*id, contact));
         assert!(
-            check_unique_id(&view, "n4", PeerId(4)).is_ok(),
+            check_unique_id(nodes(), "n4", PeerId(4)).is_ok(),
             "a worker may reuse its own id"
         );
-        assert!(check_unique_id(&view, "n5", PeerId(5)).is_ok());
-        assert!(check_unique_id(&view, "n5", PeerId(1)).is_err());
+        assert!(check_unique_id(nodes(), "n5", PeerId(5)).is_ok());
+        assert!(check_unique_id(nodes(), "n5", PeerId(1)).is_err());
     }
 
     #[test]

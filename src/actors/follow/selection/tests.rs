@@ -20,13 +20,13 @@ fn selection(topic: Topic, is_worker: bool) -> Selection {
         node: "n4".into(),
         is_worker,
     };
-    Selection::new(reader, WorkerThreads::none())
+    Selection::new(reader)
 }
 
 impl Pair {
-    async fn new(topic: Topic, is_worker: bool) -> Self {
+    fn new(topic: Topic, is_worker: bool) -> Self {
         let (store, mut selection) = (Store::new(), selection(topic, is_worker));
-        selection.start(&store.view()).await;
+        selection.start(&store.view(), std::iter::empty());
         Self {
             store,
             selection,
@@ -35,16 +35,18 @@ impl Pair {
     }
 
     /// Writes an object, or deletes it if `value` is null. Checks that the copy then equals a new one.
-    async fn set(&mut self, key: &str, value: Value) {
+    fn set(&mut self, key: &str, value: Value) {
         let text = (!value.is_null()).then(|| value.to_string());
         write(&mut self.store, key, text.as_deref());
         let view = self.store.view();
         let changes = BTreeMap::from([(key.to_owned(), view.get(key).cloned())]);
+        let pods = || view.range(PODS_PREFIX).map(|(key, _)| key);
         let records = if self.selection.is_outdated(&view, &changes) {
             self.copy = View::default();
-            self.selection.start(&view).await
+            self.selection.start(&view, pods())
         } else {
-            self.selection.update(&view, [key].into_iter()).await
+            self.selection
+                .advance(&view, &changes, keys_with_prefix(&changes, PODS_PREFIX))
         };
         self.copy.copy_changes(view.revision(), records);
         let Reader {
@@ -53,7 +55,7 @@ impl Pair {
         let mut new_copy = View::default();
         new_copy.copy_changes(
             view.revision(),
-            selection(topic, is_worker).start(&view).await,
+            selection(topic, is_worker).start(&view, pods()),
         );
         assert!(self.copy.range("").eq(new_copy.range("")), "after {key}");
         assert!(
@@ -84,9 +86,9 @@ fn volume(claim: &str, node: &str, former_node: &str) -> Value {
     })
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_worker_gets_only_its_own_volumes_claims_and_pods() {
-    let mut pair = Pair::new(Topic::Volumes, true).await;
+#[test]
+fn a_worker_gets_only_its_own_volumes_claims_and_pods() {
+    let mut pair = Pair::new(Topic::Volumes, true);
     for (key, value) in [
         ("storageclasses.storage.k8s.io//local", json!({})),
         ("storageclasses.storage.k8s.io//other", json!({})),
@@ -101,12 +103,11 @@ async fn a_worker_gets_only_its_own_volumes_claims_and_pods() {
         ("persistentvolumeclaims/a/db", claim("1", None)),
         ("persistentvolumes//pvc-1", volume("db", "n1", "")),
     ] {
-        pair.set(key, value).await;
+        pair.set(key, value);
     }
     assert_eq!(pair.keys(""), ["pods/a/own"]);
     // The volume moves to the worker, which must see when the old volume is gone.
-    pair.set("persistentvolumeclaims/a/db", claim("1", Some("n4")))
-        .await;
+    pair.set("persistentvolumeclaims/a/db", claim("1", Some("n4")));
     let all = [
         "persistentvolumeclaims/a/db",
         "persistentvolumes//pvc-1",
@@ -114,25 +115,21 @@ async fn a_worker_gets_only_its_own_volumes_claims_and_pods() {
         "storageclasses.storage.k8s.io//local",
     ];
     assert_eq!(pair.keys(""), all);
-    pair.set("persistentvolumes//pvc-1", Value::Null).await;
-    pair.set("persistentvolumes//pvc-1", volume("db", "n4", "n1"))
-        .await;
+    pair.set("persistentvolumes//pvc-1", Value::Null);
+    pair.set("persistentvolumes//pvc-1", volume("db", "n4", "n1"));
     assert_eq!(pair.keys(""), all);
     // The volume moves away, and the worker has an old copy to remove.
-    pair.set("persistentvolumeclaims/a/db", claim("1", Some("n2")))
-        .await;
+    pair.set("persistentvolumeclaims/a/db", claim("1", Some("n2")));
     assert_eq!(pair.keys("persistent"), all[..2]);
-    pair.set("persistentvolumes//pvc-1", volume("db", "n2", "n4"))
-        .await;
+    pair.set("persistentvolumes//pvc-1", volume("db", "n2", "n4"));
     assert_eq!(pair.keys("persistent"), ["persistentvolumes//pvc-1"]);
-    pair.set("persistentvolumes//pvc-1", volume("db", "n3", "n2"))
-        .await;
+    pair.set("persistentvolumes//pvc-1", volume("db", "n3", "n2"));
     assert_eq!(pair.keys(""), ["pods/a/own"]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_node_with_the_secret_gets_all_volumes_and_its_own_pods() {
-    let mut pair = Pair::new(Topic::Volumes, false).await;
+#[test]
+fn a_node_with_the_secret_gets_all_volumes_and_its_own_pods() {
+    let mut pair = Pair::new(Topic::Volumes, false);
     let shared = [
         "namespaces//kube-system",
         "nodes//n1",
@@ -141,16 +138,15 @@ async fn a_node_with_the_secret_gets_all_volumes_and_its_own_pods() {
         "storageclasses.storage.k8s.io//d",
     ];
     for key in shared.into_iter().chain(["secrets/a/b", "pods/a/b"]) {
-        pair.set(key, json!({"spec": {"nodeName": "n1"}})).await;
+        pair.set(key, json!({"spec": {"nodeName": "n1"}}));
     }
     assert_eq!(pair.keys(""), shared);
-    pair.set("pods/a/b", json!({"spec": {"nodeName": "n4"}}))
-        .await;
+    pair.set("pods/a/b", json!({"spec": {"nodeName": "n4"}}));
     assert_eq!(pair.keys("pods/"), ["pods/a/b"]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_node_gets_a_secret_only_while_a_served_ingress_names_it() {
+#[test]
+fn a_node_gets_a_secret_only_while_a_served_ingress_names_it() {
     const ONE: &str = "ingresses.networking.k8s.io/a/one";
     const TWO: &str = "ingresses.networking.k8s.io/a/two";
     let ingress = |class: &str, users: &str| {
@@ -158,7 +154,7 @@ async fn a_node_gets_a_secret_only_while_a_served_ingress_names_it() {
         let spec = json!({"ingressClassName": class, "tls": [{"secretName": "tls"}]});
         json!({"metadata": {"namespace": "a", "annotations": annotations}, "spec": spec})
     };
-    let mut pair = Pair::new(Topic::Ingresses, true).await;
+    let mut pair = Pair::new(Topic::Ingresses, true);
     let challenges = acme::challenges_key();
     let others = [
         "secrets/a/tls",
@@ -169,24 +165,23 @@ async fn a_node_gets_a_secret_only_while_a_served_ingress_names_it() {
         "services/a/b",
     ];
     for key in others.into_iter().chain([challenges.as_str()]) {
-        pair.set(key, json!({})).await;
+        pair.set(key, json!({}));
     }
     assert_eq!(pair.keys(""), [challenges.as_str()]);
-    pair.set(ONE, ingress("kagero", "b/users")).await;
+    pair.set(ONE, ingress("kagero", "b/users"));
     assert_eq!(
         pair.keys(""),
         [challenges.as_str(), ONE, "secrets/a/tls", "services/a/b"]
     );
-    pair.set(TWO, ingress("nginx", "users")).await;
-    pair.set("secrets/a/users", json!({})).await;
-    pair.set("secrets/a/tls", json!({"data": {}})).await;
-    pair.set(ONE, Value::Null).await;
+    pair.set(TWO, ingress("nginx", "users"));
+    pair.set("secrets/a/users", json!({}));
+    pair.set("secrets/a/tls", json!({"data": {}}));
+    pair.set(ONE, Value::Null);
     assert_eq!(pair.keys("secrets/"), ["secrets/a/tls", "secrets/a/users"]);
     let class = json!({"metadata": {}, "spec": {"controller": "k8s.io/ingress-nginx"}});
-    pair.set("ingressclasses.networking.k8s.io//nginx", class)
-        .await;
+    pair.set("ingressclasses.networking.k8s.io//nginx", class);
     assert!(pair.keys("secrets/").is_empty());
-    pair.set(TWO, ingress("kagero", "users")).await;
-    pair.set(TWO, ingress("kagero", "other")).await;
+    pair.set(TWO, ingress("kagero", "users"));
+    pair.set(TWO, ingress("kagero", "other"));
     assert_eq!(pair.keys("secrets/"), ["secrets/a/other", "secrets/a/tls"]);
 }

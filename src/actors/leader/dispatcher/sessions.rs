@@ -98,7 +98,7 @@ impl Dispatcher {
             on_ready: ctx.address().recipient(),
             on_reply: ctx.address().recipient(),
             last_contact: self.last_contact.clone(),
-            dial_queue: self.dial_queue.clone(),
+            queues: self.queues.clone(),
             metrics: self.metrics.clone(),
         };
         let handle = SessionHandle {

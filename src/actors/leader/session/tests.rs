@@ -83,7 +83,7 @@ async fn start_session_with(
         on_ready: stub.clone().recipient(),
         on_reply: stub.clone().recipient(),
         last_contact: stub.recipient(),
-        dial_queue: DialQueue::default(),
+        queues: Queues::default(),
         metrics: ClusterMetrics::new(&Registry::new()).unwrap(),
     };
     (NodeSession::new(target, deps).start(), listener)

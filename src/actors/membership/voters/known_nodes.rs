@@ -7,16 +7,13 @@ use std::collections::BTreeMap;
 
 use kagero_raft::{MemberCandidate, PeerId};
 use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
-use kagero_store::{Record, Revision, View};
+use kagero_store::{Event, Record, View};
 
 use super::healthy_candidate;
 use crate::protocol::registration;
 use crate::protocol::wire::Contact;
 
 const NODES_PREFIX: &str = "nodes/";
-/// The maximum number of Nodes that one call of `refresh` decodes. Decoding this many takes a few milliseconds. A new
-/// leader may need several calls.
-const DECODES_PER_REFRESH_MAX: usize = 200;
 
 /// A Node that a Kagero process registered.
 pub(super) struct KnownNode {
@@ -28,41 +25,42 @@ pub(super) struct KnownNode {
     pub(super) ready: bool,
 }
 
-/// All Nodes by their key in the store. Each value holds the revision at which the Node was decoded, and the decoded
-/// node. The decoded node is `None` if no Kagero process registered the Node.
+/// The Nodes that a Kagero process registered, by their key in the store.
 #[derive(Default)]
-pub(super) struct KnownNodes(BTreeMap<String, (Revision, Option<KnownNode>)>);
+pub(super) struct KnownNodes(BTreeMap<String, KnownNode>);
 
 impl KnownNodes {
-    /// Decodes the Nodes that have changed. Returns false if there were too many, so that another call is needed.
-    pub(super) fn refresh(&mut self, view: &View) -> bool {
-        let mut previous = std::mem::take(&mut self.0);
-        let (mut decoded_count, mut is_complete) = (0, true);
-        for (key, record) in view.range(NODES_PREFIX) {
-            let cached = previous.remove_entry(key);
-            let cached = cached.filter(|(_, (revision, _))| *revision == record.mod_revision);
-            if let Some((key, cached)) = cached {
-                self.0.insert(key, cached);
-            } else if decoded_count == DECODES_PER_REFRESH_MAX {
-                is_complete = false;
-            } else {
-                decoded_count += 1;
-                let cached = (record.mod_revision, decode_node(record));
-                self.0.insert(key.to_owned(), cached);
+    pub(super) fn of(view: &View) -> Self {
+        let records = view.range(NODES_PREFIX);
+        let nodes =
+            records.filter_map(|(key, record)| Some((key.to_owned(), decode_node(record)?)));
+        Self(nodes.collect())
+    }
+
+    /// Applies committed changes. Returns the changed nodes that have a termination notice.
+    pub(super) fn apply(&mut self, events: &[Event]) -> Vec<PeerId> {
+        let mut with_notice = Vec::new();
+        for event in events
+            .iter()
+            .filter(|event| event.key.starts_with(NODES_PREFIX))
+        {
+            self.0.remove(&*event.key);
+            if let Some(node) = event.current.as_ref().and_then(decode_node) {
+                with_notice.extend(node.candidate.has_notice.then_some(node.id));
+                self.0.insert(event.key.to_string(), node);
             }
         }
-        is_complete
+        with_notice
     }
 
     /// The node with this name. A Node has no namespace, so its key is `nodes//<name>`.
     pub(super) fn named(&self, name: &str) -> Option<&KnownNode> {
-        let (_, node) = self.0.get(&format!("{NODES_PREFIX}/{name}"))?;
-        node.as_ref()
+        self.0.get(&format!("{NODES_PREFIX}/{name}"))
     }
 
     /// All nodes, in order of key.
     pub(super) fn iter(&self) -> impl Iterator<Item = &KnownNode> {
-        self.0.values().filter_map(|(_, node)| node.as_ref())
+        self.0.values()
     }
 }
 
@@ -118,14 +116,13 @@ mod tests {
     }
 
     #[test]
-    fn refresh_decodes_nodes_in_batches_and_later_decodes_only_changed_nodes() {
+    fn the_nodes_follow_replacements_and_deletions() {
         let mut store = Store::new();
         let operations: Vec<_> = (0..450).map(|id| put_node(&format!("n{id}"), id)).collect();
         // `begin_epoch` is used here only as a simple way to apply the operations.
         store.begin_epoch(1, &operations);
-        let mut nodes = KnownNodes::default();
-        let calls_needed = (1..9).find(|_| nodes.refresh(&store.view()));
-        assert_eq!((calls_needed, nodes.iter().count()), (Some(3), 450));
+        let mut nodes = KnownNodes::of(&store.view());
+        assert_eq!(nodes.iter().count(), 450);
         let operations = [
             put_node("n7", 1_007),
             Operation::Delete {
@@ -133,7 +130,13 @@ mod tests {
             },
         ];
         store.begin_epoch(2, &operations);
-        assert!(nodes.refresh(&store.view()));
+        let events = ["nodes//n7", "nodes//n8"].map(|key| Event {
+            key: key.into(),
+            revision: store.revision(),
+            previous: None,
+            current: store.view().get(key).cloned(),
+        });
+        assert_eq!(nodes.apply(&events), []);
         assert_eq!(nodes.named("n7").map(|node| node.id), Some(PeerId(1_007)));
         assert!(nodes.named("n8").is_none());
         assert_eq!(nodes.iter().count(), 449);

@@ -29,7 +29,7 @@ impl TokenLimit {
     /// already. The caller keeps the reservation until the Node is written.
     pub(super) fn reserve(
         &mut self,
-        nodes: &mut KnownNodes,
+        nodes: &KnownNodes,
         view: &View,
         contact: &Contact,
     ) -> Result<Option<Reservation>, Status> {
@@ -37,9 +37,6 @@ impl TokenLimit {
         let Some(token) = contact.token.as_ref().filter(|_| is_new) else {
             return Ok(None);
         };
-        if !nodes.refresh(view) {
-            return Err(Status::unavailable("the leader is still reading the Nodes"));
-        }
         let stored_nodes = nodes
             .iter()
             .filter(|node| node.contact.token == contact.token);
@@ -80,7 +77,7 @@ mod tests {
 
     #[test]
     fn a_token_has_a_limited_number_of_nodes() {
-        let (mut store, mut nodes) = (Store::new(), KnownNodes::default());
+        let mut store = Store::new();
         for number in 1..NODES_MAX {
             let name = format!("w{number}");
             let request = register(None, PeerId(number as u64), &worker(&name, "spot"));
@@ -94,10 +91,9 @@ mod tests {
             );
         }
         let view = store.view();
-        // One call of `refresh` decodes only some of the Nodes.
-        assert!((0..9).any(|_| nodes.refresh(&view)));
+        let nodes = KnownNodes::of(&view);
         let mut limit = TokenLimit::default();
-        let mut reserve = |node: Contact| limit.reserve(&mut nodes, &view, &node);
+        let mut reserve = |node: Contact| limit.reserve(&nodes, &view, &node);
         let last_reservation = reserve(worker("last", "spot")).unwrap();
         let refused = reserve(worker("more", "spot")).unwrap_err();
         assert!(refused.message.contains("kubectl delete node"));

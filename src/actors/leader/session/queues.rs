@@ -1,0 +1,64 @@
+//! [`Queues`] lets the sessions dial and write a few at a time.
+//!
+//! A new leader has thousands of nodes to dial. If all handshakes shared the processor, each would miss its deadline, and
+//! so would each retry. Then every node reports all its pods, and the controllers must not wait behind all these writes.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+/// The number of dials that have a turn at once. Their handshakes take about a tenth of a dial's deadline.
+const DIALS_MAX: usize = 64;
+/// A dial that takes longer goes on without its turn, so that dead machines hardly delay living ones.
+const TURN_TIME_MAX: Duration = Duration::from_millis(200);
+/// The number of sessions that write pods' reports at once.
+const WRITERS_MAX: usize = 128;
+
+/// Clones share the queues.
+#[derive(Clone)]
+pub(in crate::leader) struct Queues {
+    dials: Arc<Semaphore>,
+    writes: Arc<Semaphore>,
+}
+
+/// The right to dial or to write once.
+pub(super) struct Turn(OwnedSemaphorePermit);
+
+impl Default for Queues {
+    fn default() -> Self {
+        Self {
+            dials: Arc::new(Semaphore::new(DIALS_MAX)),
+            writes: Arc::new(Semaphore::new(WRITERS_MAX)),
+        }
+    }
+}
+
+impl Queues {
+    pub(super) fn turn_to_dial(&self) -> impl Future<Output = Turn> + use<> {
+        Turn::at(self.dials.clone())
+    }
+
+    pub(super) fn turn_to_write(&self) -> impl Future<Output = Turn> + use<> {
+        Turn::at(self.writes.clone())
+    }
+}
+
+impl Turn {
+    async fn at(queue: Arc<Semaphore>) -> Self {
+        let permit = queue.acquire_owned().await;
+        Self(permit.expect("the semaphore is never closed"))
+    }
+
+    pub(super) async fn spend_on<T>(self, dial: impl Future<Output = T>) -> T {
+        let mut dial = pin!(dial);
+        let early = timeout(TURN_TIME_MAX, &mut dial).await;
+        drop(self.0);
+        match early {
+            Ok(result) => result,
+            Err(_) => dial.await,
+        }
+    }
+}
