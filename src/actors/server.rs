@@ -73,6 +73,8 @@ pub struct PeerPort {
     pub workers: WorkerService,
     /// Streams the state to nodes without a replica.
     pub followers: FollowerService,
+    /// Counts the memory of frames that are arriving.
+    pub budget: Budget,
     /// Answers calls.
     pub router: OnLane<PeerRouter>,
 }
@@ -81,6 +83,7 @@ pub struct PeerPort {
 pub async fn serve(listener: Box<dyn Listener>, router: PeerRouter) {
     let port = PeerPort {
         router: OnLane::new(Rc::new(router.clone())),
+        budget: Budget::default(),
         peer: router.peer,
         leader_session: router.leader_session,
         agent: router.agent,
@@ -119,7 +122,6 @@ async fn accept(
     leave_group: mpsc::UnboundedSender<LocalBoxFuture<'static, ()>>,
 ) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let budget = Budget::default();
     let unauthenticated_limiter = ConnectionLimiter::new(UNAUTHENTICATED_CONNECTIONS_MAX);
     let worker_limiter = ConnectionLimiter::new(WORKER_CONNECTIONS_MAX);
     loop {
@@ -131,7 +133,7 @@ async fn accept(
                     tracing::debug!(%address, "closed a connection to the peer port: the remaining slots are reserved for members");
                     continue;
                 }
-                let (port, budget) = (port.clone(), budget.clone());
+                let (port, budget) = (port.clone(), port.budget.clone());
                 let leave_group = leave_group.clone();
                 let is_unauthenticated = peer_role == PeerRole::Unauthenticated;
                 let is_member = peer_role == PeerRole::Member;

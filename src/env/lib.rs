@@ -27,8 +27,6 @@ pub mod memory;
 pub mod memory_shortage;
 pub mod network;
 pub mod objects;
-pub mod own_thread;
-pub mod pace;
 pub mod pod_key;
 pub mod probe;
 pub mod runtime;
@@ -44,11 +42,9 @@ pub mod testing;
 pub mod timers;
 pub mod tls;
 pub mod trees;
-pub mod turns;
 pub mod volumes;
 pub mod weak_map;
 pub mod worker_threads;
-pub mod yielding_stream;
 
 use std::rc::Rc;
 

@@ -91,7 +91,9 @@ impl Machine for ThisMachine {
     }
 
     fn resident_bytes(&self) -> Option<u64> {
-        resident_bytes(&Process::myself().ok()?).ok()
+        // A busy lane asks a hundred times a second, and this file is the cheapest to make.
+        let sizes: procfs::process::StatM = procfs::FromRead::from_file("/proc/self/statm").ok()?;
+        Some(sizes.resident * procfs::page_size())
     }
 
     fn usage(&self) -> Option<Usage> {

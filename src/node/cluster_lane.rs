@@ -10,6 +10,7 @@ use kagero_actors::protocol::dial::PeerIntroduction;
 use kagero_actors::raft::peer::{PeerListeners, RaftPeer};
 use kagero_actors::raft::transport::RaftTransport;
 use kagero_actors::server::{PeerPort, PeerRouter, PodStreams};
+use kagero_env::frames::Budget;
 use kagero_env::lanes::{LaneEnv, OnLane};
 use kagero_env::signer::Signer;
 
@@ -57,6 +58,7 @@ pub(super) async fn start(
         let (workers, followers, pod_streams) = peer_services(env, &wiring);
         let peer = ends.peer.start(peer);
         let port = PeerPort {
+            budget: Budget::of(&wiring.memory(env)),
             peer,
             leader_session,
             agent,

@@ -14,7 +14,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures::future::LocalBoxFuture;
 use kagero_env::lanes::LaneEnv;
-use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::memory::Memory;
 use kagero_raft::Term;
 use kagero_resource::cache::usage::ClusterUsage;
 use kagero_resource::external_calls::Question;
@@ -179,7 +179,7 @@ impl StoreService {
 
     /// Lowers the memory limit for planned writes while memory is short.
     #[must_use]
-    pub fn with_shortage(mut self, shortage: MemoryShortage) -> Self {
+    pub fn with_shortage(mut self, shortage: Memory) -> Self {
         self.client.plan_memory = PlanMemory::new(shortage);
         self
     }

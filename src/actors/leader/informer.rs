@@ -14,7 +14,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use backlog::Backlog;
 use kagero_env::allocator::release_memory;
-use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::memory::Memory;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_raft::Term;
 use kagero_resource::Cache;
@@ -128,7 +128,7 @@ pub struct Informer {
     /// Drops the decoded form of unused pods.
     pod_release: PodRelease,
     /// The informer reserves memory here for decoding the backlog, and the released pods again.
-    shortage: MemoryShortage,
+    shortage: Memory,
     lag: CacheLag,
 }
 
@@ -143,7 +143,7 @@ impl Informer {
             next_sweep: SpawnHandle::default(),
             quick_sweeps_left: 0,
             pod_release: PodRelease::default(),
-            shortage: MemoryShortage::default(),
+            shortage: Memory::default(),
             lag: CacheLag::default(),
         }
     }
@@ -168,7 +168,7 @@ impl Informer {
     /// Sets the source of this process's memory limit. The informer reserves the memory of released pods there, so give
     /// a clone of it to the Raft peer.
     #[must_use]
-    pub fn with_shortage(self, shortage: MemoryShortage) -> Self {
+    pub fn with_shortage(self, shortage: Memory) -> Self {
         Self {
             pod_release: PodRelease::new(shortage.usage().limit),
             shortage,

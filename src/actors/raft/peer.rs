@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
-use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::memory::Memory;
 use kagero_env::timers;
 use kagero_raft::{
     self as raft, Change, ClusterId, Config, Configuration, Envelope, Input, PeerId, Ready,
@@ -252,7 +252,7 @@ impl RaftPeer {
 
     /// Sets where a leader reads its memory usage and the lag of its cache. It refuses some writes while either is high.
     #[must_use]
-    pub fn with_load(mut self, shortage: MemoryShortage, lag: CacheLag) -> Self {
+    pub fn with_load(mut self, shortage: Memory, lag: CacheLag) -> Self {
         self.quota = self.quota.with_shortage(shortage).with_cache_lag(lag);
         self
     }

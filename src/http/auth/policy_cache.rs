@@ -6,18 +6,27 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use kagero_resource::flow;
 use kagero_resource::rbac::{self, Policy};
 use kagero_store::{Revision, View};
 
 use crate::limits::gate::Gate;
 
+const RBAC_PREFIXES: [&str; 4] = [
+    "clusterrolebindings.rbac.authorization.k8s.io/",
+    "clusterroles.rbac.authorization.k8s.io/",
+    "rolebindings.rbac.authorization.k8s.io/",
+    "roles.rbac.authorization.k8s.io/",
+];
+const FLOW_PREFIXES: [&str; 2] = [
+    "flowschemas.flowcontrol.apiserver.k8s.io/",
+    "prioritylevelconfigurations.flowcontrol.apiserver.k8s.io/",
+];
+
 /// The cached RBAC policy and flow control configuration.
 pub(crate) struct PolicyCache {
     /// The newest view (snapshot of the store) that the cache has seen, and the policy that was built from it.
     cached: RefCell<Option<(View, Rc<Policy>)>>,
-    /// The configuration of API Priority and Fairness. It is updated together with the policy, so that a view's changes
-    /// are scanned only once.
+    /// The configuration of API Priority and Fairness. It is updated together with the policy.
     pub(crate) gate: Rc<Gate>,
 }
 
@@ -48,13 +57,16 @@ impl PolicyCache {
             None => Rc::new(Policy::of(&view)),
             Some((old_view, policy)) if old_view.revision() == view.revision() => policy,
             Some((old_view, mut policy)) => {
-                for (key, record) in view.changes_since(&old_view) {
-                    // A store key starts with `<plural>.<group>/`.
-                    let key_prefix = key.split('/').next().unwrap_or_default();
-                    should_reload_flow_control |= key_prefix.ends_with(flow::GROUP);
-                    if key_prefix.ends_with(rbac::GROUP) || key == rbac::REVOKED_KEY {
-                        Rc::make_mut(&mut policy).update(key, record.map(|record| &*record.value));
-                    }
+                let changes = |prefix| view.changes_under(prefix, &old_view);
+                should_reload_flow_control =
+                    FLOW_PREFIXES.into_iter().flat_map(changes).next().is_some();
+                for (key, record) in RBAC_PREFIXES.into_iter().flat_map(changes) {
+                    Rc::make_mut(&mut policy).update(key, record.map(|record| &*record.value));
+                }
+                let [old, new] = [&old_view, &view]
+                    .map(|view| view.get(rbac::REVOKED_KEY).map(|record| &*record.value));
+                if old != new {
+                    Rc::make_mut(&mut policy).update(rbac::REVOKED_KEY, new);
                 }
                 policy
             }

@@ -319,7 +319,7 @@ async fn invalid_request_never_reaches_the_leader() {
 async fn large_planned_objects_are_refused_while_too_many_wait_for_the_leader() {
     tokio::time::pause();
     let net = TestNet::default();
-    let (shortage, set_short) = MemoryShortage::for_test();
+    let (shortage, set_short) = Memory::for_test();
     set_short(true);
     let (publisher, _cluster_view) = watch::channel(None);
     let rpc_client = RpcClient::new(net.network()).start();

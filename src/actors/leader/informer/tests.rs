@@ -374,7 +374,7 @@ async fn an_idle_leader_drops_its_decoded_pods_and_reserves_their_memory() {
         );
     }
     let (reader, mut received) = ForwardingReader::start();
-    let shortage = MemoryShortage::new(Rc::new(FakeMachine::default()), 1 << 30);
+    let shortage = Memory::new(Rc::new(FakeMachine::default()), 1 << 30);
     let informer = Informer::of(vec![reader]);
     let informer = informer.with_shortage(shortage.clone()).start();
     let view = store.view();
