@@ -54,7 +54,7 @@ pub(super) async fn start(
         let peer = RaftPeer::new(wiring.id, config, clock, entropy, listeners, metrics)
             .with_history(history)
             .with_load(wiring.memory(env), wiring.cache_lag.clone())
-            .with_brake(move || control.is_full() || duties.is_full());
+            .with_brake(move |bytes| control.has_room(bytes) && duties.has_room(bytes));
         let (workers, followers, pod_streams) = peer_services(env, &wiring);
         let peer = ends.peer.start(peer);
         let port = PeerPort {

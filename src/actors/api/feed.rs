@@ -14,6 +14,10 @@ use crate::raft::cluster_view::ClusterView;
 
 /// A feed is full when its changes take this many bytes. All feeds share the memory of a change.
 const BYTES_MAX: u64 = 32 << 20;
+/// A change counts at least this much for each of its JSON objects, because the reader will decode them.
+const BYTES_PER_OBJECT_MIN: u64 = 256;
+/// A full feed still takes writes of this size, such as Leases and deletions, until it is twice as full.
+const SMALL_WRITE_BYTES: usize = 4 << 10;
 
 /// What has happened since the previous update.
 #[derive(Clone, Default, Message)]
@@ -75,7 +79,7 @@ impl Feed {
     }
 
     /// A feed that has a state only while this node leads. It drops no change of a term, so the Raft peer must refuse
-    /// clients' writes while it [is full](Self::is_full).
+    /// the clients' writes for which it has no [room](Self::has_room).
     pub fn for_leader() -> Self {
         Self {
             is_for_leader: true,
@@ -83,9 +87,15 @@ impl Feed {
         }
     }
 
-    /// Whether the reader is too far behind.
-    pub fn is_full(&self) -> bool {
-        self.slot().bytes >= BYTES_MAX
+    /// Whether the reader keeps up well enough for a write of this size.
+    pub fn has_room(&self, write_bytes: usize) -> bool {
+        self.slot().bytes
+            < BYTES_MAX
+                * if write_bytes < SMALL_WRITE_BYTES {
+                    2
+                } else {
+                    1
+                }
     }
 
     pub(super) fn add(&self, update: &Update) {
@@ -102,7 +112,7 @@ impl Feed {
             slot.bytes += update
                 .changes
                 .iter()
-                .map(|events| event_bytes(events))
+                .map(|events| self.weight(events))
                 .sum::<u64>();
             let waiting = slot.update.get_or_insert_default();
             waiting.cluster_view.clone_from(&update.cluster_view);
@@ -121,6 +131,17 @@ impl Feed {
                 return update;
             }
         }
+    }
+
+    fn weight(&self, events: &[Event]) -> u64 {
+        if !self.is_for_leader {
+            return event_bytes(events);
+        }
+        let values = events.iter().flat_map(|event| &event.current);
+        let objects: usize = values
+            .map(|record| memchr::memchr_iter(b'{', &record.value).count())
+            .sum();
+        event_bytes(events).max(objects as u64 * BYTES_PER_OBJECT_MIN)
     }
 
     fn slot(&self) -> MutexGuard<'_, Slot> {

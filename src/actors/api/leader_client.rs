@@ -144,6 +144,9 @@ impl LeaderClient {
         after: Revision,
         up_to: Revision,
     ) -> Result<Vec<Event>, Status> {
+        if after == up_to {
+            return Ok(Vec::new());
+        }
         // The Raft peer reads up to 16,384 changes for one request, and handles its other messages only between two
         // requests. So requests wait here, in the limited `history_queue`.
         let queue_slot = self.history_queue.try_acquire();

@@ -191,10 +191,7 @@ impl StoreService {
         state.is_leading.then_some(state.term)
     }
 
-    fn apply(&mut self, mut update: Update) {
-        for feed in &self.feeds {
-            feed.add(&update);
-        }
+    fn apply(&mut self, update: Update) {
         if update.has_gap {
             self.watchers = Watchers::default();
         } else if !self.watchers.is_empty() && !update.changes.is_empty() {
@@ -207,7 +204,10 @@ impl StoreService {
             self.led_term.send_replace(soft_state.term);
         }
         let term_before = self.leading_term();
-        self.cluster_view.send_replace(update.cluster_view.take());
+        self.cluster_view.send_replace(update.cluster_view.clone());
+        for feed in &self.feeds {
+            feed.add(&update);
+        }
         if !self.leader_listeners.is_empty() {
             self.tell_leader_listeners(term_before, &update);
         }

@@ -187,8 +187,8 @@ pub struct RaftPeer {
     metrics: RaftMetrics,
     /// Decides which writes fit into the members' memory.
     quota: StateQuota,
-    /// Whether the leader's actors are so far behind that clients' writes must be refused.
-    is_overloaded: Box<dyn Fn() -> bool>,
+    /// Whether the leader's actors keep up well enough for a client's write of this size.
+    has_room: Box<dyn Fn(usize) -> bool>,
     /// The Raft core and the store; `None` while this peer takes part in no epoch.
     member: Option<Member>,
     inputs: Vec<Input>,
@@ -230,7 +230,7 @@ impl RaftPeer {
             listeners,
             metrics,
             quota: StateQuota::default(),
-            is_overloaded: Box::new(|| false),
+            has_room: Box::new(|_| true),
             member: None,
             inputs: Vec::new(),
             proposals: Proposals::default(),
@@ -257,10 +257,10 @@ impl RaftPeer {
         self
     }
 
-    /// Makes a leader refuse clients' writes while `is_overloaded` holds.
+    /// Makes a leader refuse a client's write unless `has_room` holds for its size.
     #[must_use]
-    pub fn with_brake(mut self, is_overloaded: impl Fn() -> bool + 'static) -> Self {
-        self.is_overloaded = Box::new(is_overloaded);
+    pub fn with_brake(mut self, has_room: impl Fn(usize) -> bool + 'static) -> Self {
+        self.has_room = Box::new(has_room);
         self
     }
 

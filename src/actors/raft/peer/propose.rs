@@ -79,7 +79,6 @@ impl Handler<Propose> for RaftPeer {
         let mut proposals = Proposals::default();
         let mut receivers = Vec::with_capacity(count);
         let mut has_lagging_member = None;
-        let is_overloaded = propose.origin == WriteOrigin::Client && (self.is_overloaded)();
         for (id, transaction) in propose.transactions {
             let (answer, receiver) = oneshot::channel();
             receivers.push(receiver);
@@ -88,10 +87,6 @@ impl Handler<Propose> for RaftPeer {
             if let Some(known_result) = known_result.and_then(result_of_earlier_attempt) {
                 // The caller may have given up.
                 let _ = answer.send(known_result);
-                continue;
-            }
-            if is_overloaded {
-                let _ = answer.send(Err(Rejected::Overloaded.into()));
                 continue;
             }
             // Only the leader enforces the memory quota. Any other peer refuses all proposals later, with `NotLeader`.
@@ -108,8 +103,11 @@ impl Handler<Propose> for RaftPeer {
             };
             let payload = command.encode();
             let find_lagging_member = || member.raft.has_lagging_member(self.clock.now());
-            if payload.len() >= LARGE_TRANSACTION_BYTES
-                && *has_lagging_member.get_or_insert_with(find_lagging_member)
+            let is_braked =
+                propose.origin == WriteOrigin::Client && !(self.has_room)(payload.len());
+            if is_braked
+                || (payload.len() >= LARGE_TRANSACTION_BYTES
+                    && *has_lagging_member.get_or_insert_with(find_lagging_member))
             {
                 let _ = answer.send(Err(Rejected::Overloaded.into()));
                 continue;

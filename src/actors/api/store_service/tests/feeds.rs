@@ -42,7 +42,7 @@ fn a_full_feed_of_a_replica_has_a_gap_and_that_of_a_leader_has_none() {
         replica.add(&update);
         leader.add(&update);
     }
-    assert!(leader.is_full() && !replica.is_full());
+    assert!(leader.has_room(100) && !leader.has_room(1 << 20));
     let update = replica.next().now_or_never().unwrap();
     assert!(update.has_gap);
     assert_eq!(
@@ -52,7 +52,7 @@ fn a_full_feed_of_a_replica_has_a_gap_and_that_of_a_leader_has_none() {
     let update = leader.next().now_or_never().unwrap();
     assert_eq!((update.has_gap, update.events().len()), (false, 40));
     assert!(update.events().is_sorted_by_key(|event| event.revision));
-    assert!(!leader.is_full());
+    assert!(leader.has_room(1 << 20));
 }
 
 #[test]
