@@ -16,6 +16,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures::future::LocalBoxFuture;
 use kagero_env::connection_limiter::ConnectionLimiter;
+use kagero_env::fair_tasks::{FairTasks, TaskFlow};
 use kagero_env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
 use kagero_env::lanes::OnLane;
 use kagero_env::network::{Listener, PeerRole};
@@ -98,7 +99,15 @@ impl PeerPort {
     /// Accepts connections from other nodes. Never returns.
     pub async fn serve(self, listener: Box<dyn Listener>) {
         let (leave_group, mut raft_connections) = mpsc::unbounded_channel();
-        kagero_env::task::spawn_group(accept(listener, Rc::new(self), leave_group));
+        kagero_env::task::spawn_group(async move {
+            // Accepting includes all TLS handshakes, so it must yield by its time.
+            let tasks = FairTasks::start();
+            tasks.spawn(
+                TaskFlow::default(),
+                accept(listener, Rc::new(self), leave_group),
+            );
+            std::future::pending::<()>().await;
+        });
         while let Some(connection) = raft_connections.recv().await {
             kagero_env::task::spawn(connection);
         }
