@@ -73,8 +73,11 @@ pub(crate) async fn watch(call: Call) -> Result<HttpResponse, Status> {
         Some(consistency) => Some(call.view(consistency).await?),
         None => None,
     };
-    call.pass.release_seat(); // a running watch does not count against the limit of concurrent requests
     let after_revision = view.as_ref().map_or(plan.after_revision, View::revision);
+    // The seat keeps one user from filling the queue for the history. But a future revision may never come.
+    if view.is_none() && after_revision > call.context.policy_cache.revision() {
+        call.pass.release_seat();
+    }
     let subscribe_result = call
         .context
         .subscribe(selection.scan_prefix().to_owned(), after_revision)
