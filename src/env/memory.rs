@@ -258,7 +258,8 @@ impl Reservation {
             // may exceed it, unless several other flows have filled the class.
             let other_flows = ledger.by_flow.len() - usize::from(held > 0);
             let is_full = other_flows > 1 && ledger.total - held >= limit;
-            let may_exceed = class.has_bounded_items() && held == counted && !is_full;
+            let is_bounded = self.bytes == 0 || class.has_bounded_items();
+            let may_exceed = is_bounded && held == counted && !is_full;
             if !fits && !may_exceed {
                 return Err(Status::too_many_requests(class.refusal(), 1));
             }

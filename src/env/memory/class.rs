@@ -86,7 +86,7 @@ impl Class {
         }
     }
 
-    /// Whether another limit bounds each single reservation. One write may collect any number of webhooks' answers.
+    /// Whether another limit bounds how far a reservation grows. One write may collect any number of webhooks' answers.
     pub(super) fn has_bounded_items(self) -> bool {
         self != Self::Webhooks
     }

@@ -47,10 +47,8 @@ fn two_flows_may_each_hold_one_object_beyond_the_share() {
     let reserve = |name| memory.for_flow(name).reserve(Class::Decoded, 35 << 20);
     let held = ["a", "a", "b", "c"].map(reserve);
     assert_eq!(held.map(|one| one.is_ok()), [true, false, true, false]);
-    assert_eq!(
-        memory.reserve(Class::Webhooks, 35 << 20).unwrap_err().code,
-        429
-    );
+    let mut answers = memory.reserve(Class::Webhooks, 35 << 20).unwrap();
+    assert_eq!(answers.grow(1).unwrap_err().code, 429);
 }
 
 #[test]

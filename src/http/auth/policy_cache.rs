@@ -65,7 +65,7 @@ impl PolicyCache {
                 }
                 let [old, new] = [&old_view, &view]
                     .map(|view| view.get(rbac::REVOKED_KEY).map(|record| &*record.value));
-                if old != new {
+                if old.map(<[u8]>::as_ptr) != new.map(<[u8]>::as_ptr) {
                     Rc::make_mut(&mut policy).update(rbac::REVOKED_KEY, new);
                 }
                 policy
