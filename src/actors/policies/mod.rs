@@ -29,6 +29,7 @@ const POLICIES_PREFIX: &str = "networkpolicies.networking.k8s.io/";
 /// An evaluation reads all pods. So changes are merged for this long for each pod, or the work of starting many pods
 /// would grow with the square of their number.
 const DEBOUNCE_DELAY_PER_POD: Duration = Duration::from_micros(5);
+const DEBOUNCE_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The task that enforces NetworkPolicies. Invariant: `sent_rules` holds the rules that the data plane (the machine's
 /// packet filter) last received.
@@ -130,8 +131,9 @@ impl PolicyEnforcer {
             if has_changed || !self.has_sent_rules {
                 self.update_data_plane(&state_update.view).await;
                 if let Some(peers) = &self.peers {
-                    let pod_count = peers.evaluated_pods.len() as u32;
-                    tokio::time::sleep(DEBOUNCE_DELAY_PER_POD * pod_count).await;
+                    drop(state_update);
+                    let delay = DEBOUNCE_DELAY_PER_POD * peers.evaluated_pods.len() as u32;
+                    tokio::time::sleep(delay.min(DEBOUNCE_DELAY_MAX)).await;
                 }
             }
         }

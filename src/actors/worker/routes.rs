@@ -22,6 +22,7 @@ use crate::replica::{Objects, Replica};
 /// Each change computes all routes again. So changes are merged for this long for each Node, or the work of adding many
 /// Nodes would grow with the square of their number.
 const DEBOUNCE_DELAY_PER_NODE: Duration = Duration::from_micros(200);
+const DEBOUNCE_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The fields of a Node that routing needs.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -162,7 +163,9 @@ pub async fn keep_routes_updated(
             data_plane.set_routes(routes.clone()).await;
             applied_routes = Some(routes);
         }
-        tokio::time::sleep(DEBOUNCE_DELAY_PER_NODE * routed_nodes.len() as u32).await;
+        drop(state_update);
+        let delay = DEBOUNCE_DELAY_PER_NODE * routed_nodes.len() as u32;
+        tokio::time::sleep(delay.min(DEBOUNCE_DELAY_MAX)).await;
     }
 }
 
