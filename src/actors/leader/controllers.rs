@@ -69,6 +69,7 @@ pub struct ControllerHost {
     /// The leader state while the controllers run.
     leading: Option<LeaderState>,
     timer: Option<SpawnHandle>,
+    is_about_to_advance: bool,
     /// The current resource usage of pods.
     usage: watch::Receiver<ClusterUsage>,
     /// The metrics that extension API servers provide for autoscalers.
@@ -136,6 +137,7 @@ impl ControllerHost {
             loading: None,
             leading: None,
             timer: None,
+            is_about_to_advance: false,
             usage: watch::channel(ClusterUsage::default()).1,
             outside_metrics: watch::channel(OutsideMetrics::default()).1,
             admission: None,
@@ -161,6 +163,16 @@ impl ControllerHost {
     #[must_use]
     pub fn with_workers(self, _: WorkerThreads) -> Self {
         self
+    }
+
+    /// Advances once, when the mailbox is empty and the cache is the newest.
+    fn advance_soon(&mut self, ctx: &mut Context<Self>) {
+        if !std::mem::replace(&mut self.is_about_to_advance, true) {
+            ctx.spawn(async {}.into_actor(self).map(|(), host, ctx| {
+                host.is_about_to_advance = false;
+                host.advance(ctx);
+            }));
+        }
     }
 
     /// Reconciles the keys that are due, and sets the timer for the others.
@@ -471,6 +483,6 @@ impl Handler<CacheChanged> for ControllerHost {
         }
         let events = pod_events(&message.events, wall_time, &mut self.entropy);
         self.submit_events(events);
-        self.advance(ctx);
+        self.advance_soon(ctx);
     }
 }

@@ -93,7 +93,7 @@ struct LeaderState {
     inherited_pods: BTreeSet<String>,
     /// The nodes' replies to their sessions' regular polls. Once a quorum has confirmed that this node still leads, the
     /// dispatcher acknowledges each reply by granting the node a lease.
-    unacknowledged_replies: Vec<NodeReplied>,
+    unacknowledged_replies: BTreeMap<String, NodeReplied>,
     /// Whether the dispatcher is waiting for a quorum to confirm that this node still leads.
     is_confirming: bool,
 }
@@ -208,7 +208,7 @@ impl LeaderState {
             initial_state,
             leases: Leases::new(now),
             inherited_pods: BTreeSet::new(),
-            unacknowledged_replies: Vec::new(),
+            unacknowledged_replies: BTreeMap::new(),
             is_confirming: false,
         }
     }

@@ -317,7 +317,7 @@ impl Handler<Submitted> for ControllerHost {
             replies = rest;
             self.on_replies(writes, key_replies, now);
         }
-        self.advance(ctx);
+        self.advance_soon(ctx);
     }
 }
 
@@ -331,7 +331,7 @@ impl Handler<Admitted> for ControllerHost {
         leading.admission_backlog.remove(message.bytes);
         let now = self.clock.now();
         self.on_replies(message.writes, &message.replies, now);
-        self.advance(ctx);
+        self.advance_soon(ctx);
     }
 }
 

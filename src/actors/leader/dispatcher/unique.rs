@@ -140,7 +140,7 @@ impl Dispatcher {
                 && matches!(peer.send(GetStatus).await, Ok(Some((_, status))) if status.term == term);
             me.do_send(LeadershipChecked {
                 term,
-                replies,
+                replies: replies.into_values().collect(),
                 is_leader,
             });
         };
@@ -171,8 +171,7 @@ impl Handler<NodeReplied> for Dispatcher {
         };
         if leading.cache.has_unique_pods_on(&reply.name) {
             let replies = &mut leading.unacknowledged_replies;
-            replies.retain(|older| older.name != reply.name);
-            replies.push(reply);
+            replies.insert(reply.name.clone(), reply);
             self.confirm_leadership(ctx);
         }
     }
