@@ -187,7 +187,7 @@ async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String
         return Err(not_found());
     };
     let view = context.definitions_view().await?;
-    // Even a tiny CustomResourceDefinition has a document of 20 KB. The minimum makes `run` always use another thread.
+    // Even a tiny CustomResourceDefinition has a document of 20 KB, so all are built on the pool.
     let (group, version) = (group.to_owned(), version.to_owned());
     let build = move || {
         let mut resources = custom::all(&view, Some(&group));
