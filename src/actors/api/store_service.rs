@@ -102,7 +102,7 @@ impl StoreService {
             cluster_view: cluster_view.subscribe(),
             led_term: led_term.subscribe(),
             proposal_ids: ids.into(),
-            proposals: batches::start_proposals(peer.clone(), cluster_view.subscribe()),
+            proposals: batches::start_proposals(peer.clone()),
             prefix_locks: PrefixLocks::default(),
             commit_window: CommitWindow::default(),
             plan_memory: PlanMemory::default(),

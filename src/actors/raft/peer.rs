@@ -38,7 +38,7 @@ use crate::protocol::recovery::Promise;
 use crate::protocol::wire::Contact;
 
 pub use super::cluster_view::SoftState;
-pub use propose::{Propose, ProposeAll};
+pub use propose::{Outcomes, Propose, ProposeAll};
 
 pub mod archive;
 mod batch;

@@ -317,11 +317,13 @@ async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
     let (first, second) = same_name_options();
     let (address, seed) = (first.listen.clone(), 4);
     let mut node_env = env(&net, seed);
-    node_env.network = net.network_of(address.clone());
+    // A cut ends no open connection, so the leader must never open a session.
+    net.cut_off.borrow_mut().insert(address);
+    node_env.network = net.network_of("outgoing".into());
     let first = Host::start_in(node_env, first).await;
     let client = hosts[0].client(&net);
     wait_for_process(&client, "n4", &first.node.id.to_string()).await;
-    net.cut_off.borrow_mut().insert(address.clone());
+    net.cut_off.borrow_mut().insert("outgoing".into());
     let second = Host::start(&net, second, 5).await;
     let expected = second.node.id.to_string();
     wait_for_process(&client, "n4", &expected).await;
@@ -330,7 +332,7 @@ async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
         None,
         "should still be running"
     );
-    net.cut_off.borrow_mut().remove(&address);
+    net.cut_off.borrow_mut().clear();
     eventually("the first process ends", || {
         first.node.exit_reason.borrow().is_some()
     })

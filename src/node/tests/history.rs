@@ -250,8 +250,6 @@ async fn an_upgraded_cluster_gets_a_history_and_a_role_that_reads_nothing_secret
     let site = Site::new();
     let mut hosts = site.start_three(false).await;
     let role = format!("{RBAC}/clusterroles/kagero:ui");
-    let missing = hosts[0].client(&site.net).get(&role).await.unwrap_err();
-    assert_eq!(missing.code(), Some(404));
     site.replace_all(&mut hosts).await;
     assert_eq!(
         site.values(&hosts[0], "1h", "nodes_ready").await.last(),

@@ -6,15 +6,14 @@ use actix::dev::{MessageResponse, OneshotSender};
 use actix::{Actor, Addr};
 use kagero_env::task::spawn;
 use kagero_resource::Status;
-use kagero_store::{Outcome, View};
-use tokio::sync::{mpsc, oneshot, watch};
+use kagero_store::View;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::LeaderClient;
 use super::commit::Outcomes;
 use crate::cancellation::Cancellable;
 use crate::protocol::messages::GetView;
-use crate::raft::cluster_view::ClusterView;
 use crate::raft::peer::{Propose, ProposeAll, RaftPeer};
 
 /// A batch waits for the previous one to end, but no longer than this. So a slow network has many under way.
@@ -37,36 +36,11 @@ fn start<T: 'static, F: Future<Output = ()> + 'static>(
     sender
 }
 
-/// A proposal is answered once this lane's state has it, so a writer reads its own write.
-pub(crate) fn start_proposals(
-    peer: Addr<RaftPeer>,
-    cluster_view: watch::Receiver<Option<ClusterView>>,
-) -> Proposals {
-    start(move |batch: Vec<(Propose, oneshot::Sender<Outcomes>)>| {
-        let (proposals, replies): (_, Vec<_>) = batch.into_iter().unzip();
-        let (answer, mut cluster_view) = (peer.send(ProposeAll(proposals)), cluster_view.clone());
-        async move {
-            // Without an answer the replies are dropped, which means that the outcomes are unknown.
-            let Ok(outcomes) = answer.await else { return };
-            let revisions = outcomes
-                .iter()
-                .flatten()
-                .filter_map(|outcome| match outcome {
-                    Ok(Outcome::Committed { revision }) => Some(*revision),
-                    _ => None,
-                });
-            let last = revisions.max().unwrap_or(0);
-            let has_all = |state: &Option<ClusterView>| {
-                state
-                    .as_ref()
-                    .is_none_or(|state| state.view.revision() >= last)
-            };
-            // These fail only if the node is stopping, or if the writer has given up.
-            drop(cluster_view.wait_for(has_all).await);
-            for (reply, outcomes) in replies.into_iter().zip(outcomes) {
-                drop(reply.send(outcomes));
-            }
-        }
+pub(crate) fn start_proposals(peer: Addr<RaftPeer>) -> Proposals {
+    start(move |batch| {
+        let decided = peer.send(ProposeAll(batch));
+        // If the peer has ended, the replies are dropped, which means that the outcomes are unknown.
+        async { decided.await.unwrap_or_default() }
     })
 }
 

@@ -28,6 +28,8 @@ use super::{Attempt, LeaderClient, LeaderLocation, deadline_in, unexpected_answe
 use crate::protocol::commit::{Commit, ProposeError};
 use crate::protocol::errors::{is_outcome_unknown, no_leader, outcome_unknown};
 use crate::protocol::wire::{Answer, Call};
+use crate::raft::cluster_view::ClusterView;
+pub(super) use crate::raft::peer::Outcomes;
 use crate::raft::peer::Propose;
 use crate::raft::state_quota::WriteOrigin;
 
@@ -40,9 +42,6 @@ const CALL_BYTES_MAX: usize = 2 << 20;
 /// How long to wait for a new leader after the old leader did not respond. This is long enough for several elections.
 /// The wait needs a limit, because no election happens if only this node's connection to the leader was lost.
 const NEXT_LEADER_TIMEOUT_MS: u64 = 4_000;
-
-/// The outcome of each transaction, in order.
-pub(crate) type Outcomes = Vec<Result<Outcome, ProposeError>>;
 
 /// Generates a unique id for each transaction that this process plans. Clones share one counter. Each process must have
 /// only one: the store acknowledges a transaction whose id it knows, without applying it.
@@ -182,16 +181,27 @@ impl LeaderClient {
         }
     }
 
-    /// Proposes the transactions on this node.
-    async fn propose(&self, proposal: Propose, deadline: Instant) -> Outcomes {
+    /// Proposes the transactions on this node, and waits until this lane's state has them.
+    async fn propose(&mut self, proposal: Propose, deadline: Instant) -> Outcomes {
         let count = proposal.transactions.len();
         let (reply, outcomes) = oneshot::channel();
         // If the node is stopping, the reply is dropped.
         drop(self.proposals.send((proposal, reply)));
-        match timeout_at(deadline, outcomes).await {
-            Ok(Ok(outcomes)) => outcomes,
-            Ok(Err(_)) | Err(_) => vec![Err(ProposeError::Unknown); count],
-        }
+        let Ok(Ok(outcomes)) = timeout_at(deadline, outcomes).await else {
+            return vec![Err(ProposeError::Unknown); count];
+        };
+        let last = outcomes.iter().rev().find_map(|outcome| match outcome {
+            Ok(Outcome::Committed { revision }) => Some(*revision),
+            _ => None,
+        });
+        let has_all = |state: &Option<ClusterView>| {
+            state
+                .as_ref()
+                .is_none_or(|state| Some(state.view.revision()) >= last)
+        };
+        // This fails only if the node is stopping.
+        drop(self.cluster_view.wait_for(has_all).await);
+        outcomes
     }
 
     /// Sends the transactions to the leader. Stops waiting if the leader changes: the new leader knows the outcomes.

@@ -37,23 +37,29 @@ pub struct Propose {
     pub transactions: Vec<(Option<ProposalId>, Transaction)>,
 }
 
-/// Several proposals in one message. They are answered together.
+/// The outcome of each transaction, in order.
+pub type Outcomes = Vec<Result<Outcome, ProposeError>>;
+
+/// Several proposals in one message, each with the channel for its outcomes. The reply comes when all are decided.
 #[derive(Message, Debug)]
-#[rtype(result = "Vec<Vec<Result<Outcome, ProposeError>>>")]
-pub struct ProposeAll(pub Vec<Propose>);
+#[rtype(result = "()")]
+pub struct ProposeAll(pub Vec<(Propose, oneshot::Sender<Outcomes>)>);
 
 impl Handler<ProposeAll> for RaftPeer {
-    type Result = ResponseFuture<Vec<Vec<Result<Outcome, ProposeError>>>>;
+    type Result = ResponseFuture<()>;
 
     fn handle(
         &mut self,
         ProposeAll(proposals): ProposeAll,
         ctx: &mut Self::Context,
     ) -> Self::Result {
-        let answers = proposals
-            .into_iter()
-            .map(|one| Handler::<Propose>::handle(self, one, ctx));
-        Box::pin(futures::future::join_all(answers))
+        let answers = proposals.into_iter().map(|(proposal, reply)| {
+            let outcomes = Handler::<Propose>::handle(self, proposal, ctx);
+            // The caller may have given up.
+            async move { drop(reply.send(outcomes.await)) }
+        });
+        let answers = futures::future::join_all(answers);
+        Box::pin(async { drop(answers.await) })
     }
 }
 

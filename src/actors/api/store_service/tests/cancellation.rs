@@ -61,6 +61,7 @@ async fn a_request_for_a_future_revision_ends_with_its_client() {
     let (peer, env) = (silent_peer(), env(&net, 1));
     let service =
         StoreService::new(PeerId(1), publisher.clone(), peer, rpc_client, &env, 3).start();
+    let when_idle = publisher.receiver_count();
     let (prefix, after) = ("pods/".into(), 9);
     let clients = (
         service.send(Watch { prefix, after }),
@@ -68,8 +69,8 @@ async fn a_request_for_a_future_revision_ends_with_its_client() {
     );
     // The clock advances only when all tasks wait.
     tokio::time::sleep(Duration::from_millis(1)).await;
-    assert_ne!(publisher.receiver_count(), 0);
+    assert_ne!(publisher.receiver_count(), when_idle);
     drop(clients);
     tokio::time::sleep(Duration::from_millis(1)).await;
-    assert_eq!(publisher.receiver_count(), 0);
+    assert_eq!(publisher.receiver_count(), when_idle);
 }
