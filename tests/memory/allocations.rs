@@ -82,10 +82,10 @@ fn the_requests_of_clients_allocate_little() {
         })
     };
     let rows = [
-        ("create", count_of(create_config_map, 201), 500),
-        ("get", count_of(get_config_map, 200), 300),
-        ("apply", count_of(apply_config_map, 201), 700),
-        ("pod create", count_of(create_pod, 201), 1_000),
+        ("create", count_of(create_config_map, 201), 125),
+        ("get", count_of(get_config_map, 200), 37),
+        ("apply", count_of(apply_config_map, 201), 205),
+        ("pod create", count_of(create_pod, 201), 410),
     ];
     println!("allocations and their ceilings: {rows:?}");
     for (what, count, ceiling) in rows {
@@ -119,6 +119,6 @@ fn a_nodes_status_update_allocates_little_whatever_the_size_of_the_spec() {
             }
         });
         println!("{variables} variables: {count} allocations");
-        assert!(count <= 600, "{variables} variables: {count} allocations");
+        assert!(count <= 162, "{variables} variables: {count} allocations");
     }
 }
