@@ -14,7 +14,7 @@ use std::sync::Arc;
 use kagero_env::memory::Reservation;
 use kagero_env::worker_threads::catch_panic;
 use kagero_raft::{Rejected, Term};
-use kagero_resource::plan::{charged_namespace, plan_again};
+use kagero_resource::plan::{Batch, charged_namespace};
 use kagero_resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
 use kagero_store::{Outcome, Revision, View};
 use tokio::time::{Instant, timeout_at};
@@ -329,14 +329,14 @@ impl LeaderClient {
             };
             // A second write that changes the usage of a namespace's ResourceQuotas is planned in the next round.
             let mut charged = BTreeSet::new();
+            let mut batch = Batch::new(view, start.unwrap_or(revision));
             for index in unanswered {
-                let namespace = charged_namespace(view, &all[index]);
+                let request = &all[index];
+                let namespace = charged_namespace(view, request);
                 if namespace.is_some_and(|name| charged.contains(name)) {
                     continue;
                 }
-                let plan = catch_panic(|| {
-                    plan_again(view, &all[index], &mut inputs, start.unwrap_or(revision))
-                });
+                let plan = catch_panic(|| batch.plan(request, &mut inputs));
                 let plan = plan.unwrap_or_else(|error| Err(error.into()));
                 if plan
                     .as_ref()

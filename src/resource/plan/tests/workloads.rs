@@ -173,3 +173,33 @@ fn deleting_a_job_orphans_its_pods_by_default() {
         );
     }
 }
+
+#[test]
+fn a_batch_plans_a_controllers_pods_as_if_each_were_alone() {
+    let mut cluster = Cluster::new();
+    cluster.create("pods", pod("taken"));
+    let mut pods = ["a", "longer", "taken", "Not_Valid", "", "b", "c", "d", "e"].map(pod);
+    pods[6]["metadata"]["labels"] = json!({"a": "b"});
+    pods[8]["spec"]["restartPolicy"] = json!("Sometimes");
+    let requests = pods.map(|pod| Request {
+        user: "system:kagero:test".into(),
+        ..post("pods", pod)
+    });
+    for has_quota in [false, true] {
+        if has_quota {
+            let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"pods": "9"}}});
+            cluster.create("resourcequotas", quota);
+        }
+        let (view, mut entropy) = (cluster.store.view(), cluster.entropy.clone());
+        let mut inputs = PlanInputs {
+            now: cluster.now,
+            entropy: &mut entropy,
+            pod_security: cluster.pod_security,
+        };
+        let mut batch = crate::plan::Batch::new(&view, view.revision());
+        for request in &requests {
+            let (together, alone) = (batch.plan(request, &mut inputs), cluster.plan(request));
+            assert_eq!(format!("{together:?}"), format!("{alone:?}"));
+        }
+    }
+}
