@@ -178,6 +178,8 @@ async fn the_waiting_bodies_of_one_user_leave_memory_to_another() {
 async fn an_administrator_queues_behind_own_requests_and_delays_no_other_user() {
     let api = api_with_one_seat(json!({"type": "Reject"})).await;
     tokio::time::pause();
+    // Without a secret, only an ordinary user's request tells the API which revisions exist.
+    assert_eq!(send(&api, list_as_ann("")).await.code, 200);
     let (stuck, mut seated) = (format!("{CONFIG_MAPS}{PAST_REVISION}"), Vec::new());
     for _ in 0..100 {
         seated.push(until_blocked(get(&api, &stuck)).await);
