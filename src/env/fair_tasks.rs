@@ -18,8 +18,9 @@ use tokio::time::Instant;
 
 use crate::fair_queue::{CHARGE_MIN, FairQueue};
 
-/// After this time, the lane looks at its sockets and timers, and runs its other tasks.
-const SLICE: Duration = Duration::from_millis(1);
+/// After this time, the lane looks at its sockets and timers, and runs its other tasks. The requests of one slice reach
+/// Raft's lane as one batch, so a shorter slice costs throughput.
+const SLICE: Duration = Duration::from_millis(4);
 
 /// Futures that are polled as one task of the lane. They end when this value is dropped.
 pub struct FairTasks {

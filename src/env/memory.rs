@@ -29,6 +29,8 @@ pub const LIMIT_DIVISOR: usize = 8;
 const AMPLE_BYTES: u64 = 2 << 30;
 /// How long a reading of the process's memory usage is used. Otherwise each request could read a file in /proc.
 const READING_TTL: Duration = Duration::from_millis(10);
+/// The same for reservations that count nothing yet. Most never do.
+const ROUGH_READING_TTL: Duration = Duration::from_millis(100);
 
 /// The accounts of one node, which all its threads share. The default has the limits of a large machine.
 #[derive(Clone, Debug, Default)]
@@ -159,6 +161,9 @@ impl Memory {
 
     /// Reserves memory, or fails with 429.
     pub fn reserve(&self, class: Class, bytes: usize) -> Result<Reservation, Status> {
+        if bytes > class.uncounted_bytes() {
+            self.refresh_reading(READING_TTL);
+        }
         let mut reservation = self.empty_reservation(class);
         reservation.grow(bytes)?;
         Ok(reservation)
@@ -166,7 +171,7 @@ impl Memory {
 
     /// A reservation that can grow later, on any thread.
     pub fn empty_reservation(&self, class: Class) -> Reservation {
-        self.refresh_reading();
+        self.refresh_reading(ROUGH_READING_TTL);
         Reservation {
             accounts: self.accounts.clone(),
             class,
@@ -203,7 +208,7 @@ impl Memory {
 
     /// The process's memory usage. The reading is at most [`READING_TTL`] old.
     pub fn usage(&self) -> MemoryUsage {
-        self.refresh_reading();
+        self.refresh_reading(READING_TTL);
         self.accounts.usage()
     }
 
@@ -219,10 +224,10 @@ impl Memory {
         }
     }
 
-    fn refresh_reading(&self) {
+    fn refresh_reading(&self, ttl: Duration) {
         let Some(gauge) = &self.gauge else { return };
         let (now, books) = (Instant::now(), &self.accounts.0);
-        if gauge.read_at.get().is_none_or(|at| now >= at + READING_TTL) {
+        if gauge.read_at.get().is_none_or(|at| now >= at + ttl) {
             gauge.read_at.set(Some(now));
             let resident = gauge.machine.resident_bytes();
             let resident = resident.map_or(0, |bytes| bytes + books.reserved_bytes.load(Relaxed));

@@ -12,7 +12,7 @@ use kagero_actors::protocol::messages::{Consistency, GetView, Submit, Subscripti
 use kagero_env::worker_threads::{LONG_BYTES_MIN, Panicked, catch_panic};
 use kagero_resource::bound_objects::BoundMetadataCache;
 use kagero_resource::plan::may_need_webhooks;
-use kagero_resource::{Reply, Request, Status};
+use kagero_resource::{ObjectKey, Reply, Request, Status};
 use kagero_store::{Revision, View};
 
 use super::state::State;
@@ -74,6 +74,8 @@ pub(crate) struct Server {
     pub(crate) local_node: Option<LocalNode>,
     /// The cached RBAC policy and flow control configuration.
     pub(crate) policy_cache: PolicyCache,
+    /// The binding that allowed the latest request. It is tried first, because a busy client repeats itself.
+    pub(crate) last_binding: RefCell<Option<ObjectKey>>,
     /// The cached metadata of the objects, such as pods, that ServiceAccount tokens are bound to.
     pub(crate) bound_metadata: BoundMetadataCache,
 }
@@ -97,6 +99,7 @@ impl Context {
             local_node,
             list_views: ViewCache::default(),
             tokens: RefCell::default(),
+            last_binding: RefCell::default(),
             selectables: SelectableCache::default(),
             log_readers: Connections::new(LOG_READERS_MAX).with_memory(memory.clone()),
             openapi_documents: Documents::default(),

@@ -294,10 +294,13 @@ struct Binding {
 }
 
 impl Binding {
+    fn names(&self, user: &str) -> bool {
+        self.users.iter().any(|subject| **subject == *user)
+    }
+
     /// Whether the user with this name, or one of these groups, is a subject.
     fn applies_to(&self, user: &str, groups: &BTreeSet<&str>) -> bool {
-        self.users.iter().any(|subject| **subject == *user)
-            || self.groups.iter().any(|group| groups.contains(&**group))
+        self.names(user) || self.groups.iter().any(|group| groups.contains(&**group))
     }
 }
 
@@ -506,7 +509,9 @@ impl Policy {
             let binding = self.bindings.get(key);
             let rules = binding.and_then(|binding| self.roles.get(&binding.role));
             (key.namespace.is_empty() || key.namespace == access.namespace())
-                && binding.is_some_and(|binding| binding.applies_to(&user.name, &user.group_set()))
+                && binding.is_some_and(|binding| {
+                    binding.names(&user.name) || binding.applies_to(&user.name, &user.group_set())
+                })
                 && rules.into_iter().flatten().any(|rule| rule.allows(access))
         };
         if user.is_superuser() || last_binding.as_ref().is_some_and(still_allows) {

@@ -56,7 +56,7 @@ impl Context {
             return Ok(());
         }
         let policy = self.policy().await?;
-        if policy.allows(&identity.user, access) {
+        if policy.allows_cached(&identity.user, access, &mut self.last_binding.borrow_mut()) {
             return Ok(());
         }
         Err(policy.refusal(&identity.user, access))

@@ -106,7 +106,8 @@ async fn may_create(call: &Call) -> Result<bool, Status> {
     let [namespace, name] =
         [&call.path.namespace, &call.path.name].map(|part| part.as_deref().unwrap_or_default());
     let access = Access::to("create", kind.group, kind.plural, namespace).named(name);
-    Ok(policy.allows(&call.identity.user, &access))
+    let mut last_binding = call.context.last_binding.borrow_mut();
+    Ok(policy.allows_cached(&call.identity.user, &access, &mut last_binding))
 }
 
 /// Describes what a write needs in order to run. Takes the pass out of `call`.

@@ -87,6 +87,9 @@ impl Text {
     /// memory.
     pub(crate) fn finish(mut self, budget: &MemoryBudget) -> Result<Pieces, Status> {
         let buffer = std::mem::take(&mut self.buffer);
+        if self.parts.is_empty() && !buffer.is_empty() {
+            return budget.hold_text(buffer).map(Pieces::from);
+        }
         let parts = self.parts.into_iter().chain([Part::Owned(buffer)]);
         let pieces = parts.map(|part| match part {
             Part::Owned(text) => budget.hold_text(text),

@@ -95,6 +95,8 @@ pub(crate) struct Connection {
     read_ahead: Vec<u8>,
     /// Whether hyper waits for data.
     is_hyper_waiting: bool,
+    /// Whether hyper has found no data since the last flush. A disconnect then wakes this task anyway.
+    has_just_looked: bool,
     /// Fires when `read_ahead` has been full for too long.
     read_ahead_full_timer: Option<Pin<Box<Sleep>>>,
     write_timeout: SharedWriteTimeout,
@@ -115,6 +117,7 @@ impl Connection {
             head,
             read_ahead: Vec::new(),
             is_hyper_waiting: false,
+            has_just_looked: false,
             read_ahead_full_timer: None,
             write_timeout: SharedWriteTimeout::default(),
             standard_deadline: None,
@@ -260,6 +263,7 @@ impl AsyncRead for Connection {
             self.stream.set_limit(read_limit);
             let read = Pin::new(&mut self.stream).poll_read(cx, buf);
             self.is_hyper_waiting = read.is_pending();
+            self.has_just_looked = read.is_pending();
             ready!(read)?;
         } else {
             let copied = self.read_ahead.len().min(buf.remaining());
@@ -301,12 +305,13 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let has_just_looked = std::mem::take(&mut self.has_just_looked);
         let flushed = Pin::new(self.stream.get_mut()).poll_flush(cx);
         if flushed.is_ready() {
             self.activity.set_stalled(false);
         }
         ready!(self.apply_write_timeout(flushed, cx))?;
-        if self.activity.has_request_in_progress() {
+        if self.activity.has_request_in_progress() && !has_just_looked {
             self.check_disconnect(cx)?;
         }
         Poll::Ready(Ok(()))

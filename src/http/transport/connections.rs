@@ -154,6 +154,22 @@ impl Connections {
         (slot, registration)
     }
 
+    /// Closes the connections that have had no complete head of a request for `timeout`. Calling this regularly costs
+    /// less than a timer for each request.
+    pub(crate) fn close_idle(&self, timeout: Duration) {
+        let (table, now) = (self.0.borrow(), Instant::now());
+        for entry in table.entries.values() {
+            let activity = &entry.activity;
+            if !activity.has_request_in_progress()
+                && !activity.is_stalled()
+                && now >= activity.since.get() + timeout
+            {
+                tracing::debug!(from = %entry.from, "closing an idle connection");
+                entry.abort_handle.abort();
+            }
+        }
+    }
+
     /// Whether any request is [stalled](Activity::is_stalled).
     pub(crate) fn is_any_stalled(&self) -> bool {
         let table = self.0.borrow();
@@ -337,6 +353,19 @@ mod tests {
 
     fn open_ids(connections: &Connections) -> Vec<u64> {
         connections.0.borrow().entries.keys().copied().collect()
+    }
+
+    #[tokio::test]
+    async fn only_a_connection_without_a_request_times_out() {
+        pause();
+        let connections = Connections::new(3);
+        let [idle, watching] = [CLIENT_A; 2].map(|from| connections.add(from));
+        let _watch = watching.0.activity().begin();
+        let new = add_later(&connections, CLIENT_A).await;
+        connections.close_idle(IDLE_THRESHOLD);
+        let closed =
+            [idle, watching, new].map(|(_, registration)| registration.handle().is_aborted());
+        assert_eq!(closed, [true, false, false]);
     }
 
     #[tokio::test]

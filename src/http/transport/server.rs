@@ -17,7 +17,7 @@ use futures::future::Abortable;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Response, header};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use kagero_actors::protocol::messages::Consistency;
 use kagero_env::connection_limiter::{ConnectionGuard, ConnectionLimiter};
 use kagero_env::fair_tasks::{FairTasks, TaskFlow};
@@ -94,6 +94,7 @@ pub async fn serve_on_node(
     loop {
         timers::sleep(CLEANUP_INTERVAL).await;
         context.selectables.clear();
+        connections.close_idle(KEEP_ALIVE_TIMEOUT);
         if context.policy_cache.has_view()
             || !context.list_views.is_empty()
             || connections.is_any_stalled()
@@ -213,8 +214,7 @@ async fn serve_requests(
         }
     });
     let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(KEEP_ALIVE_TIMEOUT)
+        .header_read_timeout(None)
         .max_header_size(HEAD_BYTES_MAX)
         .max_buf_size(HEAD_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
