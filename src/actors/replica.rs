@@ -481,7 +481,7 @@ mod tests {
         node.replica.workers = WorkerThreads::with_threads();
         node.things = node.things.trimmed_by(|thing| {
             let thread = std::thread::current();
-            thing.colour = thread.name().unwrap().starts_with("worker-").to_string();
+            thing.colour = thread.name().unwrap().starts_with("worker").to_string();
         });
         let large = serde_json::json!({"colour": "a".repeat(1 << 20)});
         node.write("things.example/a/large", Some(&large.to_string()));
