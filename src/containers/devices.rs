@@ -113,8 +113,11 @@ pub(crate) fn limit_v1(cgroup: &Path) -> io::Result<()> {
         "b *:* m".to_owned(),
         format!("c {TERMINALS_MAJOR}:* rwm"),
     ];
+    let mut allowed = fs::File::options()
+        .write(true)
+        .open(cgroup.join("devices.allow"))?;
     for rule in rules.into_iter().chain(minor_rules) {
-        fs::write(cgroup.join("devices.allow"), rule)?;
+        allowed.write_all(rule.as_bytes())?;
     }
     Ok(())
 }

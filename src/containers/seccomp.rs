@@ -253,11 +253,12 @@ fn compile_architecture(
         }
     }
     allowed_calls.sort_unstable();
-    // Allow each range of consecutive call numbers with one pair of comparisons.
+    // Allow each range of consecutive call numbers with one pair of comparisons. One of them suffices to pass a range:
+    // the kernel runs the filter for every call number when it loads it.
     for range in allowed_calls.chunk_by(|previous, next| next - previous == 1) {
         let (low, high) = (range[0], range[range.len() - 1]);
-        program.push(instruction(IF_AT_LEAST, low, 0, 2));
-        program.push(instruction(IF_GREATER, high, 1, 0));
+        program.push(instruction(IF_GREATER, high, 2, 0));
+        program.push(instruction(IF_AT_LEAST, low, 0, 1));
         program.push(instruction(RETURN, ALLOW, 0, 0));
     }
     // Calls that are newer than the tables return ENOSYS, so that programs fall back to older calls.

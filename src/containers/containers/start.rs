@@ -227,13 +227,15 @@ impl Containers {
 fn write_bundle(directory: &Path, config: &Config, plan: &Plan) -> io::Result<()> {
     for name in [
         ROOTFS_DIR,
-        VOLUMES_DIR,
         bundle::LAYERS,
         bundle::UPPER,
         bundle::TOP_LAYER,
         bundle::WORK,
     ] {
         fs::create_dir(directory.join(name))?;
+    }
+    if !plan.volumes.is_empty() || !plan.images.is_empty() {
+        fs::create_dir(directory.join(VOLUMES_DIR))?;
     }
     for (number, layer) in plan.layers.iter().enumerate() {
         let layer_path = directory.join(bundle::LAYERS).join(number.to_string());
