@@ -191,7 +191,8 @@ mod tests {
         assert!(topics.is_any_behind());
         while own.try_recv().is_ok() {}
         topics.update(Some(&store.view()), &store.view(), &Changes::new());
-        let update = own.try_recv().unwrap();
+        let mut update = own.try_recv().unwrap();
+        update.records.retain(|(_, record)| record.is_some());
         assert_eq!(
             (update.is_full_state, update.records.len()),
             (true, UPDATES_MAX)
