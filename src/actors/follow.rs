@@ -162,6 +162,7 @@ async fn follow(
     let Ok((outbox, mut inbox)) = dial(network, address, None).await else {
         return;
     };
+    outbox.relax();
     if outbox.send(&FromDialler::WatchState).is_err() {
         return;
     }

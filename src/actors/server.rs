@@ -278,6 +278,9 @@ async fn serve_connection(
                 });
             }
             Some(Ok(FromDialler::Session(open @ ToNode::Open { .. }))) if session_id.is_none() => {
+                if port.workers.signer.is_worker() {
+                    outbox.relax();
+                }
                 let (to_leader, queued) = mpsc::channel(OUTBOX_CAPACITY);
                 kagero_env::task::spawn(send_to_leader(queued, outbox.clone(), closed.clone()));
                 if let Some(opened) = session_opened(open, to_leader) {

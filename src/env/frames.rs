@@ -71,6 +71,15 @@ pub struct Timeouts {
     pub silence: Duration,
 }
 
+impl Timeouts {
+    /// For the connections of which a member has thousands. Their heartbeats would take most of its time. A peer with the
+    /// default timeouts still hears them in time.
+    const RELAXED: Self = Self {
+        heartbeat: Duration::from_millis(2_500),
+        silence: Duration::from_secs(6),
+    };
+}
+
 impl Default for Timeouts {
     fn default() -> Self {
         Self {

@@ -15,8 +15,8 @@ use crate::raft::cluster_view::ClusterView;
 
 /// The pause between two rounds, in which changes gather.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(50);
-/// Each connection lengthens the pause by this much, so a member sends at most 4,000 updates a second.
-const ROUND_INTERVAL_PER_CONNECTION: Duration = Duration::from_micros(250);
+/// Each connection lengthens the pause by this much, so a member sends at most 1,000 updates a second.
+const ROUND_INTERVAL_PER_CONNECTION: Duration = Duration::from_millis(1);
 /// The number of new connections that one round takes in.
 const JOINS_PER_ROUND_MAX: usize = 512;
 

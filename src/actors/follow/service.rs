@@ -97,6 +97,7 @@ impl FollowerService {
         outbox: &Outbox<FromListener>,
         inbox: &mut Inbox<FromDialler>,
     ) {
+        outbox.relax();
         let frame = tokio::select! {
             biased;
             frame = inbox.next() => frame,

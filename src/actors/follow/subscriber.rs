@@ -152,6 +152,7 @@ impl Subscriber {
         let Ok((outbox, mut inbox)) = dial(&*self.follower.network, &address, None).await else {
             return Ending::NotOffered;
         };
+        outbox.relax();
         if outbox.send(&FromDialler::WatchState).is_err() || outbox.send(&subscribe).is_err() {
             return Ending::NotOffered;
         }

@@ -276,6 +276,9 @@ impl NodeSession {
         match result {
             Ok(((outbox, inbox), peer_role)) => {
                 self.guard = WorkerGuard::for_worker(&peer_role, &self.target, &*self.deps.network);
+                if self.guard.is_some() {
+                    outbox.relax();
+                }
                 let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
                 kagero_env::task::spawn(send_frames(receiver, outbox, self.target.name.clone()));
                 (self.outbox, self.opened_at) = (Some(sender), Instant::now());

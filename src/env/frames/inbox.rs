@@ -147,6 +147,7 @@ impl<R: DeserializeOwned> Inbox<R> {
 
     /// Reads some bytes, or returns why the connection has ended.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
+        self.timeouts = self.shared.later_timeouts.get().unwrap_or(self.timeouts);
         if self.buffer.is_empty() {
             // Free the buffer's memory while the connection is idle.
             self.buffer = BytesMut::new();

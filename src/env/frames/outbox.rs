@@ -76,6 +76,11 @@ impl<S> Outbox<S> {
         }
     }
 
+    /// Sends fewer heartbeats from now on, and waits longer for the peer's ([`Timeouts::RELAXED`]).
+    pub fn relax(&self) {
+        self.shared.later_timeouts.set(Some(Timeouts::RELAXED));
+    }
+
     /// Whether the connection has ended, so that nothing can be sent.
     pub fn is_closed(&self) -> bool {
         self.shared.phase.get() != Phase::Open
@@ -134,6 +139,8 @@ pub(super) struct SharedState {
     /// Notified when something was written, or when the connection ended.
     write_progress: Notify,
     phase: Cell<Phase>,
+    /// Replaces the timeouts with which the connection was opened.
+    pub(super) later_timeouts: Cell<Option<Timeouts>>,
     write_error: RefCell<Option<ConnectionError>>,
     inbox_waker: RefCell<Option<Waker>>,
     released_read_half: RefCell<Option<ReadHalf<BoxStream>>>,
@@ -146,6 +153,7 @@ impl SharedState {
             has_work: Notify::new(),
             write_progress: Notify::new(),
             phase: Cell::new(Phase::Open),
+            later_timeouts: Cell::new(None),
             write_error: RefCell::default(),
             inbox_waker: RefCell::default(),
             released_read_half: RefCell::default(),
@@ -301,6 +309,7 @@ async fn write_frames(
     timeouts: Timeouts,
 ) -> Result<(), ConnectionError> {
     loop {
+        let timeouts = shared.later_timeouts.get().unwrap_or(timeouts);
         match timeout_at(timers::deadline(timeouts.heartbeat), shared.next_write()).await {
             Ok(NextWrite::Frames(frames)) => write_all(stream, frames, shared, timeouts).await?,
             Err(_idle) => write_header(stream, HEARTBEAT_HEADER, timeouts).await?,

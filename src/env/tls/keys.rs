@@ -94,15 +94,15 @@ impl Keys {
         let remedy = "this node's --token is for that: make a new one with `kagero token`";
         let secret_and_fingerprint = (None, fingerprint.clone());
         let node_verifier = NodeVerifier::new(&roots(authorities)?, None, (fingerprint, remedy))?;
-        let throwaway_certificate = issue_member_certificate(
-            &Authorities::new(&throwaway_secret(entropy)?, Realm::Members),
-            entropy,
-        )?;
-        // Without its own certificate, a worker listens with the throwaway certificate, and connects with none.
-        let server_and_client_certificates = (
-            credentials.own.as_ref().unwrap_or(&throwaway_certificate),
-            credentials.own.as_ref(),
-        );
+        // Without its own certificate, a worker listens with a throwaway certificate, and connects with none.
+        let server_certificate = match &credentials.own {
+            Some(own) => own.clone(),
+            None => issue_member_certificate(
+                &Authorities::new(&throwaway_secret(entropy)?, Realm::Members),
+                entropy,
+            )?,
+        };
+        let server_and_client_certificates = (&server_certificate, credentials.own.as_ref());
         Self::build(
             secret_and_fingerprint,
             node_verifier,

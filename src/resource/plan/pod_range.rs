@@ -60,16 +60,53 @@ pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare
     let name = object["metadata"]["name"].as_str()?.to_owned();
 
     let record = ctx.view.get(RECORD_KEY);
-    // Maps the first address of each allocated range to the name of its node.
-    let owners = record.and_then(|record| serde_json::from_slice(&record.value).ok());
-    let mut owners: BTreeMap<IpAddr, String> = owners.unwrap_or_default();
-    let is_deleted = |node: &String| ctx.view.get(&ctx.kind.key(None, node)).is_none();
     // A node gets the range with the same index in each IP family.
     let ranges_at = |index| {
         cluster_ranges
             .iter()
             .map(move |range| node_range(range, index))
     };
+    let is_worker = contact.token.is_some();
+    let usable_count = range_count
+        - if is_worker {
+            range_count / MEMBER_RESERVE_DIVISOR
+        } else {
+            0
+        };
+    let mut assign = |index: u128, value: Vec<u8>| {
+        let cidrs: Vec<_> = ranges_at(index).map(|range| range.to_string()).collect();
+        object["spec"][CIDR_FIELDS[0]] = json!(cidrs[0]);
+        object["spec"][CIDR_FIELDS[1]] = json!(cidrs);
+        let compare = Compare {
+            key: RECORD_KEY.to_owned(),
+            mod_revision: record.map_or(0, |record| record.mod_revision),
+        };
+        let put = Operation::Put {
+            key: RECORD_KEY.to_owned(),
+            value: value.into(),
+        };
+        (compare, put)
+    };
+    // A new node of a growing cluster gets the next range. To decode thousands of entries for that would take milliseconds.
+    if let Some(entries) = record.and_then(|record| record.value.strip_suffix(b"}")) {
+        let has = |text: &str| super::codec::mentions(entries, &format!("\"{text}\""));
+        let is_taken = |index: u128| ranges_at(index).any(|range| has(&range.first.to_string()));
+        let entry_count = memchr::memchr_iter(b',', entries).count() + 1;
+        let next = entry_count.div_ceil(cluster_ranges.len()) as u128;
+        let is_new = contact.pod_gateway.is_none() && !has(&name);
+        if is_new && next < usable_count && is_taken(next - 1) && !is_taken(next) {
+            let mut value = entries.to_vec();
+            for range in ranges_at(next) {
+                value.extend_from_slice(format!(",\"{}\":{}", range.first, json!(name)).as_bytes());
+            }
+            value.push(b'}');
+            return Some(assign(next, value));
+        }
+    }
+    // Maps the first address of each allocated range to the name of its node.
+    let owners = record.and_then(|record| serde_json::from_slice(&record.value).ok());
+    let mut owners: BTreeMap<IpAddr, String> = owners.unwrap_or_default();
+    let is_deleted = |node: &String| ctx.view.get(&ctx.kind.key(None, node)).is_none();
     let owners_of = |index| ranges_at(index).filter_map(|range| owners.get(&range.first));
     let is_available =
         |index: &u128| owners_of(*index).all(|owner| *owner == name || is_deleted(owner));
@@ -78,13 +115,6 @@ pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare
         cluster_ranges.iter().find_map(index_of)
     });
     let is_recorded = owners.values().any(|owner| *owner == name);
-    let is_worker = contact.token.is_some();
-    let usable_count = range_count
-        - if is_worker {
-            range_count / MEMBER_RESERVE_DIVISOR
-        } else {
-            0
-        };
     // In order of preference: the node's recorded range, the range that its pods use, an unused range, a deleted
     // Node's range.
     let index = (0..range_count)
@@ -93,21 +123,9 @@ pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare
         .or_else(|| gateway_index.filter(|index| *index < usable_count && is_available(index)))
         .or_else(|| (0..usable_count).find(|index| owners_of(*index).next().is_none()))
         .or_else(|| (0..usable_count).find(is_available))?;
-    let cidrs: Vec<_> = ranges_at(index).map(|range| range.to_string()).collect();
-    object["spec"][CIDR_FIELDS[0]] = json!(cidrs[0]);
-    object["spec"][CIDR_FIELDS[1]] = json!(cidrs);
     owners.extend(ranges_at(index).map(|range| (range.first, name.clone())));
-    let compare = Compare {
-        key: RECORD_KEY.to_owned(),
-        mod_revision: record.map_or(0, |record| record.mod_revision),
-    };
-    let put = Operation::Put {
-        key: RECORD_KEY.to_owned(),
-        value: serde_json::to_vec(&owners)
-            .expect("IP addresses serialize as JSON strings")
-            .into(),
-    };
-    Some((compare, put))
+    let value = serde_json::to_vec(&owners).expect("IP addresses serialize as JSON strings");
+    Some(assign(index, value))
 }
 
 /// The number of host bits in a node's range. In IPv4, a node gets a /24 with 253 addresses for pods. In IPv6, it gets

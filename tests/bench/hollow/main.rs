@@ -45,6 +45,9 @@ struct Fleet {
     members: Vec<String>,
     clock: Rc<SystemClock>,
     entropy: Entropy,
+    /// Has no certificate. The nodes share it and their key, because making keys would take most of a join.
+    anonymous: TlsNetwork,
+    key: WorkerKey,
     joins: Semaphore,
     dials: Semaphore,
     following_count: Cell<usize>,
@@ -70,10 +73,23 @@ fn main() -> anyhow::Result<()> {
         tokens.push(JoinToken::parse(&text)?);
     }
     actix_rt::System::new().block_on(async {
+        kagero_env::timers::align();
+        let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
+        let credentials = WorkerCredentials {
+            own: None,
+            authorities: vec![tokens[0].authority.clone()],
+        };
         let fleet = Rc::new(Fleet {
             members: members.split(',').map(str::to_owned).collect(),
-            clock: Rc::new(SystemClock::new()),
-            entropy: Entropy::from_system(),
+            anonymous: TlsNetwork::for_worker(
+                Rc::new(Tcp),
+                &credentials,
+                clock.clone(),
+                entropy.clone(),
+            )?,
+            key: WorkerKey::new(entropy.bytes()),
+            clock,
+            entropy,
             joins: Semaphore::new(AT_ONCE_MAX),
             dials: Semaphore::new(AT_ONCE_MAX),
             following_count: Cell::new(0),
@@ -97,16 +113,56 @@ fn main() -> anyhow::Result<()> {
     })
 }
 
+impl Fleet {
+    /// Asks members at random until one attempt succeeds.
+    async fn retry<T>(&self, attempt: impl AsyncFn(&str) -> anyhow::Result<T>) -> T {
+        let (members, mut entropy) = (&self.members, self.entropy.clone());
+        loop {
+            match attempt(&members[entropy.random_range(0..members.len())]).await {
+                Ok(result) => return result,
+                Err(error) => eprintln!("{error:#}"),
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn get_certificate(
+        &self,
+        member: &str,
+        name: &str,
+        token: &JoinToken,
+    ) -> anyhow::Result<WorkerCredentials> {
+        let key = &self.key;
+        let request = CertificateRequest {
+            token: token.text.clone(),
+            join_request: JoinRequest {
+                node: name.to_owned(),
+                labels: BTreeMap::new(),
+            },
+            public_key: key.public.clone().into(),
+        };
+        let issued = get_certificate(&self.anonymous, member, request).await?;
+        let chain = issued.chain.into_iter().map(Vec::from).collect();
+        Ok(WorkerCredentials {
+            own: Some(ChainAndKey {
+                chain,
+                key: key.private.clone(),
+            }),
+            authorities: issued.authorities.into_iter().map(Vec::from).collect(),
+        })
+    }
+}
+
 impl Node {
     async fn run(fleet: Rc<Fleet>, number: u32, token: JoinToken) -> anyhow::Result<()> {
         let turn = fleet.joins.acquire().await?;
-        let credentials = WorkerCredentials {
-            own: None,
-            authorities: vec![token.authority.clone()],
-        };
+        let name = format!("hollow-{number:05}");
+        let credentials = fleet
+            .retry(async |member| fleet.get_certificate(member, &name, &token).await)
+            .await;
         let node = Rc::new(Self {
             fleet: fleet.clone(),
-            name: format!("hollow-{number:05}"),
+            name,
             ip: Ipv4Addr::from_bits(FIRST_ADDRESS.to_bits() + number),
             network: TlsNetwork::for_worker(
                 Rc::new(Tcp),
@@ -115,11 +171,12 @@ impl Node {
                 fleet.entropy.clone(),
             )?,
         });
-        node.retry(async |member| node.get_certificate(member, &token).await)
-            .await;
         let mut listener = node.network.listen(&node.address()).await?;
         let id = PeerId(fleet.entropy.clone().random());
-        let cluster = node.retry(async |member| node.join(member, id).await).await;
+        let cluster = node
+            .fleet
+            .retry(async |member| node.join(member, id).await)
+            .await;
         drop(turn);
         let volumes = TopicRequest {
             topic: Topic::Volumes,
@@ -129,7 +186,8 @@ impl Node {
         for topic in [None, Some(volumes)] {
             let node = node.clone();
             spawn(async move {
-                node.retry(async |member| node.follow(member, topic.clone()).await)
+                node.fleet
+                    .retry(async |member| node.follow(member, topic.clone()).await)
                     .await;
             });
         }
@@ -147,39 +205,6 @@ impl Node {
 
     fn address(&self) -> String {
         format!("{}:7443", self.ip)
-    }
-
-    /// Asks members at random until one attempt succeeds.
-    async fn retry<T>(&self, attempt: impl AsyncFn(&str) -> anyhow::Result<T>) -> T {
-        let (members, mut entropy) = (&self.fleet.members, self.fleet.entropy.clone());
-        loop {
-            match attempt(&members[entropy.random_range(0..members.len())]).await {
-                Ok(result) => return result,
-                Err(error) => eprintln!("{}: {error:#}", self.name),
-            }
-            sleep(RETRY_DELAY).await;
-        }
-    }
-
-    async fn get_certificate(&self, member: &str, token: &JoinToken) -> anyhow::Result<()> {
-        let key = WorkerKey::new(self.fleet.entropy.bytes());
-        let request = CertificateRequest {
-            token: token.text.clone(),
-            join_request: JoinRequest {
-                node: self.name.clone(),
-                labels: BTreeMap::new(),
-            },
-            public_key: key.public.clone().into(),
-        };
-        let issued = get_certificate(&self.network, member, request).await?;
-        let chain = issued.chain.into_iter().map(Vec::from).collect();
-        Ok(self.network.renew(&WorkerCredentials {
-            own: Some(ChainAndKey {
-                chain,
-                key: key.private,
-            }),
-            authorities: issued.authorities.into_iter().map(Vec::from).collect(),
-        })?)
     }
 
     /// Returns the cluster's id.
@@ -210,6 +235,7 @@ impl Node {
         let turn = self.fleet.dials.acquire().await?;
         let (outbox, mut inbox) = dial(&self.network, member, None).await?;
         drop(turn);
+        outbox.relax();
         outbox.send(&FromDialler::WatchState)?;
         if let Some(topic) = topic {
             outbox.send(&FromDialler::Subscribe(topic))?;

@@ -61,6 +61,7 @@ pub(super) async fn serve(
     stream: BoxStream,
 ) -> anyhow::Result<()> {
     let mut leader = receive_hello(stream).await?;
+    leader.outbox.relax();
     let (mut number, mut assigned, mut range) = (1, Vec::new(), Ipv4Addr::UNSPECIFIED);
     while let Some(frame) = leader.inbox.next().await {
         let FromDialler::Session(message) = frame? else {
