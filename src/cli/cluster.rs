@@ -80,6 +80,8 @@ impl ClusterSettings {
 pub struct LocalCluster {
     /// The nodes, sorted by name.
     pub nodes: Vec<LocalNode>,
+    /// How many of the nodes were ever started.
+    started: usize,
     settings: ClusterSettings,
     program: PathBuf,
     capacity: Capacity,
@@ -157,8 +159,7 @@ impl LocalNode {
 }
 
 impl LocalCluster {
-    /// Starts the processes, which then discover each other. [`LocalCluster::wait_until_ready`] waits until they have
-    /// formed a cluster.
+    /// Starts the seeds, which then discover each other. [`LocalCluster::wait_until_ready`] starts the other nodes.
     pub async fn start(settings: ClusterSettings, entropy: &mut Entropy) -> anyhow::Result<Self> {
         let directory = ClusterDirectory::create(entropy, settings.runtime)?;
         let port_count = settings.nodes * PORTS_PER_NODE;
@@ -185,6 +186,7 @@ impl LocalCluster {
         }
         let [pod_cidr, service_cidr] = real_env::free_ranges();
         let mut cluster = Self {
+            started: nodes.len().min(SEEDS_MAX),
             nodes,
             settings,
             program: std::env::current_exe().context("finding this program's own file")?,
@@ -196,7 +198,7 @@ impl LocalCluster {
             credentials,
             directory,
         };
-        for index in 0..cluster.nodes.len() {
+        for index in 0..cluster.started {
             // With `--init`, the first node forms the new cluster at once, without waiting for the other nodes.
             let extra_flags = if index == 0 { &["--init"][..] } else { &[] };
             cluster.start_process_with(index, extra_flags)?;
@@ -363,6 +365,8 @@ impl LocalCluster {
 
     /// Waits until every node is ready and there are enough voters. Fails if a node's process ends.
     pub async fn wait_until_ready(&mut self, deadline: Instant) -> anyhow::Result<ClusterStatus> {
+        let began = Instant::now();
+        let mut extension = Duration::ZERO;
         // Check at least once, even after the deadline, so that the error can say what is missing.
         let problem = loop {
             for index in 0..self.nodes.len() {
@@ -371,9 +375,20 @@ impl LocalCluster {
                     bail!("{name} ended ({status}):\n{}", self.log_tail(name));
                 }
             }
+            if self.started < self.nodes.len() && Instant::now() < deadline + extension {
+                // Only a few join at a time. Many would leave the seeds too little of the processor to answer any in time.
+                if self.check_node(self.started - SEEDS_MAX).await.is_ok() {
+                    self.start_process(self.started)?;
+                    self.started += 1;
+                    extension = began.elapsed();
+                } else {
+                    sleep(POLL_INTERVAL * 5).await;
+                }
+                continue;
+            }
             match self.check_ready().await {
                 Ok(status) => return Ok(status),
-                Err(reason) if Instant::now() >= deadline => break reason,
+                Err(reason) if Instant::now() >= deadline + extension => break reason,
                 // A check connects to every node, and must leave them the processor.
                 Err(_) => sleep(POLL_INTERVAL * self.nodes.len().div_ceil(SEEDS_MAX) as u32).await,
             }
@@ -384,12 +399,17 @@ impl LocalCluster {
         )
     }
 
+    async fn check_node(&self, index: usize) -> Result<(), String> {
+        let client = self.client(index).with_timeout(REQUEST_TIMEOUT);
+        let response = client.text("/readyz").await;
+        response.map_err(|error| format!("{} is not ready: {error}", self.nodes[index].name))?;
+        Ok(())
+    }
+
     /// Checks that every node is ready and that there are enough voters. The error says what is missing.
     pub async fn check_ready(&self) -> Result<ClusterStatus, String> {
-        for (index, node) in self.nodes.iter().enumerate() {
-            let client = self.client(index).with_timeout(REQUEST_TIMEOUT);
-            let response = client.text("/readyz").await;
-            response.map_err(|error| format!("{} is not ready: {error}", node.name))?;
+        for index in 0..self.nodes.len() {
+            self.check_node(index).await?;
         }
         let status = self.status(0).await.map_err(|error| error.to_string())?;
         check_members(&status)?;
@@ -439,7 +459,8 @@ impl LocalCluster {
         self.directory.keep();
         let stop_futures = self.nodes.iter_mut().map(LocalNode::stop);
         let stop_results = futures::future::join_all(stop_futures).await;
-        let removals = self.nodes.iter().map(async |node: &LocalNode| {
+        let started = self.nodes.iter().take(self.started);
+        let removals = started.map(async |node: &LocalNode| {
             let removal = async {
                 let runtime = self.open_runtime(node).await?;
                 leftovers::remove_pods_of_dead_node(&*runtime, node.died_at).await?;
