@@ -8,6 +8,7 @@
 //! their JSON ([`PodRelease`]).
 
 mod backlog;
+mod repacking;
 
 use std::sync::Arc;
 
@@ -20,11 +21,13 @@ use kagero_raft::Term;
 use kagero_resource::Cache;
 use kagero_resource::cache::{AppliedChanges, Change, Filling, PodRelease};
 use kagero_store::{Event, View};
+use repacking::Repacking;
 
 use crate::cache_lag::CacheLag;
 use crate::protocol::messages::{Applied, BecameLeader, LostLeadership};
 
-/// How many sweeps follow a change of pods quickly. Two release the pods; the allocator returns their memory a little later.
+/// How many sweeps follow a change of pods quickly. Two release the pods, the third repacks their workloads, and at the
+/// last the allocator returns the memory.
 const QUICK_SWEEPS: u8 = 4;
 
 /// Sent to a reader while a new leader fills its cache. The reader should record these objects but not act on them
@@ -127,6 +130,7 @@ pub struct Informer {
     quick_sweeps_left: u8,
     /// Drops the decoded form of unused pods.
     pod_release: PodRelease,
+    repacking: Repacking,
     /// The informer reserves memory here for decoding the backlog, and the released pods again.
     shortage: Memory,
     lag: CacheLag,
@@ -143,6 +147,7 @@ impl Informer {
             next_sweep: SpawnHandle::default(),
             quick_sweeps_left: 0,
             pod_release: PodRelease::default(),
+            repacking: Repacking::default(),
             shortage: Memory::default(),
             lag: CacheLag::default(),
         }
@@ -217,6 +222,7 @@ impl Informer {
         }
         let (changes, unreadable) = cache.apply(&events);
         log_unreadable(unreadable);
+        self.repacking.on_applied(&events);
         self.pod_release.on_changes(cache, &changes);
         let has_pods = changes.iter().any(|change| change.kind_prefix == "pods");
         let needs_sweeps = has_pods && PodRelease::quick_interval(cache).is_some();
@@ -262,7 +268,9 @@ impl Informer {
             return;
         };
         let swept = self.pod_release.sweep(cache);
-        if swept.released_count > 0 {
+        let is_last_but_one = swept.is_finished && self.quick_sweeps_left == 2;
+        let has_repacked = is_last_but_one && self.repacking.repack(cache);
+        if swept.released_count > 0 || has_repacked {
             // Send the readers a new clone, because their old clones keep the decoded pods in memory.
             announce_changes(&self.readers, cache, Vec::new(), &Arc::default());
         }
@@ -295,6 +303,7 @@ impl Informer {
 
     fn cancel_batches(&mut self, ctx: &mut Context<Self>) {
         self.backlog = Backlog::default();
+        self.repacking = Repacking::default();
         self.lag.set_waiting_since(None);
         if let Some(next_batch) = self.next_batch.take() {
             ctx.cancel_future(next_batch);
