@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::cases::Source;
 
 pub const PLAN_FILE: &str = "run.json";
-/// Each runner has a stream through the same member, which allows 256 for all its users.
+/// Each runner has a stream through the same member, whose memory limits a user's streams.
 pub const RUNNERS_MAX: u16 = 200;
 /// Ends an endless loop before it costs much.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(300);

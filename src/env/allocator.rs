@@ -24,8 +24,6 @@ const ALLOCATION_BYTES: usize = 2 << 10;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The process was busy if it has used this much processor time between two checks. An idle leader uses an eighth.
 const BUSY_TIME_MIN: Duration = Duration::from_millis(80);
-/// A busy process returns memory once in this many checks.
-const CHECKS_PER_BUSY_RELEASE: u64 = 5;
 /// Memory is also returned at this many checks after a busy one, because mimalloc keeps a free page for a while.
 const CHECKS_AFTER_WORK: u64 = 2;
 /// A process that is never busy returns memory once in this many checks.
@@ -44,19 +42,14 @@ pub fn release_memory() {
 /// Calls [`release_memory`] on this thread during and after work, for ever. The work of all threads counts, because
 /// they free this thread's allocations too.
 pub async fn release_memory_loop() {
-    let (mut used_before, mut idle_checks) = (Duration::ZERO, 0);
-    for check in 1_u64..u64::MAX {
+    let (mut used_before, mut idle_checks) = (Duration::ZERO, 0_u64);
+    loop {
         timers::sleep(CHECK_INTERVAL).await;
         let used = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
         let used = used.expect("processor time is not negative");
         let was_busy = used >= std::mem::replace(&mut used_before, used) + BUSY_TIME_MIN;
         idle_checks = if was_busy { 0 } else { idle_checks + 1 };
-        let is_due = match idle_checks {
-            0 => check.is_multiple_of(CHECKS_PER_BUSY_RELEASE),
-            1..=CHECKS_AFTER_WORK => true,
-            _ => check.is_multiple_of(CHECKS_PER_IDLE_RELEASE),
-        };
-        if is_due {
+        if idle_checks <= CHECKS_AFTER_WORK || idle_checks.is_multiple_of(CHECKS_PER_IDLE_RELEASE) {
             release_memory();
         }
     }

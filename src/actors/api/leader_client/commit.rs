@@ -199,8 +199,8 @@ impl LeaderClient {
                 .as_ref()
                 .is_none_or(|state| Some(state.view.revision()) >= last)
         };
-        // This fails only if the node is stopping.
-        drop(self.cluster_view.wait_for(has_all).await);
+        // The outcomes hold even if this wait fails.
+        drop(timeout_at(deadline, self.cluster_view.wait_for(has_all)).await);
         outcomes
     }
 
