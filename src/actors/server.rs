@@ -34,7 +34,7 @@ use super::protocol::wire::{Answer, Call, FromDialler, FromListener, ToLeader, T
 use super::raft::peer::{EnvelopesReceived, PeerIntroduced, RaftPeer};
 use super::worker::agent::NodeAgent;
 use super::worker::session::{
-    LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded, SessionOpened,
+    LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded, SessionOpened, SessionSlowed,
 };
 
 pub use pod_streams::PodStreams;
@@ -256,7 +256,7 @@ async fn serve_connection(
     let outbox = Rc::new(outbox);
     let call_permits = Arc::new(Semaphore::new(CALLS_MAX));
     let (closed, mut has_warned) = (Rc::new(Notify::new()), false);
-    let mut window = MailboxWindow::default();
+    let (mut window, mut slowdown) = (MailboxWindow::default(), 1);
     let (agent, streams) = (port.agent.clone(), port.pod_streams.clone());
     let (leader_session, mut session_id) = (port.leader_session.clone(), None);
     loop {
@@ -298,6 +298,9 @@ async fn serve_connection(
             }
             Some(Ok(FromDialler::Session(message))) => {
                 let Some(session_id) = session_id else { break };
+                if std::mem::replace(&mut slowdown, outbox.slowdown()) != slowdown {
+                    leader_session.do_send(SessionSlowed(session_id, slowdown));
+                }
                 let received = ReceivedFromLeader {
                     session_id,
                     message,

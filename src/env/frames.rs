@@ -3,7 +3,8 @@
 //!
 //! A frame is a big-endian `u32` length, followed by that many bytes of MessagePack with named fields. Length 0 is a
 //! heartbeat. Length `u32::MAX` is a "farewell": the last frame of a connection that is closed on purpose. If a stream
-//! ends without a farewell, the connection counts as lost.
+//! ends without a farewell, the connection counts as lost. The lengths just below announce a "slowdown": both ends
+//! multiply their timeouts by the difference.
 //!
 //! This module does not reconnect or encrypt. Reconnecting is the caller's job (see [`Backoff`]). Encryption is the job
 //! of the underlying stream.
@@ -59,6 +60,9 @@ const HEARTBEAT_HEADER: u32 = 0;
 /// The header of a farewell, the last frame of a connection that is closed in an orderly way.
 const FAREWELL_HEADER: u32 = u32::MAX;
 
+/// The largest factor of [`Outbox::slow_down`].
+pub const SLOWDOWN_MAX: u32 = 5;
+
 /// The first bytes of a refusal (see `versions.rs`), read as a header.
 const REFUSAL_HEADER: u32 = u32::from_be_bytes([MAGIC[0], MAGIC[1], MAGIC[2], MAGIC[3]]);
 
@@ -74,10 +78,12 @@ pub struct Timeouts {
 impl Timeouts {
     /// For the connections of which a member has thousands. Their heartbeats would take most of its time. A peer with the
     /// default timeouts still hears them in time.
-    const RELAXED: Self = Self {
-        heartbeat: Duration::from_millis(2_500),
-        silence: Duration::from_secs(6),
-    };
+    fn relaxed(slowdown: u32) -> Self {
+        Self {
+            heartbeat: Duration::from_millis(2_500) * slowdown,
+            silence: Duration::from_secs(6) * slowdown,
+        }
+    }
 }
 
 impl Default for Timeouts {
@@ -190,10 +196,9 @@ pub fn open<S, R>(stream: BoxStream) -> (Outbox<S>, Inbox<R>) {
 
 /// Like [`open`], but the connection shares the memory limit `budget` with other connections.
 pub fn open_with_budget<S, R>(stream: BoxStream, budget: &Budget) -> (Outbox<S>, Inbox<R>) {
-    let timeouts = Timeouts::default();
     let (read, write) = tokio::io::split(stream);
     let shared = outbox::SharedState::new();
-    crate::task::spawn(outbox::run_writer(write, shared.clone(), timeouts));
-    let inbox = Inbox::new(read, shared.clone(), timeouts, budget.add_connection());
+    crate::task::spawn(outbox::run_writer(write, shared.clone()));
+    let inbox = Inbox::new(read, shared.clone(), budget.add_connection());
     (Outbox::new(shared), inbox)
 }

@@ -2,6 +2,8 @@
 //! who needs it. Only those connections are woken. A member without followers does nothing, and holds nothing.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use kagero_env::worker_threads::WorkerThreads;
@@ -11,6 +13,7 @@ use tokio::time::sleep;
 
 use super::network_copy::NetworkCopy;
 use super::topics::{Subscription, Topics};
+use crate::protocol::dial::slowdown_for;
 use crate::raft::cluster_view::ClusterView;
 
 /// The pause between two rounds, in which changes gather.
@@ -36,6 +39,8 @@ pub(super) struct Hub {
     view: Option<View>,
     network: NetworkCopy,
     topics: Topics,
+    /// The factor for the followers' heartbeats.
+    slowdown: Arc<AtomicU32>,
 }
 
 impl Hub {
@@ -43,12 +48,16 @@ impl Hub {
     pub(super) fn start(
         mut cluster_view: watch::Receiver<Option<ClusterView>>,
         threads: WorkerThreads,
+        slowdown: Arc<AtomicU32>,
     ) -> mpsc::Sender<Join> {
         let (sender, mut joins) = mpsc::channel(JOINS_PER_ROUND_MAX);
         kagero_env::task::spawn(async move {
             while let Some(first) = joins.recv().await {
-                Self::default()
-                    .serve(vec![first], &mut joins, &mut cluster_view, &threads)
+                let hub = Self {
+                    slowdown: slowdown.clone(),
+                    ..Self::default()
+                };
+                hub.serve(vec![first], &mut joins, &mut cluster_view, &threads)
                     .await;
             }
         });
@@ -106,6 +115,8 @@ impl Hub {
             }
         }
         self.topics.update(earlier.as_ref(), &view, &changes);
+        let slowdown = slowdown_for(view.range("nodes/").count());
+        self.slowdown.store(slowdown, Ordering::Relaxed);
         self.view = Some(view);
         (self.connection_count() > 0).then_some(self)
     }

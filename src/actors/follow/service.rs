@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::Recipient;
@@ -83,6 +84,7 @@ impl FollowerService {
             hub: Hub::start(
                 workers.cluster_view.clone(),
                 threads.for_flow("system:kagero:followers"),
+                workers.queue.slowdown.clone(),
             ),
             workers,
             submit,
@@ -97,11 +99,10 @@ impl FollowerService {
         outbox: &Outbox<FromListener>,
         inbox: &mut Inbox<FromDialler>,
     ) {
-        outbox.relax();
         let frame = tokio::select! {
             biased;
             frame = inbox.next() => frame,
-            () = self.until_leader_is_lost(LEADER_CHECK_INTERVAL) => return,
+            () = self.until_leader_is_lost(outbox, LEADER_CHECK_INTERVAL) => return,
             _ = self.send_network(outbox) => return,
         };
         // A follower sends nothing else, so any other input means that the connection has ended.
@@ -111,7 +112,7 @@ impl FollowerService {
         tokio::select! {
             biased;
             _ = inbox.next() => {}
-            () = self.until_leader_is_lost(TOPIC_LEADER_CHECK_INTERVAL) => {}
+            () = self.until_leader_is_lost(outbox, TOPIC_LEADER_CHECK_INTERVAL) => {}
             () = self.serve_topic(request, peer_role, outbox) => {}
         }
     }
@@ -170,9 +171,11 @@ impl FollowerService {
         Some(())
     }
 
-    async fn until_leader_is_lost(&self, check_interval: Duration) {
+    /// Meanwhile fits the connection's heartbeats to the cluster's size.
+    async fn until_leader_is_lost(&self, outbox: &Outbox<FromListener>, check_interval: Duration) {
         while has_leader(self.workers.cluster_view.borrow().as_ref()) {
-            timers::sleep(check_interval).await;
+            outbox.slow_down(self.workers.queue.slowdown.load(Ordering::Relaxed));
+            timers::sleep(check_interval * outbox.slowdown()).await;
             if !has_leader(self.workers.cluster_view.borrow().as_ref()) {
                 sleep(ELECTION_WAIT).await;
             }

@@ -4,6 +4,7 @@
 //! The scheduler has already chosen each pod's node (`spec.nodeName`). A node's address is in its Node object.
 //! After a recovery, a node may run pods that the store has lost. Writing these pods back is called *adoption*.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -134,6 +135,7 @@ pub struct Dispatcher {
     /// The timer of the counts, while this node leads.
     count_timer: SpawnHandle,
     queues: Queues,
+    slowdown: Rc<Cell<u32>>,
     /// If set, each term replaces `submit` by a [`TermWriter`] for this recipient.
     store: Option<Recipient<SubmitInTerm>>,
 }
@@ -171,6 +173,7 @@ impl Dispatcher {
             pod_counter: PodCounter::default(),
             count_timer: SpawnHandle::default(),
             queues: Queues::default(),
+            slowdown: Rc::new(Cell::new(1)),
             store: None,
         }
     }

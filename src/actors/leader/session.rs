@@ -4,8 +4,9 @@
 //! The leader connects to the node, never the reverse (as in Borg). A node that sends nothing for
 //! [`SILENCE_NOT_READY_MS`] is marked as not ready. The node lifecycle controller decides what happens to its pods.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use jiff::Timestamp;
 use kagero_control::EventFilter;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
-use kagero_env::frames::Backoff;
+use kagero_env::frames::{Backoff, Outbox};
 use kagero_env::network::{Network, PeerRole};
 use kagero_raft::{ClusterId, PeerId, Term};
 use kagero_resource::{ObjectKey, Reply, Request, Status, limits};
@@ -24,7 +25,7 @@ use listening::listen;
 use notifications::{NodeReplied, SessionReady};
 use queues::{Queues, Turn};
 use readiness::Readiness;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -33,12 +34,11 @@ use super::node_status::{Machine, UsageMeter};
 use super::usage::PodUsageMeter;
 use crate::membership::last_contact::NodeContact;
 use crate::metrics::ClusterMetrics;
-use crate::periodic::every;
 use crate::protocol::dial::{Connection, DialError, dial_node};
 use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::protocol::node_messages::{HeldPod, NodeDescription, PodReport, WireMap, WirePod};
 use crate::protocol::registration::{patch_pod_status, patch_status, remove_pod};
-use crate::protocol::wire::{ToLeader, ToNode};
+use crate::protocol::wire::{FromDialler, ToLeader, ToNode};
 
 mod addresses;
 pub(super) mod all_pods;
@@ -50,6 +50,7 @@ mod notes;
 pub(super) mod notifications;
 pub(super) mod queues;
 pub(super) mod readiness;
+mod silence;
 mod termination_notice;
 #[cfg(test)]
 mod tests;
@@ -58,11 +59,6 @@ mod tests;
 pub(crate) const POLL_MS: u64 = 2_000;
 /// A node that is silent for this long is NotReady.
 pub(super) const SILENCE_NOT_READY_MS: u64 = 10_000;
-/// If polls are not answered for this long, the connection is replaced, because the node may be using another
-/// connection. This timeout is shorter than [`SILENCE_NOT_READY_MS`].
-const POLL_TIMEOUT_MS: u64 = 4 * POLL_MS;
-/// How often silence is checked.
-const CHECK_INTERVAL_MS: u64 = 500;
 /// Pause before reports that could not be written are tried again.
 const RETRY_DELAY_MS: u64 = 500;
 /// The longest pause between two attempts to dial. It is short, because a node that comes back needs its pods soon.
@@ -146,6 +142,8 @@ pub(super) struct SessionDependencies {
     pub(super) on_reply: Recipient<NodeReplied>,
     pub(super) last_contact: Recipient<NodeContact>,
     pub(super) queues: Queues,
+    /// The factor for the polls of workers, by the cluster's size.
+    pub(super) slowdown: Rc<Cell<u32>>,
     pub(super) metrics: ClusterMetrics,
 }
 
@@ -155,6 +153,12 @@ pub(super) struct NodeSession {
     deps: SessionDependencies,
     /// The open connection. Dropping this sender closes it, and then the session dials again.
     outbox: Option<mpsc::Sender<Vec<ToNode>>>,
+    connection: Weak<Outbox<FromDialler>>,
+    /// The factor with which `timers` were set.
+    slowdown: u32,
+    timers: Option<[SpawnHandle; 2]>,
+    /// Whether the node has been sent a unique pod.
+    needs_lease: bool,
     opened_at: Instant,
     backoff: Backoff,
     /// Whether all the node's pods were sent on the open connection. Partial updates are sent only after that.
@@ -224,6 +228,10 @@ impl NodeSession {
             target,
             deps,
             outbox: None,
+            connection: Weak::new(),
+            slowdown: 0,
+            timers: None,
+            needs_lease: false,
             opened_at: Instant::now(),
             backoff: Backoff::default(),
             has_sent_all_pods: false,
@@ -279,6 +287,8 @@ impl NodeSession {
                 if self.guard.is_some() {
                     outbox.relax();
                 }
+                let outbox = Rc::new(outbox);
+                self.connection = Rc::downgrade(&outbox);
                 let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
                 kagero_env::task::spawn(send_frames(receiver, outbox, self.target.name.clone()));
                 (self.outbox, self.opened_at) = (Some(sender), Instant::now());
@@ -326,49 +336,6 @@ impl NodeSession {
             tracing::warn!(node = self.target.name, %error, "cannot send to a node; reconnecting");
             self.outbox = None;
         }
-    }
-
-    /// A node answers only when it is asked. So it is not silent while this lane stalls, or while its first dial waits.
-    fn excuse_own_delay(&mut self) {
-        let now = Instant::now();
-        let mut delay = now - std::mem::replace(&mut self.silence_checked_at, now);
-        if !self.is_in_dial_queue || self.dial_count > 0 {
-            delay = delay.saturating_sub(Duration::from_millis(2 * CHECK_INTERVAL_MS));
-        }
-        self.last_heard = now.min(self.last_heard + delay);
-    }
-
-    /// Reconnects if polls are not answered. Marks the node as not ready if the node stays silent for even longer.
-    fn check_silence(&mut self, ctx: &mut Context<Self>) {
-        self.excuse_own_delay();
-        let timeout = Duration::from_millis(POLL_TIMEOUT_MS);
-        if self.outbox.is_some() && self.last_heard.max(self.opened_at).elapsed() >= timeout {
-            tracing::info!(
-                node = self.target.name,
-                "polls are not answered; reconnecting"
-            );
-            self.outbox = None;
-        }
-        if !self.readiness.written
-            || self.last_heard.elapsed() < Duration::from_millis(SILENCE_NOT_READY_MS)
-        {
-            return;
-        }
-        tracing::warn!(
-            node = self.target.name,
-            "node silent for {SILENCE_NOT_READY_MS} ms; marked not ready"
-        );
-        self.readiness.written = false;
-        self.last_status = None;
-        let condition = json!({
-            "type": "Ready",
-            "status": "Unknown",
-            "reason": "NodeStatusUnknown",
-            "message": format!("nothing heard for {} s", SILENCE_NOT_READY_MS / 1_000),
-            "lastTransitionTime": self.now_text(),
-        });
-        self.pending_status = Some(json!({ "conditions": [condition] }));
-        self.write_pending(ctx);
     }
 
     fn now_text(&self) -> String {
@@ -470,14 +437,7 @@ impl Actor for NodeSession {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.dial(ctx);
-        every(
-            ctx,
-            Duration::from_millis(CHECK_INTERVAL_MS),
-            Self::check_silence,
-        );
-        every(ctx, Duration::from_millis(POLL_MS), |session, _| {
-            session.send(ToNode::Poll);
-        });
+        self.set_timers(ctx);
     }
 }
 
@@ -508,6 +468,7 @@ impl Handler<Received> for NodeSession {
             None => message,
         };
         (self.last_heard, self.dial_count) = (Instant::now(), 0);
+        self.set_timers(ctx);
         // This wakes another lane, which only wants to know who could become a member.
         if self.target.token.is_none()
             && matches!(message, ToLeader::Opened(_) | ToLeader::Alive(_))
@@ -585,6 +546,7 @@ impl Handler<Assign> for NodeSession {
             }
             self.send_all(split_into_frames(full, assign.maps, upsert, remove));
             if assign.poll {
+                self.needs_lease = true;
                 self.send(ToNode::Poll);
             }
         }

@@ -8,6 +8,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime};
 
 use k8s_openapi::api::core::v1::Pod;
@@ -68,18 +70,25 @@ pub struct WorkerService {
 /// Starts workers' calls one at a time, and yields to other tasks between two calls. A call may sign something, which
 /// takes a millisecond. Clones share the same queue.
 #[derive(Clone)]
-pub struct CallQueue(Rc<Semaphore>);
+pub struct CallQueue {
+    turn: Rc<Semaphore>,
+    /// The factor for the periodic checks of workers' connections. The followers' hub sets it by the cluster's size.
+    pub(crate) slowdown: Arc<AtomicU32>,
+}
 
 impl Default for CallQueue {
     fn default() -> Self {
-        Self(Rc::new(Semaphore::new(1)))
+        Self {
+            turn: Rc::new(Semaphore::new(1)),
+            slowdown: Arc::new(AtomicU32::new(1)),
+        }
     }
 }
 
 impl CallQueue {
     /// Waits until this call may begin.
     pub async fn wait(&self) {
-        let _permit = self.0.acquire().await;
+        let _permit = self.turn.acquire().await;
         tokio::task::yield_now().await;
     }
 }
@@ -249,7 +258,8 @@ impl WorkerService {
             Role::Member => std::future::pending().await,
             Role::Worker => {
                 while self.role(peer_role) == role {
-                    timers::sleep(ROLE_CHECK_INTERVAL).await;
+                    let slowdown = self.queue.slowdown.load(Ordering::Relaxed);
+                    timers::sleep(ROLE_CHECK_INTERVAL * slowdown).await;
                 }
             }
             Role::Unauthenticated => tokio::time::sleep(UNAUTHENTICATED_TIMEOUT).await,

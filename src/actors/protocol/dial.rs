@@ -31,6 +31,9 @@ struct Hello {
     protocol: u32,
     /// The id and the address of the dialling Raft peer. A receiver without a Raft configuration needs them to reply.
     from: Option<PeerIntroduction>,
+    /// Whether the dialling node can read a slowdown ([`Outbox::slow_down`]).
+    #[serde(default)]
+    slows: bool,
 }
 
 /// The id of a Raft peer that dials, and how it is reached.
@@ -43,6 +46,12 @@ pub struct PeerIntroduction {
 }
 
 const PROTOCOL_VERSION: u32 = 1;
+
+/// How many times less often a worker's connections check each other in a cluster with this many nodes. So 5,000 idle
+/// nodes cost the members no more than 1,000.
+pub(crate) fn slowdown_for(node_count: usize) -> u32 {
+    (node_count.div_ceil(1_000) as u32).clamp(1, frames::SLOWDOWN_MAX)
+}
 
 /// Why a node could not be reached.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -115,6 +124,7 @@ pub async fn dial_any_role(
             &Hello {
                 protocol: PROTOCOL_VERSION,
                 from,
+                slows: true,
             },
         )
         .await?;
@@ -161,6 +171,9 @@ pub async fn receive_hello_with_budget(
         return Err(incompatibility.refuse(&mut stream).await);
     }
     let (outbox, inbox) = frames::open_with_budget(stream, budget);
+    if hello.slows {
+        outbox.allow_slowdown();
+    }
     Ok(AcceptedConnection {
         outbox,
         inbox,

@@ -80,6 +80,11 @@ pub struct SessionEnded {
     pub session_id: SessionId,
 }
 
+/// The leader polls this many times less often on this connection, because the cluster is large.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct SessionSlowed(pub(crate) SessionId, pub(crate) u32);
+
 /// A leader polls its nodes regularly. A leader that has sent nothing for this long may have lost its leadership.
 const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_millis(2 * POLL_MS);
 
@@ -117,6 +122,7 @@ struct CurrentSession {
     pod_range: Option<String>,
     /// When the leader's last message arrived.
     last_received: Instant,
+    silence_timeout: Duration,
     /// Sends messages to the leader. Dropping this sender ends the connection.
     outbox: mpsc::Sender<ToLeader>,
     parts: AssignmentParts,
@@ -418,6 +424,7 @@ impl Handler<SessionOpened> for LeaderSession {
             leader: leader.clone(),
             pod_range: pod_range.clone(),
             last_received: Instant::now(),
+            silence_timeout: LEADER_SILENCE_TIMEOUT,
             outbox,
             parts: AssignmentParts::default(),
             is_greeted: false,
@@ -467,7 +474,7 @@ impl Handler<ReceivedFromLeader> for LeaderSession {
         else {
             return;
         };
-        if current.last_received.elapsed() >= LEADER_SILENCE_TIMEOUT {
+        if current.last_received.elapsed() >= current.silence_timeout {
             // During the silence, this node may have agreed to a later epoch in a recovery. The joiner checks that.
             self.joiner.do_send(EnterEpoch(current.cluster));
         }
@@ -541,11 +548,21 @@ impl Handler<GetCurrentLeader> for LeaderSession {
     fn handle(&mut self, _: GetCurrentLeader, _: &mut Self::Context) -> Self::Result {
         let current = self.current.as_ref();
         let recent =
-            current.filter(|current| current.last_received.elapsed() < LEADER_SILENCE_TIMEOUT);
+            current.filter(|current| current.last_received.elapsed() < current.silence_timeout);
         MessageResult(recent.map(|current| CurrentLeader {
             cluster: current.cluster,
             address: current.leader.clone(),
         }))
+    }
+}
+
+impl Handler<SessionSlowed> for LeaderSession {
+    type Result = ();
+
+    fn handle(&mut self, SessionSlowed(id, factor): SessionSlowed, _: &mut Self::Context) {
+        if let Some(current) = self.current.as_mut().filter(|current| current.id == id) {
+            current.silence_timeout = LEADER_SILENCE_TIMEOUT * factor;
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! [`Inbox`]: the receiving half of a connection. It reads only when polled, so a busy caller slows the peer down
 //! instead of filling a queue. If the caller stops polling, the sockets' buffers fill up and the peer's writes block.
-//! When a write has blocked for [`Timeouts::silence`], the peer closes the connection.
+//! When a write has blocked for [`super::Timeouts::silence`], the peer closes the connection.
 //!
 //! An idle inbox holds no buffer, because a node may have thousands of idle connections.
 
@@ -24,7 +24,7 @@ use super::shape::count_values;
 use super::versions::read_refusal;
 use super::{
     BoxStream, ConnectionError, FAREWELL_HEADER, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT_HEADER,
-    REFUSAL_HEADER, Timeouts, decode,
+    REFUSAL_HEADER, SLOWDOWN_MAX, decode,
 };
 
 /// The maximum number of bytes that are read at once.
@@ -49,7 +49,6 @@ pub struct Inbox<R> {
     silence_timer: Option<Pin<Box<Sleep>>>,
     /// The state that the inbox shares with the outbox and its writing task.
     shared: Rc<SharedState>,
-    timeouts: Timeouts,
     message: PhantomData<fn() -> R>,
 }
 
@@ -57,7 +56,6 @@ impl<R> Inbox<R> {
     pub(super) fn new(
         read_half: ReadHalf<BoxStream>,
         shared: Rc<SharedState>,
-        timeouts: Timeouts,
         memory_usage: ConnectionUsage,
     ) -> Self {
         Self {
@@ -68,7 +66,6 @@ impl<R> Inbox<R> {
             memory_usage,
             silence_timer: None,
             shared,
-            timeouts,
             message: PhantomData,
         }
     }
@@ -124,6 +121,11 @@ impl<R: DeserializeOwned> Inbox<R> {
                 HEARTBEAT_HEADER => self.buffer.advance(HEADER_BYTES),
                 FAREWELL_HEADER => return Ok(Some(Frame::Farewell)),
                 REFUSAL_HEADER => return read_refusal(&self.buffer).map_or(Ok(None), Err),
+                _ if FAREWELL_HEADER - header <= SLOWDOWN_MAX => {
+                    self.buffer.advance(HEADER_BYTES);
+                    self.shared.on_slowdown(FAREWELL_HEADER - header);
+                    self.silence_timer = None;
+                }
                 _ if bytes > self.frame_bytes_max => {
                     let max = self.frame_bytes_max;
                     return Err(ConnectionError::TooLarge { bytes, max });
@@ -147,7 +149,6 @@ impl<R: DeserializeOwned> Inbox<R> {
 
     /// Reads some bytes, or returns why the connection has ended.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
-        self.timeouts = self.shared.later_timeouts.get().unwrap_or(self.timeouts);
         if self.buffer.is_empty() {
             // Free the buffer's memory while the connection is idle.
             self.buffer = BytesMut::new();
@@ -166,7 +167,7 @@ impl<R: DeserializeOwned> Inbox<R> {
             if !self.memory_usage.set_usage(self.buffer.len()) {
                 return Poll::Ready(Err(ConnectionError::OverBudget));
             }
-            let deadline = Instant::now() + self.timeouts.silence;
+            let deadline = Instant::now() + self.shared.timeouts().silence;
             if let Some(sleep) = &mut self.silence_timer {
                 sleep.as_mut().reset(deadline);
             }
@@ -180,7 +181,7 @@ impl<R: DeserializeOwned> Inbox<R> {
     }
 
     fn poll_silence(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
-        let silence = self.timeouts.silence;
+        let silence = self.shared.timeouts().silence;
         let start_timer = || Box::pin(sleep_until(Instant::now() + silence));
         let silence_timer = self.silence_timer.get_or_insert_with(start_timer);
         ready!(silence_timer.as_mut().poll(cx));

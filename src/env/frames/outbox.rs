@@ -20,7 +20,7 @@ use tokio::time::{timeout, timeout_at};
 
 use super::{
     BoxStream, ConnectionError, FAREWELL_HEADER, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT_HEADER,
-    Timeouts,
+    SLOWDOWN_MAX, Timeouts,
 };
 use crate::timers;
 
@@ -76,9 +76,31 @@ impl<S> Outbox<S> {
         }
     }
 
-    /// Sends fewer heartbeats from now on, and waits longer for the peer's ([`Timeouts::RELAXED`]).
+    /// Sends fewer heartbeats from now on, and waits longer for the peer's ([`Timeouts::relaxed`]).
     pub fn relax(&self) {
-        self.shared.later_timeouts.set(Some(Timeouts::RELAXED));
+        self.slow_down(1);
+    }
+
+    /// Notes that the peer can read a slowdown. A peer that has sent one can.
+    pub fn allow_slowdown(&self) {
+        self.shared.peer_reads_slowdown.set(true);
+    }
+
+    /// Like [`Self::relax`], but both ends also multiply their timeouts by `factor`, if the peer is able to.
+    pub fn slow_down(&self, factor: u32) {
+        if self.shared.peer_reads_slowdown.get() {
+            let factor = factor.clamp(1, SLOWDOWN_MAX);
+            if self.shared.slowdown.replace(Some(factor)) != Some(factor) {
+                self.shared.push_header(FAREWELL_HEADER - factor);
+            }
+        } else {
+            self.shared.slowdown.set(Some(1));
+        }
+    }
+
+    /// The factor that either end has last set with [`Self::slow_down`].
+    pub fn slowdown(&self) -> u32 {
+        self.shared.slowdown.get().unwrap_or(1)
     }
 
     /// Whether the connection has ended, so that nothing can be sent.
@@ -139,8 +161,9 @@ pub(super) struct SharedState {
     /// Notified when something was written, or when the connection ended.
     write_progress: Notify,
     phase: Cell<Phase>,
-    /// Replaces the timeouts with which the connection was opened.
-    pub(super) later_timeouts: Cell<Option<Timeouts>>,
+    /// `None` until the connection is relaxed.
+    slowdown: Cell<Option<u32>>,
+    peer_reads_slowdown: Cell<bool>,
     write_error: RefCell<Option<ConnectionError>>,
     inbox_waker: RefCell<Option<Waker>>,
     released_read_half: RefCell<Option<ReadHalf<BoxStream>>>,
@@ -153,7 +176,8 @@ impl SharedState {
             has_work: Notify::new(),
             write_progress: Notify::new(),
             phase: Cell::new(Phase::Open),
-            later_timeouts: Cell::new(None),
+            slowdown: Cell::new(None),
+            peer_reads_slowdown: Cell::new(false),
             write_error: RefCell::default(),
             inbox_waker: RefCell::default(),
             released_read_half: RefCell::default(),
@@ -162,6 +186,28 @@ impl SharedState {
 
     pub(super) fn phase(&self) -> Phase {
         self.phase.get()
+    }
+
+    pub(super) fn timeouts(&self) -> Timeouts {
+        self.slowdown
+            .get()
+            .map(Timeouts::relaxed)
+            .unwrap_or_default()
+    }
+
+    /// Takes the peer's slowdown. Any write starts this end's heartbeat timer and the peer's silence timer anew.
+    pub(super) fn on_slowdown(&self, factor: u32) {
+        self.peer_reads_slowdown.set(true);
+        if self.slowdown.replace(Some(factor)) != Some(factor)
+            && self.queue.borrow().frames.is_empty()
+        {
+            self.push_header(HEARTBEAT_HEADER);
+        }
+    }
+
+    fn push_header(&self, header: u32) {
+        self.queue.borrow_mut().frames.put_u32(header);
+        self.has_work.notify_one();
     }
 
     /// Ends the connection and wakes the tasks that wait for either half.
@@ -236,7 +282,7 @@ enum NextWrite {
 
 /// Frames that are not yet being written.
 ///
-/// Invariants: `frames` holds `message_count` complete frames, and that count is at most [`OUTBOX_MESSAGES_MAX`].
+/// Invariants: `frames` holds `message_count` complete messages, and that count is at most [`OUTBOX_MESSAGES_MAX`].
 /// `unsent_bytes()` is at most [`OUTBOX_BYTES_MAX`].
 #[derive(Debug, Default)]
 struct Queue {
@@ -289,12 +335,8 @@ impl Queue {
 }
 
 /// The writing task. It runs until the connection ends.
-pub(super) async fn run_writer(
-    mut stream: WriteHalf<BoxStream>,
-    shared: Rc<SharedState>,
-    timeouts: Timeouts,
-) {
-    match write_frames(&mut stream, &shared, timeouts).await {
+pub(super) async fn run_writer(mut stream: WriteHalf<BoxStream>, shared: Rc<SharedState>) {
+    match write_frames(&mut stream, &shared).await {
         Ok(()) => linger(&shared).await,
         Err(error) => {
             *shared.write_error.borrow_mut() = Some(error);
@@ -306,10 +348,9 @@ pub(super) async fn run_writer(
 async fn write_frames(
     stream: &mut WriteHalf<BoxStream>,
     shared: &SharedState,
-    timeouts: Timeouts,
 ) -> Result<(), ConnectionError> {
     loop {
-        let timeouts = shared.later_timeouts.get().unwrap_or(timeouts);
+        let timeouts = shared.timeouts();
         match timeout_at(timers::deadline(timeouts.heartbeat), shared.next_write()).await {
             Ok(NextWrite::Frames(frames)) => write_all(stream, frames, shared, timeouts).await?,
             Err(_idle) => write_header(stream, HEARTBEAT_HEADER, timeouts).await?,
@@ -320,7 +361,7 @@ async fn write_frames(
             Ok(NextWrite::Nothing) => break,
         }
     }
-    with_timeout(timeouts.silence, stream.shutdown()).await
+    with_timeout(shared.timeouts().silence, stream.shutdown()).await
 }
 
 /// Writes all frames. The timeout restarts after each partial write, so a slow connection does not count as dead.

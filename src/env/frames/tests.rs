@@ -101,6 +101,42 @@ async fn heartbeats_keep_an_idle_connection_open() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_connection_stays_open_while_it_slows_down_and_speeds_up() {
+    in_local_set(async {
+        let ((outbox_a, mut inbox_a), (outbox_b, mut inbox_b)) = connected_pair();
+        outbox_a.relax();
+        outbox_b.allow_slowdown();
+        outbox_b.relax();
+        let changing = async {
+            sleep(Duration::from_secs(1)).await;
+            for factor in [5, 1, 3, 2] {
+                outbox_a.slow_down(factor);
+                sleep(Duration::from_secs(101)).await;
+                assert_eq!(outbox_b.slowdown(), factor);
+            }
+        };
+        tokio::select! {
+            () = changing => {}
+            ended = inbox_a.next() => panic!("{ended:?}"),
+            ended = inbox_b.next() => panic!("{ended:?}"),
+        }
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_of_an_earlier_version_gets_no_slowdown() {
+    in_local_set(async {
+        let ((outbox, _inbox), mut peer) = connection_with_raw_peer();
+        let start = Instant::now();
+        outbox.slow_down(5);
+        assert_eq!(peer.read_u32().await.unwrap(), HEARTBEAT_HEADER);
+        assert!(start.elapsed() < SILENCE_TIMEOUT);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_silent_peer_is_reported_once() {
     in_local_set(async {
         let ((outbox, mut inbox), _peer) = connection_with_raw_peer();

@@ -12,6 +12,7 @@ use super::{Dispatcher, is_stored_as_ready};
 use crate::leader::node_status::Machine;
 use crate::leader::session::readiness::StoredReadinessChanged;
 use crate::leader::session::{CloseSession, NodeSession, SessionDependencies, SessionTarget};
+use crate::protocol::dial::slowdown_for;
 use crate::protocol::registration::read_registration;
 use crate::protocol::wire::Contact;
 
@@ -35,6 +36,7 @@ impl Dispatcher {
             && leading.cluster.is_some()
             && let Some(name) = leading.changed_nodes.pop_first()
         {
+            self.slowdown.set(slowdown_for(leading.sessions.len()));
             self.update_session(name, ctx);
         }
     }
@@ -99,6 +101,7 @@ impl Dispatcher {
             on_reply: ctx.address().recipient(),
             last_contact: self.last_contact.clone(),
             queues: self.queues.clone(),
+            slowdown: self.slowdown.clone(),
             metrics: self.metrics.clone(),
         };
         let handle = SessionHandle {

@@ -1,6 +1,8 @@
 //! Turns the leader's messages to a node into frames. An *assignment* (the pods that the node must run, and the objects
 //! that they read) is split into parts of a bounded size.
 
+use std::rc::Rc;
+
 use kagero_env::frames::{Outbox, SendError};
 use tokio::sync::mpsc;
 
@@ -17,7 +19,7 @@ pub(super) const FRAMES_BETWEEN_POLLS: usize = 8;
 /// Sends the leader's messages over the connection, as fast as the connection accepts them.
 pub(super) async fn send_frames(
     mut messages: mpsc::Receiver<Vec<ToNode>>,
-    outbox: Outbox<FromDialler>,
+    outbox: Rc<Outbox<FromDialler>>,
     node: String,
 ) {
     while let Some(frames) = messages.recv().await {

@@ -8,6 +8,7 @@ use kagero_env::network::Listener;
 use kagero_env::testing::network::TestNet;
 use kagero_resource::cache::reads::ReadTarget;
 use prometheus::Registry;
+use serde_json::json;
 
 use super::frames::FRAMES_BETWEEN_POLLS;
 use super::*;
@@ -84,6 +85,7 @@ async fn start_session_with(
         on_reply: stub.clone().recipient(),
         last_contact: stub.recipient(),
         queues: Queues::default(),
+        slowdown: Rc::new(Cell::new(5)),
         metrics: ClusterMetrics::new(&Registry::new()).unwrap(),
     };
     (NodeSession::new(target, deps).start(), listener)
@@ -462,4 +464,22 @@ async fn a_stall_of_the_leader_does_not_count_as_silence_of_the_node() {
     tokio::time::advance(Duration::from_millis(2 * SILENCE_NOT_READY_MS)).await;
     assert_eq!(readiness_after(POLL_MS).await, "True");
     assert_eq!(readiness_after(SILENCE_NOT_READY_MS).await, "Unknown");
+}
+
+#[actix::test]
+async fn a_worker_of_a_large_cluster_may_be_silent_for_longer() {
+    tokio::time::pause();
+    let leader = LeaderHandle::start();
+    leader.add_node("n1").await;
+    let worker = SessionTarget {
+        ready: true,
+        token: Some("pool".into()),
+        ..target()
+    };
+    let _session = start_session_with(&leader, worker).await;
+    for (seconds, expected) in [(45, "True"), (10, "Unknown")] {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let nodes = leader.objects("nodes/").await;
+        assert_eq!(nodes[0]["status"]["conditions"][0]["status"], expected);
+    }
 }
