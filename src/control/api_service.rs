@@ -47,7 +47,7 @@ impl Controller for ApiService {
         "api-service-controller"
     }
 
-    fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
+    fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         let is_api_service = || {
             change.key == service_key()
                 || change
@@ -56,7 +56,7 @@ impl Controller for ApiService {
                     .any(|o| o.kind == "Service" && o.name == NAME)
         };
         let is_relevant = match change.kind_prefix.as_str() {
-            Node::KIND_PREFIX => true,
+            Node::KIND_PREFIX => may_affect_endpoints(cache, &change.key.name),
             Namespace::KIND_PREFIX => change.key.name == service_key().namespace,
             Service::KIND_PREFIX | Endpoints::KIND_PREFIX | EndpointSlice::KIND_PREFIX => {
                 is_api_service()
@@ -133,6 +133,22 @@ type NodeApi = (Option<String>, std::net::SocketAddr);
 /// Whether the node is a worker. Only workers join with a token.
 fn is_worker(node: &Node) -> bool {
     join_token(node).is_some()
+}
+
+/// Whether a change of this Node matters. A worker's does not while members serve, and a reconciliation reads all nodes.
+fn may_affect_endpoints(cache: &Cache, node: &str) -> bool {
+    let is_member = |name: &str| {
+        let node = cache.get::<Node>(&ObjectKey::new("", name));
+        node.is_some_and(|node| !is_worker(node))
+    };
+    let key = service_key();
+    let uid = cache
+        .get::<Service>(&key)
+        .and_then(|service| service.metadata.uid.as_deref());
+    let slices = cache.owned_by::<EndpointSlice>(&key.namespace, uid.unwrap_or_default());
+    let endpoints = slices.flat_map(|(_, slice)| &slice.endpoints);
+    let mut serving = endpoints.filter_map(|endpoint| endpoint.node_name.as_deref());
+    is_member(node) || !serving.next().is_some_and(is_member) || serving.any(|name| name == node)
 }
 
 /// The API addresses of the ready nodes for which `is_selected` is true.

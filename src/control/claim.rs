@@ -81,12 +81,15 @@ fn owners_matching<T: Resource>(
         .collect()
 }
 
-/// Whether a changed object has the kind `D` and has no controller.
-pub(crate) fn is_orphan<D: Cached>(change: &Change, cache: &Cache) -> bool {
+/// Whether a changed object has the kind `D` and no controller, and a `T` may want to adopt it.
+pub(crate) fn may_adopt<T: Cached, D: Cached>(change: &Change, cache: &Cache) -> bool {
     change.kind_prefix == D::KIND_PREFIX
+        && cache.list::<T>().next().is_some()
         && cache
             .get::<D>(&change.key)
             .is_some_and(|o| controller_of(o.meta()).is_none())
+        && (T::KIND_PREFIX != ReplicaSet::KIND_PREFIX
+            || cache.may_be_selected_by_replica_set(&change.key))
 }
 
 /// Finds the `T` objects that could adopt the orphan at `key`, because their selector matches it. `D` is the orphan's

@@ -75,6 +75,9 @@ impl Controller for Ingresses {
             });
             outcome.write(WRITER.create(ResourceName::of::<IngressClass>(), "", class));
         }
+        if cache.list::<Ingress>().next().is_none() {
+            return Ok(outcome);
+        }
         let nodes = cache.list::<Node>();
         let addresses: BTreeSet<&str> = nodes
             .filter_map(|(_, node)| serving_addresses(node))

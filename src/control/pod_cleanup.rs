@@ -34,9 +34,10 @@ impl Controller for PodCleanup {
         "pod-garbage-collector"
     }
 
-    fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
-        let is_pod = change.kind_prefix == Pod::KIND_PREFIX;
-        is_pod.then(|| change.key.clone()).into_iter().collect()
+    fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
+        let is_due =
+            change.kind_prefix == Pod::KIND_PREFIX && pod_to_check(cache, &change.key).is_some();
+        is_due.then(|| change.key.clone()).into_iter().collect()
     }
 
     /// Returns an owner id if a Node was deleted, or if a Job is being deleted or is gone.
@@ -69,14 +70,13 @@ impl Controller for PodCleanup {
         _entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
-        let Some(pod) = cache.get::<Pod>(key) else {
+        let Some(pod) = pod_to_check(cache, key) else {
             return Ok(outcome);
         };
         if has_finalizer(&pod.metadata, TRACKING_FINALIZER) && !owning_job_exists(cache, key, pod) {
             outcome.write(untrack_pod(key, pod));
         }
-        let node = node_name(pod).map(|name| ObjectKey::new("", name));
-        if node.is_some_and(|node| cache.get::<Node>(&node).is_none()) {
+        if is_gone(cache, node_name(pod)) {
             let deletion = Deletion {
                 grace_period_seconds: Some(0),
                 ..Deletion::default()
@@ -85,6 +85,17 @@ impl Controller for PodCleanup {
         }
         Ok(outcome)
     }
+}
+
+/// The pod, unless its summary shows that there is nothing to do.
+fn pod_to_check<'a>(cache: &'a Cache, key: &ObjectKey) -> Option<&'a Pod> {
+    let summary = cache.pod_summary(key);
+    summary.filter(|pod| pod.has_finalizers() || is_gone(cache, pod.node_name()))?;
+    cache.get::<Pod>(key).map(AsRef::as_ref)
+}
+
+fn is_gone(cache: &Cache, node: Option<&str>) -> bool {
+    node.is_some_and(|name| cache.get::<Node>(&ObjectKey::new("", name)).is_none())
 }
 
 /// Whether the Job that manages the pod exists.

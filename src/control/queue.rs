@@ -26,6 +26,9 @@ pub struct WorkQueue<K> {
     /// The keys that can be taken now, oldest first.
     ready: VecDeque<K>,
     ready_set: BTreeSet<K>,
+    /// The keys that enter `ready` one by one.
+    background: BTreeSet<K>,
+    is_backgrounds_turn: bool,
     /// The delayed keys, each with the time at which it becomes ready.
     due_by_key: BTreeMap<K, Duration>,
     due_by_time: BTreeSet<(Duration, K)>,
@@ -39,6 +42,8 @@ impl<K: Ord + Clone> Default for WorkQueue<K> {
         Self {
             ready: VecDeque::new(),
             ready_set: BTreeSet::new(),
+            background: BTreeSet::new(),
+            is_backgrounds_turn: false,
             due_by_key: BTreeMap::new(),
             due_by_time: BTreeSet::new(),
             busy: BTreeMap::new(),
@@ -55,6 +60,11 @@ impl<K: Ord + Clone> WorkQueue<K> {
         } else if self.ready_set.insert(key.clone()) {
             self.ready.push_back(key);
         }
+    }
+
+    /// Queues a key that later keys may overtake. One such key joins the others at least at every second `take`.
+    pub fn add_in_background(&mut self, key: K) {
+        self.background.insert(key);
     }
 
     /// Queues a key at the time `at`. If the key is already due at an earlier time, the earlier time stays.
@@ -96,7 +106,17 @@ impl<K: Ord + Clone> WorkQueue<K> {
     /// Returns the next key to work on, and marks it as busy. The caller must call [`done`](Self::done) afterwards.
     pub fn take(&mut self, now: Duration) -> Option<K> {
         self.queue_due_keys(now);
+        while (self.is_backgrounds_turn || self.ready.is_empty())
+            && let Some(key) = self.background.pop_first()
+        {
+            self.add(key);
+            if !self.ready.is_empty() {
+                break;
+            }
+        }
         let key = self.ready.pop_front()?;
+        self.is_backgrounds_turn = !self.is_backgrounds_turn;
+        self.background.remove(&key);
         assert!(
             self.ready_set.remove(&key),
             "a ready key should be in `ready_set`"
@@ -115,7 +135,7 @@ impl<K: Ord + Clone> WorkQueue<K> {
 
     /// When the next key is due. `None` means never. A time at or before `now` means at once.
     pub fn next_due(&self, now: Duration) -> Option<Duration> {
-        if !self.ready.is_empty() {
+        if !self.ready.is_empty() || !self.background.is_empty() {
             return Some(now);
         }
         self.due_by_time.first().map(|(at, _)| *at)
@@ -123,7 +143,7 @@ impl<K: Ord + Clone> WorkQueue<K> {
 
     /// The number of keys that are ready, delayed or busy.
     pub fn len(&self) -> usize {
-        self.ready.len() + self.due_by_time.len() + self.busy.len()
+        self.ready.len() + self.background.len() + self.due_by_time.len() + self.busy.len()
     }
 
     /// Whether there is nothing to do, now or later.
@@ -220,5 +240,22 @@ mod tests {
         queue.succeeded(&"a");
         queue.add_failed("a", ms(0), &mut entropy);
         assert!(queue.next_due(ms(0)).unwrap() <= BACKOFF_FIRST);
+    }
+
+    #[test]
+    fn a_busy_key_and_the_background_both_advance() {
+        let mut queue = WorkQueue::<u32>::default();
+        for key in 1..1_000 {
+            queue.add_in_background(key);
+        }
+        let mut taken = Vec::new();
+        for _ in 0..10 {
+            queue.add(5_000);
+            let key = queue.take(Duration::ZERO).unwrap();
+            queue.done(&key);
+            taken.push(key);
+        }
+        assert_eq!(taken[0], 5_000);
+        assert!(taken.contains(&3), "{taken:?}");
     }
 }

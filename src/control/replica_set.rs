@@ -23,7 +23,7 @@ use kagero_resource::{Cache, Deletion, ObjectKey, Request, Status, Verb, Writer}
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::claim::{ControllerRefManager, HasSelector, adopters, controlling_owners, is_orphan};
+use super::claim::{ControllerRefManager, HasSelector, adopters, controlling_owners, may_adopt};
 use super::notice::{grace_seconds, has_moving_volume, notice_of};
 use super::patches::omit_zero;
 use super::pod_control::{
@@ -137,13 +137,15 @@ macro_rules! impl_replicated_kind {
                     $kind::KIND_PREFIX => vec![change.key.clone()],
                     Pod::KIND_PREFIX => controlling_owners::<$kind>(change),
                     // The node's termination notice may have been added or withdrawn.
-                    Node::KIND_PREFIX => workloads_on_node($kind::WORKLOAD.kind, change, cache),
+                    Node::KIND_PREFIX if cache.may_have_had_notice(&change.key) => {
+                        workloads_on_node($kind::WORKLOAD.kind, change, cache)
+                    }
                     _ => Vec::new(),
                 }
             }
 
             fn may_adopt(&self, change: &Change, cache: &Cache) -> bool {
-                is_orphan::<Pod>(change, cache)
+                may_adopt::<$kind, Pod>(change, cache)
             }
 
             fn adopters(

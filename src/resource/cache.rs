@@ -11,10 +11,12 @@ mod custom;
 mod entry;
 mod filling;
 mod index;
+mod indexed;
 pub mod ingresses;
 pub mod nodes;
 mod partial;
 mod pod_claims;
+mod pod_decoding;
 pub mod pods;
 pub mod reads;
 mod release;
@@ -30,14 +32,14 @@ pub mod usage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{
     ConfigMap, Endpoints, LimitRange, Namespace, Node, PersistentVolume, PersistentVolumeClaim,
-    Pod, PodTemplateSpec, ReplicationController, ResourceQuota, Secret, Service, ServiceAccount,
+    Pod, ReplicationController, ResourceQuota, Secret, Service, ServiceAccount,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::flowcontrol::v1::FlowSchema;
@@ -62,12 +64,16 @@ pub use entry::PodSummary;
 pub use entry::decoded_pod_bytes;
 pub use filling::{AppliedChanges, Filling};
 use index::Index;
+use indexed::Indexed;
 pub use partial::{Decode, Partial, hide_managed_fields};
 pub use release::{PodRelease, SweepResult};
 pub use revisions::CachedRevision;
 pub use revisions::StoredData;
 pub use table::Table;
 use usage::ClusterUsage;
+
+/// Of a pod with more labels, not each is looked up: it may have tens of thousands.
+const LABEL_LOOKUPS_MAX: usize = 32;
 
 /// A kind of object that the cache holds.
 pub trait Cached: Decode + k8s_openapi::Resource + Send + Sync + 'static {
@@ -130,6 +136,10 @@ macro_rules! tables {
             revision: Revision,
             pods_by_node: Index,
             unique_pods_by_node: Index,
+            /// By the value of one label that the selector requires; by "" if it requires none.
+            replica_sets_by_label: Index,
+            /// The Nodes on which this cache has ever seen a termination notice. A new cache may know fewer.
+            noticed_nodes: OrdSet<Arc<ObjectKey>>,
             /// The memory that the pods which were ever released need when they are decoded, in bytes.
             released_pod_bytes: usize,
             /// The current resource usage of nodes and pods. It is not from the store, and only the controllers' cache
@@ -350,6 +360,25 @@ impl Cache {
             .is_some()
     }
 
+    /// Whether a change of this Node may have added, changed or removed a termination notice.
+    pub fn may_have_had_notice(&self, node: &ObjectKey) -> bool {
+        self.noticed_nodes.contains(node) || self.get::<Node>(node).is_none()
+    }
+
+    /// False only if no ReplicaSet selects this pod. It takes one look-up for each label.
+    pub fn may_be_selected_by_replica_set(&self, pod: &ObjectKey) -> bool {
+        let first = ObjectKey::new(&pod.namespace, "");
+        let labels = self.pod_summary(pod).and_then(PodSummary::labels);
+        let values = labels.into_iter().flatten().map(|(_, value)| &**value);
+        values.chain([""]).enumerate().any(|(index, value)| {
+            let set = self
+                .replica_sets_by_label
+                .keys_after(value, Some(&first))
+                .next();
+            index == LABEL_LOOKUPS_MAX || set.is_some_and(|set| set.namespace == pod.namespace)
+        })
+    }
+
     /// The summaries of the pods whose keys come after `last`. No pod is decoded.
     pub fn pod_summaries_after<'a>(
         &'a self,
@@ -434,15 +463,22 @@ impl Cache {
     }
 
     /// Sets (`Some`) or removes (`None`) one object, updates the indexes, and describes the change.
-    fn replace<T: Cached + Indexed>(
+    fn replace<T: Indexed>(
         &mut self,
         key: ObjectKey,
         record: Option<&Record>,
     ) -> Result<Change, serde_json::Error> {
-        let new = record.map(decode::<T>).transpose()?.map(Arc::new);
+        let new = record.map(|record| T::decode_in(self, &key, record).map(Arc::new));
+        let new = new.transpose()?;
         let entry = new.clone().zip(record).map(|(object, record)| {
-            let summarize =
-                |pod| PodSummary::of(pod, &record.value, self.pods.summaries_near(&key));
+            let summarize = |pod| {
+                let near = self.pods.entries_near(&key);
+                PodSummary::of(
+                    pod,
+                    &record.value,
+                    near.filter_map(|(_, entry)| entry.summary()),
+                )
+            };
             match object.as_pod().map(summarize) {
                 Some(summary) => Entry::lazy(object, record.clone(), summary),
                 None => Entry::Decoded(object),
@@ -452,16 +488,18 @@ impl Cache {
             self.released_pod_bytes -= self.pods.objects.get(&key).map_or(0, Entry::released_bytes);
         }
         let (key, old) = T::table_mut(self).replace(key, entry);
-        let versions = [&old, &new].map(|object| object.as_deref().and_then(T::as_pod));
-        let nodes = versions.map(|pod| pods::node_name(pod?));
-        self.pods_by_node.update(&key, nodes);
-        let nodes = versions.map(|pod| pods::node_name(pod.filter(|pod| pods::is_unique(pod))?));
-        self.unique_pods_by_node.update(&key, nodes);
+        T::update_indexes(self, &key, [old.as_deref(), new.as_deref()]);
         let latest = new.as_deref().or(old.as_deref());
         let uid = latest.and_then(|object| object.meta().uid.clone());
         self.update_fingerprint(old.as_deref(), new.as_deref());
         let (old_owners, new_owners) = (owners(old.as_deref()), owners(new.as_deref()));
-        let owners: BTreeSet<Owner> = old_owners.into_iter().chain(new_owners).collect();
+        let owners = old_owners.iter().chain(new_owners).map(|r| Owner {
+            kind: r.kind.clone(),
+            name: r.name.clone(),
+            uid: r.uid.clone(),
+            controller: r.controller == Some(true),
+        });
+        let owners: BTreeSet<Owner> = owners.collect();
         let is_live = |object: &Arc<T>| object.meta().deletion_timestamp.is_none();
         // `None` unless the object is being deleted.
         let pending_finalizers = |object: &Option<Arc<T>>| {
@@ -487,8 +525,8 @@ impl Cache {
 }
 
 impl Cache {
-    fn update_fingerprint<T: Cached + Indexed>(&mut self, old: Option<&T>, new: Option<&T>) {
-        fn uid_if_has_template<T: Cached + Indexed>(object: &T) -> Option<&str> {
+    fn update_fingerprint<T: Indexed>(&mut self, old: Option<&T>, new: Option<&T>) {
+        fn uid_if_has_template<T: Indexed>(object: &T) -> Option<&str> {
             object.template().and(object.meta().uid.as_deref())
         }
         let (old_uid, new_uid) = (
@@ -525,55 +563,16 @@ pub fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
     references.iter().find(|r| r.controller == Some(true))
 }
 
-fn owners<T: Cached>(object: Option<&T>) -> Vec<Owner> {
-    let references = object
-        .and_then(|o| o.meta().owner_references.as_deref())
-        .unwrap_or_default();
-    let owner = |r: &OwnerReference| Owner {
-        kind: r.kind.clone(),
-        name: r.name.clone(),
-        uid: r.uid.clone(),
-        controller: r.controller == Some(true),
-    };
-    references.iter().map(owner).collect()
-}
-
-/// Gives access to the parts of an object that the cache indexes. Most kinds have no such parts.
-trait Indexed {
-    /// The object itself, if it is a pod.
-    fn as_pod(&self) -> Option<&Pod> {
-        None
-    }
-
-    /// The pod template, if the object is a Deployment or a ReplicaSet.
-    fn template(&self) -> Option<&PodTemplateSpec> {
-        None
-    }
-}
-
-impl Indexed for ReplicaSet {
-    fn template(&self) -> Option<&PodTemplateSpec> {
-        self.spec.as_ref()?.template.as_ref()
-    }
-}
-
-impl Indexed for Deployment {
-    fn template(&self) -> Option<&PodTemplateSpec> {
-        Some(&self.spec.as_ref()?.template)
-    }
-}
-
-impl Indexed for Pod {
-    fn as_pod(&self) -> Option<&Pod> {
-        Some(self)
-    }
+fn owners<T: Cached>(object: Option<&T>) -> &[OwnerReference] {
+    let references = object.and_then(|o| o.meta().owner_references.as_deref());
+    references.unwrap_or_default()
 }
 
 macro_rules! not_indexed {
     ($($kind:ty),+ $(,)?) => { $(impl Indexed for $kind {})+ };
 }
 not_indexed! {
-    Namespace, Node, Partial<ConfigMap>, Partial<Secret>, ServiceAccount, CachedRevision, DaemonSet, StatefulSet,
+    Namespace, Partial<ConfigMap>, Partial<Secret>, ServiceAccount, CachedRevision, DaemonSet, StatefulSet,
     ReplicationController, PodDisruptionBudget, CronJob, Job, Lease, Service, Endpoints, EndpointSlice, Ingress,
     IngressClass, PersistentVolume, PersistentVolumeClaim, StorageClass, PriorityClass, Partial<NetworkPolicy>,
     HorizontalPodAutoscaler, Partial<LimitRange>, ResourceQuota, Partial<Role>, Partial<RoleBinding>, ClusterRole,

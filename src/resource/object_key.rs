@@ -1,11 +1,12 @@
 //! [`ObjectKey`]: identifies an object among the objects of its kind.
 
+use std::cmp::Ordering;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 /// An object's namespace ("" for cluster-scoped objects) and name.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ObjectKey {
     /// Namespace, "" if cluster-scoped.
     pub namespace: String,
@@ -20,6 +21,26 @@ impl ObjectKey {
             namespace: namespace.into(),
             name: name.into(),
         }
+    }
+}
+
+impl Ord for ObjectKey {
+    fn cmp(&self, other: &Self) -> Ordering {
+        // An empty string points to no memory, which makes `memcmp` very slow on processors with AVX-512.
+        let compare = |a: &str, b: &str| {
+            if a.is_empty() || b.is_empty() {
+                a.len().cmp(&b.len())
+            } else {
+                a.cmp(b)
+            }
+        };
+        compare(&self.namespace, &other.namespace).then_with(|| compare(&self.name, &other.name))
+    }
+}
+
+impl PartialOrd for ObjectKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 

@@ -256,6 +256,13 @@ impl Cluster {
         traits: Arc<PodTraits>,
         is_assumed: bool,
     ) {
+        // Most changes of a pod concern only its status.
+        if let Some(old) = self.placements.get_mut(&key)
+            && (&*old.node, &old.demand, &old.traits) == (node, &demand, &traits)
+        {
+            old.is_assumed = is_assumed;
+            return;
+        }
         self.remove_pod(&key);
         let existing = self.nodes.get_key_value(node);
         let node: Arc<str> = existing.map_or_else(|| node.into(), |(existing, _)| existing.clone());

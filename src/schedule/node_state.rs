@@ -110,14 +110,7 @@ impl NodeState {
 
     pub(super) fn subtract(&mut self, demand: &Demand) {
         assert!(self.pod_count > 0, "the node has no pod to subtract");
-        let pod_count = self
-            .pods_per_priority
-            .remove(&demand.priority)
-            .unwrap_or_default();
-        if pod_count > 1 {
-            self.pods_per_priority
-                .insert(demand.priority, pod_count - 1);
-        }
+        count_down(&mut self.pods_per_priority, &demand.priority);
         self.cpu_millis -= u128::from(demand.cpu_millis);
         self.memory_bytes -= u128::from(demand.memory_bytes);
         self.scored_cpu_millis -= u128::from(demand.scored_cpu_millis);
@@ -131,22 +124,19 @@ impl NodeState {
             }
         }
         for port in &demand.ports {
-            let pod_count = self.ports.remove(port).unwrap_or_default();
-            if pod_count > 1 {
-                self.ports.insert(port.clone(), pod_count - 1);
-            }
+            count_down(&mut self.ports, port);
         }
         if let Some(controller_uid) = &demand.controller_uid {
-            let remaining = self
-                .pods_per_controller
-                .remove(controller_uid)
-                .unwrap_or_default()
-                .saturating_sub(1);
-            if remaining > 0 {
-                self.pods_per_controller
-                    .insert(controller_uid.clone(), remaining);
-            }
+            count_down(&mut self.pods_per_controller, controller_uid);
         }
+    }
+}
+
+/// Subtracts one from a count, and removes it at zero.
+pub(super) fn count_down<K: Ord + Clone>(counts: &mut OrdMap<K, u32>, key: &K) {
+    match counts.get_mut(key) {
+        Some(count) if *count > 1 => *count -= 1,
+        _ => drop(counts.remove(key)),
     }
 }
 

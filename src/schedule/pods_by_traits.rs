@@ -17,6 +17,8 @@ use kagero_resource::cache::pods::is_terminating;
 use kagero_resource::selector::selects;
 use kagero_resource::{Cache, ObjectKey};
 
+use super::node_state::count_down;
+
 /// Labels that differ between the pods of one controller.
 const PER_POD_LABELS: [&str; 3] = [
     "apps.kubernetes.io/pod-index",
@@ -47,10 +49,8 @@ impl PodTraits {
             .filter(|(affinity, anti_affinity)| affinity.is_some() || anti_affinity.is_some());
         let terms_text = pod_rules
             .map(|rules| serde_json::to_string(&rules).expect("an affinity can be serialized"));
-        let terms = match (&terms_text, &pod.spec) {
-            (Some(_), Some(spec)) => terms(spec, &key.namespace, &labels),
-            _ => Vec::new(),
-        };
+        let term = |(kind, term)| Term::of(kind, term, &key.namespace, &labels);
+        let terms = pod.spec.iter().flat_map(terms).map(term).collect();
         Self {
             namespace: key.namespace.clone(),
             is_terminating: is_terminating(pod),
@@ -209,53 +209,28 @@ pub(super) fn with_label_keys(
     selector
 }
 
-fn terms(spec: &PodSpec, namespace: &str, labels: &BTreeMap<String, String>) -> Vec<Term> {
-    let mut terms = Vec::new();
-    let Some(affinity) = &spec.affinity else {
-        return terms;
-    };
-    let term = |kind, term| Term::of(kind, term, namespace, labels);
-    if let Some(pod_affinity) = &affinity.pod_affinity {
-        let required = pod_affinity
-            .required_during_scheduling_ignored_during_execution
-            .iter();
-        terms.extend(
-            required
-                .flatten()
-                .map(|entry| term(TermKind::Affinity, entry)),
-        );
-        let preferred = pod_affinity
-            .preferred_during_scheduling_ignored_during_execution
-            .iter();
-        let preferred = preferred.flatten();
-        terms.extend(preferred.map(|entry| {
-            term(
-                TermKind::Prefer(entry.weight.into()),
-                &entry.pod_affinity_term,
-            )
-        }));
-    }
-    if let Some(anti_affinity) = &affinity.pod_anti_affinity {
-        let required = anti_affinity
-            .required_during_scheduling_ignored_during_execution
-            .iter();
-        terms.extend(
-            required
-                .flatten()
-                .map(|entry| term(TermKind::AntiAffinity, entry)),
-        );
-        let preferred = anti_affinity
-            .preferred_during_scheduling_ignored_during_execution
-            .iter();
-        let preferred = preferred.flatten();
-        terms.extend(preferred.map(|entry| {
-            term(
-                TermKind::Prefer(-i64::from(entry.weight)),
-                &entry.pod_affinity_term,
-            )
-        }));
-    }
-    terms
+/// A pod's affinity and anti-affinity terms about other pods.
+pub(super) fn terms(spec: &PodSpec) -> impl Iterator<Item = (TermKind, &PodAffinityTerm)> {
+    let affinity = spec.affinity.as_ref();
+    let near = affinity.and_then(|a| a.pod_affinity.as_ref()).map(|rules| {
+        let required = &rules.required_during_scheduling_ignored_during_execution;
+        let preferred = &rules.preferred_during_scheduling_ignored_during_execution;
+        (TermKind::Affinity, required, 1, preferred)
+    });
+    let apart = affinity.and_then(|a| a.pod_anti_affinity.as_ref());
+    let apart = apart.map(|rules| {
+        let required = &rules.required_during_scheduling_ignored_during_execution;
+        let preferred = &rules.preferred_during_scheduling_ignored_during_execution;
+        (TermKind::AntiAffinity, required, -1, preferred)
+    });
+    let both = near.into_iter().chain(apart);
+    both.flat_map(|(kind, required, sign, preferred)| {
+        let required = required.iter().flatten().map(move |term| (kind, term));
+        required.chain(preferred.iter().flatten().map(move |entry| {
+            let kind = TermKind::Prefer(sign * i64::from(entry.weight));
+            (kind, &entry.pod_affinity_term)
+        }))
+    })
 }
 
 /// The number of pods with the same traits on each node.
@@ -318,13 +293,8 @@ impl PodsByTraits {
         };
         let group = self.groups.get_mut(&id);
         let pods_per_node = &mut group.expect("every id is in `groups`").pods_per_node;
-        let remaining = pods_per_node
-            .remove(node)
-            .unwrap_or_default()
-            .saturating_sub(1);
-        if remaining > 0 {
-            pods_per_node.insert(node.clone(), remaining);
-        } else if pods_per_node.is_empty() {
+        count_down(pods_per_node, node);
+        if pods_per_node.is_empty() {
             self.unregister(traits, id);
         }
     }

@@ -11,6 +11,7 @@ use kagero_resource::ObjectKey;
 
 use super::affinity;
 use super::cluster::Cluster;
+use super::pods_by_traits::terms;
 
 /// Checking this many requirements, such as tolerations, takes as long as one node check.
 const REQUIREMENTS_PER_CHECK: usize = 4;
@@ -42,29 +43,8 @@ pub fn has_pod_rules(pod: &Pod) -> bool {
 
 /// The number of a pod's rules about other pods: affinity terms and topology spread constraints.
 pub(super) fn pod_rule_count(spec: &PodSpec) -> usize {
-    let affinity = spec.affinity.as_ref();
-    let pod_affinity = affinity.and_then(|affinity| affinity.pod_affinity.as_ref());
-    let anti_affinity = affinity.and_then(|affinity| affinity.pod_anti_affinity.as_ref());
-    let pod_affinity = pod_affinity.map(|pod_affinity| {
-        let required = pod_affinity
-            .required_during_scheduling_ignored_during_execution
-            .as_ref();
-        let preferred = pod_affinity
-            .preferred_during_scheduling_ignored_during_execution
-            .as_ref();
-        required.map_or(0, Vec::len) + preferred.map_or(0, Vec::len)
-    });
-    let anti_affinity = anti_affinity.map(|anti_affinity| {
-        let required = anti_affinity
-            .required_during_scheduling_ignored_during_execution
-            .as_ref();
-        let preferred = anti_affinity
-            .preferred_during_scheduling_ignored_during_execution
-            .as_ref();
-        required.map_or(0, Vec::len) + preferred.map_or(0, Vec::len)
-    });
     let spread = spec.topology_spread_constraints.as_ref();
-    pod_affinity.unwrap_or(0) + anti_affinity.unwrap_or(0) + spread.map_or(0, Vec::len)
+    terms(spec).count() + spread.map_or(0, Vec::len)
 }
 
 /// The number of a pod's requirements on a node's taints and labels.

@@ -83,8 +83,6 @@ struct LeaderState {
     cache: Cache,
     /// One queue for each controller.
     queues: Vec<WorkQueue<ObjectKey>>,
-    /// The revision up to which `cache` reflects the store.
-    cache_revision: Revision,
     /// Keys whose writes have committed at a revision that the cache has not reached.
     ///
     /// Until the cache has caught up, a reconciler would not see its own writes and would repeat them (a ReplicaSet
@@ -364,7 +362,7 @@ impl ControllerHost {
         );
         let revisions = replies.iter().flatten().map(|reply| reply.revision);
         let last_revision = revisions.max().unwrap_or_default();
-        if last_revision > leading.cache_revision {
+        if last_revision > leading.cache.revision() {
             let entry = leading.awaiting_cache.entry(last_revision);
             entry.or_default().push(writes.work);
         } else {
@@ -395,7 +393,6 @@ impl Handler<CacheGrew> for ControllerHost {
                 .iter()
                 .map(|c| initial_queue(&**c))
                 .collect(),
-            cache_revision: 0,
             awaiting_cache: BTreeMap::new(),
             pacer: Pacer::default(),
             churn: PodChurn::default(),
@@ -414,7 +411,7 @@ impl Handler<CacheGrew> for ControllerHost {
             let is_controlled_kind =
                 |change: &&Change| change.kind_prefix == controller.kind_prefix();
             for change in message.changes.iter().filter(is_controlled_kind) {
-                queue.add(change.key.clone());
+                queue.add_in_background(change.key.clone());
             }
         }
     }
@@ -434,11 +431,10 @@ impl Handler<CacheCompleted> for ControllerHost {
 
     fn handle(&mut self, CacheCompleted { term, cache }: CacheCompleted, ctx: &mut Context<Self>) {
         self.leadership_id += 1;
-        self.leading = self.loading.take().map(|leading| LeaderState {
-            cache_revision: cache.revision(),
-            cache,
-            ..leading
-        });
+        self.leading = self
+            .loading
+            .take()
+            .map(|leading| LeaderState { cache, ..leading });
         tracing::debug!(term, "controllers start");
         self.advance(ctx);
     }
@@ -472,10 +468,9 @@ impl Handler<CacheChanged> for ControllerHost {
             let soon = self.clock.now() + SWEEP_DELAY;
             leading.next_sweep = leading.next_sweep.min(soon);
         }
-        leading.cache_revision = leading.cache.revision();
         let still_waiting = leading
             .awaiting_cache
-            .split_off(&(leading.cache_revision + 1));
+            .split_off(&(leading.cache.revision() + 1));
         let caught_up = std::mem::replace(&mut leading.awaiting_cache, still_waiting);
         let now = self.clock.now();
         for work in caught_up.into_values().flatten() {

@@ -21,7 +21,7 @@ use kagero_resource::cache::{Cached, Change, controller_of};
 use kagero_resource::{Cache, ObjectKey, Request, Writer};
 use rand::RngCore;
 
-use super::claim::{ControllerRefManager, ManagedObjects, adopters, controlling_owners, is_orphan};
+use super::claim::{ControllerRefManager, ManagedObjects, adopters, controlling_owners, may_adopt};
 use super::replicas::resolve_int_or_percent;
 use super::{Adopters, Controller, EventSource, Level, Outcome, ReconcileError, event};
 
@@ -53,7 +53,7 @@ impl Controller for Deployments {
     }
 
     fn may_adopt(&self, change: &Change, cache: &Cache) -> bool {
-        is_orphan::<ReplicaSet>(change, cache)
+        may_adopt::<Deployment, ReplicaSet>(change, cache)
     }
 
     fn adopters(&self, set: &ObjectKey, cache: &Cache, last: Option<&ObjectKey>) -> Adopters {

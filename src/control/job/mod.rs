@@ -29,7 +29,7 @@ use rand::RngCore;
 use serde_json::{Value, json};
 use tally::Tally;
 
-use super::claim::{ControllerRefManager, ManagedObjects, adopters, controlling_owners, is_orphan};
+use super::claim::{ControllerRefManager, ManagedObjects, adopters, controlling_owners, may_adopt};
 use super::kinds::has_finalizer;
 use super::patches::omit_zero;
 use super::pod_control::{BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating};
@@ -68,7 +68,7 @@ impl Controller for Jobs {
     }
 
     fn may_adopt(&self, change: &Change, cache: &Cache) -> bool {
-        is_orphan::<Pod>(change, cache)
+        may_adopt::<Job, Pod>(change, cache)
     }
 
     fn adopters(&self, pod: &ObjectKey, cache: &Cache, after: Option<&ObjectKey>) -> Adopters {

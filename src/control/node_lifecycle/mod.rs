@@ -269,7 +269,9 @@ fn mark_pods_not_ready(
 /// sends its pod statuses again only after its session with the leader has broken. Each patch applies only to the pod
 /// version that was read, because the node may report a status at the same time.
 fn restore_pod_readiness(cache: &Cache, node: &ObjectKey, now: Timestamp, outcome: &mut Outcome) {
-    let pods = cache.pods_on(&node.name);
+    let pods = cache.pod_summaries_on(&node.name, None);
+    let pods = pods.filter(|(_, pod)| !pod.is_ready());
+    let pods = pods.filter_map(|(key, _)| Some((key, cache.get::<Pod>(key)?)));
     for (key, pod) in
         pods.filter(|(_, pod)| is_marked_not_ready(pod) && is_reported_ready_by_node(pod))
     {

@@ -329,6 +329,8 @@ fn a_changed_pod_queues_its_owner_and_an_orphan_queues_its_adopters() {
         ReplicaSets.adopters(&key("stray"), &world.cache, None).keys,
         [key("web")]
     );
+    world.create("pods", pod("other", json!({"app": "db"})));
+    assert!(!ReplicaSets.may_adopt(&change("other", vec![]), &world.cache));
     assert!(ReplicaSets.may_adopt(&change("stray", vec![]), &world.cache));
     assert_eq!(
         ReplicaSets.keys_for(&change("x", vec![owner]), &world.cache),

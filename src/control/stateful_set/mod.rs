@@ -26,7 +26,7 @@ use kagero_resource::{Cache, Deletion, ObjectKey, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::claim::{ControllerRefManager, adopters, controlling_owners, is_orphan};
+use super::claim::{ControllerRefManager, adopters, controlling_owners, may_adopt};
 use super::history::{self, History, REVISION_LABEL};
 use super::pod_control::{PodControl, Workload, is_namespace_terminating};
 use super::replicas::time_until_available;
@@ -71,7 +71,7 @@ impl Controller for StatefulSets {
     }
 
     fn may_adopt(&self, change: &Change, cache: &Cache) -> bool {
-        is_orphan::<Pod>(change, cache)
+        may_adopt::<StatefulSet, Pod>(change, cache)
     }
 
     fn adopters(&self, pod: &ObjectKey, cache: &Cache, last: Option<&ObjectKey>) -> Adopters {

@@ -55,7 +55,9 @@ impl Controller for EphemeralVolumes {
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
         let pod = cache
-            .get::<Pod>(key)
+            .pod_summary(key)
+            .filter(|pod| pod.has_claims())
+            .and_then(|_| cache.get::<Pod>(key))
             .filter(|pod| !is_terminating(pod) && !is_terminated(pod));
         let Some(pod) = pod else { return Ok(outcome) };
         let volumes = pod

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kagero_store::{Record, Revision};
 
 use super::pod_claims::claims_of;
-use super::pods::{condition, is_active, is_unique, node_name, phase};
+use super::pods::{condition, is_active, is_ready, is_unique, node_name, phase};
 use super::{Cached, controller_of, decode};
 
 type Labels = BTreeMap<String, String>;
@@ -81,7 +81,9 @@ pub struct PodSummary {
     controller: Option<(Box<str>, Box<str>)>,
     is_active: bool,
     is_unique: bool,
+    is_ready: bool,
     has_claims: bool,
+    has_finalizers: bool,
     /// Whether the scheduler has found no node for the pod and will try again.
     is_unschedulable: bool,
     /// The result of [`decoded_pod_bytes`].
@@ -116,7 +118,9 @@ impl PodSummary {
                 .map(|owner| ((*owner.kind).into(), (*owner.name).into())),
             is_active: is_active(pod),
             is_unique: is_unique(pod),
+            is_ready: is_ready(pod),
             has_claims: claims_of(pod).next().is_some(),
+            has_finalizers: pod.metadata.finalizers.iter().flatten().next().is_some(),
         }
     }
 
@@ -148,6 +152,16 @@ impl PodSummary {
     /// Whether the scheduler has found no node for the pod.
     pub fn is_unschedulable(&self) -> bool {
         self.is_unschedulable
+    }
+
+    /// Whether the pod's condition `Ready` is true.
+    pub fn is_ready(&self) -> bool {
+        self.is_ready
+    }
+
+    /// Whether the pod has any finalizer.
+    pub fn has_finalizers(&self) -> bool {
+        self.has_finalizers
     }
 
     /// Whether the pod uses a PersistentVolumeClaim.
@@ -227,6 +241,11 @@ impl<T: Cached> Entry<T> {
     /// The summary, if this is a pod.
     pub(super) fn summary(&self) -> Option<&PodSummary> {
         self.as_lazy().map(|lazy| &lazy.summary)
+    }
+
+    /// The stored form, if this is a pod.
+    pub(super) fn json(&self) -> Option<&[u8]> {
+        self.as_lazy().map(|lazy| &*lazy.record.value)
     }
 
     /// Whether the decoded object is in memory.

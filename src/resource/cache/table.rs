@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::entry::{Entry, PodSummary};
+use super::entry::Entry;
 use super::index::Index;
-use super::{Cached, ObjectKey, Owner, owners};
+use super::{Cached, ObjectKey, controller_of, owners};
 
 /// All objects of one kind, indexed by key and owner. Cheap to clone, because clones share all unchanged parts.
 #[derive(Clone, Debug)]
@@ -58,12 +58,14 @@ impl<T: Cached> Table<T> {
         entries.take_while(move |(key, _)| key.namespace == namespace)
     }
 
-    /// The [`PodSummary`] of the pod before `key` and of the pod after `key`. If a pod has exactly this key, only the
-    /// summary of that pod is returned. Returns nothing in a table of another kind than Pod.
-    pub(super) fn summaries_near(&self, key: &ObjectKey) -> impl Iterator<Item = &PodSummary> {
-        let neighbours = [self.objects.get_prev(key), self.objects.get_next(key)];
-        let neighbours = neighbours.into_iter().flatten();
-        neighbours.filter_map(|(_, entry)| entry.summary())
+    /// The entries before and after `key`. If an object has exactly this key, both are its entry.
+    pub(super) fn entries_near(
+        &self,
+        key: &ObjectKey,
+    ) -> impl Iterator<Item = (&ObjectKey, &Entry<T>)> {
+        let next = std::iter::once_with(move || self.objects.get_next(key)).flatten();
+        let neighbours = self.objects.get_prev(key).into_iter().chain(next);
+        neighbours.map(|(key, entry)| (&**key, entry))
     }
 
     /// Sets or removes an object and updates the indexes. Returns the shared `Arc` of the key, and the previous object.
@@ -84,19 +86,17 @@ impl<T: Cached> Table<T> {
         let old = old.map(|entry| entry.object().clone());
         let (old_owners, new_owners) = (owners(old.as_deref()), owners(new.as_deref()));
         if old_owners != new_owners {
-            for owner in &old_owners {
+            for owner in old_owners {
                 self.by_owner.remove(&owner.uid, &key);
             }
-            for owner in &new_owners {
+            for owner in new_owners {
                 self.by_owner.insert(&owner.uid, &key);
             }
         }
-        let is_unmanaged = |object: Option<&Arc<T>>, owners: &[Owner]| {
-            object.is_some() && !owners.iter().any(|owner| owner.controller)
-        };
+        let is_unmanaged = |object: &T| controller_of(object.meta()).is_none();
         match (
-            is_unmanaged(old.as_ref(), &old_owners),
-            is_unmanaged(new.as_ref(), &new_owners),
+            old.as_deref().is_some_and(is_unmanaged),
+            new.as_deref().is_some_and(is_unmanaged),
         ) {
             (false, true) => drop(self.unmanaged.insert(key.clone())),
             (true, false) => drop(self.unmanaged.remove(&key)),

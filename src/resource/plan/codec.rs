@@ -108,13 +108,13 @@ fn write_json<T: serde::Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
 
 /// Whether `word` is in any name or text of a stored value. If it is not, the value need not be decoded to look for it.
 /// The word must have no characters that JSON escapes.
-pub(super) fn mentions(value: &[u8], word: &str) -> bool {
+pub(crate) fn mentions(value: &[u8], word: &str) -> bool {
     memmem::find(value, word.as_bytes()).is_some()
 }
 
 /// Finds the JSON at a path of names in a stored value, without decoding anything. The names must have no characters
 /// that JSON escapes.
-pub(super) fn locate(value: &[u8], path: &[&str]) -> Option<Range<usize>> {
+pub(crate) fn locate(value: &[u8], path: &[&str]) -> Option<Range<usize>> {
     let end_of = |start: usize| {
         let mut values =
             serde_json::Deserializer::from_slice(value.get(start..)?).into_iter::<IgnoredAny>();
@@ -138,7 +138,7 @@ pub(super) fn locate(value: &[u8], path: &[&str]) -> Option<Range<usize>> {
 }
 
 /// Copies a stored value, with `part` in place of the JSON that [`locate`] found at `range`.
-pub(super) fn replace(value: &[u8], range: Range<usize>, part: &Value) -> Bytes {
+pub(crate) fn replace(value: &[u8], range: Range<usize>, part: &Value) -> Bytes {
     let mut out = Vec::with_capacity(range.start + USUAL_OBJECT_BYTES);
     out.extend_from_slice(&value[..range.start]);
     write_value(&mut out, part);

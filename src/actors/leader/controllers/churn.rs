@@ -173,8 +173,8 @@ fn owner_of_new_pod(write: &Write) -> Option<&str> {
         return None;
     };
     let is_pod = write.request.resource.plural == "pods";
-    let owner = object.pointer("/metadata/ownerReferences/0/uid");
-    owner.filter(|_| is_pod)?.as_str()
+    let owner = &object["metadata"]["ownerReferences"][0];
+    owner["uid"].as_str().filter(|_| is_pod)
 }
 
 #[cfg(test)]
