@@ -137,7 +137,7 @@ macro_rules! impl_replicated_kind {
                     $kind::KIND_PREFIX => vec![change.key.clone()],
                     Pod::KIND_PREFIX => controlling_owners::<$kind>(change),
                     // The node's termination notice may have been added or withdrawn.
-                    Node::KIND_PREFIX if cache.may_have_had_notice(&change.key) => {
+                    Node::KIND_PREFIX if cache.may_concern_notice(change) => {
                         workloads_on_node($kind::WORKLOAD.kind, change, cache)
                     }
                     _ => Vec::new(),

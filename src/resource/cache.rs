@@ -360,9 +360,9 @@ impl Cache {
             .is_some()
     }
 
-    /// Whether a change of this Node may have added, changed or removed a termination notice.
-    pub fn may_have_had_notice(&self, node: &ObjectKey) -> bool {
-        self.noticed_nodes.contains(node) || self.get::<Node>(node).is_none()
+    /// Whether this change of a Node may have added, changed or removed a termination notice.
+    pub fn may_concern_notice(&self, change: &Change) -> bool {
+        change.is_deleted_or_deleting || self.noticed_nodes.contains(&change.key)
     }
 
     /// False only if no ReplicaSet selects this pod. It takes one look-up for each label.

@@ -86,8 +86,6 @@ struct LeaderState {
     pending: PendingPods,
     /// The PersistentVolumeClaims of the pending pods.
     claims: AwaitedClaims,
-    /// The revision up to which `cache` reflects the store.
-    cache_revision: Revision,
     /// Pods whose bindings were committed at a revision that the cache has not reached yet. If such a pod has no node
     /// once the cache has that revision, it is a new pod with the same name and must be scheduled.
     bound_by_revision: BTreeMap<Revision, Vec<ObjectKey>>,
@@ -104,7 +102,6 @@ impl LeaderState {
             cluster: Cluster::default(),
             pending: PendingPods::default(),
             claims: AwaitedClaims::default(),
-            cache_revision: 0,
             bound_by_revision: BTreeMap::new(),
             deferred_uids,
             submits_in_flight: 0,
@@ -118,7 +115,6 @@ impl LeaderState {
 
     /// Applies changes. Returns which unschedulable pods should be retried.
     fn apply_changes(&mut self, cache: Cache, changes: &[Change], now: Duration) -> Retry {
-        self.cache_revision = cache.revision();
         self.cache = cache;
         let mut retry = Retry::None;
         for change in changes {
@@ -448,7 +444,7 @@ impl Handler<CacheChanged> for Scheduler {
             Retry::WithPodRules => leading.pending.on_other_pod_placed(now),
             Retry::All => leading.pending.on_capacity_freed(),
         }
-        let next_revision = leading.cache_revision + 1;
+        let next_revision = leading.cache.revision() + 1;
         let not_in_cache = leading.bound_by_revision.split_off(&next_revision);
         let in_cache = std::mem::replace(&mut leading.bound_by_revision, not_in_cache);
         for key in in_cache.into_values().flatten() {

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::{Resource, coerce};
 use crate::external_calls::{Answer, Question, Server};
 use crate::schema::document;
-use crate::schema::json::{copy_field, hash, non_empty_str, remove};
+use crate::schema::json::{copy_field, hash, items, non_empty_str, remove};
 
 /// How long a conversion may take, as in Kubernetes.
 const TIMEOUT_SECONDS: u32 = 30;
@@ -37,8 +37,7 @@ impl ConversionWebhook {
     /// Parses `spec.conversion`; `None` if its strategy is not `Webhook`.
     pub(super) fn read(conversion: &Value) -> Option<Self> {
         let webhook = &conversion["webhook"];
-        let versions = webhook["conversionReviewVersions"].as_array();
-        let mut versions = versions.into_iter().flatten();
+        let mut versions = items(&webhook["conversionReviewVersions"]).iter();
         (conversion["strategy"] == "Webhook").then(|| Self {
             server: Server::from_client_config(&webhook["clientConfig"]),
             review_version: if versions.any(|version| version == "v1") {

@@ -154,11 +154,11 @@ fn validate_names(names: &Value, causes: &mut Causes) {
         }
     }
     for field in ["shortNames", "categories"] {
-        let count = names[field].as_array().map_or(0, Vec::len);
+        let count = items(&names[field]).len();
         if count > ALIASES_MAX {
             causes.too_many(format!("spec.names.{field}"), count, ALIASES_MAX as u64);
         }
-        for (index, name) in names[field].as_array().into_iter().flatten().enumerate() {
+        for (index, name) in items(&names[field]).iter().enumerate() {
             let path = format!("spec.names.{field}[{index}]");
             check_name(
                 causes,
@@ -231,9 +231,7 @@ fn validate_versions(versions: &Value, causes: &mut Causes) {
 /// Checks the JSON paths in a version's columns, `scale` and selectable fields. `path` is the location of the version
 /// in the definition, for error messages.
 fn validate_json_paths(version: &Value, path: &str, causes: &mut Causes) {
-    let columns = version["additionalPrinterColumns"]
-        .as_array()
-        .map_or(&[][..], Vec::as_slice);
+    let columns = items(&version["additionalPrinterColumns"]);
     if columns.len() > COLUMNS_MAX {
         let path = format!("{path}.additionalPrinterColumns");
         causes.too_many(path, columns.len(), COLUMNS_MAX as u64);
@@ -278,9 +276,7 @@ fn validate_json_paths(version: &Value, path: &str, causes: &mut Causes) {
 }
 
 fn validate_selectable_fields(version: &Value, path: &str, causes: &mut Causes) {
-    let fields = version["selectableFields"]
-        .as_array()
-        .map_or(&[][..], Vec::as_slice);
+    let fields = items(&version["selectableFields"]);
     if fields.len() > SELECTABLE_FIELDS_MAX {
         causes.too_many(
             format!("{path}.selectableFields"),
@@ -327,12 +323,9 @@ pub(crate) fn validate_update(new: &Value, current: &Value, causes: &mut Causes)
             causes.invalid(path, new_value, "field is immutable");
         }
     }
-    let versions = new["spec"]["versions"].as_array().into_iter().flatten();
+    let versions = items(&new["spec"]["versions"]).iter();
     let names: Vec<&Value> = versions.map(|version| &version["name"]).collect();
-    let stored_versions = current["status"]["storedVersions"]
-        .as_array()
-        .into_iter()
-        .flatten();
+    let stored_versions = items(&current["status"]["storedVersions"]).iter();
     for (index, version) in stored_versions.enumerate() {
         if !names.contains(&version) {
             let path = format!("status.storedVersions[{index}]");

@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 
 use crate::image::{self, Reference};
-use crate::schema::json::{ensure_object, find_mut, items_mut, set_default};
+use crate::schema::json::{ensure_object, find_mut, items_mut, non_empty_str, set_default};
 use crate::schema::quantity::Quantity;
 
 /// The default mode of files from ConfigMaps, Secrets and the downward API.
@@ -21,9 +21,7 @@ pub(crate) fn spec(spec: &mut Value) {
     if grace_seconds.as_i64().is_some_and(i64::is_negative) {
         *grace_seconds = 1.into();
     }
-    let deprecated_account = spec["serviceAccount"]
-        .as_str()
-        .filter(|name| !name.is_empty());
+    let deprecated_account = non_empty_str(&spec["serviceAccount"]);
     let account = deprecated_account.unwrap_or("default").to_owned();
     set_default(spec, "serviceAccountName", account);
     // Old clients still read the deprecated field `serviceAccount`.

@@ -9,7 +9,7 @@ use super::{
 use crate::kinds::info::{Kind, Rules, Subresource};
 use crate::kinds::table::{age, duration as format_duration, name, text_or};
 use crate::request::names;
-use crate::schema::json::{copy_field, ensure_object, set_default};
+use crate::schema::json::{copy_field, ensure_object, items, set_default};
 use crate::validate::{certificates, kept};
 
 /// The API group of the kinds in this file.
@@ -101,10 +101,7 @@ pub(super) const POD_CERTIFICATE_REQUEST: Kind = Kind {
     ],
     cells: |object, _| {
         let spec = &object["spec"];
-        let mut conditions = object["status"]["conditions"]
-            .as_array()
-            .into_iter()
-            .flatten();
+        let mut conditions = items(&object["status"]["conditions"]).iter();
         let is_final = |condition: &&Value| {
             ["Issued", "Denied", "Failed"]
                 .iter()
@@ -147,7 +144,7 @@ pub(super) const POD_CERTIFICATE_REQUEST: Kind = Kind {
 
 /// Lists the request's conditions, followed by `Issued` if it has a certificate. Example: `Approved,Issued`.
 fn condition_summary(status: &Value) -> String {
-    let conditions = status["conditions"].as_array().into_iter().flatten();
+    let conditions = items(&status["conditions"]).iter();
     let types: Vec<&str> = conditions
         .filter_map(|condition| condition["type"].as_str())
         .collect();

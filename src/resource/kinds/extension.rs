@@ -7,7 +7,7 @@ use super::{AGE_COLUMN, BASE_KIND, NAME_COLUMN, status_subresource, text_column}
 use crate::kinds::info::{Kind, Rules};
 use crate::kinds::table::{age, name};
 use crate::request::names;
-use crate::schema::json::set_default;
+use crate::schema::json::{items, set_default};
 use crate::validate::extension;
 
 const GROUP: &str = "apiregistration.k8s.io";
@@ -57,10 +57,8 @@ pub(super) const KIND: Kind = Kind {
 
 /// The cell of the column `Available`, for example `True` or `False (MissingEndpoints)`.
 fn availability(object: &Value) -> String {
-    let conditions = object["status"]["conditions"].as_array();
-    let condition = conditions
-        .into_iter()
-        .flatten()
+    let condition = items(&object["status"]["conditions"])
+        .iter()
         .find(|condition| condition["type"] == "Available");
     match condition {
         None => "Unknown".to_owned(),

@@ -8,7 +8,7 @@ use crate::flow::{EXEMPT, GROUP};
 use crate::kinds::info::{Kind, Rules};
 use crate::kinds::table::{age, name, text_or};
 use crate::rbac::{ADMINS, AUTHENTICATED, MASTERS, UNAUTHENTICATED};
-use crate::schema::json::{ensure_object, set_default};
+use crate::schema::json::{ensure_object, items, set_default};
 use crate::validate::flow_control;
 
 const BASE_RULES: Rules<'static> = Rules {
@@ -36,8 +36,7 @@ pub(super) const FLOW_SCHEMA: Kind = Kind {
     ],
     cells: |object, now| {
         let spec = &object["spec"];
-        let conditions = object["status"]["conditions"].as_array();
-        let mut conditions = conditions.into_iter().flatten();
+        let mut conditions = items(&object["status"]["conditions"]).iter();
         let dangling_condition = conditions.find(|condition| condition["type"] == "Dangling");
         vec![
             name(object),

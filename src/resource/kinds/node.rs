@@ -11,6 +11,7 @@ use super::{
 };
 use crate::kinds::info::{Kind, Rules, SelectableField};
 use crate::kinds::table::{NONE, age, name, text_or};
+use crate::schema::json::items;
 use crate::validate::node;
 
 pub(super) const KIND: Kind = Kind {
@@ -70,10 +71,8 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
 }
 
 fn status_text(object: &Value) -> String {
-    let conditions = object["status"]["conditions"].as_array();
-    let ready_condition = conditions
-        .into_iter()
-        .flatten()
+    let ready_condition = items(&object["status"]["conditions"])
+        .iter()
         .find(|c| c["type"] == "Ready");
     let mut text = match ready_condition {
         Some(condition) if condition["status"] == "True" => "Ready",
@@ -109,10 +108,8 @@ fn roles(object: &Value) -> String {
 }
 
 fn address_of_type<'a>(object: &'a Value, address_type: &str) -> &'a str {
-    let addresses = object["status"]["addresses"].as_array();
-    let address = addresses
-        .into_iter()
-        .flatten()
+    let address = items(&object["status"]["addresses"])
+        .iter()
         .find(|a| a["type"] == address_type);
     address.and_then(|a| a["address"].as_str()).unwrap_or(NONE)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::fields::{check_one_of, items_with_paths};
+use super::fields::{check_one_of, items_with_paths, require_text};
 use super::workload::{check_pod_template, check_selector};
 use super::{Causes, check_count, check_non_negative};
 use crate::cron::{Schedule, time_zone};
@@ -347,9 +347,7 @@ fn check_failure_rule(spec: &Value, rule: &Value, path: &str, causes: &mut Cause
         causes,
     );
     for (path, condition) in conditions {
-        if condition["type"].as_str().is_none_or(str::is_empty) {
-            causes.required(format!("{path}.type"), "");
-        }
+        require_text(condition, &path, "type", causes);
         check_one_of(
             condition,
             &path,

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{Causes, check_name, kept};
 use crate::request::names;
-use crate::schema::json::non_empty_str;
+use crate::schema::json::{items, non_empty_str};
 
 /// The signer of the client certificates that authenticate users of the API.
 pub const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
@@ -57,10 +57,7 @@ pub(crate) fn pod_request(object: &Value, causes: &mut Causes) {
         let detail = "must be from 3600 (1 hour) to 7862400 (91 days)";
         causes.invalid("spec.maxExpirationSeconds", lifetime, detail);
     }
-    let conditions = object["status"]["conditions"]
-        .as_array()
-        .into_iter()
-        .flatten();
+    let conditions = items(&object["status"]["conditions"]).iter();
     let final_conditions = conditions.filter(|condition| {
         matches!(
             condition["type"].as_str(),

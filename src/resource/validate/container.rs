@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::fields::{check_one_of, field_path, items_with_paths};
+use super::fields::{check_one_of, check_text, field_path, items_with_paths, require_text};
 use super::probe::check_probes_and_hooks;
 use super::{Causes, check_name};
 use crate::request::names;
+use crate::schema::json::non_empty_str;
 use crate::schema::quantity::Quantity;
 
 /// The names of a pod's volumes.
@@ -155,23 +156,11 @@ pub(super) fn check_host_network_ports(container: &Value, path: &str, causes: &m
 
 fn check_env(container: &Value, path: &str, causes: &mut Causes) {
     for (path, variable) in items_with_paths(container, path, "env") {
-        let name = variable["name"].as_str().unwrap_or_default();
-        if name.is_empty() {
-            causes.required(format!("{path}.name"), "");
-        } else {
-            check_name(
-                causes,
-                format_args!("{path}.name"),
-                name,
-                names::env_name_error,
-            );
-        }
+        require_text(variable, &path, "name", causes);
+        check_text(variable, &path, "name", names::env_name_error, causes);
         if let Some(source) = variable["valueFrom"].as_object() {
             let path = format!("{path}.valueFrom");
-            if variable["value"]
-                .as_str()
-                .is_some_and(|value| !value.is_empty())
-            {
+            if non_empty_str(&variable["value"]).is_some() {
                 causes.invalid(
                     path.clone(),
                     &json!(""),
@@ -182,15 +171,7 @@ fn check_env(container: &Value, path: &str, causes: &mut Causes) {
         }
     }
     for (path, source) in items_with_paths(container, path, "envFrom") {
-        let prefix = source["prefix"].as_str().unwrap_or_default();
-        if !prefix.is_empty() {
-            check_name(
-                causes,
-                format_args!("{path}.prefix"),
-                prefix,
-                names::env_name_error,
-            );
-        }
+        check_text(source, &path, "prefix", names::env_name_error, causes);
         let kinds = ["configMapRef", "secretRef"].map(|kind| (kind, &source[kind]));
         let references: Vec<_> = kinds
             .iter()
@@ -198,7 +179,7 @@ fn check_env(container: &Value, path: &str, causes: &mut Causes) {
             .collect();
         match references.as_slice() {
             [(kind, reference)] => {
-                require_non_empty(reference, &format!("{path}.{kind}"), "name", causes);
+                require_text(reference, &format!("{path}.{kind}"), "name", causes);
             }
             [] => causes.invalid(
                 path,
@@ -227,8 +208,8 @@ fn check_value_from(source: &serde_json::Map<String, Value>, path: &str, causes:
     let path = format!("{path}.{kind}");
     match kind.as_str() {
         "configMapKeyRef" | "secretKeyRef" => {
-            require_non_empty(reference, &path, "name", causes);
-            require_non_empty(reference, &path, "key", causes);
+            require_text(reference, &path, "name", causes);
+            require_text(reference, &path, "key", causes);
         }
         "fieldRef" => {
             let field = reference["fieldPath"].as_str().unwrap_or_default();
@@ -242,15 +223,8 @@ fn check_value_from(source: &serde_json::Map<String, Value>, path: &str, causes:
                 causes.not_supported(format!("{path}.fieldPath"), &json!(field), &DOWNWARD_FIELDS);
             }
         }
-        "resourceFieldRef" => require_non_empty(reference, &path, "resource", causes),
+        "resourceFieldRef" => require_text(reference, &path, "resource", causes),
         _ => {}
-    }
-}
-
-/// Adds an error if the field is empty.
-fn require_non_empty(object: &Value, path: &str, field: &str, causes: &mut Causes) {
-    if object[field].as_str().is_none_or(str::is_empty) {
-        causes.required(format!("{path}.{field}"), "");
     }
 }
 

@@ -4,7 +4,9 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 
-use super::Causes;
+use super::{Causes, check_name};
+use crate::request::names::Rule;
+use crate::schema::json::non_empty_str;
 
 /// Returns the items of the list `object[field]`, each with its path for error messages, such as `spec.rules[0]`.
 pub(super) fn items_with_paths<'a>(
@@ -55,6 +57,10 @@ pub(super) fn push_field(path: &mut String, field: &str) {
 
 /// Appends `[index]` to `path`.
 pub(super) fn push_index(path: &mut String, index: usize) {
+    // Most lists are short, and formatting takes longer than to check an item.
+    if index < 10 {
+        return path.extend(['[', char::from(b'0' + index as u8), ']']);
+    }
     write!(path, "[{index}]").expect("a string can always be written to");
 }
 
@@ -80,5 +86,19 @@ pub(super) fn check_one_of(
     let value = &object[field];
     if !value.is_null() && !allowed.iter().any(|choice| value == choice) {
         causes.not_supported(field_path(path, field), value, allowed);
+    }
+}
+
+/// Adds an error if the text `object[field]` is not empty and breaks `rule`.
+pub(super) fn check_text(object: &Value, path: &str, field: &str, rule: Rule, causes: &mut Causes) {
+    if let Some(text) = non_empty_str(&object[field]) {
+        check_name(causes, format_args!("{path}.{field}"), text, rule);
+    }
+}
+
+/// Adds an error if the text `object[field]` is missing or empty.
+pub(super) fn require_text(object: &Value, path: &str, field: &str, causes: &mut Causes) {
+    if non_empty_str(&object[field]).is_none() {
+        causes.required(format!("{path}.{field}"), "");
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::affinity;
 use super::container::{self, VolumeNames};
-use super::fields::{check_one_of, field_path, is_set, items_with_paths};
+use super::fields::{check_one_of, check_text, field_path, is_set, items_with_paths};
 use super::node::TAINT_EFFECTS;
 use super::pod_certificate;
 use super::pod_counts;
@@ -17,6 +17,7 @@ use super::storage::check_pvc_spec;
 use super::volume;
 use super::{Causes, check_labels, check_name};
 use crate::request::names;
+use crate::schema::json::non_empty_str;
 
 /// The largest `activeDeadlineSeconds`, as in Kubernetes.
 const DEADLINE_SECONDS_MAX: i64 = i32::MAX as i64;
@@ -51,10 +52,7 @@ pub(crate) fn check_spec(spec: &Value, path: &str, causes: &mut Causes) {
         causes.invalid(format!("{path}.activeDeadlineSeconds"), deadline, &detail);
     }
     for (field, rule) in NAME_FIELDS {
-        let text = spec[field].as_str().unwrap_or_default();
-        if !text.is_empty() {
-            check_name(causes, format_args!("{path}.{field}"), text, rule);
-        }
+        check_text(spec, path, field, rule, causes);
     }
     check_labels(
         &spec["nodeSelector"],
@@ -306,10 +304,7 @@ pub(super) fn check_tolerations(spec: &Value, path: &str, causes: &mut Causes) {
                 );
             }
             "Exists" => {
-                if toleration["value"]
-                    .as_str()
-                    .is_some_and(|value| !value.is_empty())
-                {
+                if non_empty_str(&toleration["value"]).is_some() {
                     let detail = "value must be empty when `operator` is 'Exists'";
                     causes.invalid(format!("{path}.operator"), &toleration["value"], detail);
                 }

@@ -9,7 +9,7 @@ use crate::cache::storage::{
     FOLLOW_PODS, LOCAL_PATH, NODE_LOST_POLICY, RECREATE_EMPTY, SIZE_ENFORCED, SIZE_POLICY, WAIT,
 };
 use crate::request::names::qualified_name_error;
-use crate::schema::json::{non_empty_str, remove};
+use crate::schema::json::{items, non_empty_str, remove};
 use crate::schema::quantity::Quantity;
 
 const ACCESS_MODES: [&str; 4] = [
@@ -282,10 +282,7 @@ pub(crate) fn attachment(object: &Value, causes: &mut Causes) {
 }
 
 fn check_access_modes(spec: &Value, path: &str, causes: &mut Causes) {
-    let modes = spec["accessModes"]
-        .as_array()
-        .map(Vec::as_slice)
-        .unwrap_or_default();
+    let modes = items(&spec["accessModes"]);
     if modes.is_empty() {
         causes.required(
             format!("{path}.accessModes"),

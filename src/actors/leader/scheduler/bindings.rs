@@ -21,7 +21,7 @@ impl Scheduler {
             return;
         };
         match revision {
-            Some(revision) if revision > leading.cache_revision => {
+            Some(revision) if revision > leading.cache.revision() => {
                 leading
                     .bound_by_revision
                     .entry(revision)
