@@ -46,12 +46,12 @@ use crate::device_names::{DEVICE_PREFIX, POD_DEVICE_PREFIX, VXLAN_DEVICE, WIREGU
 use crate::host_port::{Binding, Protocol};
 use crate::netlink::NetlinkError;
 use crate::netlink::expression::{
-    Expression, Meta, Part, Register, Verdict, both_addresses, compare_range, destination_is_local,
-    differs, dnat, dnat_to, equal, is_new_connection, lookup, lookup_absent, map, masquerade, meta,
-    payload, port_key, reject, source_is_forged, verdict,
+    Expression, Meta, Part, Register, Verdict, arrives_by, both_addresses, compare_range,
+    destination_is_local, differs, dnat, dnat_to, equal, is_new_connection, lookup, lookup_absent,
+    map, masquerade, meta, payload, port_key, reject, source_is_forged, verdict,
 };
 use crate::netlink::nftables::{
-    Element, Field, Hook, HookPoint, Nftables, Transaction, Value, ValueType,
+    Element, Field, HookPoint, Nftables, Transaction, Value, ValueType,
 };
 
 const PORTS: &str = "ports";
@@ -311,13 +311,6 @@ fn base_table(table: Transaction, range: Range) -> Transaction {
     use Field::{Address, Port, Protocol};
     let (family, gateway) = (range.family(), gateway(range));
     let pod_port = ValueType::Fields(&[Address, Port]);
-    let hook = |kind, point, priority| {
-        Some(Hook {
-            kind,
-            point,
-            priority,
-        })
-    };
     let jump = verdict(&Verdict::Jump("host_ports".to_owned()));
     let to_host_ports = [destination_is_local(family, R0), vec![jump]].concat();
     let translate = |set, address_family| {
@@ -330,14 +323,14 @@ fn base_table(table: Transaction, range: Range) -> Transaction {
         .add_set(ADDRESS_PORTS, &[Address, Protocol, Port], pod_port)
         .add_set(HAIRPIN_SET, &[Address, Address], ValueType::None)
         .add_set(METADATA_CLIENTS, &[Address], ValueType::None)
-        .add_chain("host_ports", None)
+        .add_chain("host_ports")
         .add_rule("host_ports", &translate(ADDRESS_PORTS, Some(family)))
         .add_rule("host_ports", &translate(PORTS, None))
-        .add_chain("prerouting", hook("nat", HookPoint::PreRouting, -100))
+        .add_hook("prerouting", "nat", HookPoint::PreRouting, -100)
         .add_rule("prerouting", &to_host_ports)
-        .add_chain("output", hook("nat", HookPoint::Output, -100))
+        .add_hook("output", "nat", HookPoint::Output, -100)
         .add_rule("output", &to_host_ports)
-        .add_chain("postrouting", hook("nat", HookPoint::PostRouting, 100));
+        .add_hook("postrouting", "nat", HookPoint::PostRouting, 100);
     let dns_hooks = [
         ("names_prerouting", HookPoint::PreRouting),
         ("names_output", HookPoint::Output),
@@ -345,20 +338,20 @@ fn base_table(table: Transaction, range: Range) -> Transaction {
     let table = dns_hooks.into_iter().fold(table, |table, (chain, point)| {
         // Each node of a machine forwards host ports at all addresses, the gateways of the others included.
         let [udp, tcp] = to_dns_server(gateway);
-        let table = table.add_chain(chain, hook("nat", point, -110));
+        let table = table.add_hook(chain, "nat", point, -110);
         table.add_rule(chain, &udp).add_rule(chain, &tcp)
     });
     let table = masquerade_rules(range)
         .iter()
         .fold(table, |table, rule| table.add_rule("postrouting", rule))
-        .add_chain("forward", hook("filter", HookPoint::Forward, 0));
+        .add_hook("forward", "filter", HookPoint::Forward, 0);
     let table = METADATA_SERVICES
         .into_iter()
         .filter(|service| family.has(*service))
         .fold(table, |table, service| {
             table.add_rule("forward", &drop_to_metadata(service))
         })
-        .add_chain(INPUT_CHAIN, hook("filter", HookPoint::Input, 0))
+        .add_hook(INPUT_CHAIN, "filter", HookPoint::Input, 0)
         .add_rule(INPUT_CHAIN, &guard_loopback(family))
         .add_rule(INPUT_CHAIN, &drop_from_outside(gateway))
         .add_rule(INPUT_CHAIN, &drop_tunneled_dns(gateway, VXLAN_DEVICE))
@@ -366,7 +359,7 @@ fn base_table(table: Transaction, range: Range) -> Transaction {
     match family {
         IpFamily::V4 => table.add_rule(INPUT_CHAIN, &drop_from_loopback()),
         IpFamily::V6 => table
-            .add_chain("sources", hook("filter", HookPoint::PreRouting, -300))
+            .add_hook("sources", "filter", HookPoint::PreRouting, -300)
             .add_rule("sources", &drop_forged_source()),
     }
 }
@@ -426,10 +419,7 @@ fn guard_loopback(family: IpFamily) -> Vec<Expression> {
     let to_loopback = compare_range(Part::Destination(family), equal, family.loopback(), R0);
     let (selector, action) = match family {
         IpFamily::V4 => (
-            vec![
-                meta(Meta::InputDevice, R0),
-                equal(R0, DEVICE_PREFIX.as_bytes()),
-            ],
+            arrives_by(DEVICE_PREFIX, R0).to_vec(),
             verdict(&Verdict::Drop),
         ),
         IpFamily::V6 => (
@@ -444,10 +434,7 @@ fn guard_loopback(family: IpFamily) -> Vec<Expression> {
 /// Drops pods' packets with the forged source 127.0.0.1. `route_localnet` lets them in, and programs may trust them.
 fn drop_from_loopback() -> Vec<Expression> {
     let family = IpFamily::V4;
-    let from_our_device = [
-        meta(Meta::InputDevice, R0),
-        equal(R0, DEVICE_PREFIX.as_bytes()),
-    ];
+    let from_our_device = arrives_by(DEVICE_PREFIX, R0);
     let from_loopback = compare_range(Part::Source(family), equal, family.loopback(), R0);
     let drop = [verdict(&Verdict::Drop)];
     [&from_our_device[..], &from_loopback, &drop].concat()
@@ -455,10 +442,7 @@ fn drop_from_loopback() -> Vec<Expression> {
 
 /// Drops a pod's packet unless the route to its source address leads to that pod. This also drops link-local sources.
 fn drop_forged_source() -> Vec<Expression> {
-    let from_pod = [
-        meta(Meta::InputDevice, R0),
-        equal(R0, POD_DEVICE_PREFIX.as_bytes()),
-    ];
+    let from_pod = arrives_by(POD_DEVICE_PREFIX, R0);
     [
         &from_pod[..],
         &source_is_forged(R0),

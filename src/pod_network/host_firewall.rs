@@ -22,9 +22,9 @@ use crate::error::{KernelError, Step};
 use crate::firewall::{DNS_SERVER_PORT, address_element, elements};
 use crate::kernel;
 use crate::netlink::expression::{
-    Expression, Meta, Part, Register, counter, differs, equal, lookup, meta, payload,
+    Expression, Part, Register, arrives_by, counter, leaves_not_by, lookup, payload,
 };
-use crate::netlink::nftables::{Field, Hook, HookPoint, Nftables, Transaction, ValueType};
+use crate::netlink::nftables::{Field, HookPoint, Nftables, Transaction, ValueType};
 use crate::overlay::to_udp_port;
 use crate::services::chains::is_from_outside;
 
@@ -94,8 +94,7 @@ impl Traffic {
     fn matcher(self, family: IpFamily) -> (HookPoint, Vec<Expression>) {
         match self {
             Self::Dns => {
-                let device = POD_DEVICE_PREFIX.as_bytes();
-                let from_pod = [meta(Meta::InputDevice, R0), equal(R0, device)];
+                let from_pod = arrives_by(POD_DEVICE_PREFIX, R0);
                 (
                     HookPoint::Input,
                     [&to_udp_port(DNS_SERVER_PORT)[..], &from_pod].concat(),
@@ -109,8 +108,7 @@ impl Traffic {
                 )
             }
             Self::Forwarded => {
-                let device = DEVICE_PREFIX.as_bytes();
-                let without_tunnel = [meta(Meta::OutputDevice, R0), differs(R0, device)];
+                let without_tunnel = leaves_not_by(DEVICE_PREFIX, R0);
                 (
                     HookPoint::Forward,
                     [&is_from_outside()[..], &without_tunnel].concat(),
@@ -246,13 +244,10 @@ impl HostFirewall {
                 let (point, mut rule) = entry.traffic.matcher(family);
                 rule.push(counter());
                 for (position, priority) in POSITIONS {
-                    let hook = Hook {
-                        kind: "filter",
-                        point,
-                        priority,
-                    };
                     let chain = entry.traffic.chain_name(position);
-                    table = table.add_chain(&chain, Some(hook)).add_rule(&chain, &rule);
+                    table = table
+                        .add_hook(&chain, "filter", point, priority)
+                        .add_rule(&chain, &rule);
                 }
             }
             table

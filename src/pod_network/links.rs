@@ -13,6 +13,9 @@ use crate::netlink::{
     Attributes, Message, NetlinkError, NetlinkFamily, Socket, body_and_attributes, flags,
 };
 
+const CREATE_NEW: u16 = flags::CREATE | flags::EXCLUSIVE;
+const OVERWRITE: u16 = flags::CREATE | flags::REPLACE;
+
 /// Kinds of messages.
 mod kind {
     pub const NEW_LINK: u16 = 16;
@@ -162,30 +165,35 @@ impl Links {
         Socket::open(NetlinkFamily::Route).map(Self)
     }
 
+    fn perform(&mut self, message: Message) -> Result<(), NetlinkError> {
+        self.0.perform(&[message.with_ack()])
+    }
+
+    /// Creates, changes or deletes the devices that `link` describes.
+    fn change_link(
+        &mut self,
+        kind: u16,
+        flags: u16,
+        link: &Attributes,
+    ) -> Result<(), NetlinkError> {
+        self.perform(Message::new(kind, flags, &link_body(0, 0, 0), link))
+    }
+
+    fn query_links(&mut self, flags: u16, selector: &Attributes) -> Result<Vec<Link>, Errno> {
+        let request = Message::new(kind::GET_LINK, flags, &link_body(0, 0, 0), selector);
+        let responses = self.0.query(&request)?;
+        Ok(responses.iter().filter_map(|one| read_link(one)).collect())
+    }
+
     /// All devices.
     pub fn list(&mut self) -> Result<Vec<Link>, Errno> {
-        let responses = self.0.query(&Message::new(
-            kind::GET_LINK,
-            flags::DUMP,
-            &link_body(0, 0, 0),
-            &Attributes::new(),
-        ))?;
-        Ok(responses
-            .iter()
-            .filter_map(|response| read_link(response))
-            .collect())
+        self.query_links(flags::DUMP, &Attributes::new())
     }
 
     /// Finds a device by name.
     pub fn find(&mut self, name: &str) -> Result<Option<Link>, Errno> {
-        let name_attribute = Attributes::new().text(link::NAME, name);
-        match self.0.query(&Message::new(
-            kind::GET_LINK,
-            flags::ACK,
-            &link_body(0, 0, 0),
-            &name_attribute,
-        )) {
-            Ok(responses) => Ok(responses.first().and_then(|response| read_link(response))),
+        match self.query_links(flags::ACK, &Attributes::new().text(link::NAME, name)) {
+            Ok(links) => Ok(links.into_iter().next()),
             Err(Errno::NODEV) => Ok(None),
             Err(other) => Err(other),
         }
@@ -232,13 +240,7 @@ impl Links {
             .text(link::INFO_KIND, "veth")
             .nested(link::INFO_DATA, &data);
         let attributes = end_attributes(veth.name, &veth.address).nested(link::INFO, &info);
-        let request_flags = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
-        self.0.perform(&[Message::new(
-            kind::NEW_LINK,
-            request_flags,
-            &link_body(0, 0, 0),
-            &attributes,
-        )])
+        self.change_link(kind::NEW_LINK, CREATE_NEW, &attributes)
     }
 
     /// Brings a device up and sets its alias. `settings` are pairs of an IPv4 setting, such as [`RP_FILTER`], and its
@@ -265,23 +267,18 @@ impl Links {
                 &Attributes::new().nested(IpFamily::V4.number().into(), &ipv4),
             );
         }
-        self.0.perform(&[Message::new(
+        self.perform(Message::new(
             kind::SET_LINK,
-            flags::ACK,
+            0,
             &link_body(device, link::UP, link::UP),
             &attributes,
-        )])
+        ))
     }
 
     /// Removes a device and its routes, and for a veth also the other end. Succeeds if the device does not exist.
     pub fn remove(&mut self, name: &str) -> Result<(), NetlinkError> {
         let name_attribute = Attributes::new().text(link::NAME, name);
-        let removed = self.0.perform(&[Message::new(
-            kind::DELETE_LINK,
-            flags::ACK,
-            &link_body(0, 0, 0),
-            &name_attribute,
-        )]);
+        let removed = self.change_link(kind::DELETE_LINK, 0, &name_attribute);
         ignore_errno(removed, Errno::NODEV)
     }
 
@@ -294,32 +291,21 @@ impl Links {
         let deletion_group = Attributes::new().number(link::GROUP, DELETION_GROUP);
         for name in names {
             let attributes = deletion_group.clone().text(link::NAME, name);
-            let moved = self.0.perform(&[Message::new(
-                kind::SET_LINK,
-                flags::ACK,
-                &link_body(0, 0, 0),
-                &attributes,
-            )]);
+            let moved = self.change_link(kind::SET_LINK, 0, &attributes);
             ignore_errno(moved, Errno::NODEV)?;
         }
-        let removed = self.0.perform(&[Message::new(
-            kind::DELETE_LINK,
-            flags::ACK,
-            &link_body(0, 0, 0),
-            &deletion_group,
-        )]);
+        let removed = self.change_link(kind::DELETE_LINK, 0, &deletion_group);
         ignore_errno(removed, Errno::NODEV)
     }
 
     /// Adds a single address (/32 or /128) to a device. Returns false if the device already has it.
     pub fn add_address(&mut self, device: u32, address: IpAddr) -> Result<bool, NetlinkError> {
-        let request_flags = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
-        let added = self.0.perform(&[address_message(
+        let added = self.perform(address_message(
             kind::NEW_ADDRESS,
-            request_flags,
+            CREATE_NEW,
             device,
             address,
-        )]);
+        ));
         match added {
             Err(error) if error.errno == Errno::EXIST => Ok(false),
             added => added.map(|()| true),
@@ -328,12 +314,7 @@ impl Links {
 
     /// Removes an address from a device. Succeeds if the device does not have it.
     pub fn remove_address(&mut self, device: u32, address: IpAddr) -> Result<(), NetlinkError> {
-        let removed = self.0.perform(&[address_message(
-            kind::DELETE_ADDRESS,
-            flags::ACK,
-            device,
-            address,
-        )]);
+        let removed = self.perform(address_message(kind::DELETE_ADDRESS, 0, device, address));
         ignore_errno(removed, Errno::ADDRNOTAVAIL)
     }
 
@@ -352,45 +333,35 @@ impl Links {
         let attributes = Attributes::new()
             .bytes(attribute::NEIGHBOUR, &octets(address))
             .bytes(attribute::NEIGHBOUR_LINK_ADDRESS, &link);
-        let request_flags = flags::CREATE | flags::REPLACE | flags::ACK;
-        self.0.perform(&[Message::new(
+        self.perform(Message::new(
             kind::NEW_NEIGHBOUR,
-            request_flags,
+            OVERWRITE,
             &body,
             &attributes,
-        )])
+        ))
     }
 
     /// Adds a route. An existing route with the same destination is replaced.
     pub fn add_route(&mut self, route: &Route) -> Result<(), NetlinkError> {
-        self.0.perform(&[route_message(
-            kind::NEW_ROUTE,
-            flags::CREATE | flags::REPLACE | flags::ACK,
-            route,
-        )])
+        self.perform(route_message(kind::NEW_ROUTE, OVERWRITE, route))
     }
 
     /// Removes a route. Succeeds if it does not exist.
     pub fn remove_route(&mut self, route: &Route) -> Result<(), NetlinkError> {
         ignore_errno(
-            self.0
-                .perform(&[route_message(kind::DELETE_ROUTE, flags::ACK, route)]),
+            self.perform(route_message(kind::DELETE_ROUTE, 0, route)),
             Errno::SRCH,
         )
     }
 
     /// Adds a route that answers "unreachable" for each address of `range` that has no more specific route.
     pub fn add_unreachable_route(&mut self, range: Range) -> Result<(), NetlinkError> {
-        let request_flags = flags::CREATE | flags::REPLACE | flags::ACK;
-        self.0
-            .perform(&[unreachable_message(kind::NEW_ROUTE, request_flags, range)])
+        self.perform(unreachable_message(kind::NEW_ROUTE, OVERWRITE, range))
     }
 
     /// Removes the route that `add_unreachable_route` added. Succeeds if the route does not exist.
     pub fn remove_unreachable_route(&mut self, range: Range) -> Result<(), NetlinkError> {
-        let removed = self
-            .0
-            .perform(&[unreachable_message(kind::DELETE_ROUTE, flags::ACK, range)]);
+        let removed = self.perform(unreachable_message(kind::DELETE_ROUTE, 0, range));
         ignore_errno(removed, Errno::SRCH)
     }
 
@@ -400,8 +371,7 @@ impl Links {
             link_body(device, 0, 0),
             Attributes::new().number(link::MTU, mtu),
         );
-        self.0
-            .perform(&[Message::new(kind::SET_LINK, flags::ACK, &body, &attributes)])
+        self.perform(Message::new(kind::SET_LINK, 0, &body, &attributes))
     }
 
     /// Creates a WireGuard device unless it exists. Does not bring it up. Fails with `EOPNOTSUPP` if the kernel has no WireGuard.
@@ -410,10 +380,8 @@ impl Links {
         let attributes = Attributes::new()
             .text(link::NAME, name)
             .nested(link::INFO, &info);
-        let request_flags = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
-        let body = link_body(0, 0, 0);
-        let message = Message::new(kind::NEW_LINK, request_flags, &body, &attributes);
-        ignore_errno(self.0.perform(&[message]), Errno::EXIST)
+        let created = self.change_link(kind::NEW_LINK, CREATE_NEW, &attributes);
+        ignore_errno(created, Errno::EXIST)
     }
 
     /// Creates a VXLAN device that takes the remote machine's address from each packet's route.
@@ -433,13 +401,7 @@ impl Links {
             .text(link::NAME, name)
             .number(link::MTU, mtu)
             .nested(link::INFO, &info);
-        let request_flags = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
-        self.0.perform(&[Message::new(
-            kind::NEW_LINK,
-            request_flags,
-            &link_body(0, 0, 0),
-            &attributes,
-        )])
+        self.change_link(kind::NEW_LINK, CREATE_NEW, &attributes)
     }
 }
 

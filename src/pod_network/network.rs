@@ -305,17 +305,9 @@ impl PodNetwork {
             .ok_or_else(|| PublishError::NotAttached(pod.to_owned()))?;
         state.load_if_missing()?;
         let wanted = to_forwardings(ports, &self.addresses(address))?;
-        let previous: Vec<_> = state.forwardings_of(address);
-        let removed: Vec<_> = previous
-            .iter()
-            .filter(|old| !wanted.contains(old))
-            .copied()
-            .collect();
-        let added: Vec<_> = wanted
-            .iter()
-            .filter(|new| !previous.contains(new))
-            .copied()
-            .collect();
+        let previous = state.forwardings_of(address);
+        let removed: Vec<_> = previous.difference(&wanted).copied().collect();
+        let added: Vec<_> = wanted.difference(&previous).copied().collect();
 
         // If a host port is only forwarded to a different pod port, the host port is already reserved.
         let is_reserved =
@@ -444,11 +436,7 @@ impl PodNetwork {
     /// Removes this node's whole network from the machine. Use it when the node will not run again.
     pub fn remove(self) -> Result<(), KernelError> {
         let state = &mut *self.state();
-        let devices: Vec<_> = state
-            .pods
-            .values()
-            .map(|pod| device_name(state.ranges, *pod))
-            .collect();
+        let devices = device_names(state.ranges, state.pods.values());
         let removed = state.links.remove_all(&devices);
         removed.step("remove the pods' devices")?;
         // A node of another cluster may have the same range on this machine.
@@ -540,10 +528,7 @@ impl State {
             return Ok(());
         }
         self.load_if_missing()?;
-        let devices: Vec<_> = addresses
-            .iter()
-            .map(|pod| device_name(self.ranges, *pod))
-            .collect();
+        let devices = device_names(self.ranges, addresses.iter());
         self.links
             .remove_all(&devices)
             .step("remove the pod's device")?;
@@ -601,7 +586,7 @@ impl State {
         self.free_addresses.release(address);
     }
 
-    fn forwardings_of(&self, address: IpAddr) -> Vec<Forwarding> {
+    fn forwardings_of(&self, address: IpAddr) -> BTreeSet<Forwarding> {
         self.forwardings
             .keys()
             .filter(|entry| self.ranges.addresses(address).any(|ip| ip == entry.address))
@@ -649,6 +634,10 @@ fn reserve_again(forwarding: Forwarding) -> (Forwarding, Option<ReservedPort>) {
         tracing::warn!(port = %binding, %error, "a pod's host port is also used by a program of the host, which gets no packets");
     }
     (forwarding, result.ok().flatten())
+}
+
+fn device_names<'a>(ranges: Ranges, pods: impl Iterator<Item = &'a IpAddr>) -> Vec<String> {
+    pods.map(|pod| device_name(ranges, *pod)).collect()
 }
 
 fn is_valid_name(text: &str, bytes_max: usize) -> bool {

@@ -31,7 +31,7 @@ use crate::netlink::expression::{
     Expression, Meta, Part, Register, Verdict, clamp_mss, compare_range, differs, equal,
     keep_source, lookup, masked, meta, verdict,
 };
-use crate::netlink::nftables::{Field, Hook, HookPoint, Nftables, Transaction, ValueType};
+use crate::netlink::nftables::{Field, HookPoint, Nftables, Transaction, ValueType};
 use crate::overlay::Overlay;
 use crate::wireguard::{self, PeersByKey, PublicKey, WireGuard, WireGuardKey};
 
@@ -362,6 +362,8 @@ impl NodeRoutes {
             table = table.add_set(&name, &[Field::Address], ValueType::None);
             table = table.add_elements(&name, &elements(family, &first_addresses, address_element));
             let matches_set = |part| is_in_set(part, ranges[0].mask(), &name);
+            let drop_plain =
+                |part, device| [matches_set(part), drop_unless_wireguard(device)].concat();
             table = if is_direct {
                 let start = family.address_from_bits(to_bits(gateway) & to_bits(ranges[0].mask()));
                 let own_range =
@@ -378,22 +380,8 @@ impl NodeRoutes {
                 )
             } else {
                 table
-                    .add_rule(
-                        "arriving",
-                        &[
-                            matches_set(source),
-                            drop_unless_wireguard(Meta::InputDevice),
-                        ]
-                        .concat(),
-                    )
-                    .add_rule(
-                        "leaving",
-                        &[
-                            matches_set(destination),
-                            drop_unless_wireguard(Meta::OutputDevice),
-                        ]
-                        .concat(),
-                    )
+                    .add_rule("arriving", &drop_plain(source, Meta::InputDevice))
+                    .add_rule("leaving", &drop_plain(destination, Meta::OutputDevice))
             };
         }
         table
@@ -403,13 +391,6 @@ impl NodeRoutes {
 /// Adds the chains, and a rule that lowers TCP's segment size (MSS) to fit WireGuard's MTU. The rule is needed because the
 /// pods' MTU is larger, and outside clients may never receive the kernel's ICMP "packet too big" message.
 fn add_chains(table: Transaction, mtu: u32) -> Transaction {
-    let hook = |kind, point, priority| {
-        Some(Hook {
-            kind,
-            point,
-            priority,
-        })
-    };
     let tcp_to_tunnel = [
         meta(Meta::OutputDevice, R0),
         equal(R0, format!("{WIREGUARD_DEVICE}\0").as_bytes()),
@@ -419,11 +400,11 @@ fn add_chains(table: Transaction, mtu: u32) -> Transaction {
     let lower_mss = clamp_mss(table.family(), mtu, R0);
     // `LAST_CHAIN` has the priority 99, so it runs just before the chains that masquerade (priority 100).
     table
-        .add_chain("arriving", hook("filter", HookPoint::PreRouting, -300))
-        .add_chain("leaving", hook("filter", HookPoint::PostRouting, 0))
-        .add_chain("forward", hook("filter", HookPoint::Forward, -150))
+        .add_hook("arriving", "filter", HookPoint::PreRouting, -300)
+        .add_hook("leaving", "filter", HookPoint::PostRouting, 0)
+        .add_hook("forward", "filter", HookPoint::Forward, -150)
         .add_rule("forward", &[&tcp_to_tunnel[..], &lower_mss].concat())
-        .add_chain(LAST_CHAIN, hook("nat", HookPoint::PostRouting, 99))
+        .add_hook(LAST_CHAIN, "nat", HookPoint::PostRouting, 99)
 }
 
 /// Drops packets that do not use the WireGuard device. `device` says whether the input or the output device is checked.

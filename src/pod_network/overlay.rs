@@ -17,10 +17,10 @@ use crate::host_port::Protocol;
 use crate::kernel;
 use crate::links::{Link, Links, ROUTE_LOCALNET, Route};
 use crate::netlink::expression::{
-    Expression, Meta, Part, Register, Verdict, differs, equal, is_new_connection, lookup,
-    lookup_absent, meta, payload, verdict,
+    Expression, Meta, Part, Register, Verdict, arrives_by, differs, equal, is_new_connection,
+    leaves_not_by, lookup, lookup_absent, meta, payload, verdict,
 };
-use crate::netlink::nftables::{Field, Hook, HookPoint, Nftables, Transaction, ValueType};
+use crate::netlink::nftables::{Field, HookPoint, Nftables, Transaction, ValueType};
 use crate::wiring::device_index;
 
 /// The nftables table that restricts access to the overlay's port. All nodes on a machine share it.
@@ -188,19 +188,13 @@ impl Overlay {
     fn table(&self, family: IpFamily) -> Transaction {
         const R0: Register = Register(0);
         let to_overlay = to_udp_port(self.port);
-        let from_pod = [
-            meta(Meta::InputDevice, R0),
-            equal(R0, DEVICE_PREFIX.as_bytes()),
-        ];
+        let from_pod = arrives_by(DEVICE_PREFIX, R0);
         let drop = [verdict(&Verdict::Drop)];
         let from_non_node = [payload(Part::Source(family), R0), lookup_absent(NODES, R0)];
         let to_node = [payload(Part::Destination(family), R0), lookup(NODES, R0)];
         // Another node may have addresses that are not in the set `NODES`. So pods must not send to the overlay's port
         // at any address outside the pod network.
-        let leaves_pod_network = [
-            meta(Meta::OutputDevice, R0),
-            differs(R0, DEVICE_PREFIX.as_bytes()),
-        ];
+        let leaves_pod_network = leaves_not_by(DEVICE_PREFIX, R0);
         let drop_to_outside = [
             &to_overlay[..],
             &from_pod,
@@ -209,22 +203,15 @@ impl Overlay {
             &drop,
         ]
         .concat();
-        let hook = |point| {
-            Some(Hook {
-                kind: "filter",
-                point,
-                priority: 0,
-            })
-        };
         let nodes: BTreeSet<_> = self.peers.values().collect();
         let table = Transaction::new(family, TABLE)
             .recreate_table()
             .add_set(NODES, &[Field::Address], ValueType::None)
             .add_elements(NODES, &elements(family, nodes, address_element))
-            .add_chain("input", hook(HookPoint::Input))
+            .add_hook("input", "filter", HookPoint::Input, 0)
             .add_rule("input", &[&to_overlay[..], &from_non_node, &drop].concat())
             .add_rule("input", &[&to_overlay[..], &from_pod, &drop].concat())
-            .add_chain("forward", hook(HookPoint::Forward))
+            .add_hook("forward", "filter", HookPoint::Forward, 0)
             .add_rule(
                 "forward",
                 &[&to_overlay[..], &from_pod, &to_node, &drop].concat(),

@@ -37,7 +37,7 @@ use crate::netlink::expression::{
     is_new_connection, lookup, lookup_absent, meta, payload, verdict, verdict_map,
 };
 use crate::netlink::nftables::{
-    Element, Field, Hook, HookPoint, Nftables, Transaction, Value, ValueType,
+    Element, Field, HookPoint, Nftables, Transaction, Value, ValueType,
 };
 
 pub const TABLE: &str = "kagero_policies";
@@ -238,7 +238,7 @@ fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
                         .add_elements(&set, &elements(family, pods.iter(), address_element));
                 }
             }
-            table = table.add_chain(chain, None);
+            table = table.add_chain(chain);
             for allow_rule in *rules {
                 for rule in nftables_rules_for(allow_rule, family, peer_address, &sets.names) {
                     table = table.add_rule(chain, &rule);
@@ -258,11 +258,6 @@ fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
 /// Adds the chain `forward`, which passes new connections to the chain `new`, where they are checked.
 fn add_forward_chains(table: Transaction) -> Transaction {
     let family = table.family();
-    let hook = Hook {
-        kind: "filter",
-        point: HookPoint::Forward,
-        priority: -10,
-    };
     let drop_unknown_pod = |device, part| {
         [
             meta(device, R0),
@@ -272,6 +267,7 @@ fn add_forward_chains(table: Transaction) -> Transaction {
             verdict(&Verdict::Drop),
         ]
     };
+    let jump_to_policy = |part, map| [payload(part, R0), verdict_map(map, R0)];
     let accept = [lookup(HAIRPIN_SET, R0), verdict(&Verdict::Accept)];
     let to_itself = [both_addresses(family, R0), accept].concat();
     let jump_if_new = [
@@ -280,7 +276,7 @@ fn add_forward_chains(table: Transaction) -> Transaction {
     ]
     .concat();
     table
-        .add_chain("new", None)
+        .add_chain("new")
         .add_rule("new", &to_itself)
         .add_rule(
             "new",
@@ -290,21 +286,12 @@ fn add_forward_chains(table: Transaction) -> Transaction {
             "new",
             &drop_unknown_pod(Meta::OutputDevice, Part::Destination(family)),
         )
+        .add_rule("new", &jump_to_policy(Part::Source(family), EGRESS_MAP))
         .add_rule(
             "new",
-            &[
-                payload(Part::Source(family), R0),
-                verdict_map(EGRESS_MAP, R0),
-            ],
+            &jump_to_policy(Part::Destination(family), INGRESS_MAP),
         )
-        .add_rule(
-            "new",
-            &[
-                payload(Part::Destination(family), R0),
-                verdict_map(INGRESS_MAP, R0),
-            ],
-        )
-        .add_chain(LAST_CHAIN, Some(hook))
+        .add_hook(LAST_CHAIN, "filter", HookPoint::Forward, -10)
         .add_rule(LAST_CHAIN, &jump_if_new)
 }
 

@@ -150,11 +150,7 @@ impl Services {
         let mut changes: BTreeMap<_, _> = removed
             .map(|binding| (*binding, Backends::default()))
             .collect();
-        changes.extend(
-            wanted
-                .iter()
-                .map(|(binding, backends)| (*binding, backends.clone())),
-        );
+        changes.extend(wanted.clone());
         if self.generation.is_some() {
             return self.update(&changes);
         }
@@ -417,14 +413,10 @@ impl Difference {
         previous: Option<&PortState>,
         state: Option<&PortState>,
     ) {
-        let previous: BTreeSet<_> = previous
-            .iter()
-            .flat_map(|state| elements(binding, state))
-            .collect();
-        let wanted: BTreeSet<_> = state
-            .iter()
-            .flat_map(|state| elements(binding, state))
-            .collect();
+        let [previous, wanted] = [previous, state].map(|state| {
+            let all = state.iter().flat_map(|state| elements(binding, state));
+            all.collect::<BTreeSet<_>>()
+        });
         for (map, element) in previous.difference(&wanted) {
             self.deleted.entry(map).or_default().push(element.clone());
         }

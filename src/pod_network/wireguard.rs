@@ -229,12 +229,8 @@ impl DeviceSettings {
         const FAMILY_NAME: u16 = 2;
         let mut socket = Socket::open(NetlinkFamily::Generic)?;
         let name = Attributes::new().text(FAMILY_NAME, "wireguard");
-        let responses = socket.query(&Message::new(
-            CONTROLLER,
-            flags::ACK,
-            &generic_header(GET_FAMILY),
-            &name,
-        ))?;
+        let responses =
+            socket.query(&generic_message(CONTROLLER, flags::ACK, GET_FAMILY, &name))?;
         let family_id = responses.first().and_then(|response| {
             let id = body_and_attributes(response, GENERIC_HEADER_BYTES)
                 .1
@@ -248,24 +244,14 @@ impl DeviceSettings {
     /// Writes the settings that `change` adds to the request's attributes.
     fn set(&mut self, change: impl FnOnce(Attributes) -> Attributes) -> Result<(), Errno> {
         let attributes = change(Attributes::new().text(device::NAME, WIREGUARD_DEVICE));
-        let message = Message::new(
-            self.family_id,
-            flags::ACK,
-            &generic_header(device::SET),
-            &attributes,
-        );
+        let message = generic_message(self.family_id, flags::ACK, device::SET, &attributes);
         self.socket.perform(&[message]).map_err(|error| error.errno)
     }
 
     /// Reads all settings. The first response has the keys. A long list of peers is spread over several responses.
     fn get(&mut self) -> Result<Vec<Vec<u8>>, Errno> {
         let name = Attributes::new().text(device::NAME, WIREGUARD_DEVICE);
-        let request = Message::new(
-            self.family_id,
-            flags::DUMP,
-            &generic_header(device::GET),
-            &name,
-        );
+        let request = generic_message(self.family_id, flags::DUMP, device::GET, &name);
         self.socket.query(&request)
     }
 
@@ -291,7 +277,7 @@ impl DeviceSettings {
     }
 }
 
-/// Builds a `struct genlmsghdr` with the protocol version 1.
-const fn generic_header(command: u8) -> [u8; GENERIC_HEADER_BYTES] {
-    [command, 1, 0, 0]
+/// A message that begins with a `struct genlmsghdr` with the protocol version 1.
+fn generic_message(family: u16, flags: u16, command: u8, attributes: &Attributes) -> Message {
+    Message::new(family, flags, &[command, 1, 0, 0], attributes)
 }

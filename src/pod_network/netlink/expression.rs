@@ -22,6 +22,12 @@ impl Expression {
         Self(Attributes::new().text(1, name).nested(2, data))
     }
 
+    /// An expression whose attributes are all numbers, each given after its kind.
+    fn of_numbers(name: &str, numbers: &[(u16, u32)]) -> Self {
+        let add = |data: Attributes, &(kind, number): &(u16, u32)| data.big_endian(kind, number);
+        Self::new(name, &numbers.iter().fold(Attributes::new(), add))
+    }
+
     /// The encoded form, for a rule's list of expressions.
     pub fn attributes(&self) -> &Attributes {
         &self.0
@@ -94,11 +100,10 @@ pub fn payload(part: Part, to: Register) -> Expression {
         Part::Destination(IpFamily::V6) => (NETWORK, 24, 16),
         Part::DestinationPort => (TRANSPORT, 2, 2),
     };
-    let data = Attributes::new()
-        .big_endian(1, to.number())
-        .big_endian(2, base)
-        .big_endian(3, offset);
-    Expression::new("payload", &data.big_endian(4, length))
+    Expression::of_numbers(
+        "payload",
+        &[(1, to.number()), (2, base), (3, offset), (4, length)],
+    )
 }
 
 /// Loads the source address, followed by the destination address.
@@ -143,22 +148,24 @@ pub fn masked(address: Part, mask: IpAddr, to: Register) -> [Expression; 2] {
 
 /// Loads metadata of the packet.
 pub fn meta(key: Meta, to: Register) -> Expression {
-    Expression::new(
-        "meta",
-        &Attributes::new()
-            .big_endian(2, key as u32)
-            .big_endian(1, to.number()),
-    )
+    Expression::of_numbers("meta", &[(2, key as u32), (1, to.number())])
+}
+
+/// Matches packets that arrive by a device whose name begins with `prefix`.
+pub fn arrives_by(prefix: &str, scratch: Register) -> [Expression; 2] {
+    let device = meta(Meta::InputDevice, scratch);
+    [device, equal(scratch, prefix.as_bytes())]
+}
+
+/// Matches packets that leave by a device whose name does not begin with `prefix`.
+pub fn leaves_not_by(prefix: &str, scratch: Register) -> [Expression; 2] {
+    let device = meta(Meta::OutputDevice, scratch);
+    [device, differs(scratch, prefix.as_bytes())]
 }
 
 /// Sets the packet's mark to a register's value.
 pub fn set_mark(from: Register) -> Expression {
-    Expression::new(
-        "meta",
-        &Attributes::new()
-            .big_endian(2, Meta::Mark as u32)
-            .big_endian(3, from.number()),
-    )
+    Expression::of_numbers("meta", &[(2, Meta::Mark as u32), (3, from.number())])
 }
 
 /// Matches if a register starts with these bytes.
@@ -214,10 +221,7 @@ pub fn bitwise(register: Register, mask: &[u8], xor: &[u8]) -> Expression {
 /// Loads a random number less than `modulus`, in the machine's byte order.
 pub fn random(modulus: u32, to: Register) -> Expression {
     const RANDOM: u32 = 1;
-    let data = Attributes::new()
-        .big_endian(1, to.number())
-        .big_endian(2, modulus);
-    Expression::new("numgen", &data.big_endian(3, RANDOM))
+    Expression::of_numbers("numgen", &[(1, to.number()), (2, modulus), (3, RANDOM)])
 }
 
 /// Hashes the address in `from` to a number less than `modulus`. The result is the same on every node.
@@ -253,28 +257,22 @@ pub fn reset() -> Expression {
 
 /// Matches if the set contains the key that begins in a register.
 pub fn lookup(set: &str, key: Register) -> Expression {
-    Expression::new(
-        "lookup",
-        &Attributes::new().text(1, set).big_endian(2, key.number()),
-    )
+    Expression::new("lookup", &set_and_key(set, key))
+}
+
+fn set_and_key(set: &str, key: Register) -> Attributes {
+    Attributes::new().text(1, set).big_endian(2, key.number())
 }
 
 /// Matches if the set does not contain the key that begins in a register.
 pub fn lookup_absent(set: &str, key: Register) -> Expression {
     const INVERTED: u32 = 1;
-    Expression::new(
-        "lookup",
-        &Attributes::new()
-            .text(1, set)
-            .big_endian(2, key.number())
-            .big_endian(5, INVERTED),
-    )
+    Expression::new("lookup", &set_and_key(set, key).big_endian(5, INVERTED))
 }
 
 /// Looks up a key in the map named `set`, and loads the value into `to`. The rule ends if the map lacks the key.
 pub fn map(set: &str, key: Register, to: Register) -> Expression {
-    let data = Attributes::new().text(1, set).big_endian(2, key.number());
-    Expression::new("lookup", &data.big_endian(3, to.number()))
+    Expression::new("lookup", &set_and_key(set, key).big_endian(3, to.number()))
 }
 
 /// Applies the map's verdict for the key that begins in a register. Evaluation continues if the key is missing.
@@ -282,10 +280,7 @@ pub fn verdict_map(set: &str, key: Register) -> Expression {
     const VERDICT_REGISTER: u32 = 0;
     Expression::new(
         "lookup",
-        &Attributes::new()
-            .text(1, set)
-            .big_endian(2, key.number())
-            .big_endian(3, VERDICT_REGISTER),
+        &set_and_key(set, key).big_endian(3, VERDICT_REGISTER),
     )
 }
 
@@ -400,25 +395,16 @@ pub fn source_is_forged(scratch: Register) -> [Expression; 2] {
 /// Looks up one of the packet's addresses in the routing table (FIB). `flags` select the address, and `result` selects
 /// what is loaded.
 fn fib(result: u32, flags: u32, to: Register) -> Expression {
-    let data = Attributes::new()
-        .big_endian(1, to.number())
-        .big_endian(3, flags);
-    Expression::new("fib", &data.big_endian(2, result))
+    Expression::of_numbers("fib", &[(1, to.number()), (3, flags), (2, result)])
 }
 
 /// Matches if the state of the packet's connection is neither ESTABLISHED nor RELATED.
 pub fn is_new_connection(scratch: Register) -> [Expression; 3] {
     const STATE: u32 = 0;
     const ESTABLISHED_OR_RELATED: u32 = 2 | 4;
-    let data = Attributes::new()
-        .big_endian(2, STATE)
-        .big_endian(1, scratch.number());
+    let state = Expression::of_numbers("ct", &[(2, STATE), (1, scratch.number())]);
     let masked = bitwise(scratch, &ESTABLISHED_OR_RELATED.to_ne_bytes(), &[0; 4]);
-    [
-        Expression::new("ct", &data),
-        masked,
-        equal(scratch, &[0; 4]),
-    ]
+    [state, masked, equal(scratch, &[0; 4])]
 }
 
 /// Counts the packets that match the rule's earlier expressions.

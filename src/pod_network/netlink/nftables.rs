@@ -85,17 +85,6 @@ const LIST_ITEM: u16 = 1;
 /// The number of elements per message. An element takes at most 88 bytes and one attribute holds 64 KiB.
 const ELEMENTS_PER_MESSAGE: usize = 512;
 
-/// Where the kernel calls a chain.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hook {
-    /// `filter` or `nat`.
-    pub kind: &'static str,
-    /// The netfilter hook point.
-    pub point: HookPoint,
-    /// Chains with a lower priority run first.
-    pub priority: i32,
-}
-
 /// A netfilter hook point (`NF_INET_…`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HookPoint {
@@ -208,16 +197,16 @@ impl Transaction {
         Attributes::new().text(TABLE, &self.table)
     }
 
+    fn push(&mut self, kind: u16, flags: u16, attributes: &Attributes) {
+        self.messages
+            .push(message(self.family, kind, flags, attributes));
+    }
+
     /// Creates an empty table, replacing an existing one.
     #[must_use]
     pub fn recreate_table(mut self) -> Self {
         self = self.delete_table();
-        self.messages.push(message(
-            self.family,
-            kind::NEW_TABLE,
-            flags::CREATE,
-            &self.table_attribute(),
-        ));
+        self.push(kind::NEW_TABLE, flags::CREATE, &self.table_attribute());
         self
     }
 
@@ -225,39 +214,28 @@ impl Transaction {
     #[must_use]
     pub fn delete_table(mut self) -> Self {
         // Create the table first: creating an existing table succeeds, but deleting a missing one fails.
-        self.messages.push(message(
-            self.family,
-            kind::NEW_TABLE,
-            flags::CREATE,
-            &self.table_attribute(),
-        ));
-        self.messages.push(message(
-            self.family,
-            kind::DELETE_TABLE,
-            0,
-            &self.table_attribute(),
-        ));
+        self.push(kind::NEW_TABLE, flags::CREATE, &self.table_attribute());
+        self.push(kind::DELETE_TABLE, 0, &self.table_attribute());
         self
     }
 
-    /// Adds a chain. Without a hook it is entered only by jumps.
+    /// Adds a chain that only jumps reach.
     #[must_use]
-    pub fn add_chain(mut self, name: &str, hook: Option<Hook>) -> Self {
-        let mut attributes = self.table_attribute().text(chain::NAME, name);
-        if let Some(hook) = hook {
-            let hook_attributes = Attributes::new()
-                .big_endian(chain::HOOK_POINT, hook.point as u32)
-                .big_endian(chain::HOOK_PRIORITY, hook.priority as u32);
-            attributes = attributes
-                .nested(chain::HOOK, &hook_attributes)
-                .text(chain::TYPE, hook.kind);
-        }
-        self.messages.push(message(
-            self.family,
-            kind::NEW_CHAIN,
-            flags::CREATE,
-            &attributes,
-        ));
+    pub fn add_chain(mut self, name: &str) -> Self {
+        let attributes = self.table_attribute().text(chain::NAME, name);
+        self.push(kind::NEW_CHAIN, flags::CREATE, &attributes);
+        self
+    }
+
+    /// Adds a chain that the kernel calls at `point`. `kind` is `filter` or `nat`. Lower priorities run first.
+    #[must_use]
+    pub fn add_hook(mut self, name: &str, kind: &str, point: HookPoint, priority: i32) -> Self {
+        let hook = Attributes::new()
+            .big_endian(chain::HOOK_POINT, point as u32)
+            .big_endian(chain::HOOK_PRIORITY, priority as u32);
+        let named = self.table_attribute().text(chain::NAME, name);
+        let attributes = named.nested(chain::HOOK, &hook).text(chain::TYPE, kind);
+        self.push(kind::NEW_CHAIN, flags::CREATE, &attributes);
         self
     }
 
@@ -292,12 +270,7 @@ impl Transaction {
         if let Some(comment) = comment {
             attributes = attributes.bytes(rule::USERDATA, &comment_userdata(comment));
         }
-        self.messages.push(message(
-            self.family,
-            kind::NEW_RULE,
-            flags::CREATE | position_flag,
-            &attributes,
-        ));
+        self.push(kind::NEW_RULE, flags::CREATE | position_flag, &attributes);
         self
     }
 
@@ -308,8 +281,7 @@ impl Transaction {
             .table_attribute()
             .text(NAME, chain)
             .bytes(rule::HANDLE, &handle.to_be_bytes());
-        self.messages
-            .push(message(self.family, kind::DELETE_RULE, 0, &selector));
+        self.push(kind::DELETE_RULE, 0, &selector);
         self
     }
 
@@ -344,12 +316,11 @@ impl Transaction {
                     .big_endian(set::DATA_LENGTH, 0);
             }
         }
-        self.messages.push(message(
-            self.family,
+        self.push(
             kind::NEW_SET,
             flags::CREATE,
             &attributes.big_endian(set::ID, id),
-        ));
+        );
         self
     }
 
@@ -390,8 +361,7 @@ impl Transaction {
                 .table_attribute()
                 .text(NAME, set)
                 .nested(element::ELEMENTS, &list);
-            self.messages
-                .push(message(self.family, kind, flags, &attributes));
+            self.push(kind, flags, &attributes);
         }
     }
 }

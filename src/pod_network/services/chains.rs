@@ -9,10 +9,10 @@ use crate::device_names::POD_DEVICE_PREFIX;
 use crate::host_port::Protocol;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, Verdict, bitwise, compare_range, destination_is_local,
-    differs, dnat, equal, hash, map, masquerade, meta, payload, port_key, random, reject, reset,
-    set_mark, verdict, verdict_map,
+    differs, dnat, equal, hash, leaves_not_by, map, masquerade, meta, payload, port_key, random,
+    reject, reset, set_mark, verdict, verdict_map,
 };
-use crate::netlink::nftables::{Field, Hook, HookPoint, Transaction, ValueType};
+use crate::netlink::nftables::{Field, HookPoint, Transaction, ValueType};
 use crate::slots::{ONE_SLOT_EACH_MAX, SLOTS_MAX, STICKY_SLOTS_MIN};
 
 /// The chain that is written last. If this chain exists, the table counts as loaded.
@@ -84,7 +84,7 @@ fn add_picking_chain(
     kind: AddressKind,
 ) -> Transaction {
     let name = chain_name(slots, sticky, kind);
-    let mut table = table.add_chain(&name, None);
+    let mut table = table.add_chain(&name);
     if kind != AddressKind::ClusterIp {
         table = table.add_rule(&name, &set_masquerade_bit(MASQUERADE_MARK));
     }
@@ -133,13 +133,6 @@ pub fn is_from_outside() -> [Expression; 3] {
 /// refuses connections to ClusterIPs that have no endpoints.
 fn add_hooks(table: Transaction, service_range: Range) -> Transaction {
     let family = service_range.family();
-    let hook = |kind, point, priority| {
-        Some(Hook {
-            kind,
-            point,
-            priority,
-        })
-    };
     let lookup_service =
         |set, address| [port_key(address, R0).0, vec![verdict_map(set, R0)]].concat();
     let service_rule = lookup_service(SERVICES, Some(family));
@@ -148,10 +141,7 @@ fn add_hooks(table: Transaction, service_range: Range) -> Transaction {
         lookup_service(NODE_PORTS, None),
     ]
     .concat();
-    let leaves_machine = [
-        meta(Meta::OutputDevice, R0),
-        differs(R0, POD_DEVICE_PREFIX.as_bytes()),
-    ];
+    let leaves_machine = leaves_not_by(POD_DEVICE_PREFIX, R0);
     // Clear the mark. Otherwise the overlay's outer packet would inherit it and be masqueraded too.
     let masquerade_rule = [
         &is_from_outside()[..],
@@ -169,20 +159,20 @@ fn add_hooks(table: Transaction, service_range: Range) -> Transaction {
     let is_tcp = equal(R0, &[Protocol::Tcp.number()]);
     let jump_to_serve: [Expression; 1] = [verdict(&Verdict::Jump("serve".to_owned()))];
     table
-        .add_chain("serve", None)
+        .add_chain("serve")
         .add_rule("serve", &service_rule)
         .add_rule("serve", &node_port_rule)
-        .add_chain("prerouting", hook("nat", HookPoint::PreRouting, -100))
+        .add_hook("prerouting", "nat", HookPoint::PreRouting, -100)
         .add_rule("prerouting", &jump_to_serve)
-        .add_chain("output", hook("nat", HookPoint::Output, -100))
+        .add_hook("output", "nat", HookPoint::Output, -100)
         .add_rule("output", &jump_to_serve)
-        .add_chain("postrouting", hook("nat", HookPoint::PostRouting, 100))
+        .add_hook("postrouting", "nat", HookPoint::PostRouting, 100)
         .add_rule("postrouting", &masquerade_rule)
-        .add_chain("refuse", None)
+        .add_chain("refuse")
         .add_rule("refuse", &[meta(Meta::Protocol, R0), is_tcp, reset()])
         .add_rule("refuse", &[reject(family)])
-        .add_chain("refuse_forward", hook("filter", HookPoint::Forward, 0))
+        .add_hook("refuse_forward", "filter", HookPoint::Forward, 0)
         .add_rule("refuse_forward", &refuse_rule)
-        .add_chain(LAST_CHAIN, hook("filter", HookPoint::Output, 0))
+        .add_hook(LAST_CHAIN, "filter", HookPoint::Output, 0)
         .add_rule(LAST_CHAIN, &refuse_rule)
 }

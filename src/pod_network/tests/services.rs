@@ -342,7 +342,7 @@ fn a_transaction_that_is_larger_than_the_send_buffer_is_written() {
     // The names alone take 20 MB. At first the buffer has 16 MiB: Linux doubles `SEND_BUFFER_BYTES`.
     let chain = "c".repeat(200);
     let table = Transaction::new(IpFamily::V4, "large").recreate_table();
-    let transaction = (0..100_000).fold(table, |table, _| table.add_chain(&chain, None));
+    let transaction = (0..100_000).fold(table, |table, _| table.add_chain(&chain));
     let mut nftables = Machine::new().run(Nftables::open).unwrap();
     nftables.commit(transaction).unwrap();
     assert!(nftables.has_chain(IpFamily::V4, "large", &chain).unwrap());
