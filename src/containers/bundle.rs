@@ -22,6 +22,7 @@ use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::error::ignore_absence;
 use crate::oci::Config;
 use crate::processes::Process;
 
@@ -110,6 +111,13 @@ pub(crate) struct ExitRecord {
     pub(crate) finished_at: Timestamp,
 }
 
+impl ExitRecord {
+    pub(crate) fn now(code: Option<i32>) -> Self {
+        let finished_at = Timestamp::now();
+        Self { code, finished_at }
+    }
+}
+
 /// Reads a file of the bundle; `None` if the file does not exist.
 pub(crate) fn read<T: DeserializeOwned>(directory: &Path, name: &str) -> io::Result<Option<T>> {
     match fs::read(directory.join(name)) {
@@ -159,14 +167,10 @@ pub(crate) fn write_reserved(
 /// Removes a container's directory. It is safe to kill the agent during the removal. After a restart, the agent either
 /// finds the container in its old state, or finds a directory without `config.json` and removes it.
 pub(crate) fn remove(directory: &Path) -> io::Result<()> {
-    let ignore_not_found = |removed: io::Result<()>| match removed {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    };
     // Remove the writable layer first, because this step is slow and may fail. After a failure, `config.json` still
     // exists, so the agent finds the container and tries again.
-    ignore_not_found(fs::remove_dir_all(directory.join(UPPER)))?;
-    ignore_not_found(fs::remove_file(directory.join(CONFIG)))?;
+    ignore_absence(fs::remove_dir_all(directory.join(UPPER)))?;
+    ignore_absence(fs::remove_file(directory.join(CONFIG)))?;
     fs::remove_dir_all(directory)
 }
 

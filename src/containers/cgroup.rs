@@ -44,7 +44,7 @@ pub struct Usage {
     pub cpu_nanos: u64,
     /// Memory in bytes, without the reclaimable file cache (the kubelet's working set).
     pub memory_bytes: u64,
-    /// The number of processes and threads.
+    /// The number of processes and threads; 0 without the controller `pids`.
     pub pids: u64,
 }
 
@@ -97,9 +97,8 @@ fn create_with_controller(path: &str, controller: &str) -> io::Result<()> {
 
 /// The directories of a cgroup. They need not exist yet.
 #[derive(Clone, Debug)]
-pub(crate) enum Cgroup {
-    /// A directory in each controller's tree, in the order of [`CONTROLLERS`], and then in that of
-    /// [`IO_CONTROLLER_V1`].
+pub enum Cgroup {
+    /// A directory in each controller's tree, in the order of `CONTROLLERS`, and then in that of `IO_CONTROLLER_V1`.
     V1([PathBuf; 6]),
     /// One directory.
     V2(PathBuf),
@@ -138,7 +137,7 @@ pub(crate) fn is_v2() -> bool {
 }
 
 /// The number after `name` in a file of `name number` lines.
-fn parse_field(text: &str, name: &str) -> Option<u64> {
+pub fn parse_field(text: &str, name: &str) -> Option<u64> {
     let mut lines = text.lines().filter_map(|line| line.split_once(' '));
     lines.find(|(key, _)| *key == name)?.1.trim().parse().ok()
 }
@@ -147,9 +146,16 @@ fn read_number(file: &Path) -> Option<u64> {
     fs::read_to_string(file).ok()?.trim().parse().ok()
 }
 
+/// The memory in use without inactive file cache, as the kubelet calculates it.
+fn working_set(dir: &Path, usage_file: &str, inactive_field: &str) -> Option<u64> {
+    let stat = fs::read_to_string(dir.join("memory.stat")).ok()?;
+    let inactive_bytes = parse_field(&stat, inactive_field).unwrap_or(0);
+    Some(read_number(&dir.join(usage_file))?.saturating_sub(inactive_bytes))
+}
+
 impl Cgroup {
     /// The cgroup at `path`. The path starts at the root of the hierarchy, e.g. `/kagero/web`.
-    pub(crate) fn at(path: &str) -> Self {
+    pub fn at(path: &str) -> Self {
         let path = path.trim_start_matches('/');
         let root = Path::new(CGROUP_ROOT);
         if is_v2() {
@@ -259,6 +265,12 @@ impl Cgroup {
         Ok(())
     }
 
+    /// Sets those limits of an existing cgroup that are not `None`, and leaves its devices alone.
+    pub fn limit(&self, limits: &description::Resources) -> io::Result<()> {
+        let allow_all_devices = true;
+        self.set_limits(&config::oci_resources(limits, allow_all_devices))
+    }
+
     /// Moves the calling process into the cgroup. In `cgroup.procs`, the pid 0 stands for the writing process.
     pub(crate) fn enter(&self) -> io::Result<()> {
         match self {
@@ -273,41 +285,27 @@ impl Cgroup {
     }
 
     /// Returns the cgroup's resource usage; `None` if the cgroup no longer exists.
-    pub(crate) fn usage(&self) -> Option<Usage> {
-        let (cpu_nanos, memory_dir, usage_file, inactive_key, pids_dir) = match self {
+    pub fn usage(&self) -> Option<Usage> {
+        let (cpu_nanos, memory_bytes, pids_dir) = match self {
             Self::V1([_, cpuacct, memory, pids, ..]) => {
-                let nanos = read_number(&cpuacct.join("cpuacct.usage"))?;
-                (
-                    nanos,
-                    memory,
-                    "memory.usage_in_bytes",
-                    "total_inactive_file",
-                    pids,
-                )
+                let bytes = working_set(memory, "memory.usage_in_bytes", "total_inactive_file")?;
+                (read_number(&cpuacct.join("cpuacct.usage"))?, bytes, pids)
             }
             Self::V2(cgroup_dir) => {
                 let stat = fs::read_to_string(cgroup_dir.join("cpu.stat")).ok()?;
-                let nanos = parse_field(&stat, "usage_usec")? * 1_000;
-                (
-                    nanos,
-                    cgroup_dir,
-                    "memory.current",
-                    "inactive_file",
-                    cgroup_dir,
-                )
+                let bytes = working_set(cgroup_dir, "memory.current", "inactive_file")?;
+                (parse_field(&stat, "usage_usec")? * 1_000, bytes, cgroup_dir)
             }
         };
-        let stat = fs::read_to_string(memory_dir.join("memory.stat")).ok()?;
-        let inactive_bytes = parse_field(&stat, inactive_key).unwrap_or(0);
         Some(Usage {
             cpu_nanos,
-            memory_bytes: read_number(&memory_dir.join(usage_file))?.saturating_sub(inactive_bytes),
-            pids: read_number(&pids_dir.join("pids.current"))?,
+            memory_bytes,
+            pids: read_number(&pids_dir.join("pids.current")).unwrap_or(0),
         })
     }
 
     /// Whether the kernel's OOM killer has killed a process in the cgroup.
-    pub(crate) fn had_oom_kill(&self) -> bool {
+    pub fn had_oom_kill(&self) -> bool {
         let events = match self {
             Self::V1([_, _, memory, ..]) => memory.join("memory.oom_control"),
             Self::V2(cgroup_dir) => cgroup_dir.join("memory.events"),
@@ -317,7 +315,7 @@ impl Cgroup {
     }
 
     /// The processes in the cgroup and in the cgroups below it, which a privileged container may create.
-    pub(crate) fn pids(&self) -> io::Result<Vec<i32>> {
+    pub fn pids(&self) -> io::Result<Vec<i32>> {
         let (mut pids, mut pending) = (Vec::new(), self.directories()[..1].to_vec());
         while let Some(directory) = pending.pop() {
             let text = match fs::read_to_string(directory.join("cgroup.procs")) {
@@ -336,7 +334,7 @@ impl Cgroup {
     }
 
     /// Kills all processes in the cgroup.
-    pub(crate) fn kill(&self) {
+    pub fn kill(&self) {
         for directory in self.directories() {
             // Since Linux 5.14, `cgroup.kill` kills a whole v2 cgroup at once. Otherwise kill each listed process.
             if fs::write(directory.join("cgroup.kill"), "1").is_ok() {
@@ -526,5 +524,15 @@ mod tests {
         };
         assert_eq!(cgroup.usage(), Some(expected));
         assert!(cgroup.had_oom_kill());
+        fs::remove_file(directory.path().join("pids.current")).unwrap();
+        assert_eq!(
+            cgroup.usage(),
+            Some(Usage {
+                pids: 0,
+                ..expected
+            })
+        );
+        let as_v1 = Cgroup::V1(std::array::from_fn(|_| directory.path().to_owned()));
+        assert_eq!(as_v1.usage(), None);
     }
 }

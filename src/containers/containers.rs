@@ -24,7 +24,7 @@ use rustix::process::Signal;
 use crate::bundle::{self, ExitRecord, Plan, StartRecord, id_of};
 use crate::cgroup::{self, Cgroup, Usage};
 use crate::config::{self, ConfigError, STOP_SIGNAL_ANNOTATION};
-use crate::error::{Context, Error, StartError};
+use crate::error::{Context, Error, StartError, ignore_absence};
 use crate::keeper::{self, Answer, CONTAINERS_DIR, Request};
 use crate::oci::{Config, ListedConfig, Resources};
 use crate::sandbox::{self, Sandbox, SandboxDescription};
@@ -108,11 +108,11 @@ impl Containers {
     }
 
     pub(crate) fn directory(&self, id: &str) -> Result<PathBuf, Error> {
-        Ok(self
-            .settings
-            .state
-            .join(CONTAINERS_DIR)
-            .join(checked_id(id)?))
+        self.entry(CONTAINERS_DIR, id)
+    }
+
+    fn entry(&self, parent: &str, id: &str) -> Result<PathBuf, Error> {
+        Ok(self.settings.state.join(parent).join(checked_id(id)?))
     }
 
     /// Sends a request to the keeper. Returns the connection, on which the answer will arrive.
@@ -128,11 +128,7 @@ impl Containers {
         id: &str,
         description: &SandboxDescription,
     ) -> Result<Sandbox, Error> {
-        let directory = self
-            .settings
-            .state
-            .join(SANDBOXES_DIR)
-            .join(checked_id(id)?);
+        let directory = self.entry(SANDBOXES_DIR, id)?;
         let (has_own_network, has_own_ipc) = (!description.host_network, !description.host_ipc);
         let mut names = description.sysctls.keys();
         if let Some(name) =
@@ -165,21 +161,13 @@ impl Containers {
 
     /// The sandbox with this id, if it exists.
     pub fn sandbox(&self, id: &str) -> Result<Option<Sandbox>, Error> {
-        let directory = self
-            .settings
-            .state
-            .join(SANDBOXES_DIR)
-            .join(checked_id(id)?);
+        let directory = self.entry(SANDBOXES_DIR, id)?;
         Sandbox::find(directory).context(|| format!("cannot read sandbox {id}"))
     }
 
     /// Removes a sandbox. Its containers must have been removed first. Succeeds if the sandbox does not exist.
     pub fn remove_sandbox(&self, id: &str) -> Result<(), Error> {
-        let directory = self
-            .settings
-            .state
-            .join(SANDBOXES_DIR)
-            .join(checked_id(id)?);
+        let directory = self.entry(SANDBOXES_DIR, id)?;
         sandbox::remove(&directory).context(|| format!("cannot remove sandbox {id}"))
     }
 
@@ -456,10 +444,7 @@ impl Containers {
                 }
                 unmount_all(&state.join(PROGRAM_FILE))?;
             }
-            match fs::remove_dir_all(state) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
+            ignore_absence(fs::remove_dir_all(state))?;
             cgroup::remove_all(&self.settings.cgroup)
         };
         shut_down().context(|| format!("cannot remove {}", state.display()))

@@ -13,13 +13,14 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 
-use jiff::Timestamp;
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::io::Errno;
-use rustix::process::{Pid, WaitOptions, WaitStatus};
+use rustix::process::{Pid, WaitOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::bundle::{self, ExitRecord, StartRecord};
@@ -246,8 +247,7 @@ impl Keeper {
             Ok(Some((Request::Start(start), files))) => {
                 let result = self.start(start, files, client);
                 if let Err((client, error)) = result {
-                    let failure = Failure::Setup(format!("cannot start a process: {error}"));
-                    answer(&client, &Answer::Failed(failure), &[]);
+                    refuse(&client, format!("cannot start a process: {error}"));
                 }
             }
             Ok(Some((
@@ -267,13 +267,7 @@ impl Keeper {
                         let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
                         answer(&client, &Answer::Attached { outputs }, &files);
                     }
-                    Err(error) => {
-                        answer(
-                            &client,
-                            &Answer::Failed(Failure::Setup(error.to_string())),
-                            &[],
-                        );
-                    }
+                    Err(error) => refuse(&client, error.to_string()),
                 }
             }
             Ok(Some((Request::Watch, _))) => {
@@ -295,11 +289,7 @@ impl Keeper {
                 if self.children.is_empty() && self.unwritten_exits.is_empty() {
                     std::process::exit(0);
                 }
-                answer(
-                    &client,
-                    &Answer::Failed(Failure::Setup("there are containers".to_owned())),
-                    &[],
-                );
+                refuse(&client, "there are containers".to_owned());
             }
             // Closing the connection is the answer to an invalid request.
             Ok(None) | Err(_) => {}
@@ -346,6 +336,15 @@ impl Keeper {
             self.add_to_epoll(file, Source::Output(pid, stream))?;
         }
         Ok(())
+    }
+
+    /// Adds a container that already runs, even if it cannot be watched.
+    fn keep(&mut self, pid: i32, child: Child) {
+        if let Err(error) = self.register(pid, &child) {
+            let path = child.directory.display();
+            log_error(format_args!("cannot hear of {path}: {error}"));
+        }
+        self.children.insert(pid, child);
     }
 
     /// Removes all files of a child from epoll. Closing the files is not enough: if another process has them open too,
@@ -412,7 +411,7 @@ impl Keeper {
     fn reap(&mut self) {
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
             let pid = pid.as_raw_nonzero().get();
-            let code = exit_code(status);
+            let code = crate::processes::exit_code(ExitStatus::from_raw(status.as_raw()));
             // Read the process's remaining reports first, because they say why it ended.
             while let Some(token) = self.epoll_token_of_reports(pid) {
                 self.on_report(pid, token);
@@ -449,10 +448,7 @@ impl Keeper {
         if let Some(failure) = child.failure.take() {
             return child.answer(&Answer::Failed(failure));
         }
-        let record = ExitRecord {
-            code,
-            finished_at: Timestamp::now(),
-        };
+        let record = ExitRecord::now(code);
         let directory = child.directory;
         self.unwritten_exits.insert(directory.clone(), record);
         self.write_exit_files();
@@ -502,13 +498,7 @@ impl Keeper {
             }
         }
         child.mark_running();
-        if let Err(error) = self.register(pid, &child) {
-            log_error(format_args!(
-                "cannot hear of {}: {error}",
-                child.directory.display()
-            ));
-        }
-        self.children.insert(pid, child);
+        self.keep(pid, child);
     }
 
     /// Takes over the containers of an earlier keeper.
@@ -523,18 +513,9 @@ impl Keeper {
             };
             if let Ok(pidfd) = start_record.process.open() {
                 let child = Child::adopted(directory, start_record.process, pidfd);
-                if let Err(error) = self.register(start_record.process.pid, &child) {
-                    log_error(format_args!(
-                        "cannot hear of {}: {error}",
-                        child.directory.display()
-                    ));
-                }
-                self.children.insert(start_record.process.pid, child);
+                self.keep(start_record.process.pid, child);
             } else {
-                let record = ExitRecord {
-                    code: None,
-                    finished_at: Timestamp::now(),
-                };
+                let record = ExitRecord::now(None);
                 // On a full disk, continue with the other containers. The next keeper tries again.
                 if let Err(error) = bundle::write(&directory, bundle::EXIT, &record) {
                     log_error(format_args!(
@@ -589,8 +570,6 @@ fn answer(client: &Wire, answer: &Answer, files: &[std::os::fd::BorrowedFd<'_>])
     let _ = client.send(answer, files);
 }
 
-/// The exit code as shells report it: 128 + signal number if a signal ended the process.
-fn exit_code(status: WaitStatus) -> i32 {
-    let signal = status.terminating_signal().map(|signal| 128 + signal);
-    status.exit_status().or(signal).unwrap_or(255)
+fn refuse(client: &Wire, reason: String) {
+    answer(client, &Answer::Failed(Failure::Setup(reason)), &[]);
 }

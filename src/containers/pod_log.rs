@@ -20,7 +20,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::bundle::{LOG, UPPER};
 use crate::containers::Containers;
-use crate::error::{Context, Error};
+use crate::error::{Context, Error, ignore_absence};
 
 /// At this size a log is rotated. This is the kubelet's `containerLogMaxSize`.
 pub(crate) const FILE_BYTES_MAX: u64 = 10 << 20;
@@ -282,13 +282,6 @@ fn make_directory(path: &Path, mode: u32) -> io::Result<()> {
 
 fn remove_file(path: &Path) -> io::Result<()> {
     ignore_absence(fs::remove_file(path))
-}
-
-fn ignore_absence(removed: io::Result<()>) -> io::Result<()> {
-    match removed {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
 }
 
 #[cfg(test)]

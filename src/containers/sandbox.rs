@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bundle::id_of;
 use crate::description::{NamespaceChoice, Namespaces, UserNamespace};
+use crate::error::ignore_absence;
 use crate::wire::Wire;
 use crate::{cgroup, pause, processes};
 
@@ -161,7 +162,7 @@ impl Sandbox {
         match result {
             Ok(()) => Ok(sandbox),
             Err(error) => {
-                sandbox.remove()?;
+                remove(&sandbox.directory)?;
                 Err(error)
             }
         }
@@ -259,11 +260,6 @@ impl Sandbox {
     pub fn is_alive(&self) -> bool {
         !self.description.share_processes || pause::is_alive(&self.directory)
     }
-
-    /// Removes everything of a sandbox. Its namespaces end with the last process in them.
-    pub(crate) fn remove(&self) -> io::Result<()> {
-        remove(&self.directory)
-    }
 }
 
 /// Whether a sandbox was fully created and still has its namespaces. A reboot destroys them.
@@ -279,6 +275,7 @@ fn is_namespace(file: &Path) -> io::Result<bool> {
 }
 
 /// Removes the directory of a sandbox, even if its creation was not completed.
+/// Its namespaces end with the last process in them.
 pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     // After a reboot, the namespace is gone and the recorded pid may belong to another process.
     if is_namespace(&directory.join("pid")).unwrap_or(false) {
@@ -292,10 +289,7 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
             Err(error) => return Err(error.into()),
         }
     }
-    match fs::remove_dir_all(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
+    ignore_absence(fs::remove_dir_all(directory))
 }
 
 /// The sandbox helper: creates the namespaces, and keeps them alive until the agent has mounted them as files.

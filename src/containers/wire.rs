@@ -116,10 +116,7 @@ impl Wire {
 /// Creates a keeper's listening socket. First removes `file`, the socket file that an earlier keeper may have left.
 /// `address` must lead to the same file.
 pub(crate) fn listen(file: &Path, address: &SocketAddrUnix) -> io::Result<OwnedFd> {
-    match std::fs::remove_file(file) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    crate::error::ignore_absence(std::fs::remove_file(file))?;
     let socket = seqpacket_socket()?;
     rustix::net::bind(&socket, address)?;
     rustix::net::listen(&socket, BACKLOG)?;

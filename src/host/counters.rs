@@ -6,13 +6,13 @@ use std::fs;
 use std::path::Path;
 
 use jiff::Timestamp;
+use kagero_containers::parse_field;
 use kagero_env::runtime::stats::{
     ContainerStats, Counters, Figure, Figures, FiguresByDevice, Stats,
 };
 use procfs::{CurrentSI, KernelStats};
 
 use self::Field::{Key, Word};
-use crate::cgroup_usage::parse_field;
 
 /// Where a number is in a file.
 #[derive(Clone, Copy)]

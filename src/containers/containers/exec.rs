@@ -5,7 +5,6 @@ pub(crate) mod plain;
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -22,6 +21,7 @@ use crate::error::{Context, Error, StartError};
 use crate::helper;
 use crate::inside::{ExecReport, ExecRequest, Failure, open_null_input};
 use crate::oci::Config;
+use crate::processes::exit_code;
 use crate::wire::Wire;
 
 /// The timeout for starting a command. Without a timeout, a process in the container could send SIGSTOP to the new
@@ -68,9 +68,7 @@ impl Exec {
     pub fn wait(&mut self) -> Result<i32, Error> {
         let mut wait = || -> io::Result<i32> {
             let Some(connection) = &self.connection else {
-                let status = self.helper.wait()?;
-                let by_signal = status.signal().map(|signal| 128 + signal);
-                return Ok(status.code().or(by_signal).unwrap_or(255));
+                return self.helper.wait().map(exit_code);
             };
             match connection.receive()? {
                 Some((ExecReport::Ended(code), _)) => Ok(code),

@@ -8,7 +8,6 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
 use kagero_system_calls::{MountChange, change_mount};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::FlockOperation;
@@ -171,11 +170,7 @@ impl Containers {
         }
         for directory in list_directories(&self.settings.state.join(CONTAINERS_DIR))? {
             if directory.join(bundle::PROCESS).exists() && !directory.join(bundle::EXIT).exists() {
-                let exit_record = ExitRecord {
-                    code: None,
-                    finished_at: Timestamp::now(),
-                };
-                bundle::write(&directory, bundle::EXIT, &exit_record)?;
+                bundle::write(&directory, bundle::EXIT, &ExitRecord::now(None))?;
             }
         }
         fs::write(file, boot_id)

@@ -3,7 +3,6 @@
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -20,7 +19,7 @@ use super::{
 use crate::bundle::{self, StartRecord};
 use crate::cgroup::Cgroup;
 use crate::oci::{Config, NamespaceKind};
-use crate::processes::set_oom_score;
+use crate::processes::{exit_code, set_oom_score};
 use crate::wire::Wire;
 
 /// The command to run. It is sent as a file because it may exceed the size limit of a message on the socket ([`Wire`]).
@@ -52,14 +51,7 @@ pub(crate) fn exec_in_container(directory: &Path) -> io::Result<()> {
         return Ok(());
     };
     match start(directory, files, &connection) {
-        Ok(mut child) => {
-            let status = child.wait()?;
-            let signal_exit_code = status.signal().map(|signal| 128 + signal);
-            connection.send(
-                &ExecReport::Ended(status.code().or(signal_exit_code).unwrap_or(255)),
-                &[],
-            )
-        }
+        Ok(mut child) => connection.send(&ExecReport::Ended(exit_code(child.wait()?)), &[]),
         Err(failure) => connection.send(&ExecReport::Failed(failure), &[]),
     }
 }
@@ -72,7 +64,7 @@ fn start(
     connection: &Wire,
 ) -> Result<std::process::Child, Failure> {
     let mut files = files.into_iter();
-    let request_file = files.next().or_setup_failure("no command")?;
+    let request_file = files.next().ok_or_else(|| missing("no command"))?;
     let request: ExecRequest = serde_json::from_reader(std::fs::File::from(request_file))
         .context(|| "cannot read the command".to_owned())?;
     let (mut config, plan) = bundle::read_config_and_plan(directory)
@@ -102,7 +94,7 @@ fn start(
         kagero_system_calls::give_terminal(&mut command);
         terminal_master = Some(master);
     } else {
-        let mut next_file = || files.next().or_setup_failure("no standard files");
+        let mut next_file = || files.next().ok_or_else(|| missing("no standard files"));
         command
             .stdin(next_file()?)
             .stdout(next_file()?)
@@ -127,14 +119,8 @@ fn start(
     Ok(child)
 }
 
-trait OrSetupFailure<T> {
-    fn or_setup_failure(self, message: &str) -> Result<T, Failure>;
-}
-
-impl<T> OrSetupFailure<T> for Option<T> {
-    fn or_setup_failure(self, message: &str) -> Result<T, Failure> {
-        self.ok_or_else(|| Failure::Setup(message.to_owned()))
-    }
+fn missing(message: &str) -> Failure {
+    Failure::Setup(message.to_owned())
 }
 
 fn override_environment(config: &mut Config, extra_env: &[(String, String)]) {
@@ -152,9 +138,8 @@ fn override_environment(config: &mut Config, extra_env: &[(String, String)]) {
 fn enter_container(directory: &Path, config: &Config) -> Result<(), Failure> {
     let start_record: Option<StartRecord> = bundle::read(directory, bundle::PROCESS)
         .context(|| "cannot read the container's process".to_owned())?;
-    let start_record = start_record.or_setup_failure("the container does not run")?;
-    let process = start_record.process.open();
-    let process = process.map_err(|_| Failure::Setup("the container does not run".to_owned()))?;
+    let process = start_record.and_then(|record| record.process.open().ok());
+    let process = process.ok_or_else(|| missing("the container does not run"))?;
     Cgroup::at(&config.linux.cgroups_path)
         .enter()
         .context(|| "cannot enter the cgroup".to_owned())?;

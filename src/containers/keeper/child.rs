@@ -41,17 +41,9 @@ pub(super) enum Stream {
 }
 
 impl Stream {
-    /// The name of this output in the log.
+    /// The name of this output in the log, and of its named pipe in the container's directory. If the keeper dies, the
+    /// next keeper reopens the pipe.
     const fn name(self) -> &'static str {
-        match self {
-            Self::Stdout | Self::Terminal => "stdout",
-            Self::Stderr => "stderr",
-        }
-    }
-
-    /// The name of this output's named pipe in the container's directory. If the keeper dies, the next keeper reopens
-    /// the pipe.
-    const fn pipe_name(self) -> &'static str {
         match self {
             Self::Stdout | Self::Terminal => "stdout",
             Self::Stderr => "stderr",
@@ -127,15 +119,13 @@ impl Child {
                 if start.terminal {
                     (open_null()?, open_null()?)
                 } else {
-                    let mut write_ends = Vec::new();
-                    for stream in [Stream::Stdout, Stream::Stderr] {
-                        let path = start.directory.join(stream.pipe_name());
+                    let mut open_pipe = |stream: Stream| {
+                        let path = start.directory.join(stream.name());
                         outputs.push(Output::new(stream, create_pipe(&path)?));
                         // Opened for reading too, so that the container gets no SIGPIPE while no keeper runs.
-                        write_ends.push(open(&path, OFlags::RDWR)?);
-                    }
-                    let stderr = write_ends.pop().ok_or(io::ErrorKind::NotFound)?;
-                    (write_ends.pop().ok_or(io::ErrorKind::NotFound)?, stderr)
+                        open(&path, OFlags::RDWR)
+                    };
+                    (open_pipe(Stream::Stdout)?, open_pipe(Stream::Stderr)?)
                 }
             };
         let input = if start.stdin && !start.terminal {
@@ -174,7 +164,7 @@ impl Child {
     pub(super) fn adopted(directory: PathBuf, process: Process, pidfd: OwnedFd) -> Self {
         let streams = [Stream::Stdout, Stream::Stderr];
         let outputs = streams.into_iter().filter_map(|stream| {
-            let path = directory.join(stream.pipe_name());
+            let path = directory.join(stream.name());
             let file = open(&path, OFlags::RDONLY | OFlags::NONBLOCK).ok()?;
             Some(Output::new(stream, file))
         });
@@ -392,13 +382,11 @@ enum CopyOutcome {
 }
 
 impl Output {
-    const fn new(stream: Stream, file: OwnedFd) -> Self {
+    fn new(stream: Stream, file: OwnedFd) -> Self {
         Self {
             stream,
             file,
-            lines: LineBuffer {
-                unfinished: Vec::new(),
-            },
+            lines: LineBuffer::default(),
             attached_clients: Vec::new(),
         }
     }

@@ -5,52 +5,23 @@
 //! afterwards. A node that stopped in between would leave such a container behind, so `close` waits for all creations.
 //! The caller of `close` must set a timeout.
 
-use std::cell::Cell;
-
 use tokio::sync::watch;
 
-/// Counts creations in progress. Invariant: once `is_closed` is set, the count only falls.
-#[derive(Debug)]
-pub(super) struct Creations {
-    is_closed: Cell<bool>,
-    in_progress: watch::Sender<usize>,
-}
-
-impl Default for Creations {
-    fn default() -> Self {
-        Self {
-            is_closed: Cell::new(false),
-            in_progress: watch::Sender::new(0),
-        }
-    }
-}
-
-/// A creation counts as in progress until its guard is dropped.
-#[derive(Debug)]
-pub(super) struct CreationGuard(watch::Sender<usize>);
-
-impl Drop for CreationGuard {
-    fn drop(&mut self) {
-        self.0.send_modify(|count| *count -= 1);
-    }
-}
+/// Holds whether the runtime is closed. Each creation in progress has a receiver, and once closed, their number only falls.
+#[derive(Debug, Default)]
+pub(super) struct Creations(watch::Sender<bool>);
 
 impl Creations {
     /// Counts a new creation until the returned guard is dropped. Returns `None` if `close` was called.
-    pub(super) fn begin(&self) -> Option<CreationGuard> {
-        if self.is_closed.get() {
-            return None;
-        }
-        self.in_progress.send_modify(|count| *count += 1);
-        Some(CreationGuard(self.in_progress.clone()))
+    pub(super) fn begin(&self) -> Option<watch::Receiver<bool>> {
+        let is_closed = *self.0.borrow();
+        (!is_closed).then(|| self.0.subscribe())
     }
 
     /// Refuses new creations, and waits for those in progress.
     pub(super) async fn close(&self) {
-        self.is_closed.set(true);
-        let mut count = self.in_progress.subscribe();
-        let wait_result = count.wait_for(|count| *count == 0).await;
-        wait_result.expect("`self` holds the sender");
+        self.0.send_replace(true);
+        self.0.closed().await;
     }
 }
 

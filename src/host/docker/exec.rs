@@ -62,9 +62,12 @@ pub(super) async fn start(docker: &Docker, id: &str, spec: &ExecSpec) -> Result<
             "the engine detached a command".to_owned(),
         ));
     };
-    let size_sender = spec
-        .terminal
-        .then(|| forward_resizes(docker.clone(), Terminal::Command(exec_id.clone())));
+    let (engine, command) = (docker.clone(), exec_id.clone());
+    let resize = async move |height: u16, width: u16| {
+        let options = ResizeExecOptions { height, width };
+        engine.resize_exec(&command, options).await
+    };
+    let size_sender = spec.terminal.then(|| forward_resizes(resize));
     let (docker, id) = (docker.clone(), id.to_owned());
     let exit_status = async move { wait_for_exit_code(&docker, &exec_id, &id).await };
     Ok(bridge_streams(
@@ -91,9 +94,13 @@ pub(super) async fn attach(
     };
     let attached = docker.attach_container(id, Some(options)).await;
     let attached = attached.map_err(|error| to_exec_error(&error, id))?;
-    let size_sender = spec
-        .terminal
-        .then(|| forward_resizes(docker.clone(), Terminal::Container(id.to_owned())));
+    let (docker, id) = (docker.clone(), id.to_owned());
+    let resize = async move |rows: u16, columns: u16| {
+        let (h, w) = (rows.into(), columns.into());
+        let options = ResizeContainerTTYOptions { h, w };
+        docker.resize_container_tty(&id, options).await
+    };
+    let size_sender = spec.terminal.then(|| forward_resizes(resize));
     let exit_status = std::future::ready(Ok(0));
     Ok(bridge_streams(
         attached.output,
@@ -154,7 +161,7 @@ fn bridge_streams(
     let (sender, receiver) = mpsc::channel(EXEC_PIECES_MAX);
     kagero_env::task::spawn(async move {
         let _keep_open = (unused_input, keep_stdin_open);
-        loop {
+        let ended = loop {
             let piece = tokio::select! {
                 biased;
                 () = sender.closed() => return,
@@ -163,20 +170,14 @@ fn bridge_streams(
             let piece = match piece {
                 Some(Ok(LogOutput::StdErr { message })) => ExecOutput::Stderr(message),
                 Some(Ok(piece)) => ExecOutput::Stdout(piece.into_bytes()),
-                Some(Err(error)) => {
-                    let error = ExecError::Engine(errors::text(&error));
-                    drop(sender.send(ExecOutput::Ended(Err(error))).await);
-                    return;
-                }
-                None => {
-                    drop(sender.send(ExecOutput::Ended(exit_status.await)).await);
-                    return;
-                }
+                Some(Err(error)) => break Err(ExecError::Engine(errors::text(&error))),
+                None => break exit_status.await,
             };
             if sender.send(piece).await.is_err() {
                 return;
             }
-        }
+        };
+        drop(sender.send(ExecOutput::Ended(ended)).await);
     });
     Exec {
         stdin,
@@ -185,37 +186,16 @@ fn bridge_streams(
     }
 }
 
-/// The command or container whose terminal is resized.
-enum Terminal {
-    /// The terminal of the command with this exec id.
-    Command(String),
-    /// The terminal of the container with this id.
-    Container(String),
-}
-
-/// Returns a sender for the terminal's size. Each new size is passed on to the engine.
-fn forward_resizes(docker: Docker, terminal: Terminal) -> watch::Sender<TerminalSize> {
+/// Returns a sender for the terminal's size. Each new size is passed to `resize`, as rows and columns.
+fn forward_resizes(
+    resize: impl AsyncFn(u16, u16) -> Result<(), Error> + 'static,
+) -> watch::Sender<TerminalSize> {
     let (sender, mut sizes) = watch::channel(TerminalSize::default());
     kagero_env::task::spawn(async move {
         while sizes.changed().await.is_ok() {
             let size = *sizes.borrow_and_update();
             // An error means that the command or the container has ended.
-            let _ = match &terminal {
-                Terminal::Command(id) => {
-                    let options = ResizeExecOptions {
-                        height: size.rows,
-                        width: size.columns,
-                    };
-                    docker.resize_exec(id, options).await
-                }
-                Terminal::Container(id) => {
-                    let options = ResizeContainerTTYOptions {
-                        h: size.rows.into(),
-                        w: size.columns.into(),
-                    };
-                    docker.resize_container_tty(id, options).await
-                }
-            };
+            let _ = resize(size.rows, size.columns).await;
         }
     });
     sender

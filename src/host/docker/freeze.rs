@@ -7,9 +7,8 @@ use std::collections::BTreeSet;
 
 use kagero_agent::ContainerRecord;
 use kagero_env::runtime::{FreezeError, Frozen};
-use tracing::warn;
 
-use super::start::{HOST_PATHS_KEY, ignore_if_ended};
+use super::start::{HOST_PATHS_KEY, ignore_if_ended, resume_all};
 use super::{DockerRuntime, errors};
 
 impl DockerRuntime {
@@ -28,12 +27,7 @@ impl DockerRuntime {
         let (mark, docker) = (self.frozen.mark(ids.clone()), self.docker.clone());
         let frozen = Frozen::new(move || {
             kagero_env::task::spawn(async move {
-                for id in ids {
-                    let resumed = docker.unpause_container(&id).await;
-                    if let Err(error) = resumed.or_else(ignore_if_ended) {
-                        warn!(container = id, error = %errors::text(&error), "cannot resume a container; the next listing tries again");
-                    }
-                }
+                resume_all(&docker, ids).await;
                 drop((permits, mark));
             });
         });

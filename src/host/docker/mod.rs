@@ -35,6 +35,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bollard::Docker;
 use bollard::auth::DockerCredentials;
+use bollard::errors::Error;
 use bollard::models::{
     ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum, ContainerUpdateBody,
 };
@@ -222,11 +223,7 @@ impl DockerRuntime {
 
     /// Creates a container, and first removes any leftover container with the same name. The creation runs in its own
     /// task, because the engine continues even if the caller gives up. [`ContainerRuntime::close`] waits for that task.
-    async fn create(
-        &self,
-        name: &str,
-        body: ContainerCreateBody,
-    ) -> Result<String, bollard::errors::Error> {
+    async fn create(&self, name: &str, body: ContainerCreateBody) -> Result<String, Error> {
         let Some(guard) = self.creations.begin() else {
             return Err(errors::runtime_closed());
         };
@@ -242,14 +239,9 @@ impl DockerRuntime {
             .unwrap_or_else(|_| Err(errors::runtime_closed()))
     }
 
-    async fn remove(&self, id: &str) -> Result<(), RemoveError> {
-        let removed = force_remove(&self.docker, id).await;
-        removed.map_err(|error| RemoveError::Engine(errors::text(&error)))
-    }
-
     async fn list_own_containers(&self) -> Result<Vec<ContainerSummary>, ListError> {
         let label = format!("{}={}", labels::SCOPE, self.options.scope);
-        let list = list_by_label(&self.docker, label).await;
+        let list = list_by(&self.docker, "label", label).await;
         list.map_err(|error| ListError::Unavailable(errors::text(&error)))
     }
 
@@ -333,12 +325,13 @@ impl DockerRuntime {
     }
 }
 
-/// All containers with a label, stopped ones included.
-async fn list_by_label(
+/// All containers that match a filter, stopped ones included.
+async fn list_by(
     docker: &Docker,
-    label: String,
-) -> Result<Vec<ContainerSummary>, bollard::errors::Error> {
-    let filters = [("label".to_owned(), vec![label])];
+    filter: &str,
+    value: String,
+) -> Result<Vec<ContainerSummary>, Error> {
+    let filters = [(filter.to_owned(), vec![value])];
     let options = ListContainersOptions {
         all: true,
         filters: Some(filters.into_iter().collect()),
@@ -351,7 +344,7 @@ async fn create_container(
     docker: &Docker,
     name: &str,
     body: ContainerCreateBody,
-) -> Result<String, bollard::errors::Error> {
+) -> Result<String, Error> {
     let options = || CreateContainerOptions {
         name: Some(name.to_owned()),
         ..CreateContainerOptions::default()
@@ -367,16 +360,14 @@ async fn create_container(
     created.map(|created| created.id)
 }
 
-async fn force_remove(docker: &Docker, id: &str) -> Result<(), bollard::errors::Error> {
+async fn force_remove(docker: &Docker, id: &str) -> Result<(), Error> {
     let options = RemoveContainerOptions {
         force: true,
         v: true,
         ..RemoveContainerOptions::default()
     };
-    match docker.remove_container(id, Some(options)).await {
-        Err(error) if errors::is_missing(&error) || errors::is_conflict(&error) => Ok(()),
-        result => result,
-    }
+    let removed = docker.remove_container(id, Some(options)).await;
+    removed.or_else(start::ignore_if_ended)
 }
 
 fn to_container_state(state: &bollard::models::ContainerState) -> ContainerState {
@@ -503,7 +494,7 @@ impl ContainerRuntime for DockerRuntime {
     async fn remove_sandbox(&self, id: &str) -> Result<(), RemoveError> {
         let disconnected = self.disconnect(id).await;
         disconnected.map_err(|error| RemoveError::Engine(error.to_string()))?;
-        self.remove(id).await
+        self.remove_container(id).await
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError> {
@@ -516,10 +507,9 @@ impl ContainerRuntime for DockerRuntime {
             t: Some(seconds),
             ..StopContainerOptions::default()
         };
-        match self.docker.stop_container(id, Some(options)).await {
-            Err(error) if errors::is_missing(&error) || errors::is_conflict(&error) => Ok(()),
-            result => result.map_err(|error| StopError::Engine(errors::text(&error))),
-        }
+        let stopped = self.docker.stop_container(id, Some(options)).await;
+        let stopped = stopped.or_else(start::ignore_if_ended);
+        stopped.map_err(|error| StopError::Engine(errors::text(&error)))
     }
 
     async fn resize_container(&self, id: &str, limits: Limits) -> Result<(), ResizeError> {
@@ -551,7 +541,8 @@ impl ContainerRuntime for DockerRuntime {
     }
 
     async fn remove_container(&self, id: &str) -> Result<(), RemoveError> {
-        self.remove(id).await
+        let removed = force_remove(&self.docker, id).await;
+        removed.map_err(|error| RemoveError::Engine(errors::text(&error)))
     }
 
     async fn find_image(&self, image: &str) -> Result<Option<String>, ListError> {
@@ -565,7 +556,7 @@ impl ContainerRuntime for DockerRuntime {
         match self.docker.inspect_image(image).await {
             Ok(inspected) => Ok(inspected.id),
             Err(error) if errors::is_missing(&error) => Ok(None),
-            Err(bollard::errors::Error::DockerResponseServerError {
+            Err(Error::DockerResponseServerError {
                 status_code: 400, ..
             }) => Ok(None),
             Err(error) => Err(ListError::Unavailable(errors::text(&error))),

@@ -7,8 +7,7 @@
 use bollard::errors::Error;
 use bollard::models::ImageSummary;
 use bollard::query_parameters::{
-    CreateImageOptions, ListContainersOptions, ListImagesOptions, RemoveImageOptions,
-    TagImageOptions,
+    CreateImageOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions,
 };
 use futures::StreamExt;
 use kagero_agent::render::fingerprint;
@@ -124,13 +123,7 @@ impl DockerRuntime {
 
     /// Removes an image with all its names, unless a running or stopped container uses the image.
     async fn remove_if_unused(&self, image: &ImageSummary) -> Result<(), Error> {
-        let filters = [("ancestor".to_owned(), vec![image.id.clone()])];
-        let options = ListContainersOptions {
-            all: true,
-            filters: Some(filters.into_iter().collect()),
-            ..ListContainersOptions::default()
-        };
-        let containers = self.docker.list_containers(Some(options)).await?;
+        let containers = super::list_by(&self.docker, "ancestor", image.id.clone()).await?;
         if !containers.is_empty() {
             return Ok(());
         }

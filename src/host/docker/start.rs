@@ -207,12 +207,7 @@ impl PendingStart {
             }
             Err(error) => Err(error),
         };
-        for id in paused_ids {
-            let resumed = self.docker.unpause_container(&id).await;
-            if let Err(error) = resumed.or_else(ignore_if_ended) {
-                warn!(container = id, error = %errors::text(&error), "cannot resume a container; the next listing tries again");
-            }
-        }
+        resume_all(&self.docker, paused_ids).await;
         started
     }
 
@@ -227,7 +222,7 @@ impl PendingStart {
         } else {
             self.scope_filter.clone()
         };
-        for container in super::list_by_label(&self.docker, label).await? {
+        for container in super::list_by(&self.docker, "label", label).await? {
             let Some(id) = container
                 .id
                 .clone()
@@ -249,6 +244,14 @@ pub(super) fn ignore_if_ended(error: Error) -> Result<(), Error> {
         return Ok(());
     }
     Err(error)
+}
+
+pub(super) async fn resume_all(docker: &Docker, ids: Vec<String>) {
+    for id in ids {
+        if let Err(error) = docker.unpause_container(&id).await.or_else(ignore_if_ended) {
+            warn!(container = id, error = %errors::text(&error), "cannot resume a container; the next listing tries again");
+        }
+    }
 }
 
 /// Whether the container has a `subPath` mount in a volume that containers can change.

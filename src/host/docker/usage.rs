@@ -1,11 +1,9 @@
 //! Reads the resource usage of containers from their cgroups, because Docker's own statistics API is slow.
 
-use std::collections::BTreeMap;
-use std::path::Path;
-
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
 use jiff::Timestamp;
 use kagero_agent::{PodUsage, Usage};
+use kagero_containers::Cgroup;
 use kagero_env::runtime::stats::{ContainerStats, Stats};
 use kagero_env::volumes::run_blocking;
 
@@ -14,33 +12,27 @@ use crate::{cgroup_usage, counters};
 
 /// The usage of each pod that has a running container.
 pub(super) fn read_pods(summaries: &[ContainerSummary]) -> Vec<PodUsage> {
-    let mut pods: BTreeMap<String, BTreeMap<String, Usage>> = BTreeMap::new();
-    for summary in summaries {
-        let labels = summary.labels.as_ref();
-        let identity = Identity::parse(|key| labels.and_then(|labels| labels.get(key)));
-        let is_running = summary.state == Some(ContainerSummaryStateEnum::RUNNING);
-        let id = summary.id.as_ref().filter(|_| is_running);
-        if let (Some(identity), Some(usage)) = (identity, id.and_then(|id| read_container(id)))
-            && let Role::Container { name, .. } = identity.role
-        {
-            pods.entry(identity.pod.uid)
-                .or_default()
-                .insert(name, usage);
-        }
-    }
-    let pods = pods.into_iter();
-    pods.map(|(uid, containers)| PodUsage { uid, containers })
-        .collect()
+    cgroup_usage::by_pod(summaries.iter().filter_map(|summary| {
+        let (id, identity) = running(summary)?;
+        let Role::Container { name, .. } = identity.role else {
+            return None;
+        };
+        Some((identity.pod.uid, name, read_container(&id)?))
+    }))
+}
+
+/// The id and the identity of a container, if it runs.
+fn running(summary: &ContainerSummary) -> Option<(String, Identity)> {
+    let identity = Identity::parse(|key| summary.labels.as_ref()?.get(key))?;
+    let is_running = summary.state == Some(ContainerSummaryStateEnum::RUNNING);
+    is_running.then_some((summary.id.clone()?, identity))
 }
 
 /// The stats of the running containers. Docker's list says only when a container was created, which is a moment before
 /// its start.
 pub(super) async fn read_stats(summaries: Vec<ContainerSummary>) -> Stats {
     let measure = |summary: ContainerSummary| {
-        let labels = summary.labels?;
-        let identity = Identity::parse(|key| labels.get(key))?;
-        let is_running = summary.state == Some(ContainerSummaryStateEnum::RUNNING);
-        let id = summary.id.filter(|_| is_running)?;
+        let (id, identity) = running(&summary)?;
         let Role::Container {
             name,
             sandbox_id,
@@ -75,10 +67,6 @@ fn possible_cgroups(id: &str) -> [String; 2] {
 
 /// Reads the usage of a container's cgroup.
 pub(super) fn read_container(id: &str) -> Option<Usage> {
-    let root = Path::new("/sys/fs/cgroup");
-    possible_cgroups(id).iter().find_map(|cgroup| {
-        let v1_path = |controller: &str| root.join(controller).join(cgroup);
-        cgroup_usage::read_v2(&root.join(cgroup))
-            .or_else(|| cgroup_usage::read_v1(&v1_path("cpuacct"), &v1_path("memory")))
-    })
+    let read = |path: &String| cgroup_usage::read(&Cgroup::at(path));
+    possible_cgroups(id).iter().find_map(read)
 }

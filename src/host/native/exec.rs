@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kagero_containers::{ExecDescription, StartError, State, resize};
+use kagero_containers::{Containers, ExecDescription, StartError, State, resize};
 use kagero_env::exec::{
     AttachSpec, CommandIo, Exec, ExecError, ExecSpec, TerminalSize, exec_from_stream,
 };
@@ -108,59 +108,42 @@ impl NativeRuntime {
             stdin: spec.stdin,
             terminal: spec.terminal,
         };
-        let (inner, owned_id) = (Arc::clone(&self.inner), id.to_owned());
-        let started = self.exec_limiter.start(id, move || {
-            let state = inner.containers.state(&owned_id).map_err(engine_error)?;
-            if !matches!(state, Some(State::Running { .. })) {
-                return Err(ExecError::NotRunning(owned_id));
-            }
-            let started = inner.containers.exec(&owned_id, &description);
-            started.map_err(start_error)
+        let started = self.start_in(id, move |containers, id| {
+            containers.exec(id, &description).map_err(start_error)
         });
         connect_command(started.await?, spec).map_err(engine_error)
     }
-}
 
-impl NativeRuntime {
+    /// Runs `start` within the limits for commands, if the container runs.
+    async fn start_in<T: Send + 'static>(
+        &self,
+        id: &str,
+        start: impl FnOnce(&Containers, &str) -> Result<T, ExecError> + Send + 'static,
+    ) -> Result<T, ExecError> {
+        let (inner, owned_id) = (Arc::clone(&self.inner), id.to_owned());
+        let start_if_running = move || match inner.containers.state(&owned_id) {
+            Ok(Some(State::Running { .. })) => start(&inner.containers, &owned_id),
+            Ok(_) => Err(ExecError::NotRunning(owned_id)),
+            Err(error) => Err(engine_error(error)),
+        };
+        self.exec_limiter.start(id, start_if_running).await
+    }
+
     pub(super) async fn attach_container(
         &self,
         id: &str,
         spec: &AttachSpec,
     ) -> Result<Exec, ExecError> {
-        let (container, inner, id, spec) = (id, Arc::clone(&self.inner), id.to_owned(), *spec);
-        let attached = self.exec_limiter.start(container, move || {
-            let state = inner.containers.state(&id).map_err(engine_error)?;
-            if !matches!(state, Some(State::Running { .. })) {
-                return Err(ExecError::NotRunning(id));
-            }
-            let closes_stdin = spec.stdin && spec.stdin_once;
-            inner
-                .containers
-                .attach(&id, closes_stdin)
-                .map_err(engine_error)
+        let closes_stdin = spec.stdin && spec.stdin_once;
+        let attached = self.start_in(id, move |containers, id| {
+            containers.attach(id, closes_stdin).map_err(engine_error)
         });
         let attached = attached.await?;
         let stdin = attached.stdin.filter(|_| spec.stdin);
         let terminal = stdin.as_ref().filter(|_| spec.terminal);
-        let terminal = terminal
-            .map(OwnedFd::try_clone)
-            .transpose()
-            .map_err(engine_error)?;
-        let command_io = CommandIo {
-            stdin: stdin.map(async_writer).transpose().map_err(engine_error)?,
-            stdout: attached
-                .stdout
-                .map(async_reader)
-                .transpose()
-                .map_err(engine_error)?,
-            stderr: attached
-                .stderr
-                .map(async_reader)
-                .transpose()
-                .map_err(engine_error)?,
-            resize: terminal.map(resizer),
-        };
-        Ok(command_io.connect_until_eof())
+        let resize = terminal.map(resizer).transpose().map_err(engine_error)?;
+        let command_io = command_io([stdin, attached.stdout, attached.stderr], resize);
+        Ok(command_io.map_err(engine_error)?.connect_until_eof())
     }
 
     pub(super) async fn dial(&self, sandbox_id: &str, port: u16) -> Result<Exec, ExecError> {
@@ -218,14 +201,10 @@ pub(crate) fn connect_command(
     spec: &ExecSpec,
 ) -> io::Result<Exec> {
     let terminal = command.stdout.as_ref().filter(|_| spec.terminal);
-    let terminal = terminal.map(OwnedFd::try_clone).transpose()?;
+    let resize = terminal.map(resizer).transpose()?;
     let stdin = command.stdin.take().filter(|_| spec.stdin);
-    let command_io = CommandIo {
-        stdin: stdin.map(async_writer).transpose()?,
-        stdout: command.stdout.take().map(async_reader).transpose()?,
-        stderr: command.stderr.take().map(async_reader).transpose()?,
-        resize: terminal.map(resizer),
-    };
+    let files = [stdin, command.stdout.take(), command.stderr.take()];
+    let command_io = command_io(files, resize)?;
     // The exit file descriptor is not a pipe. `pipe::Receiver` is only used to wait until it becomes readable.
     let exit_watcher =
         pipe::Receiver::from_owned_fd_unchecked(command.exit_fd().map_err(io::Error::other)?)?;
@@ -236,10 +215,24 @@ pub(crate) fn connect_command(
     }))
 }
 
-/// Returns a function that changes the terminal's size.
-fn resizer(terminal: OwnedFd) -> Box<dyn Fn(TerminalSize)> {
+/// A function that changes a terminal's size.
+type Resizer = Box<dyn Fn(TerminalSize)>;
+
+fn resizer(terminal: &OwnedFd) -> io::Result<Resizer> {
+    let terminal = terminal.try_clone()?;
     // An error means that the command has ended.
-    Box::new(move |size| drop(resize(&terminal, size.rows, size.columns)))
+    let set_size = move |size: TerminalSize| drop(resize(&terminal, size.rows, size.columns));
+    Ok(Box::new(set_size))
+}
+
+fn command_io(files: [Option<OwnedFd>; 3], resize: Option<Resizer>) -> io::Result<CommandIo> {
+    let [stdin, stdout, stderr] = files;
+    Ok(CommandIo {
+        stdin: stdin.map(async_writer).transpose()?,
+        stdout: stdout.map(async_reader).transpose()?,
+        stderr: stderr.map(async_reader).transpose()?,
+        resize,
+    })
 }
 
 /// Kills the command when dropped. The kill runs on a blocking thread, because it waits until the command has exited.

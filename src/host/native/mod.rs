@@ -11,7 +11,7 @@ mod own_image;
 pub(super) mod pod_files;
 mod pod_logs;
 mod probe;
-mod start;
+pub(super) mod start;
 mod stop;
 mod usage;
 mod users;
@@ -352,10 +352,7 @@ impl Inner {
 async fn watch_exits(inner: Arc<Inner>, changed: Rc<watch::Sender<u64>>) {
     loop {
         let thread_inner = Arc::clone(&inner);
-        let socket = run_blocking(move || {
-            let socket = thread_inner.containers.watch()?;
-            Ok::<_, kagero_containers::Error>(socket)
-        });
+        let socket = run_blocking(move || thread_inner.containers.watch());
         let result = match socket.await {
             Ok(socket) => forward_keeper_events(socket, &changed).await,
             Err(error) => Err(io::Error::other(error)),
@@ -431,6 +428,16 @@ fn pull_error(error: ImageError) -> PullError {
     }
 }
 
+/// The version of a runtime that is part of this program.
+pub(super) fn own_version(name: &str) -> RuntimeVersion {
+    let system = rustix::system::uname();
+    RuntimeVersion {
+        runtime: format!("{name}://{}", env!("CARGO_PKG_VERSION")),
+        kernel: system.release().to_string_lossy().into_owned(),
+        os_image: os_image().to_owned(),
+    }
+}
+
 #[async_trait(?Send)]
 impl ContainerRuntime for NativeRuntime {
     fn name(&self) -> &'static str {
@@ -438,12 +445,7 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn version(&self) -> Result<RuntimeVersion, VersionError> {
-        let system = rustix::system::uname();
-        Ok(RuntimeVersion {
-            runtime: format!("kagero://{}", env!("CARGO_PKG_VERSION")),
-            kernel: system.release().to_string_lossy().into_owned(),
-            os_image: os_image().to_owned(),
-        })
+        Ok(own_version(self.name()))
     }
 
     async fn clean_up_after_node(&self) -> Result<(), RemoveError> {

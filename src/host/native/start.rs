@@ -161,14 +161,8 @@ impl Inner {
         // With cgroup v1 a container cannot have more CPU than its pod. So the pod's limit must be raised before the
         // container's limit, but lowered after it. Try to set the pod's limit now. If that fails, try again at the end.
         let is_pod_limit_set = set_pod_limit().is_ok();
-        let resources = Resources {
-            cpu_shares: Some(limits.cpu_shares),
-            cpu_quota_us: limits.cpu_quota_us,
-            memory_bytes: limits.memory_bytes,
-            pids: None,
-        };
         self.containers
-            .set_limits(id, &resources)
+            .set_limits(id, &resources(&limits, None))
             .map_err(engine_error)?;
         if is_pod_limit_set {
             Ok(())
@@ -215,12 +209,7 @@ impl Inner {
                 .collect::<Result<_, _>>()
                 .map_err(io::Error::other)?,
             mounts: self.mounts(spec, image)?,
-            resources: Resources {
-                cpu_shares: Some(limits.cpu_shares),
-                cpu_quota_us: limits.cpu_quota_us,
-                memory_bytes: limits.memory_bytes,
-                pids: Some(self.pids_max),
-            },
+            resources: resources(&limits, Some(self.pids_max)),
             group: limits.shared.as_ref().map(|limits| Group {
                 name: spec.pod.uid.clone(),
                 resources: pod_resources(limits),
@@ -252,6 +241,15 @@ fn pod_resources(limits: &SharedLimits) -> Resources {
         cpu_quota_us: limits.cpu_quota_us,
         memory_bytes: limits.memory_bytes,
         pids: None,
+    }
+}
+
+pub(crate) fn resources(limits: &Limits, pids: Option<u64>) -> Resources {
+    Resources {
+        cpu_shares: Some(limits.cpu_shares),
+        cpu_quota_us: limits.cpu_quota_us,
+        memory_bytes: limits.memory_bytes,
+        pids,
     }
 }
 

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use kagero_agent::{PodUsage, Usage};
-use kagero_containers::State;
+use kagero_agent::PodUsage;
+use kagero_containers::{Cgroup, State};
 use kagero_env::runtime::ListError;
 use kagero_env::runtime::stats::{ContainerStats, Stats};
 use kagero_env::trees;
 
 use super::Inner;
 use super::labels::Identity;
-use crate::counters;
+use crate::{cgroup_usage, counters};
 
 impl Inner {
     /// The bytes that each container has written, including its log, by pod UID and container name. Only the pods in
@@ -59,29 +59,12 @@ impl Inner {
     }
 
     pub(super) fn usage(&self) -> io::Result<Vec<PodUsage>> {
-        let mut pods: BTreeMap<String, BTreeMap<String, Usage>> = BTreeMap::new();
-        for info in self.containers.list().map_err(io::Error::other)? {
-            let identity = Identity::parse(&info.labels);
-            let cgroup_usage = self.containers.usage(&info.id);
-            let (Some(identity), Some(cgroup_usage), State::Running { .. }) =
-                (identity, cgroup_usage, info.state)
-            else {
-                continue;
-            };
-            let name = identity
-                .container
-                .map(|container| container.name)
-                .unwrap_or_default();
-            let usage = Usage {
-                cpu_nanos: cgroup_usage.cpu_nanos,
-                memory_bytes: cgroup_usage.memory_bytes,
-            };
-            let pod = pods.entry(identity.pod.uid).or_default();
-            pod.insert(name, usage);
-        }
-        let usage = pods.into_iter();
-        Ok(usage
-            .map(|(uid, containers)| PodUsage { uid, containers })
-            .collect())
+        let mut containers = self.containers.list().map_err(io::Error::other)?;
+        containers.retain(|info| matches!(info.state, State::Running { .. }));
+        Ok(cgroup_usage::by_pod(containers.iter().filter_map(|info| {
+            let identity = Identity::parse(&info.labels)?;
+            let usage = cgroup_usage::read(&Cgroup::at(&self.containers.cgroup_path(&info.id)))?;
+            Some((identity.pod.uid, identity.container?.name, usage))
+        })))
     }
 }

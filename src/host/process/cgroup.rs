@@ -7,10 +7,11 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kagero_agent::{CPU_PERIOD_US, Limits, Usage};
-use rustix::process::{Pid, Signal, kill_process};
+use kagero_agent::{Limits, Usage};
+use kagero_containers::Cgroup;
 
 use super::super::cgroup_usage;
+use crate::native::start::resources;
 
 /// Where the kernel mounts cgroups.
 const ROOT: &str = "/sys/fs/cgroup";
@@ -66,83 +67,33 @@ impl Cgroups {
         }
     }
 
+    /// A container's cgroup, if this process can have any.
+    pub(super) fn of(self, id: &str) -> Option<Cgroup> {
+        (self != Self::None).then(|| Cgroup::at(&format!("{PARENT}/{id}")))
+    }
+
     /// Creates a container's cgroup with its limits.
     pub(super) fn create(self, id: &str, limits: &Limits) -> io::Result<()> {
-        let dirs = self.dirs(id);
-        for dir in &dirs {
-            fs::create_dir_all(dir)?;
-        }
-        match (self, dirs.as_slice()) {
-            (Self::V1, [cpu, memory, _]) => {
-                fs::write(cpu.join("cpu.shares"), limits.cpu_shares.to_string())?;
-                if let Some(quota) = limits.cpu_quota_us {
-                    fs::write(cpu.join("cpu.cfs_period_us"), CPU_PERIOD_US.to_string())?;
-                    fs::write(cpu.join("cpu.cfs_quota_us"), quota.to_string())?;
-                }
-                if let Some(bytes) = limits.memory_bytes {
-                    fs::write(memory.join("memory.limit_in_bytes"), bytes.to_string())?;
-                }
-            }
-            (Self::V2, [cgroup]) => {
-                // Maps v1's range 2–262144 to v2's 1–10000, as runc does.
-                let weight = 1 + (limits.cpu_shares.max(2) - 2) * 9_999 / 262_142;
-                fs::write(cgroup.join("cpu.weight"), weight.to_string())?;
-                if let Some(quota) = limits.cpu_quota_us {
-                    fs::write(cgroup.join("cpu.max"), format!("{quota} {CPU_PERIOD_US}"))?;
-                }
-                if let Some(bytes) = limits.memory_bytes {
-                    fs::write(cgroup.join("memory.max"), bytes.to_string())?;
-                }
-            }
-            _ => {}
-        }
-        Ok(())
+        self.dirs(id).iter().try_for_each(fs::create_dir_all)?;
+        self.of(id)
+            .map_or(Ok(()), |cgroup| cgroup.limit(&resources(limits, None)))
     }
 
     /// The cgroup's usage; `None` if there is no cgroup.
     pub(super) fn usage(self, id: &str) -> Option<Usage> {
-        match (self, self.dirs(id).as_slice()) {
-            (Self::V1, [_, memory, cpuacct]) => cgroup_usage::read_v1(cpuacct, memory),
-            (Self::V2, [cgroup]) => cgroup_usage::read_v2(cgroup),
-            _ => None,
-        }
-    }
-
-    /// Whether the kernel killed a process in the cgroup because of its memory limit.
-    pub(super) fn was_oom_killed(self, id: &str) -> bool {
-        // `memory_index` is the position of the memory controller's directory in `dirs`.
-        let (memory_index, file) = match self {
-            Self::V1 => (1, "memory.oom_control"),
-            Self::V2 => (0, "memory.events"),
-            Self::None => return false,
-        };
-        let text = fs::read_to_string(self.dirs(id)[memory_index].join(file));
-        text.is_ok_and(|text| {
-            cgroup_usage::parse_field(&text, "oom_kill").is_some_and(|kills| kills > 0)
-        })
+        cgroup_usage::read(&self.of(id)?)
     }
 
     /// The processes in the cgroup; none if there is no cgroup.
     pub(super) fn pids(self, id: &str) -> Vec<i32> {
-        let read = |dir: &PathBuf| fs::read_to_string(dir.join("cgroup.procs")).ok();
-        let text = self.dirs(id).first().and_then(read).unwrap_or_default();
-        text.lines().filter_map(|line| line.parse().ok()).collect()
+        let pids = self.of(id).and_then(|cgroup| cgroup.pids().ok());
+        pids.unwrap_or_default()
     }
 
     /// Kills all processes in the cgroup, including those that have left their process group.
     pub(super) fn kill(self, id: &str) {
-        for dir in self.dirs(id) {
-            // Since Linux 5.14 a v2 cgroup can be killed as a whole; otherwise each listed process is killed.
-            if fs::write(dir.join("cgroup.kill"), "1").is_ok() {
-                continue;
-            }
-            let pids = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
-            for pid in pids.lines().filter_map(|line| line.parse().ok()) {
-                if let Some(pid) = Pid::from_raw(pid) {
-                    // An error means that the process has ended.
-                    let _ = kill_process(pid, Signal::KILL);
-                }
-            }
+        if let Some(cgroup) = self.of(id) {
+            cgroup.kill();
         }
     }
 

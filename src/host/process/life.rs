@@ -141,7 +141,8 @@ impl ProcessRuntime {
             // A container ends when its main process exits, so kill the remaining child processes.
             process.signal(Signal::KILL);
             cgroups.kill(&directory.id);
-            log::trim_after_exit(&directory).await;
+            // The log may have grown a lot since the last check.
+            log::trim_in_background(directory.log_file()).await;
             // If saving fails, it is tried again when the containers are next listed.
             let saved = save(
                 &directory.exit_file(),
@@ -186,7 +187,8 @@ fn read_exit(directory: &ContainerDirectory, cgroups: Cgroups, now: Timestamp) -
             reason: Some("ContainerStatusUnknown".to_owned()),
         };
     };
-    let is_oom_killed = code != 0 && cgroups.was_oom_killed(&directory.id);
+    let cgroup = cgroups.of(&directory.id);
+    let is_oom_killed = code != 0 && cgroup.is_some_and(|cgroup| cgroup.had_oom_kill());
     SavedExit {
         code,
         finished_at,

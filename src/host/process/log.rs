@@ -6,19 +6,17 @@
 //! - With `since`, the result is the whole file, or nothing if the file was not modified after that time.
 //! - There is no backpressure. The log is on a tmpfs, so everything that a process writes stays in memory until the
 //!   log is next trimmed (its older part is freed). That memory counts towards the container's memory limit.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "no simulation has processes of the host; freeing and searching their logs runs on other threads"
-)]
 
 use std::fs;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
 use kagero_env::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
+use kagero_env::volumes::run_blocking;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use tokio::sync::mpsc;
@@ -71,21 +69,13 @@ pub(super) async fn trim_until<T>(
     }
 }
 
-/// Trims a log after its process has ended, because the log may have grown a lot since the last check.
-pub(super) async fn trim_after_exit(directory: &ContainerDirectory) {
-    trim_in_background(directory.log_file()).await;
-}
-
 /// Trims a log on another thread, because freeing a gigabyte takes a while.
-async fn trim_in_background(log: PathBuf) {
+pub(super) async fn trim_in_background(log: PathBuf) {
     let log_path = log.display().to_string();
-    let trim = tokio::task::spawn_blocking(move || trim_if_long(&log)).await;
-    match trim {
-        Ok(Err(error)) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(log = log_path, %error, "cannot cut a long container log");
-        }
-        Ok(_) => {}
-        Err(error) => tracing::warn!(log = log_path, %error, "cutting a long container log failed"),
+    if let Err(error) = run_blocking(move || trim_if_long(&log)).await
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(log = log_path, %error, "cannot cut a long container log");
     }
 }
 
@@ -149,17 +139,11 @@ pub(super) fn open(
 }
 
 /// The requested part of a log: positions in the file.
-#[derive(Debug, PartialEq, Eq)]
-struct ByteRange {
-    start: u64,
-    end: u64,
-}
-
-fn requested_range(path: &Path, query: &LogQuery) -> io::Result<ByteRange> {
+fn requested_range(path: &Path, query: &LogQuery) -> io::Result<Range<u64>> {
     let mut file = fs::File::open(path)?;
     let end = file.metadata()?.len();
     if query.since.is_some_and(|since| modified_at(&file) < since) {
-        return Ok(ByteRange { start: end, end });
+        return Ok(end..end);
     }
     let mut first_offset = first_data_offset(&mut file)?;
     if first_offset > 0 {
@@ -170,7 +154,7 @@ fn requested_range(path: &Path, query: &LogQuery) -> io::Result<ByteRange> {
         None => first_offset,
         Some(lines) => tail_start(&mut file, first_offset, end, lines)?,
     };
-    Ok(ByteRange { start, end })
+    Ok(start..end)
 }
 
 fn modified_at(file: &fs::File) -> Timestamp {

@@ -39,7 +39,6 @@ use kagero_agent::{
 use kagero_containers::PlainProcesses;
 use kagero_env::clock::Clock;
 use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
-use kagero_env::machine::os_image;
 use kagero_env::runtime::{
     ContainerRuntime, FreezeError, Frozen, FrozenContainers, ListError, LogError, LogPieces,
     LogQuery, PullError, RemoveError, ResizeError, RuntimeVersion, SandboxError, StartError,
@@ -48,6 +47,7 @@ use kagero_env::runtime::{
 use kagero_env::volumes::{CLOSED_MODE, PASSABLE_MODE, VolumeStore, make_dirs, run_blocking};
 use kagero_resource::image;
 use tokio::sync::watch;
+use tokio::task::consume_budget;
 
 use self::cgroup::Cgroups;
 use self::proc::{Process, STOP_POLL_INTERVAL};
@@ -57,15 +57,13 @@ use self::state::{
     save,
 };
 use super::freeze::Freezer;
-use super::native::HELPER_SUBCOMMAND;
 use super::native::exec::{ExecLimiter, dial, exec_from_socket};
+use super::native::{HELPER_SUBCOMMAND, own_version};
 
 /// The image (with any tag) that runs this program's own `web` command.
 pub const WEB_IMAGE: &str = "kagero.dev/web";
 /// How long a removal waits for a killed process to end.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long `list` and `usage` may read files before they yield to other tasks. A node may have thousands of containers.
-const LIST_TIME_SLICE: Duration = Duration::from_millis(2);
 
 /// Runs pods as processes.
 ///
@@ -86,8 +84,6 @@ pub struct ProcessRuntime {
     freezer: Freezer,
     clock: Rc<dyn Clock>,
     supervision: Rc<Supervision>,
-    /// Held while a process is prepared, so that starts run one at a time and other tasks can run between them.
-    start_lock: tokio::sync::Mutex<()>,
 }
 
 /// The state that the runtime shares with its supervising tasks.
@@ -138,7 +134,6 @@ impl ProcessRuntime {
                 supervised: RefCell::default(),
                 changed: watch::Sender::new(0),
             }),
-            start_lock: tokio::sync::Mutex::default(),
         })
     }
 
@@ -231,12 +226,7 @@ impl ContainerRuntime for ProcessRuntime {
     }
 
     async fn version(&self) -> Result<RuntimeVersion, VersionError> {
-        let system = rustix::system::uname();
-        Ok(RuntimeVersion {
-            runtime: format!("process://{}", env!("CARGO_PKG_VERSION")),
-            kernel: system.release().to_string_lossy().into_owned(),
-            os_image: os_image().to_owned(),
-        })
+        Ok(own_version(self.name()))
     }
 
     fn changed(&self) -> watch::Receiver<u64> {
@@ -245,9 +235,9 @@ impl ContainerRuntime for ProcessRuntime {
 
     async fn list(&self) -> Result<Inventory, ListError> {
         let mut inventory = Inventory::default();
-        let mut slice_began = self.clock.now();
+        // A node may have thousands of containers, so other tasks run in between.
         for pod in paths_in(&self.pods_dir) {
-            self.yield_after_time_slice(&mut slice_began).await;
+            consume_budget().await;
             if let Some(saved) = load::<SavedSandbox>(&pod.join("sandbox.json")) {
                 inventory.sandboxes.push(SandboxRecord {
                     id: sandbox_id(&saved.pod, saved.attempt),
@@ -260,7 +250,7 @@ impl ContainerRuntime for ProcessRuntime {
                 });
             }
             for directory in self.container_directories(&pod) {
-                self.yield_after_time_slice(&mut slice_began).await;
+                consume_budget().await;
                 // A container that ended while no agent ran must not be reported as running.
                 let is_unsupervised = !self.supervision.supervised.borrow().contains(&directory.id);
                 if is_unsupervised
@@ -334,15 +324,10 @@ impl ContainerRuntime for ProcessRuntime {
         self.link_volumes(&directory, spec)
             .await
             .map_err(config_error)?;
-        // Hundreds of containers may start at the same moment, and each start blocks the `node` lane for a
-        // millisecond. So take the lock and yield, to let other tasks run between two starts.
-        let start_guard = self.start_lock.lock().await;
-        tokio::task::yield_now().await;
         let log = self
             .prepare(&directory, spec, &command)
             .await
             .map_err(config_error)?;
-        drop(start_guard);
         let program = command.argv[0].clone();
         let started = self.start(&directory, command, log).await;
         match started {
@@ -452,11 +437,10 @@ impl ContainerRuntime for ProcessRuntime {
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
         let mut pod_usages = Vec::new();
-        let mut slice_began = self.clock.now();
         for pod in paths_in(&self.pods_dir) {
             let mut containers = BTreeMap::new();
             for directory in self.container_directories(&pod) {
-                self.yield_after_time_slice(&mut slice_began).await;
+                consume_budget().await;
                 let Some(saved) = load::<SavedContainer>(&directory.state_file()) else {
                     continue;
                 };
@@ -484,14 +468,6 @@ impl ContainerRuntime for ProcessRuntime {
 }
 
 impl ProcessRuntime {
-    /// Lets other tasks run if [`LIST_TIME_SLICE`] has passed since `slice_began`, and then begins a new slice.
-    async fn yield_after_time_slice(&self, slice_began: &mut Duration) {
-        if self.clock.now() > *slice_began + LIST_TIME_SLICE {
-            tokio::task::yield_now().await;
-            *slice_began = self.clock.now();
-        }
-    }
-
     /// Removes a container's cgroup. If processes are still in the cgroup, kills them and tries again.
     async fn kill_and_remove_cgroup(&self, id: &str) -> io::Result<()> {
         let removed = async {

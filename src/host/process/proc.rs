@@ -9,6 +9,8 @@ use std::io;
 use std::time::Duration;
 
 use kagero_agent::Usage;
+use procfs::FromRead;
+use procfs::process::{Stat, Status};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::{Deserialize, Serialize};
 
@@ -29,67 +31,40 @@ pub(super) struct Process {
     pub(super) start_ticks: u64,
 }
 
-/// The needed fields of `/proc/<pid>/stat`.
-struct Stat {
-    is_zombie: bool,
-    group: u64,
-    cpu_ticks: u64,
-    start_ticks: u64,
-}
-
-/// Reads `/proc/<pid>/stat` (proc_pid_stat(5)). The command's name may contain any character, so the fields are counted
-/// from the last `)`.
 fn stat(pid: i32) -> Option<Stat> {
-    let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let (_, rest) = text.rsplit_once(") ")?;
-    let fields: Vec<&str> = rest.split(' ').collect();
-    let number = |index: usize| fields.get(index)?.parse::<u64>().ok();
-    Some(Stat {
-        is_zombie: fields
-            .first()
-            .is_some_and(|state| matches!(*state, "Z" | "X")),
-        group: number(2)?,
-        // Indexes 11 to 14 are `utime`, `stime`, `cutime` and `cstime`. Index 19 is `starttime`.
-        cpu_ticks: (11..=14).filter_map(number).sum(),
-        start_ticks: number(19)?,
-    })
+    Stat::from_file(format!("/proc/{pid}/stat")).ok()
 }
 
 /// The pids of all processes in the process groups of these leaders.
 pub(super) fn members_of_groups(leaders: &[Process]) -> io::Result<BTreeSet<i32>> {
     let alive = leaders.iter().filter(|leader| leader.is_alive());
-    let groups: Vec<u64> = alive.map(|leader| leader.pid as u64).collect();
+    let groups: Vec<i32> = alive.map(|leader| leader.pid).collect();
     let entries = fs::read_dir("/proc")?.flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    let is_member = |pid: &i32| stat(*pid).is_some_and(|stat| groups.contains(&stat.group));
+    let is_member = |pid: &i32| stat(*pid).is_some_and(|stat| groups.contains(&stat.pgrp));
     Ok(pids.filter(is_member).collect())
-}
-
-/// Reads `VmRSS` from `/proc/<pid>/status`. The file `stat` is not used, because it counts in pages, whose size varies.
-fn resident_bytes(pid: i32) -> Option<u64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kibibytes: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
-    Some(kibibytes * 1_024)
 }
 
 impl Process {
     fn stat(self) -> Option<Stat> {
-        stat(self.pid).filter(|stat| stat.start_ticks == self.start_ticks)
+        stat(self.pid).filter(|stat| stat.starttime == self.start_ticks)
     }
 
     /// Whether the process is running. A zombie does not count as running.
     pub(super) fn is_alive(self) -> bool {
-        self.stat().is_some_and(|stat| !stat.is_zombie)
+        self.stat()
+            .is_some_and(|stat| !matches!(stat.state, 'Z' | 'X'))
     }
 
     /// The CPU time of the process and of its exited children, and the resident memory of the process alone. Running
     /// children can only be measured with a cgroup.
     pub(super) fn usage(self) -> Option<Usage> {
         let stat = self.stat()?;
+        let status = Status::from_file(format!("/proc/{}/status", self.pid)).ok()?;
+        let ticks = (stat.utime + stat.stime).saturating_add_signed(stat.cutime + stat.cstime);
         Some(Usage {
-            cpu_nanos: stat.cpu_ticks * NANOS_PER_TICK,
-            memory_bytes: resident_bytes(self.pid)?,
+            cpu_nanos: ticks * NANOS_PER_TICK,
+            memory_bytes: status.vmrss? * 1_024,
         })
     }
 
@@ -98,7 +73,7 @@ impl Process {
     /// No signal is sent if another process has the pid now. In that case the group is already empty, because the
     /// kernel does not reuse a group's id while any member lives.
     pub(super) fn signal(self, signal: Signal) {
-        let is_pid_reused = stat(self.pid).is_some_and(|stat| stat.start_ticks != self.start_ticks);
+        let is_pid_reused = stat(self.pid).is_some_and(|stat| stat.starttime != self.start_ticks);
         if !is_pid_reused && let Some(pid) = Pid::from_raw(self.pid) {
             // An error means that the group is empty.
             let _ = kill_process_group(pid, signal);
