@@ -69,17 +69,15 @@ impl ImageStore {
     /// protection survives a reboot. `user` must be a valid file name, and should contain the container's id and the
     /// node's name. A user may acquire several images.
     pub fn acquire(&self, name: &str, user: &str) -> Result<Option<Image>, StoreError> {
-        let acquire = || {
-            self.catalog_files.change(|catalog| {
-                let Some((id, stored)) = self.lookup_complete(catalog, name) else {
-                    return Ok(None);
-                };
-                self.catalog_files.add_user(user, &id)?;
-                self.catalog_files.touch(&id)?;
-                self.load_image(catalog, &id, stored).map(Some)
-            })
-        };
-        acquire().map_err(|error| self.store_error(error))
+        let acquired = self.catalog_files.change(|catalog| {
+            let Some((id, stored)) = self.lookup_complete(catalog, name) else {
+                return Ok(None);
+            };
+            self.catalog_files.add_user(user, &id)?;
+            self.catalog_files.touch(&id)?;
+            self.load_image(catalog, &id, stored).map(Some)
+        });
+        acquired.map_err(|error| self.store_error(error))
     }
 
     /// Releases all images of a user.
@@ -99,40 +97,38 @@ impl ImageStore {
     /// Removes an image's name. If the image has no other name, removes the image too. If `name` is an id, removes the
     /// image with all its names.
     pub fn remove(&self, name: &str) -> Result<(), RemoveError> {
-        let remove = || {
-            self.catalog_files.change(|catalog| {
-                let Some(id) = catalog.find(name) else {
-                    return Ok(Err(RemoveError::NotFound(name.to_owned())));
-                };
-                let full_name = name
-                    .parse::<Reference>()
-                    .map(|name| name.to_string())
-                    .unwrap_or_default();
-                let name_count = catalog
-                    .names
-                    .iter()
-                    .filter(|(_, target)| target.id == id)
-                    .count();
-                if name_count > 1 && catalog.names.remove(&full_name).is_some() {
-                    return Ok(Ok(()));
-                }
-                let users = self
-                    .catalog_files
-                    .users()?
-                    .into_iter()
-                    .filter(|(_, used_ids)| used_ids.contains(&id));
-                let users: Vec<String> = users.map(|(user, _)| user).collect();
-                if !users.is_empty() {
-                    return Ok(Err(RemoveError::InUse {
-                        name: name.to_owned(),
-                        users,
-                    }));
-                }
-                catalog.remove(&id);
-                Ok(Ok(()))
-            })
-        };
-        let result = remove().map_err(|error| self.store_error(error))?;
+        let removed = self.catalog_files.change(|catalog| {
+            let Some(id) = catalog.find(name) else {
+                return Ok(Err(RemoveError::NotFound(name.to_owned())));
+            };
+            let full_name = name
+                .parse::<Reference>()
+                .map(|name| name.to_string())
+                .unwrap_or_default();
+            let name_count = catalog
+                .names
+                .iter()
+                .filter(|(_, target)| target.id == id)
+                .count();
+            if name_count > 1 && catalog.names.remove(&full_name).is_some() {
+                return Ok(Ok(()));
+            }
+            let users = self
+                .catalog_files
+                .users()?
+                .into_iter()
+                .filter(|(_, used_ids)| used_ids.contains(&id));
+            let users: Vec<String> = users.map(|(user, _)| user).collect();
+            if !users.is_empty() {
+                return Ok(Err(RemoveError::InUse {
+                    name: name.to_owned(),
+                    users,
+                }));
+            }
+            catalog.remove(&id);
+            Ok(Ok(()))
+        });
+        let result = removed.map_err(|error| self.store_error(error))?;
         self.sweep().map_err(|error| self.store_error(error))?;
         result
     }

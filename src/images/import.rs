@@ -100,19 +100,14 @@ impl ImageStore {
     ) -> Result<Image, ImageError> {
         let mut locks = Vec::new();
         for layer in &image.layers {
-            match self
-                .layers
-                .wait_for_lock(layer)
-                .map_err(|error| self.store_error(error))?
-            {
-                LayerLock::Present(lock) => locks.push(lock),
-                _ => {
-                    return Err(ImageError::Corrupt(format!(
-                        "the archive lacks the layer {layer} of its image {}",
-                        image.id
-                    )));
-                }
-            }
+            let locked = self.layers.wait_for_lock(layer);
+            let LayerLock::Present(lock) = locked.map_err(|error| self.store_error(error))? else {
+                return Err(ImageError::Corrupt(format!(
+                    "the archive lacks the layer {layer} of its image {}",
+                    image.id
+                )));
+            };
+            locks.push(lock);
         }
         self.record_image(names, image, Origin::Archive, locks)
     }
@@ -152,14 +147,8 @@ impl ImageStore {
             .create_partial_layer(&temporary_name)
             .map_err(store_error)?;
         let (id, summary) = layer::unpack(content, &partial_layer.content_dir())?;
-        let lock = match self.layers.wait_for_lock(&id).map_err(store_error)? {
-            LayerLock::Present(lock) => return Ok((id, lock)),
-            LayerLock::Missing(lock) => lock,
-            LayerLock::Busy => unreachable!("`wait_for_lock` returns only when the layer is free"),
-        };
-        self.layers
-            .commit(partial_layer, &id, &summary)
-            .map_err(store_error)?;
+        let committed = self.layers.commit_if_missing(partial_layer, &id, &summary);
+        let lock = committed.map_err(store_error)?;
         // Turn the exclusive lock into a shared one. This is not atomic, so another process may remove the layer
         // meanwhile.
         if !lock.downgrade().map_err(store_error)? || !self.layers.has(&id) {

@@ -159,6 +159,20 @@ impl Layers {
         Ok(())
     }
 
+    /// Like [`Self::commit`], unless another pull or import has finished first. Takes the layer's lock, and returns it.
+    pub fn commit_if_missing(
+        &self,
+        part: PartialLayer,
+        id: &Digest,
+        summary: &LayerSummary,
+    ) -> io::Result<Lock> {
+        match self.wait_for_lock(id)? {
+            LayerLock::Present(lock) => Ok(lock),
+            LayerLock::Missing(lock) => self.commit(part, id, summary).map(|()| lock),
+            LayerLock::Busy => unreachable!("`wait_for_lock` returns only when the layer is free"),
+        }
+    }
+
     /// Waits until all layers are on the disk.
     pub fn sync(&self) -> io::Result<()> {
         let markers: Vec<PathBuf> = self

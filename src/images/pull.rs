@@ -1,8 +1,6 @@
 //! Pulls an image: fetches its manifest from a registry, then downloads the layers that the store does not have. Three
 //! layers are downloaded at a time, and each is unpacked as it arrives.
 
-use std::sync::Mutex;
-
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::watch;
 use tokio::time::{Duration, sleep};
@@ -96,19 +94,15 @@ impl ImageStore {
         let registry = self.client_for(&source, reference, credentials).await?;
         let (image, manifest) = self.fetch_description(&registry, reference).await?;
         self.check_free_space(reference, &image, &manifest)?;
-        let locks = Mutex::new(Vec::new());
         let layers = image.layers.iter().zip(&manifest.layers);
         // Collected, because the compiler cannot prove that a future with this closure is `Send`.
         let downloads: Vec<_> = layers
-            .map(|(id, layer)| self.ensure_layer(&registry, id, layer, progress, &locks))
+            .map(|(id, layer)| self.ensure_layer(&registry, id, layer, progress))
             .collect();
-        stream::iter(downloads)
+        let locks: Vec<Lock> = stream::iter(downloads)
             .buffer_unordered(CONCURRENT_LAYERS_MAX)
-            .try_collect::<()>()
+            .try_collect()
             .await?;
-        let locks = locks
-            .into_inner()
-            .expect("no code panics while it holds this mutex");
         let (store, name) = (self.clone(), reference.to_string());
         run_blocking(move || store.record_image(&[name], &image, Origin::Registry, locks)).await
     }
@@ -240,7 +234,7 @@ impl ImageStore {
         Ok(())
     }
 
-    /// Downloads a layer unless the store has it. Adds the layer's lock to `locks`; while the lock is held, the layer
+    /// Downloads a layer unless the store has it. Returns the layer's lock; while the lock is held, the layer
     /// cannot be removed. `id` is the digest of the uncompressed layer, and `layer` describes the compressed blob.
     async fn ensure_layer(
         &self,
@@ -248,49 +242,31 @@ impl ImageStore {
         id: &Digest,
         layer: &Descriptor,
         progress: &watch::Sender<Progress>,
-        locks: &Mutex<Vec<Lock>>,
-    ) -> Result<(), ImageError> {
+    ) -> Result<Lock, ImageError> {
+        let store_error = |error| self.store_error(error);
         loop {
-            let lock = match self
-                .layers
-                .try_lock(id)
-                .map_err(|error| self.store_error(error))?
-            {
-                LayerLock::Present(lock) => lock,
-                LayerLock::Missing(lock) => {
-                    // The download lock keeps other pulls from fetching this blob from the same registry. Take it
-                    // before releasing the layer's lock, so that no other download can finish in between.
-                    let download_lock = self
-                        .layers
-                        .try_lock_download(&registry.url(), &layer.digest);
-                    drop(lock);
-                    let Some(download_lock) =
-                        download_lock.map_err(|error| self.store_error(error))?
-                    else {
-                        sleep(BUSY_POLL_INTERVAL).await;
-                        continue;
-                    };
-                    progress.send_modify(|progress| progress.total += layer.size);
-                    let lock = self
-                        .download_layer(registry, id, layer, progress, download_lock)
-                        .await?;
-                    if !lock.downgrade().map_err(|error| self.store_error(error))?
-                        || !self.layers.has(id)
-                    {
-                        continue; // another process locked or removed the layer during the downgrade
-                    }
-                    lock
-                }
-                LayerLock::Busy => {
-                    sleep(BUSY_POLL_INTERVAL).await;
-                    continue;
-                }
+            let download_lock = match self.layers.try_lock(id).map_err(store_error)? {
+                LayerLock::Present(lock) => return Ok(lock),
+                // The download lock keeps other pulls from fetching this blob from the same registry. Take it
+                // before releasing the layer's lock, so that no other download can finish in between.
+                LayerLock::Missing(_lock) => self
+                    .layers
+                    .try_lock_download(&registry.url(), &layer.digest)
+                    .map_err(store_error)?,
+                LayerLock::Busy => None,
             };
-            locks
-                .lock()
-                .expect("no code panics while it holds this mutex")
-                .push(lock);
-            return Ok(());
+            let Some(download_lock) = download_lock else {
+                sleep(BUSY_POLL_INTERVAL).await;
+                continue;
+            };
+            progress.send_modify(|progress| progress.total += layer.size);
+            let lock = self
+                .download_layer(registry, id, layer, progress, download_lock)
+                .await?;
+            // Another process may lock or remove the layer during the downgrade.
+            if lock.downgrade().map_err(store_error)? && self.layers.has(id) {
+                return Ok(lock);
+            }
         }
     }
 
@@ -320,20 +296,8 @@ impl ImageStore {
                 );
                 return Err(ImageError::Corrupt(reason));
             }
-            let layer_lock = store.layers.wait_for_lock(&id);
-            let lock = match layer_lock.map_err(|error| store.store_error(error))? {
-                // A pull from another registry has finished first.
-                LayerLock::Present(lock) => return Ok(lock),
-                LayerLock::Missing(lock) => lock,
-                LayerLock::Busy => {
-                    unreachable!("`wait_for_lock` returns only when the layer is free")
-                }
-            };
-            store
-                .layers
-                .commit(partial_layer, &id, &summary)
-                .map_err(|error| store.store_error(error))?;
-            Ok(lock)
+            let committed = store.layers.commit_if_missing(partial_layer, &id, &summary);
+            Ok(committed.map_err(|error| store.store_error(error))?)
         };
         let unpacking = run_blocking(unpack);
         let on_received = |bytes| progress.send_modify(|progress| progress.received += bytes);

@@ -15,11 +15,6 @@ pub(crate) struct Slots {
     count: usize,
 }
 
-/// A slot becomes free when this value is dropped.
-pub(crate) struct Slot {
-    _permits: [OwnedSemaphorePermit; 2],
-}
-
 impl Slots {
     /// `count` must be at least 2.
     pub fn new(count: usize) -> Self {
@@ -30,17 +25,15 @@ impl Slots {
         }
     }
 
-    /// Waits for a slot. The callers for one registry are served in order.
-    pub async fn take(&self, registry_url: String) -> Slot {
+    /// Waits for a slot, which is held until the result is dropped. The callers for one registry are served in order.
+    pub async fn take(&self, registry_url: String) -> [OwnedSemaphorePermit; 2] {
         let acquire = async |semaphore: Arc<Semaphore>| {
             let permit = semaphore.acquire_owned().await;
             permit.expect("no code closes these semaphores")
         };
         let of_registry = acquire(self.semaphore_of(registry_url)).await;
         let of_all = acquire(Arc::clone(&self.all)).await;
-        Slot {
-            _permits: [of_registry, of_all],
-        }
+        [of_registry, of_all]
     }
 
     fn semaphore_of(&self, registry_url: String) -> Arc<Semaphore> {
