@@ -42,10 +42,8 @@ pub struct PolicyEnforcer {
     process_memory_bytes: u64,
     /// `None` while the cluster has no policy.
     peers: Option<PolicyPeers>,
-    /// `None` if the cluster had no policy at the last update.
-    sent_rules: Arc<Option<PodPolicies>>,
-    /// Whether the data plane has received any rules yet.
-    has_sent_rules: bool,
+    /// What the data plane last received, if anything. The inner value is `None` if the cluster had no policy.
+    sent_rules: Option<Arc<Option<PodPolicies>>>,
 }
 
 /// The objects that policies can select.
@@ -105,8 +103,7 @@ impl PolicyEnforcer {
             worker_threads,
             process_memory_bytes,
             peers: None,
-            sent_rules: Arc::default(),
-            has_sent_rules: false,
+            sent_rules: None,
         }
     }
 
@@ -128,7 +125,7 @@ impl PolicyEnforcer {
                 self.peers = Some(peers);
                 has_changed = true;
             }
-            if has_changed || !self.has_sent_rules {
+            if has_changed || self.sent_rules.is_none() {
                 self.update_data_plane(&state_update.view).await;
                 if let Some(peers) = &self.peers {
                     drop(state_update);
@@ -157,18 +154,17 @@ impl PolicyEnforcer {
             nodes: peers.local_nodes.clone(),
             process_memory_bytes: self.process_memory_bytes,
         });
-        let (sent_rules, has_sent_rules) = (self.sent_rules.clone(), self.has_sent_rules);
+        let sent_rules = self.sent_rules.clone();
         let changed_rules = move || {
             let rules = cluster.as_ref().map(pod_policies);
-            (!has_sent_rules || rules != *sent_rules).then(|| (Arc::new(rules.clone()), rules))
+            (sent_rules.as_deref() != Some(&rules)).then(|| (Arc::new(rules.clone()), rules))
         };
         // A single policy may have thousands of selectors, which take seconds.
         let flow = self.worker_threads.for_flow("system:kagero:policies");
         match flow.compute(changed_rules).await {
             Ok(Some((copy, rules))) => {
                 self.data_plane.set_policies(rules).await;
-                self.has_sent_rules = true;
-                self.sent_rules = copy;
+                self.sent_rules = Some(copy);
             }
             Ok(None) => {}
             Err(error) => {

@@ -168,12 +168,7 @@ impl NodeVolumes {
         for claim in state.claims.values() {
             consume_budget().await;
             if let Err(message) = self.provision(state, claim).await {
-                self.report_on_claim(
-                    &claim.metadata,
-                    Level::Warning,
-                    "ProvisioningFailed",
-                    &message,
-                );
+                self.warn_on_claim(&claim.metadata, "ProvisioningFailed", &message);
                 is_done = false;
             }
         }

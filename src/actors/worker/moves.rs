@@ -119,7 +119,7 @@ impl NodeVolumes {
                 Ok(bytes) => bytes,
                 Err(error) => {
                     let message = format!("Cannot save volume {name}, so it stays here: {error}");
-                    self.report_on_claim(&claim, Level::Warning, "VolumeNotSaved", &message);
+                    self.warn_on_claim(&claim, "VolumeNotSaved", &message);
                     sleep(RETRY_DELAY).await;
                     continue;
                 }
@@ -143,7 +143,7 @@ impl NodeVolumes {
                 let message = format!(
                     "A restored cluster may take the old copy on this node for the newest: {error}"
                 );
-                self.report_on_claim(&claim, Level::Warning, "FolderFailed", &message);
+                self.warn_on_claim(&claim, "FolderFailed", &message);
             }
             let message = format!(
                 "Saved volume {name} to the object store: {megabytes} MB, packed, in {seconds:.1} s"
@@ -264,7 +264,7 @@ impl NodeVolumes {
                     "Volume {name} is not saved yet: {store} has taken no data for {} s. The node keeps trying",
                     STALL_TIME.as_secs()
                 );
-                self.report_on_claim(claim, Level::Warning, "VolumeNotSaved", &message);
+                self.warn_on_claim(claim, "VolumeNotSaved", &message);
             }
         }
     }
@@ -310,12 +310,7 @@ impl NodeVolumes {
                 continue;
             };
             let message = format!("Cannot fetch its saved volume: {error}");
-            self.report_on_claim(
-                &claim.metadata,
-                Level::Warning,
-                "VolumeNotFetched",
-                &message,
-            );
+            self.warn_on_claim(&claim.metadata, "VolumeNotFetched", &message);
             failures += 1;
             if failures == DOWNLOAD_FAILURES_MAX {
                 failures = 0;

@@ -24,6 +24,7 @@ use crate::protocol::messages::{GetView, Submit, Watch};
 const REPORTED_SUBJECTS_MAX: usize = 10_000;
 /// After this time, a problem that is seen again is reported again.
 const REPEAT_DELAY: Duration = Duration::from_secs(600);
+const CLAIM_KIND: &str = "PersistentVolumeClaim";
 
 /// The dependencies of the tasks that manage this node's volumes.
 #[derive(Clone)]
@@ -205,30 +206,22 @@ impl NodeVolumes {
         self.deps.write_event(kind, meta, level, reason, message);
     }
 
-    pub(super) fn report_on_claim(
-        &self,
-        claim: &ObjectMeta,
-        level: Level,
-        reason: &str,
-        message: &str,
-    ) {
-        self.report("PersistentVolumeClaim", claim, level, reason, message);
+    pub(super) fn report_on_claim(&self, claim: &ObjectMeta, reason: &str, message: &str) {
+        self.report(CLAIM_KIND, claim, Level::Normal, reason, message);
     }
 
-    /// Reports on the claim that a record names. The claim may not exist.
-    pub(super) fn report_on_record(
-        &self,
-        record: &FolderRecord,
-        level: Level,
-        reason: &str,
-        message: &str,
-    ) {
+    pub(super) fn warn_on_claim(&self, claim: &ObjectMeta, reason: &str, message: &str) {
+        self.report(CLAIM_KIND, claim, Level::Warning, reason, message);
+    }
+
+    /// Warns on the claim that a record names. The claim may not exist.
+    pub(super) fn warn_on_record(&self, record: &FolderRecord, reason: &str, message: &str) {
         let claim = ObjectMeta {
             namespace: Some(record.claim.namespace.clone()),
             name: Some(record.claim.name.clone()),
             uid: Some(record.claim_uid.clone()),
             ..ObjectMeta::default()
         };
-        self.report_on_claim(&claim, level, reason, message);
+        self.warn_on_claim(&claim, reason, message);
     }
 }

@@ -87,7 +87,7 @@ impl NodeVolumes {
             }
             Standing::Replaced | Standing::Unknown => {
                 let message = record.objection(folder).unwrap_or_default();
-                self.report_on_record(&record, Level::Warning, "FolderNotCurrent", &message);
+                self.warn_on_record(&record, "FolderNotCurrent", &message);
             }
             _ => {}
         }
@@ -122,7 +122,7 @@ impl NodeVolumes {
                 "The claim uses folder {folder} until a node reports the folder that {USE_FOLDER} names. \
                  `kubectl get pv` lists the found folders"
             );
-            self.report_on_claim(meta, Level::Warning, "FolderNotFound", &message);
+            self.warn_on_claim(meta, "FolderNotFound", &message);
         }
         Ok(())
     }
@@ -142,12 +142,7 @@ impl NodeVolumes {
             let message = format!(
                 "{FOLLOW_PODS} cannot work, so the volume is lost with this machine's disk: {problem}"
             );
-            self.report_on_claim(
-                &claim.metadata,
-                Level::Warning,
-                "VolumeCannotFollow",
-                &message,
-            );
+            self.warn_on_claim(&claim.metadata, "VolumeCannotFollow", &message);
         }
     }
 
@@ -191,7 +186,7 @@ impl NodeVolumes {
                 "FolderMissing",
                 &message,
             );
-            self.report_on_record(&record, Level::Warning, "FolderMissing", &message);
+            self.warn_on_record(&record, "FolderMissing", &message);
             return Ok(());
         };
         self.catalog.replace(folder, |_| Some(record)).await?;

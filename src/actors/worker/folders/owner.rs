@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use kagero_control::Level;
 use kagero_control::volumes::local_path::{
     owner_object_name, parse_owner_object_name, saved_volumes_folder,
 };
@@ -51,7 +50,7 @@ impl NodeVolumes {
                     "Cannot find out whether folder {folder} is the newest copy, so no pod uses it yet: {error}"
                 ),
             };
-            this.report_on_record(&record, Level::Warning, "FolderNotCurrent", &message);
+            this.warn_on_record(&record, "FolderNotCurrent", &message);
             sleep(RETRY_DELAY).await;
         });
     }

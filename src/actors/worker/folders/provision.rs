@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_control::Level;
 use kagero_control::volumes::found::{
     Attachment, claim_generation, is_first_folder, parse_folder_name,
 };
@@ -166,7 +165,7 @@ impl NodeVolumes {
                 let Some(found) = local.first().or(announced.first()) else {
                     return Ok(true);
                 };
-                self.report_on_claim(meta, Level::Warning, "FolderFound", &found.question());
+                self.warn_on_claim(meta, "FolderFound", &found.question());
                 Ok(false)
             }
         }
@@ -220,7 +219,7 @@ impl NodeVolumes {
     async fn restore(&self, claim: &PersistentVolumeClaim, object: &str) {
         if let Err(error) = self.try_restore(claim, object).await {
             let message = format!("Cannot fill the volume from {RESTORE_FROM}: {error}");
-            self.report_on_claim(&claim.metadata, Level::Warning, "RestoreFailed", &message);
+            self.warn_on_claim(&claim.metadata, "RestoreFailed", &message);
         }
         // After a success, the pause lets the new volume appear in this node's state.
         sleep(RESTORE_RETRY_DELAY).await;
@@ -253,7 +252,7 @@ impl NodeVolumes {
             local_path::create_annotated_volume_request(claim, &class, node, &path, extra);
         if self.deps.submit(request).await? {
             let message = format!("Filled the volume from {object}");
-            self.report_on_claim(meta, Level::Normal, "VolumeRestored", &message);
+            self.report_on_claim(meta, "VolumeRestored", &message);
         }
         Ok(())
     }

@@ -2,7 +2,6 @@
 //! have a claim's newest data is announced (`control/volumes/found.rs`), and is never removed unasked.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kagero_control::Level;
 use kagero_control::volumes::found::{Attachment, FoundFolder, claim_generation};
 use kagero_control::volumes::local_path::{self, should_provision};
 use kagero_resource::cache::storage::{
@@ -135,7 +134,7 @@ impl NodeVolumes {
                 "The claim has a newer folder than {folder}, which stays on this node's disk. {}",
                 record.override_advice(folder)
             );
-            self.report_on_claim(meta, Level::Normal, "FolderLeft", &message);
+            self.report_on_claim(meta, "FolderLeft", &message);
         }
         Ok(())
     }
@@ -163,13 +162,8 @@ impl NodeVolumes {
         }
         match state.claim(&record.claim).await {
             // `kubectl describe` shows only the Events with the claim's own UID.
-            Some(claim) => self.report_on_claim(
-                &claim.metadata,
-                Level::Warning,
-                "FolderFound",
-                &found.question(),
-            ),
-            None => self.report_on_record(record, Level::Warning, "FolderFound", &found.question()),
+            Some(claim) => self.warn_on_claim(&claim.metadata, "FolderFound", &found.question()),
+            None => self.warn_on_record(record, "FolderFound", &found.question()),
         }
         let path = self.make_folder(folder, None).await?;
         self.deps
