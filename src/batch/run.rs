@@ -8,12 +8,13 @@ mod queue;
 mod screen;
 mod shape;
 mod stream;
+mod waiting;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, ensure};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kagero_client::client::Client;
@@ -28,6 +29,7 @@ use self::meter::Meter;
 use self::pods::Pods;
 use self::queue::Queue;
 use self::screen::Screen;
+use self::waiting::Waiting;
 use crate::cases::Cases;
 use crate::prepare::{Prepared, RunArgs};
 use crate::protocol::{Outcome, Setup};
@@ -42,8 +44,6 @@ const FAILURES_SHOWN_MAX: u32 = 5;
 const SHOW_INTERVAL: Duration = Duration::from_millis(250);
 /// Longer than a cloud takes for a machine.
 const WITHOUT_RUNNER_MAX: Duration = Duration::from_secs(20 * 60);
-/// A reason to wait is shown once it has lasted this long.
-const REASON_DELAY: Duration = Duration::from_secs(2);
 
 pub struct Run {
     prepared: Prepared,
@@ -217,8 +217,7 @@ impl Run {
 
     /// Shows the progress, and stops a run that only costs money.
     async fn oversee(&self) -> anyhow::Result<()> {
-        let (mut worked_at, mut shown_reason) = (Instant::now(), String::new());
-        let (mut last_reason, mut reason_since) = (String::new(), Instant::now());
+        let (mut worked_at, mut waiting) = (Instant::now(), Waiting::default());
         loop {
             sleep(SHOW_INTERVAL).await;
             self.screen.show(&self.progress());
@@ -235,15 +234,8 @@ impl Run {
             }
             let (pods, trouble) = (self.pods.borrow(), self.trouble.borrow());
             let reason = pods.wait_reason().unwrap_or(&trouble);
-            if reason != last_reason {
-                (last_reason, reason_since) = (reason.to_owned(), Instant::now());
-            } else if reason_since.elapsed() >= REASON_DELAY
-                && !reason.is_empty()
-                && reason != shown_reason
-            {
-                if let Some(obstacle) = pods.obstacle().filter(|_| !self.has_had_runner.get()) {
-                    bail!("no runner can work: {obstacle}");
-                }
+            let obstacle = pods.obstacle().filter(|_| !self.has_had_runner.get());
+            if waiting.observe(reason, obstacle, Instant::now())? {
                 let is_too_large = self.working.get() == 0 && reason.contains("Insufficient cpu");
                 let hint = if is_too_large {
                     " Unless a pool grows or another run ends, try fewer --slots and --runners."
@@ -252,7 +244,6 @@ impl Run {
                 };
                 self.screen
                     .note(&format!("waiting for runners: {reason}{hint}"));
-                reason.clone_into(&mut shown_reason);
             }
             let minutes = WITHOUT_RUNNER_MAX.as_secs() / 60;
             ensure!(
@@ -309,14 +300,22 @@ impl Run {
             "failed": summary.failed,
             "mean": summary.mean(),
             "secondsLeft": self.screen.seconds_left(self.cases_left()),
-            "cost": self.meter.as_ref().map(Meter::cost),
+            "cost": self.meter.as_ref().and_then(Meter::cost),
             "runners": self.working.get(),
         })
     }
 
     fn print_summary(&self, elapsed: Duration) {
+        if let Some(failure) = self.meter.as_ref().and_then(|meter| meter.failure.take()) {
+            print_stderr(format_args!(
+                "warning: the cost is unknown; see `kagero cost`. Reading the prices: {failure}"
+            ));
+        }
         let (summary, total) = (self.summary.borrow(), self.prepared.cases.count());
-        let (cost, seconds) = (self.meter.as_ref().map(Meter::cost), elapsed.as_secs_f64());
+        let (cost, seconds) = (
+            self.meter.as_ref().and_then(Meter::cost),
+            elapsed.as_secs_f64(),
+        );
         if self.prints_json {
             let mut figures = summary.to_json();
             (figures["total"], figures["cost"], figures["seconds"]) =

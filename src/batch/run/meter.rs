@@ -1,11 +1,11 @@
 //! [`Meter`]: what the cluster's machines have cost since the command began. It counts all of them, because one that
 //! boots or idles for the run costs as much as one that works.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use kagero_client::client::Client;
+use kagero_client::client::{Client, ClientError};
 use kagero_client::cost;
 use kagero_control::machines::Ledger;
 use tokio::time::{Instant, sleep};
@@ -17,37 +17,52 @@ const READ_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct Meter {
     limit: Option<f64>,
-    /// The time of the last reading, the cost until then, and the cost of an hour since.
-    reading: Cell<(Instant, f64, f64)>,
+    /// The time of the last reading, the cost until then, and the cost of an hour since, once prices are known.
+    reading: Cell<(Instant, f64, Option<f64>)>,
+    /// Why the ledger has not been read yet.
+    pub failure: RefCell<Option<String>>,
 }
 
 impl Meter {
-    /// `None` if the prices are unknown, and not needed.
+    /// `None` if the cluster shows this user no prices, and they are not needed.
     pub async fn start(client: &Client, limit: Option<f64>) -> anyhow::Result<Option<Self>> {
-        let ledger = cost::ledger(client).await.and_then(|ledger| {
-            let is_priced = |ledger: &Ledger| ledger.sizes.values().any(|size| size.price > 0.0);
-            ledger
-                .filter(is_priced)
-                .context("the cluster has none: set `machines` and `machine-prices` on its nodes")
-        });
-        if limit.is_none() && ledger.is_err() {
-            return Ok(None);
-        }
+        Self::new(cost::ledger(client).await, limit)
+    }
+
+    fn new(
+        ledger: anyhow::Result<Option<Ledger>>,
+        limit: Option<f64>,
+    ) -> anyhow::Result<Option<Self>> {
         let meter = Self {
             limit,
-            reading: Cell::new((Instant::now(), 0.0, 0.0)),
+            reading: Cell::new((Instant::now(), 0.0, None)),
+            failure: RefCell::default(),
         };
-        meter.read(&ledger.context("--max-cost needs the machines' prices")?)?;
+        match ledger.map(|ledger| ledger.filter(is_priced)) {
+            Ok(None) if limit.is_none() => return Ok(None),
+            Err(error) if limit.is_none() => {
+                if error.downcast_ref().and_then(ClientError::code) == Some(403) {
+                    return Ok(None);
+                }
+                meter.failure.replace(Some(format!("{error:#}")));
+            }
+            ledger => {
+                let remedy =
+                    "the cluster has none: set `machines` and `machine-prices` on its nodes";
+                let ledger = ledger.and_then(|ledger| ledger.context(remedy));
+                meter.read(&ledger.context("--max-cost needs the machines' prices")?)?;
+            }
+        }
         Ok(Some(meter))
     }
 
-    pub fn cost(&self) -> f64 {
+    pub fn cost(&self) -> Option<f64> {
         let (read_at, cost, hourly) = self.reading.get();
-        cost + hourly * read_at.elapsed().as_secs_f64() / 3_600.0
+        Some(cost + hourly? * read_at.elapsed().as_secs_f64() / 3_600.0)
     }
 
     pub fn is_spent(&self) -> bool {
-        self.limit.is_some_and(|limit| self.cost() >= limit)
+        self.limit.is_some_and(|limit| self.cost() >= Some(limit))
     }
 
     fn read(&self, ledger: &Ledger) -> anyhow::Result<()> {
@@ -59,9 +74,21 @@ impl Meter {
             );
             hourly += size.running as f64 * size.price;
         }
-        self.reading.set((Instant::now(), self.cost(), hourly));
+        self.reading.set(match self.cost() {
+            Some(cost) => (Instant::now(), cost, Some(hourly)),
+            // The first known rate also counts for the time before.
+            None => (
+                self.reading.get().0,
+                0.0,
+                is_priced(ledger).then_some(hourly),
+            ),
+        });
         Ok(())
     }
+}
+
+fn is_priced(ledger: &Ledger) -> bool {
+    ledger.sizes.values().any(|size| size.price > 0.0)
 }
 
 /// Keeps the meter's rate current. Returns why that is no longer possible.
@@ -76,11 +103,41 @@ pub async fn follow(run: &Run) -> anyhow::Error {
             .map(|ledger| ledger.map(|ledger| meter.read(&ledger)))
         {
             Ok(Some(Err(error))) => return error,
-            Ok(_) => {}
+            Ok(_) => drop(meter.failure.take()),
             Err(error) => drop(
                 run.trouble
                     .replace(format!("reading the prices: {error:#}")),
             ),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use anyhow::anyhow;
+
+    use super::*;
+
+    #[test]
+    fn the_cost_appears_after_a_failed_first_read() {
+        let meter = Meter::new(Err(anyhow!("no leader")), None)
+            .unwrap()
+            .unwrap();
+        assert_eq!(meter.failure.borrow().as_deref(), Some("no leader"));
+        let (began, mut ledger) = (meter.reading.get().0, Ledger::default());
+        meter.read(&ledger).unwrap();
+        assert_eq!(meter.cost(), None);
+        let size = ledger.sizes.entry("small".to_owned()).or_default();
+        (size.running, size.price) = (2, 1.5);
+        meter.read(&ledger).unwrap();
+        assert_eq!(meter.reading.get(), (began, 0.0, Some(3.0)));
+        assert!(meter.cost().is_some());
+    }
+
+    #[test]
+    fn only_a_limit_needs_prices_at_the_start() {
+        assert!(Meter::new(Ok(None), None).unwrap().is_none());
+        assert!(Meter::new(Ok(None), Some(1.0)).is_err());
+        assert!(Meter::new(Err(anyhow!("no leader")), Some(1.0)).is_err());
     }
 }
