@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::cancellation::Cancellable;
-use crate::protocol::dial::dial_node;
+use crate::protocol::dial::{Connection, dial_node};
 use crate::protocol::errors::stopping;
 use crate::protocol::messages::{Consistency, GetView, LogStream, OpenLog};
 use crate::protocol::node_messages::ReadLog;
@@ -31,12 +31,15 @@ const CHUNKS_IN_FLIGHT_MAX: usize = 4;
 /// The maximum number of chunks that the receiving node queues for one client. Older versions send this many at once.
 const QUEUED_CHUNKS_MAX: usize = 16;
 
+type Frame = Option<Result<FromListener, ConnectionError>>;
+
 /// The actor that connects to a pod's node. It answers [`OpenLog`] and
 /// [`OpenStream`](crate::protocol::streams::OpenStream).
+#[derive(Clone)]
 pub struct PodConnector {
-    pub(super) network: Rc<dyn Network>,
-    pub(super) store_reader: Recipient<GetView>,
-    pub(super) workers: WorkerThreads,
+    network: Rc<dyn Network>,
+    store_reader: Recipient<GetView>,
+    workers: WorkerThreads,
 }
 
 impl PodConnector {
@@ -52,6 +55,42 @@ impl PodConnector {
             workers,
         }
     }
+
+    /// Sends `request` to a node, and waits for the first frame, so that a failure can still be returned as an HTTP status.
+    pub(super) async fn open(
+        &self,
+        node: &str,
+        request: FromDialler,
+        timeout_ms: u64,
+    ) -> Result<(Connection, Frame), Status> {
+        let Contact { address, token, .. } = self.node_contact(node).await?;
+        let opening = async {
+            let dialled = dial_node(self.network.as_ref(), &address, node, token.as_deref()).await;
+            let ((outbox, mut inbox), _) = dialled.map_err(|error| error.to_string())?;
+            outbox.send(&request).map_err(|error| error.to_string())?;
+            let first_frame = inbox.next().await;
+            Ok(((outbox, inbox), first_frame))
+        };
+        let opened = timeout(Duration::from_millis(timeout_ms), opening).await;
+        let opened = opened.unwrap_or_else(|_| Err("no answer".to_owned()));
+        opened.map_err(|reason| unreachable_error(node, reason))
+    }
+
+    /// Reads a node's address and token from its Node object. A client can make that object large, so it may be decoded on
+    /// another thread.
+    async fn node_contact(&self, node: &str) -> Result<Contact, Status> {
+        let view = self.store_reader.send(GetView(Consistency::AtLeast(0)));
+        let view = view.await.map_err(|_| stopping())??;
+        let unknown_node_error = || Status::internal(format!("node {node:?} is not known"));
+        let record = view
+            .get(&format!("nodes//{node}"))
+            .ok_or_else(unknown_node_error)?;
+        let (value, bytes) = (record.value.clone(), record.value.len());
+        drop(view);
+        let decode = move || decode_registered_node(&value).map(|(_, _, contact)| contact);
+        let contact = self.workers.run(bytes, decode).await?;
+        contact.ok_or_else(unknown_node_error)
+    }
 }
 
 impl Actor for PodConnector {
@@ -61,62 +100,36 @@ impl Actor for PodConnector {
 impl Handler<OpenLog> for PodConnector {
     type Result = Cancellable<Result<LogStream, Status>>;
 
-    fn handle(&mut self, open_request: OpenLog, _: &mut Self::Context) -> Self::Result {
-        Cancellable::new(open_log(
-            self.network.clone(),
-            self.store_reader.clone(),
-            self.workers.clone(),
-            open_request,
-        ))
+    fn handle(&mut self, open: OpenLog, _: &mut Self::Context) -> Self::Result {
+        let (connector, node) = (self.clone(), open.node.clone());
+        Cancellable::new(async move {
+            let opening = connector.open(&node, FromDialler::ReadLog(open), OPEN_TIMEOUT_MS);
+            let ((outbox, inbox), first_frame) = opening.await?;
+            let (chunks, stream) = mpsc::channel(LOG_PIECES_MAX);
+            match first_frame {
+                Some(Ok(FromListener::LogEnded(status))) => status.map_or(Ok(stream), Err),
+                // An empty chunk signals that the log is open.
+                Some(Ok(FromListener::Log(chunk))) if chunk.is_empty() => {
+                    kagero_env::task::spawn(forward_chunks(outbox, inbox, chunks));
+                    Ok(stream)
+                }
+                other => Err(unreachable_error(&node, why_broken(other))),
+            }
+        })
     }
 }
 
-async fn open_log(
-    network: Rc<dyn Network>,
-    store_reader: Recipient<GetView>,
-    workers: WorkerThreads,
-    open_request: OpenLog,
-) -> Result<LogStream, Status> {
-    let Contact { address, token, .. } =
-        node_contact(&store_reader, &workers, &open_request.node).await?;
-    let unreachable_error = |reason: String| {
-        Status::internal(format!(
-            "node {} cannot be reached: {reason}",
-            open_request.node
-        ))
-    };
-    let opening = async {
-        let dial_result = dial_node(
-            network.as_ref(),
-            &address,
-            &open_request.node,
-            token.as_deref(),
-        )
-        .await;
-        let ((outbox, mut inbox), _) =
-            dial_result.map_err(|error| unreachable_error(error.to_string()))?;
-        outbox
-            .send(&FromDialler::ReadLog(open_request.clone()))
-            .map_err(|error| unreachable_error(error.to_string()))?;
-        // Wait for the first frame, so that a failure to open the log can still be returned as an HTTP status.
-        let first_frame = inbox.next().await;
-        Ok::<_, Status>((outbox, inbox, first_frame))
-    };
-    let opened = timeout(Duration::from_millis(OPEN_TIMEOUT_MS), opening).await;
-    let (outbox, inbox, first_frame) =
-        opened.map_err(|_| unreachable_error("no answer".to_owned()))??;
-    let (chunks, stream) = mpsc::channel(LOG_PIECES_MAX);
-    match first_frame {
-        Some(Ok(FromListener::LogEnded(Some(status)))) => return Err(status),
-        Some(Ok(FromListener::LogEnded(None))) => return Ok(stream),
-        // An empty chunk signals that the log is open.
-        Some(Ok(FromListener::Log(chunk))) if chunk.is_empty() => {}
-        Some(Ok(_)) => return Err(unreachable_error("an unexpected frame".to_owned())),
-        Some(Err(error)) => return Err(unreachable_error(error.to_string())),
-        None => return Err(unreachable_error("connection closed".to_owned())),
+pub(super) fn unreachable_error(node: &str, reason: String) -> Status {
+    Status::internal(format!("node {node} cannot be reached: {reason}"))
+}
+
+/// Describes what came instead of the expected frame.
+pub(super) fn why_broken(frame: Frame) -> String {
+    match frame {
+        Some(Ok(_)) => "an unexpected frame".to_owned(),
+        Some(Err(error)) => error.to_string(),
+        None => "connection closed".to_owned(),
     }
-    kagero_env::task::spawn(forward_chunks(outbox, inbox, chunks));
-    Ok(stream)
 }
 
 /// Forwards chunks until the log ends or the client disconnects. A client may stop reading for hours, but a connection
@@ -144,7 +157,11 @@ async fn forward_chunks(
                 Some(Ok(FromListener::Log(chunk))) if queued_chunks.len() < QUEUED_CHUNKS_MAX => {
                     queued_chunks.push_back(chunk);
                 }
-                frame => final_status = Some(end_error_of(frame)),
+                Some(Ok(FromListener::LogEnded(status))) => final_status = Some(status),
+                other => {
+                    let message = format!("the log broke off: {}", why_broken(other));
+                    final_status = Some(Some(Status::internal(message)));
+                }
             },
         }
     }
@@ -152,36 +169,6 @@ async fn forward_chunks(
         // The client may have disconnected.
         let _ = chunks.send(Err(status)).await;
     }
-}
-
-/// The error with which a log ended, or `None` if the log ended normally.
-fn end_error_of(frame: Option<Result<FromListener, ConnectionError>>) -> Option<Status> {
-    match frame {
-        Some(Ok(FromListener::LogEnded(status))) => status,
-        Some(Ok(_)) => Some(Status::internal("the log broke off: an unexpected frame")),
-        Some(Err(error)) => Some(Status::internal(format!("the log broke off: {error}"))),
-        None => Some(Status::internal("the log broke off: connection closed")),
-    }
-}
-
-/// Reads a node's address and token from its Node object. A client can make that object large, so it may be decoded on
-/// another thread.
-pub(super) async fn node_contact(
-    store_reader: &Recipient<GetView>,
-    workers: &WorkerThreads,
-    node: &str,
-) -> Result<Contact, Status> {
-    let view = store_reader.send(GetView(Consistency::AtLeast(0))).await;
-    let view = view.map_err(|_| stopping())??;
-    let unknown_node_error = || Status::internal(format!("node {node:?} is not known"));
-    let record = view
-        .get(&format!("nodes//{node}"))
-        .ok_or_else(unknown_node_error)?;
-    let (value, bytes) = (record.value.clone(), record.value.len());
-    drop(view);
-    let decode = move || decode_registered_node(&value).map(|(_, _, contact)| contact);
-    let contact = workers.run(bytes, decode).await?;
-    contact.ok_or_else(unknown_node_error)
 }
 
 /// Runs on the pod's node. Streams a log from the node agent to the *reader*, which is the node that requested the log.
@@ -193,18 +180,11 @@ pub(crate) async fn serve_log(
     inbox: &mut Inbox<FromDialler>,
 ) {
     let path = open_request.container_path();
-    let OpenLog {
-        pod,
-        uid,
-        container,
-        options,
-        ..
-    } = open_request;
     let request = ReadLog {
-        pod,
-        uid,
-        container,
-        options,
+        pod: open_request.pod,
+        uid: open_request.uid,
+        container: open_request.container,
+        options: open_request.options,
     };
     let opened = tokio::select! {
         biased;

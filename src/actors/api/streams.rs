@@ -5,8 +5,6 @@
 //! as dead if a node stops reading. Flow control limits how much each node buffers (`protocol/streams.rs`).
 
 use std::collections::VecDeque;
-use std::rc::Rc;
-use std::time::Duration;
 
 use actix::prelude::*;
 use bytes::Bytes;
@@ -14,14 +12,12 @@ use kagero_env::exec::{EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, TerminalSiz
 use kagero_env::frames::{Inbox, Outbox};
 use kagero_resource::Status;
 use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
 
-use super::logs::{PodConnector, node_contact};
+use super::logs::{PodConnector, unreachable_error, why_broken};
 use crate::cancellation::Cancellable;
-use crate::protocol::dial::dial_node;
 use crate::protocol::errors::stopping;
 use crate::protocol::streams::{ConnectStream, FromPod, OpenStream, STREAM_CHUNKS_MAX, ToPod};
-use crate::protocol::wire::{Contact, FromDialler, FromListener};
+use crate::protocol::wire::{FromDialler, FromListener};
 
 /// How long the pod's node may take to connect to the pod. This time is exceeded only if the container engine hangs.
 const OPEN_TIMEOUT_MS: u64 = 20_000;
@@ -30,35 +26,17 @@ impl Handler<OpenStream> for PodConnector {
     type Result = Cancellable<Result<Exec, Status>>;
 
     fn handle(&mut self, open: OpenStream, _: &mut Self::Context) -> Self::Result {
-        let (network, store_reader) = (Rc::clone(&self.network), self.store_reader.clone());
-        let workers = self.workers.clone();
+        let (connector, node) = (self.clone(), open.node.clone());
         Cancellable::new(async move {
-            let Contact { address, token, .. } =
-                node_contact(&store_reader, &workers, &open.node).await?;
-            let unreachable_error = |reason: String| {
-                Status::internal(format!("node {} cannot be reached: {reason}", open.node))
-            };
-            let opening = async {
-                let dial_result =
-                    dial_node(network.as_ref(), &address, &open.node, token.as_deref()).await;
-                let ((outbox, mut inbox), _) =
-                    dial_result.map_err(|error| unreachable_error(error.to_string()))?;
-                let send_result = outbox.send(&FromDialler::Stream(ToPod::Open(open.clone())));
-                send_result.map_err(|error| unreachable_error(error.to_string()))?;
-                let first_frame = inbox.next().await;
-                Ok::<_, Status>((outbox, inbox, first_frame))
-            };
-            let opened = timeout(Duration::from_millis(OPEN_TIMEOUT_MS), opening).await;
-            let (outbox, inbox, first_frame) =
-                opened.map_err(|_| unreachable_error("no answer".to_owned()))??;
+            let request = FromDialler::Stream(ToPod::Open(open));
+            let ((outbox, inbox), first_frame) =
+                connector.open(&node, request, OPEN_TIMEOUT_MS).await?;
             match first_frame {
                 Some(Ok(FromListener::Stream(FromPod::Opened { stdin, terminal }))) => {
                     Ok(start_relay(outbox, inbox, stdin, terminal))
                 }
                 Some(Ok(FromListener::Stream(FromPod::Refused(status)))) => Err(status),
-                Some(Ok(_)) => Err(unreachable_error("an unexpected frame".to_owned())),
-                Some(Err(error)) => Err(unreachable_error(error.to_string())),
-                None => Err(unreachable_error("connection closed".to_owned())),
+                other => Err(unreachable_error(&node, why_broken(other))),
             }
         })
     }
@@ -141,11 +119,7 @@ impl ClientEnd {
                         queued_chunks.push_back(output);
                     }
                     other => {
-                        let reason = match other {
-                            Some(Err(error)) => error.to_string(),
-                            Some(Ok(_)) => "an unexpected frame".to_owned(),
-                            None => "connection closed".to_owned(),
-                        };
+                        let reason = why_broken(other);
                         let text = format!("the connection to the pod's node broke off: {reason}");
                         queued_chunks.push_back(ExecOutput::Ended(Err(ExecError::Engine(text))));
                         has_ended = true;
@@ -295,14 +269,8 @@ async fn write_next_chunk(
         Some(stdin) => stdin.reserve().await.ok(),
         None => None,
     };
-    let chunk = queued_chunks.pop_front();
-    match (permit, chunk) {
-        (Some(permit), Some(chunk)) => {
-            permit.send(chunk);
-            true
-        }
-        _ => false,
-    }
+    let both = permit.zip(queued_chunks.pop_front());
+    both.map(|(permit, chunk)| permit.send(chunk)).is_some()
 }
 
 #[cfg(test)]

@@ -227,8 +227,14 @@ impl Webhooks {
         // The search may decode a large Service, a large pod, and all EndpointSlices of the namespace.
         let backend = self.workers.compute(find_endpoint).await;
         let backend = backend.map_err(io::Error::other)?;
-        self.connect_backend(backend.map_err(io::Error::other)?)
-            .await
+        match backend.map_err(io::Error::other)? {
+            Backend::Address(address) => self.network.connect_to_backend(&address).await,
+            Backend::Pod(open) => {
+                let opened = self.pod_connector.send(open).await;
+                let opened = opened.unwrap_or_else(|_| Err(stopping()));
+                Ok(Box::new(into_stream(opened.map_err(io::Error::other)?)))
+            }
+        }
     }
 
     /// Starts TLS on `stream`. The server's certificate must be signed by one of `authorities` (PEM). If `authorities`
@@ -271,10 +277,11 @@ impl Webhooks {
 
     /// Connects to a webhook server, without TLS.
     async fn connect(&self, server: &Address, url: &Url) -> io::Result<BoxStream> {
-        let backend = match server {
+        match server {
             Address::Url(_) => {
                 let port = url.port_or_known_default().unwrap_or_default();
-                Backend::Address(format!("{}:{port}", url.host_str().unwrap_or_default()))
+                let address = format!("{}:{port}", url.host_str().unwrap_or_default());
+                self.network.connect_to_backend(&address).await
             }
             Address::Service {
                 namespace,
@@ -282,24 +289,10 @@ impl Webhooks {
                 port,
                 ..
             } => {
-                return self
-                    .connect_to_service(namespace, name, &port.to_string())
-                    .await;
+                self.connect_to_service(namespace, name, &port.to_string())
+                    .await
             }
-        };
-        self.connect_backend(backend).await
-    }
-
-    async fn connect_backend(&self, backend: Backend) -> io::Result<BoxStream> {
-        let stream = match backend {
-            Backend::Address(address) => self.network.connect_to_backend(&address).await?,
-            Backend::Pod(open) => {
-                let opened = self.pod_connector.send(open).await;
-                let opened = opened.unwrap_or_else(|_| Err(stopping()));
-                Box::new(into_stream(opened.map_err(io::Error::other)?))
-            }
-        };
-        Ok(stream)
+        }
     }
 
     /// Reads a response. Fails if it is too large, or if all responses together use too much memory.

@@ -3,10 +3,9 @@
 //!
 //! The API limits the clients of each node. But the clients of all nodes may use the pods of one node.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::task::Poll;
 
 use actix::Addr;
@@ -15,6 +14,7 @@ use kagero_env::clock::Clock;
 use kagero_env::exec::{ExecError, ExecOutput};
 use kagero_env::frames::{Inbox, Outbox};
 use kagero_env::memory::{Class, Memory, STREAM_BYTES};
+use kagero_env::weak_map::WeakMap;
 use kagero_resource::Status;
 
 use crate::api::logs::serve_log;
@@ -33,20 +33,15 @@ const LIMIT_MESSAGE: &str = "too many logs and streams are open on the pod's nod
 #[derive(Clone)]
 pub struct PodStreams {
     memory: Memory,
-    counts: Rc<Counts>,
-}
-
-/// Invariant: `total` is the sum of the values of `by_pod`, and none of these values is 0.
-#[derive(Default)]
-struct Counts {
-    total: Cell<usize>,
-    by_pod: RefCell<BTreeMap<String, usize>>,
+    /// Has one weak reference for each stream. A pod's value has one reference for each stream of that pod.
+    pods: Rc<WeakMap<()>>,
 }
 
 /// Counts one stream until it is dropped.
-struct Slot {
-    streams: PodStreams,
-    pod_uid: String,
+struct Slot<'a> {
+    memory: &'a Memory,
+    of_node: Weak<WeakMap<()>>,
+    of_pod: Arc<()>,
 }
 
 impl PodStreams {
@@ -54,7 +49,7 @@ impl PodStreams {
     pub fn new(_clock: Rc<dyn Clock>, memory: Memory) -> Self {
         Self {
             memory,
-            counts: Rc::default(),
+            pods: Rc::default(),
         }
     }
 
@@ -98,22 +93,20 @@ impl PodStreams {
         let _ = outbox.send(&FromListener::Stream(last_frame));
     }
 
-    fn add(&self, pod_uid: &str) -> Slot {
-        self.counts.total.set(self.counts.total.get() + 1);
-        let mut by_pod = self.counts.by_pod.borrow_mut();
-        *by_pod.entry(pod_uid.to_owned()).or_default() += 1;
+    fn add(&self, pod_uid: &str) -> Slot<'_> {
         Slot {
-            streams: self.clone(),
-            pod_uid: pod_uid.to_owned(),
+            memory: &self.memory,
+            of_node: Rc::downgrade(&self.pods),
+            of_pod: self.pods.get_or_create(pod_uid, || ()),
         }
     }
 }
 
-impl Slot {
+impl Slot<'_> {
     fn is_allowed(&self) -> bool {
-        let (counts, memory) = (&self.streams.counts, &self.streams.memory);
-        memory.fits(Class::PodStreams, counts.total.get() * STREAM_BYTES)
-            || counts.by_pod.borrow()[&self.pod_uid] <= STREAMS_PER_POD_MIN
+        let bytes = self.of_node.weak_count() * STREAM_BYTES;
+        self.memory.fits(Class::PodStreams, bytes)
+            || Arc::strong_count(&self.of_pod) <= STREAMS_PER_POD_MIN
     }
 
     /// Runs `serving`. Returns false if the limit has ended it.
@@ -129,21 +122,6 @@ impl Slot {
             }
         });
         limited.await
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        let counts = &self.streams.counts;
-        counts.total.set(counts.total.get() - 1);
-        let mut by_pod = counts.by_pod.borrow_mut();
-        let count = by_pod
-            .get_mut(&self.pod_uid)
-            .expect("`add` has counted the slot");
-        *count -= 1;
-        if *count == 0 {
-            by_pod.remove(&self.pod_uid);
-        }
     }
 }
 
@@ -173,6 +151,7 @@ mod tests {
         busy.retain_mut(|one| one.now_or_never().is_none());
         assert_eq!(busy.len() + 1, STREAMS_MAX / LIMIT_DIVISOR);
         drop((busy, quiet));
-        assert!(streams.counts.by_pod.borrow().is_empty());
+        assert_eq!(Rc::weak_count(&streams.pods), 0);
+        assert_eq!(Arc::strong_count(&streams.add("busy").of_pod), 1);
     }
 }

@@ -1,7 +1,10 @@
 //! Tests of a stream between a client and a command on another node: slow readers, disconnects and the end of input.
 
+use std::time::Duration;
+
 use kagero_env::frames;
 use kagero_env::testing::network::TestNet;
+use tokio::time::timeout;
 
 use super::*;
 
