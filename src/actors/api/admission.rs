@@ -49,8 +49,12 @@ pub struct Admission {
     entropy: Entropy,
 }
 
-/// The webhook calls of one write.
+/// One write, and its webhook calls.
 struct Calls {
+    request: Arc<Request>,
+    /// The state on which the request is planned.
+    consistency: Consistency,
+    deadline: Instant,
     webhooks: Webhooks,
     answers: Arc<Answers>,
     /// The memory of `answers`.
@@ -82,10 +86,13 @@ impl Admission {
         self
     }
 
-    fn begin_calls(&self, request: &Request) -> Calls {
+    fn begin_calls(&self, request: Request) -> Calls {
         let webhooks = self.webhooks.for_flow(&request.queue_name());
         let answers = Answers::new(self.clock.wall_time(), self.entropy.clone().next_u64());
         Calls {
+            request: Arc::new(request),
+            consistency: Consistency::AtLeast(0),
+            deadline: Instant::now() + WEBHOOKS_TIMEOUT,
             answers: Arc::new(answers),
             reservation: webhooks.memory.empty_reservation(Class::Webhooks),
             webhooks,
@@ -110,27 +117,17 @@ impl Admission {
         request: Request,
         acquire_permit: impl AsyncFn() -> Result<T, Status>,
     ) -> Result<Reply, Status> {
-        let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
-        let mut request = Arc::new(request);
-        let mut consistency = Consistency::AtLeast(0);
-        let mut calls = self.begin_calls(&request);
+        let mut calls = self.begin_calls(request);
         for _ in 0..SUBMIT_ATTEMPTS_MAX {
-            self.call_webhooks(
-                &mut request,
-                &mut calls,
-                consistency,
-                deadline,
-                &acquire_permit,
-            )
-            .await?;
+            self.call_webhooks(&mut calls, &acquire_permit).await?;
             let _permit = acquire_permit().await?;
-            let replies = self.submit.send(Submit(vec![Request::clone(&request)]));
-            let replies = replies.await;
+            let request = Request::clone(&calls.request);
+            let replies = self.submit.send(Submit(vec![request])).await;
             let reply = replies.map_err(|_| stopping())?.pop();
             match reply.unwrap_or_else(|| Err(stopping())) {
                 // The object has changed since the webhooks were called. Call them again, with the newest state.
                 Err(status) if status.is_awaiting_webhook() => {
-                    consistency = Consistency::Linearizable;
+                    calls.consistency = Consistency::Linearizable;
                 }
                 reply => return reply,
             }
@@ -141,35 +138,23 @@ impl Admission {
 
     /// Asks the webhooks whether a client may connect to a pod, as `kubectl exec` does. Nothing is written.
     pub async fn check_connect(&self, request: Request) -> Result<(), Status> {
-        let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
-        let (mut request, consistency) = (Arc::new(request), Consistency::AtLeast(0));
-        let mut calls = self.begin_calls(&request);
-        self.call_webhooks(
-            &mut request,
-            &mut calls,
-            consistency,
-            deadline,
-            &async || Ok(()),
-        )
-        .await
+        let mut calls = self.begin_calls(request);
+        self.call_webhooks(&mut calls, &async || Ok(())).await
     }
 
     /// Calls webhooks until the request has all the answers that it needs. The answers are added to `calls`,
     /// which `request.options.webhook_answers` then refers to.
     async fn call_webhooks<T>(
         &self,
-        request: &mut Arc<Request>,
         calls: &mut Calls,
-        consistency: Consistency,
-        deadline: Instant,
         acquire_permit: &impl AsyncFn() -> Result<T, Status>,
     ) -> Result<(), Status> {
         loop {
-            Arc::make_mut(request).options.webhook_answers = Some(calls.answers.clone());
+            Arc::make_mut(&mut calls.request).options.webhook_answers = Some(calls.answers.clone());
             let planning_result = {
                 let _permit = acquire_permit().await?;
                 self.planner
-                    .send(GetWebhookCalls(request.clone(), consistency))
+                    .send(GetWebhookCalls(calls.request.clone(), calls.consistency))
                     .await
             };
             let questions = planning_result.map_err(|_| stopping())??;
@@ -177,8 +162,8 @@ impl Admission {
                 return Ok(());
             }
             // Without the request's reference, the answers can be changed in place.
-            Arc::make_mut(request).options.webhook_answers = None;
-            let Ok(result) = timeout_at(deadline, calls.ask_all(questions)).await else {
+            Arc::make_mut(&mut calls.request).options.webhook_answers = None;
+            let Ok(result) = timeout_at(calls.deadline, calls.ask_all(questions)).await else {
                 let seconds = WEBHOOKS_TIMEOUT.as_secs();
                 let reason = format!("the admission webhooks did not answer within {seconds} s");
                 return Err(Status::timeout(reason));

@@ -9,6 +9,7 @@ use actix::Message;
 use kagero_store::Event;
 use tokio::sync::Notify;
 
+use super::leader_client::commit_window::count_objects;
 use super::watchers::event_bytes;
 use crate::raft::cluster_view::ClusterView;
 
@@ -28,9 +29,25 @@ pub(super) struct Update {
     pub(super) changes: Vec<Arc<Vec<Event>>>,
     /// Whether changes are missing, so that watches must start again.
     pub(super) has_gap: bool,
+    /// How much one commit's update fills a replica's feed, and a leader's.
+    weights: [u64; 2],
 }
 
 impl Update {
+    /// The update for one commit.
+    pub(super) fn new(state: ClusterView, events: Arc<Vec<Event>>, has_gap: bool) -> Self {
+        let bytes = event_bytes(&events);
+        let records = events.iter().flat_map(|event| &event.current);
+        let decoded = records.filter(|_| state.soft_state.is_leading);
+        let objects = count_objects(decoded.map(|record| &record.value)) as u64;
+        Self {
+            cluster_view: Some(state),
+            changes: Vec::from_iter((!events.is_empty()).then_some(events)),
+            has_gap,
+            weights: [bytes, bytes.max(objects * BYTES_PER_OBJECT_MIN)],
+        }
+    }
+
     /// The reader loses its state.
     pub(super) fn no_state() -> Self {
         Self {
@@ -89,13 +106,8 @@ impl Feed {
 
     /// Whether the reader keeps up well enough for a write of this size.
     pub fn has_room(&self, write_bytes: usize) -> bool {
-        self.slot().bytes
-            < BYTES_MAX
-                * if write_bytes < SMALL_WRITE_BYTES {
-                    2
-                } else {
-                    1
-                }
+        let bytes = self.slot().bytes;
+        bytes < BYTES_MAX || (write_bytes < SMALL_WRITE_BYTES && bytes < 2 * BYTES_MAX)
     }
 
     pub(super) fn add(&self, update: &Update) {
@@ -109,11 +121,7 @@ impl Feed {
             (slot.update, slot.bytes) = (Some(Update::no_state()), 0);
         }
         if has_state {
-            slot.bytes += update
-                .changes
-                .iter()
-                .map(|events| self.weight(events))
-                .sum::<u64>();
+            slot.bytes += update.weights[usize::from(self.is_for_leader)];
             let waiting = slot.update.get_or_insert_default();
             waiting.cluster_view.clone_from(&update.cluster_view);
             waiting.changes.extend_from_slice(&update.changes);
@@ -131,17 +139,6 @@ impl Feed {
                 return update;
             }
         }
-    }
-
-    fn weight(&self, events: &[Event]) -> u64 {
-        if !self.is_for_leader {
-            return event_bytes(events);
-        }
-        let values = events.iter().flat_map(|event| &event.current);
-        let objects: usize = values
-            .map(|record| memchr::memchr_iter(b'{', &record.value).count())
-            .sum();
-        event_bytes(events).max(objects as u64 * BYTES_PER_OBJECT_MIN)
     }
 
     fn slot(&self) -> MutexGuard<'_, Slot> {

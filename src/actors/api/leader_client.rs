@@ -3,6 +3,7 @@
 //!
 //! Each task has a deadline, and finds the new leader when leadership changes.
 
+use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +15,12 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
+use kagero_env::memory::Memory;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_raft::Term;
 use kagero_resource::cache::usage::ClusterUsage;
 use kagero_resource::{PodSecurity, Request, Status};
 use kagero_store::{Event, Revision, View};
-use plan_memory::PlanMemory;
 use prefix_locks::PrefixLocks;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
@@ -55,13 +56,27 @@ const RETRY_DELAY_MS: u64 = 50;
 #[derive(Clone)]
 pub(crate) struct LeaderClient {
     pub(super) cluster_view: watch::Receiver<Option<ClusterView>>,
+    pub(super) shared: Rc<Shared>,
+}
+
+impl Deref for LeaderClient {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
+}
+
+/// What all tasks of a lane share. To clone an actor's address would cost each of them allocations.
+#[derive(Clone)]
+pub(crate) struct Shared {
     /// The last term that had a leader. Unlike `cluster_view`, it does not change with each commit.
     pub(super) led_term: watch::Receiver<Term>,
     pub(super) proposal_ids: ProposalIds,
     pub(super) proposals: batches::Proposals,
     pub(super) prefix_locks: PrefixLocks,
     pub(super) commit_window: CommitWindow,
-    pub(super) plan_memory: PlanMemory,
+    pub(super) memory: Memory,
     /// Plans the writes, except those of the leader's own actors.
     pub(super) workers: WorkerThreads,
     /// The Raft actor of this node.
@@ -86,6 +101,10 @@ enum LeaderLocation {
     At(Contact),
 }
 
+fn leading_term(ClusterView { soft_state, .. }: &ClusterView) -> Option<Term> {
+    soft_state.is_leading.then_some(soft_state.term)
+}
+
 fn deadline_in(millis: u64) -> Instant {
     Instant::now() + Duration::from_millis(millis)
 }
@@ -93,28 +112,33 @@ fn deadline_in(millis: u64) -> Instant {
 impl LeaderClient {
     /// Waits until this node's state has reached `revision`, and returns the newest state.
     pub(super) async fn read_at_least(mut self, revision: Revision) -> Result<View, Status> {
-        let has_reached = |cluster_view: &Option<ClusterView>| {
-            cluster_view
-                .as_ref()
-                .is_some_and(|cluster_view| cluster_view.view.revision() >= revision)
-        };
-        match timeout_at(
-            deadline_in(READ_TIMEOUT_MS),
-            self.cluster_view.wait_for(has_reached),
-        )
-        .await
-        {
-            Ok(Ok(cluster_view)) => Ok(cluster_view
-                .as_ref()
-                .expect("`wait_for` returned, so its condition is true")
-                .view
-                .clone()),
-            Ok(Err(_)) => Err(stopping()),
-            Err(_) if revision == 0 => {
+        let view = self.wait_for(deadline_in(READ_TIMEOUT_MS), |state| {
+            let view = &state?.view;
+            (view.revision() >= revision).then(|| view.clone())
+        });
+        match view.await {
+            Some(view) => Ok(view),
+            None if self.cluster_view.has_changed().is_err() => Err(stopping()),
+            None if revision == 0 => {
                 Err(Status::unavailable("the node is not yet part of a cluster"))
             }
-            Err(_) => Err(errors::too_large_resource_version(revision)),
+            None => Err(errors::too_large_resource_version(revision)),
         }
+    }
+
+    /// Waits until `find` finds something in this lane's state. `None` at the deadline, or if the node is stopping.
+    async fn wait_for<T>(
+        &mut self,
+        deadline: Instant,
+        find: impl Fn(Option<&ClusterView>) -> Option<T>,
+    ) -> Option<T> {
+        let mut found = None;
+        let wait = self.cluster_view.wait_for(|state| {
+            found = find(state.as_ref());
+            found.is_some()
+        });
+        drop(timeout_at(deadline, wait).await.ok()?);
+        found
     }
 
     /// A view that contains every write that was acknowledged before the call.
@@ -162,40 +186,26 @@ impl LeaderClient {
     }
 
     /// Describes the cluster. If another node is the leader, forwards the request to it.
-    pub(super) async fn describe(self) -> Result<ClusterStatus, Status> {
-        let client = self.clone();
-        let run_locally = async || client.clone().describe_if_leading().await;
-        self.run_on_leader(Call::GetClusterStatus, run_locally, |answer| match answer {
-            Answer::ClusterStatus(status) => Ok(status),
-            other => Err(unexpected_answer(&other)),
-        })
-        .await
+    pub(super) async fn describe(mut self) -> Result<ClusterStatus, Status> {
+        match self.ask_leader(Call::GetClusterStatus).await? {
+            None => self.describe_if_leading().await,
+            Some(Answer::ClusterStatus(status)) => Ok(status),
+            Some(other) => Err(unexpected_answer(&other)),
+        }
     }
 
-    /// Runs a request on the leader: calls `run_locally` if this node leads, and otherwise forwards `call`. Retries
-    /// until a leader responds.
-    async fn run_on_leader<T>(
-        mut self,
-        call: Call,
-        run_locally: impl AsyncFn() -> Result<T, Status>,
-        parse_answer: impl Fn(Answer) -> Result<T, Status>,
-    ) -> Result<T, Status> {
+    /// Forwards `call`, and retries until a leader responds. Returns `None` if this node leads.
+    async fn ask_leader(&mut self, call: Call) -> Result<Option<Answer>, Status> {
         let deadline = deadline_in(READ_TIMEOUT_MS);
-        loop {
-            let (_term, leader) = self.wait_for_leader(None, deadline).await?;
-            let attempt = match leader {
-                LeaderLocation::Here => Attempt::Done(run_locally().await),
-                LeaderLocation::At(leader) => {
-                    let answer = self.forward(leader.address, call.clone(), deadline);
-                    answer.await.map(&parse_answer)
-                }
-            };
-            match attempt {
-                Attempt::Done(result) => return result,
-                Attempt::NotLeader if Instant::now() >= deadline => return Err(no_leader()),
-                Attempt::NotLeader => self.wait_before_retry(deadline).await,
+        while let (_, LeaderLocation::At(leader)) = self.wait_for_leader(None, deadline).await? {
+            match self.forward(leader.address, call.clone(), deadline).await {
+                Ok(answer) => return Ok(Some(answer)),
+                Err(status) if !is_not_leader(&status) => return Err(status),
+                Err(_) if Instant::now() >= deadline => return Err(no_leader()),
+                Err(_) => self.wait_before_retry(deadline).await,
             }
         }
+        Ok(None)
     }
 
     /// Describes the cluster from this node's own Raft state. Fails with `NotLeader` if this node is not the leader.
@@ -218,29 +228,27 @@ impl LeaderClient {
     }
 
     /// Returns the current resource usage of all nodes and pods. Forwards the request if another node is the leader.
-    pub(super) async fn cluster_usage(self) -> Result<ClusterUsage, Status> {
-        let client = self.clone();
-        let run_locally = async || client.usage_if_leading();
-        self.run_on_leader(Call::GetUsage, run_locally, |answer| match answer {
-            Answer::Usage(nodes) => {
+    pub(super) async fn cluster_usage(mut self) -> Result<ClusterUsage, Status> {
+        match self.ask_leader(Call::GetUsage).await? {
+            None => self.usage_if_leading(),
+            Some(Answer::Usage(nodes)) => {
                 let nodes = nodes.into_iter();
                 Ok(nodes.map(|(name, usage)| (name, Arc::new(usage))).collect())
             }
-            other => Err(unexpected_answer(&other)),
-        })
-        .await
+            Some(other) => Err(unexpected_answer(&other)),
+        }
     }
 
     /// Returns the resource usage that the nodes have reported to this node. Fails with `NotLeader` if this node is not
     /// the leader.
     pub(super) fn usage_if_leading(&self) -> Result<ClusterUsage, Status> {
-        let cluster_view = self.cluster_view.borrow();
-        let is_leading = cluster_view
-            .as_ref()
-            .is_some_and(|cluster_view| cluster_view.soft_state.is_leading);
-        is_leading
-            .then(|| self.usage.borrow().clone())
-            .ok_or_else(errors::not_leader)
+        self.leading_term().ok_or_else(errors::not_leader)?;
+        Ok(self.usage.borrow().clone())
+    }
+
+    /// The term in which this node leads, as far as this lane knows.
+    pub(super) fn leading_term(&self) -> Option<Term> {
+        self.cluster_view.borrow().as_ref().and_then(leading_term)
     }
 
     /// Waits until a leader is known. If `later_than` is set, waits for the leader of a later term. Returns the
@@ -262,39 +270,29 @@ impl LeaderClient {
             };
             leader.map(|leader| (soft_state.term, leader))
         };
-        let leader_known = self.cluster_view.wait_for(|cluster_view| {
-            cluster_view
-                .as_ref()
-                .is_some_and(|cluster_view| leader_of(cluster_view).is_some())
-        });
-        match timeout_at(deadline, leader_known).await {
-            Ok(Ok(cluster_view)) => Ok(cluster_view
-                .as_ref()
-                .and_then(leader_of)
-                .expect("`wait_for` returned, so its condition is true")),
-            _ => Err(no_leader()),
-        }
+        let leader = self.wait_for(deadline, |state| leader_of(state?)).await;
+        leader.ok_or_else(no_leader)
     }
 
-    /// Sends a call to the leader at `address`. Returns `NotLeader` if the call was certainly not executed.
-    async fn forward(&self, address: String, call: Call, deadline: Instant) -> Attempt<Answer> {
-        match self
-            .rpc_client
-            .send(RpcRequest {
-                address,
-                call,
-                deadline,
-            })
-            .await
-        {
-            Ok(Ok(answer)) => Attempt::Done(Ok(answer)),
-            Ok(Err(RpcError::Refused(status))) if is_not_leader(&status) => Attempt::NotLeader,
-            Ok(Err(RpcError::Refused(status))) => Attempt::Done(Err(status)),
-            Ok(Err(error @ RpcError::TooLarge { .. })) => {
-                Attempt::Done(Err(Status::too_large(error.to_string())))
-            }
-            Ok(Err(RpcError::NotSent(_))) => Attempt::NotLeader,
-            Ok(Err(RpcError::Lost(_))) | Err(_) => Attempt::Done(Err(outcome_unknown())),
+    /// Sends a call to the leader at `address`. Fails with `NotLeader` if the call was certainly not executed, because
+    /// that node does not lead or could not be reached.
+    async fn forward(
+        &self,
+        address: String,
+        call: Call,
+        deadline: Instant,
+    ) -> Result<Answer, Status> {
+        let request = RpcRequest {
+            address,
+            call,
+            deadline,
+        };
+        match self.rpc_client.send(request).await {
+            Ok(Ok(answer)) => Ok(answer),
+            Ok(Err(RpcError::Refused(status))) => Err(status),
+            Ok(Err(error @ RpcError::TooLarge { .. })) => Err(Status::too_large(error.to_string())),
+            Ok(Err(RpcError::NotSent(_))) => Err(errors::not_leader()),
+            Ok(Err(RpcError::Lost(_))) | Err(_) => Err(outcome_unknown()),
         }
     }
 
@@ -319,23 +317,6 @@ impl LeaderClient {
         let retry_at = deadline.min(deadline_in(RETRY_DELAY_MS));
         // The result is ignored, because the caller tries again in both cases: after a new state and after a timeout.
         let _ = timeout_at(retry_at, self.cluster_view.changed()).await;
-    }
-}
-
-/// The result of one attempt at an operation that only the leader can perform.
-enum Attempt<T> {
-    /// The operation succeeded, or it failed in a way that does not allow a simple retry.
-    Done(Result<T, Status>),
-    /// Nothing was done, because the node that was asked is not the leader or could not be reached.
-    NotLeader,
-}
-
-impl<T> Attempt<T> {
-    fn map<U>(self, f: impl FnOnce(T) -> Result<U, Status>) -> Attempt<U> {
-        match self {
-            Self::Done(result) => Attempt::Done(result.and_then(f)),
-            Self::NotLeader => Attempt::NotLeader,
-        }
     }
 }
 

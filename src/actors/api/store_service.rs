@@ -23,12 +23,11 @@ use kagero_store::Revision;
 use tokio::sync::{Semaphore, watch};
 
 use super::feed::{Feed, Update};
-use super::leader_client::LeaderClient;
 use super::leader_client::batches::{self, Reads, ViewReply};
 use super::leader_client::commit::ProposalIds;
 use super::leader_client::commit_window::CommitWindow;
-use super::leader_client::plan_memory::PlanMemory;
 use super::leader_client::prefix_locks::PrefixLocks;
+use super::leader_client::{LeaderClient, Shared};
 use super::watchers::Watchers;
 use crate::cancellation::{Cancellable, finish_if_dropped};
 use crate::periodic::every;
@@ -98,14 +97,13 @@ impl StoreService {
         voters_wanted: usize,
     ) -> Self {
         let (env, led_term) = (env.into(), watch::Sender::new(0));
-        let client = LeaderClient {
-            cluster_view: cluster_view.subscribe(),
+        let shared = Rc::new(Shared {
             led_term: led_term.subscribe(),
             proposal_ids: ids.into(),
             proposals: batches::start_proposals(peer.clone()),
             prefix_locks: PrefixLocks::default(),
             commit_window: CommitWindow::default(),
-            plan_memory: PlanMemory::default(),
+            memory: Memory::default(),
             workers: env.workers,
             peer,
             rpc_client,
@@ -117,6 +115,10 @@ impl StoreService {
             usage: watch::channel(ClusterUsage::default()).1,
             history_lock: Rc::new(Semaphore::new(1)),
             history_queue: Rc::new(Semaphore::new(HISTORY_QUEUE_MAX)),
+        });
+        let client = LeaderClient {
+            cluster_view: cluster_view.subscribe(),
+            shared,
         };
         Self {
             reads: batches::start_reads(client.clone()),
@@ -166,29 +168,23 @@ impl StoreService {
         backup_status: watch::Receiver<Option<SnapshotStatus>>,
         usage: watch::Receiver<ClusterUsage>,
     ) -> Self {
-        (self.client.backup_status, self.client.usage) = (backup_status, usage);
+        let shared = Rc::make_mut(&mut self.client.shared);
+        (shared.backup_status, shared.usage) = (backup_status, usage);
         self
     }
 
     /// Sets the default PodSecurity level, which applies to namespaces without a PodSecurity label.
     #[must_use]
     pub fn with_pod_security(mut self, pod_security: PodSecurity) -> Self {
-        self.client.pod_security = pod_security;
+        Rc::make_mut(&mut self.client.shared).pod_security = pod_security;
         self
     }
 
     /// Lowers the memory limit for planned writes while memory is short.
     #[must_use]
     pub fn with_shortage(mut self, shortage: Memory) -> Self {
-        self.client.plan_memory = PlanMemory::new(shortage);
+        Rc::make_mut(&mut self.client.shared).memory = shortage;
         self
-    }
-
-    /// The term in which this node leads, as far as this lane knows.
-    fn leading_term(&self) -> Option<Term> {
-        let cluster_view = self.cluster_view.borrow();
-        let state = &cluster_view.as_ref()?.soft_state;
-        state.is_leading.then_some(state.term)
     }
 
     fn apply(&mut self, update: Update) {
@@ -203,7 +199,7 @@ impl StoreService {
         {
             self.led_term.send_replace(soft_state.term);
         }
-        let term_before = self.leading_term();
+        let term_before = self.client.leading_term();
         self.cluster_view.send_replace(update.cluster_view.clone());
         for feed in &self.feeds {
             feed.add(&update);
@@ -214,13 +210,9 @@ impl StoreService {
     }
 
     fn tell_leader_listeners(&self, term_before: Option<Term>, update: &Update) {
-        let (term, events) = (self.leading_term(), update.events());
+        let (term, events) = (self.client.leading_term(), update.events());
         let goes_on = term == term_before && !update.has_gap;
-        let view = self
-            .cluster_view
-            .borrow()
-            .as_ref()
-            .map(|state| state.view.clone());
+        let view = update.cluster_view.as_ref().map(|state| state.view.clone());
         for actor in &self.leader_listeners {
             if term_before.is_some() && !goes_on {
                 actor.lost_leadership.do_send(LostLeadership);
@@ -292,7 +284,7 @@ impl Handler<Submit> for StoreService {
             .is_some_and(|(feed, _)| feed.is_for_leader)
         {
             Cancellable::new(finish_if_dropped(
-                client.submit_in_term(self.leading_term(), requests),
+                client.submit_in_term(self.client.leading_term(), requests),
             ))
         } else {
             Cancellable::new(client.submit(requests))
@@ -319,7 +311,7 @@ impl Handler<SubmitIfLeading> for StoreService {
         Box::pin(
             self.client
                 .clone()
-                .submit_in_term(self.leading_term(), requests),
+                .submit_in_term(self.client.leading_term(), requests),
         )
     }
 }

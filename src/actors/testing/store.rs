@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use kagero_raft::{ClusterId, Configuration, PeerId, Role};
-use kagero_store::{Command, Operation, ProposalId, Store, Transaction};
+use kagero_store::{Command, Event, Operation, ProposalId, Store, Transaction};
 
 use crate::raft::cluster_view::ClusterView;
 use crate::raft::peer::SoftState;
 
-/// Puts a value at a key; without a value, deletes the key.
-pub(crate) fn write(store: &mut Store, key: &str, value: Option<&str>) {
+/// Puts a value at a key; without a value, deletes the key. Returns the changes.
+pub(crate) fn write(store: &mut Store, key: &str, value: Option<&str>) -> Vec<Event> {
     let key = key.to_owned();
     let operation = match value {
         Some(value) => Operation::Put {
@@ -26,11 +26,12 @@ pub(crate) fn write(store: &mut Store, key: &str, value: Option<&str>) {
         compare: Vec::new(),
         operations: vec![operation],
     };
-    store.apply(&Command {
+    let command = Command {
         id,
         time_ms: 0,
         transaction,
-    });
+    };
+    store.apply(&command).events
 }
 
 /// Returns the view of `store` that the Raft peer of node `id` would publish in this role.

@@ -13,7 +13,6 @@
 //!
 //! A request that a client repeats gets new ids, so it counts as a separate write.
 
-use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -24,9 +23,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::write::Committer;
-use super::{Attempt, LeaderClient, LeaderLocation, deadline_in, unexpected_answer};
+use super::{LeaderClient, LeaderLocation, deadline_in, unexpected_answer};
 use crate::protocol::commit::{Commit, ProposeError};
-use crate::protocol::errors::{is_outcome_unknown, no_leader, outcome_unknown};
+use crate::protocol::errors::{is_not_leader, is_outcome_unknown, no_leader, outcome_unknown};
 use crate::protocol::wire::{Answer, Call};
 use crate::raft::cluster_view::ClusterView;
 pub(super) use crate::raft::peer::Outcomes;
@@ -92,17 +91,14 @@ impl LeaderClient {
         let with_ids = transactions
             .into_iter()
             .map(|t| (self.proposal_ids.next_id(), t));
-        let mut commit = Commit {
-            term: 0, // Set for each call, when the leader is known.
-            time_ms: self.clock.wall_time().as_millisecond(),
-            retry_planned_at: None,
-            transactions: with_ids.collect(),
-        };
-        let mut outcomes = Outcomes::with_capacity(commit.transactions.len());
-        for transactions in split_into_calls(take(&mut commit.transactions)) {
+        let time_ms = self.clock.wall_time().as_millisecond();
+        let mut outcomes = Outcomes::with_capacity(with_ids.len());
+        for transactions in split_into_calls(with_ids.collect()) {
             let commit = Commit {
+                term: 0, // Set when the leader is known.
+                time_ms,
+                retry_planned_at: None,
                 transactions,
-                ..commit.clone()
             };
             // Even the leader's own writes are split into calls, so that each step of Raft is short.
             outcomes.extend(match committer {
@@ -141,7 +137,7 @@ impl LeaderClient {
             let attempt = match leader {
                 LeaderLocation::Here => {
                     let proposal = Propose::of(commit.clone(), WriteOrigin::Client);
-                    Attempt::Done(Ok(self.propose(proposal, deadline).await))
+                    Ok(self.propose(proposal, deadline).await)
                 }
                 LeaderLocation::At(contact) if contact.supports_commit => {
                     self.forward_commit(contact.address, &commit, deadline)
@@ -156,7 +152,7 @@ impl LeaderClient {
                 }
             };
             match attempt {
-                Attempt::Done(Ok(outcomes)) => match classify_outcomes(&outcomes) {
+                Ok(outcomes) => match classify_outcomes(&outcomes) {
                     CallResult::Decided => return Ok(outcomes),
                     CallResult::NoneExecuted if Instant::now() >= deadline => {
                         return Err(give_up_error());
@@ -164,7 +160,7 @@ impl LeaderClient {
                     CallResult::NoneExecuted => self.wait_before_retry(deadline).await,
                     CallResult::Unknown => unanswered_term = Some(term),
                 },
-                Attempt::Done(Err(status)) if is_outcome_unknown(&status) => {
+                Err(status) if is_outcome_unknown(&status) => {
                     tracing::debug!(
                         term,
                         "the leader did not answer a write; asking the next leader"
@@ -172,11 +168,11 @@ impl LeaderClient {
                     unanswered_term = Some(term);
                 }
                 // This leader rejects the transactions, but the previous leader may already have committed them.
-                Attempt::Done(Err(status)) => {
+                Err(status) if !is_not_leader(&status) => {
                     return Err(unanswered_term.map_or(status, |_| outcome_unknown()));
                 }
-                Attempt::NotLeader if Instant::now() >= deadline => return Err(give_up_error()),
-                Attempt::NotLeader => self.wait_before_retry(deadline).await,
+                Err(_) if Instant::now() >= deadline => return Err(give_up_error()),
+                Err(_) => self.wait_before_retry(deadline).await,
             }
         }
     }
@@ -210,17 +206,17 @@ impl LeaderClient {
         address: String,
         commit: &Commit,
         deadline: Instant,
-    ) -> Attempt<Outcomes> {
+    ) -> Result<Outcomes, Status> {
         let mut led_term = self.led_term.clone();
         let leader_changed = led_term.wait_for(|term| *term > commit.term);
         let call = Call::Commit(Box::new(commit.clone()));
         tokio::select! {
             biased;
-            answer = self.forward(address, call, deadline) => answer.map(|answer| match answer {
+            answer = self.forward(address, call, deadline) => match answer? {
                 Answer::Committed(outcomes) if outcomes.len() == commit.transactions.len() => Ok(outcomes),
                 other => Err(unexpected_answer(&other)),
-            }),
-            Ok(_) = leader_changed => Attempt::Done(Err(outcome_unknown())),
+            },
+            Ok(_) = leader_changed => Err(outcome_unknown()),
         }
     }
 }

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use kagero_env::weak_map::WeakMap;
 use kagero_resource::{Request, Status};
 use kagero_store::{Operation, Transaction};
@@ -31,15 +32,22 @@ const BYTES_PER_OBJECT_MIN: usize = 64;
 
 /// How much of a window a transaction takes.
 pub(super) fn window_bytes(transaction: &Transaction) -> usize {
-    // Braces in texts are counted too. At worst, fewer such writes are then sent at once.
-    let object_counts = transaction
-        .operations
-        .iter()
-        .map(|operation| match operation {
-            Operation::Put { value, .. } => memchr::memchr_iter(b'{', value).count(),
-            Operation::Delete { .. } => 0,
-        });
-    transaction_bytes(transaction).max(object_counts.sum::<usize>() * BYTES_PER_OBJECT_MIN)
+    let objects = count_objects(written_values(transaction));
+    transaction_bytes(transaction).max(objects * BYTES_PER_OBJECT_MIN)
+}
+
+/// About how many JSON objects the values have. Braces in texts are counted too, which at worst slows such writes down.
+pub(crate) fn count_objects<'a>(values: impl Iterator<Item = &'a Bytes>) -> usize {
+    let counts = values.map(|value| memchr::memchr_iter(b'{', value).count());
+    counts.sum()
+}
+
+pub(super) fn written_values(transaction: &Transaction) -> impl Iterator<Item = &Bytes> {
+    let operations = transaction.operations.iter();
+    operations.filter_map(|operation| match operation {
+        Operation::Put { value, .. } => Some(value),
+        Operation::Delete { .. } => None,
+    })
 }
 
 /// The bytes that may still be sent, as permits. Clones share them.

@@ -20,13 +20,12 @@ use kagero_store::{Outcome, Revision, View};
 use tokio::time::{Instant, timeout_at};
 
 use super::commit_window::{replication_busy_error, window_bytes};
-use super::plan_memory::{plan_bytes, reply_bytes};
+use super::plan_memory::{plan_bytes, reply_bytes, reserve};
 use super::prefix_locks::{Lock, object_to_lock};
-use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in};
+use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in, leading_term};
 use crate::cancellation::finish_if_dropped;
 use crate::protocol::commit::ProposeError;
 use crate::protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
-use crate::raft::cluster_view::ClusterView;
 
 /// The maximum number of consecutive planning rounds in which no request is written because all transactions conflict
 /// with other writes. The cluster as a whole still makes progress in such a round, because each conflict means that a
@@ -68,14 +67,6 @@ struct Conflicts {
 }
 
 impl PlannedRequests {
-    fn add(&mut self, index: usize, plan: Result<Plan, Status>) {
-        match plan {
-            Ok(plan) if !plan.transactions.is_empty() => self.writes.push((index, plan)),
-            Ok(plan) => self.answers.push((index, Ok(plan.reply))),
-            Err(status) => self.answers.push((index, Err(status))),
-        }
-    }
-
     /// Roughly how much memory the planned objects and replies take.
     fn bytes(&self) -> usize {
         let answers = self.answers.iter().flat_map(|(_, answer)| answer);
@@ -134,15 +125,15 @@ impl LeaderClient {
     ) -> Vec<Result<Reply, Status>> {
         let deadline = deadline_in(SUBMIT_TIMEOUT_MS);
         let mut replies = vec![None; requests.len()];
-        let write_future =
-            self.write_in_rounds(&requests, committer, &mut lock, deadline, &mut replies);
-        let fallback_error = match write_future.await {
-            Ok(()) => Status::unavailable("the object changes too fast to be written; try again"),
-            Err(status) => status,
+        let rounds = self.write_in_rounds(&requests, committer, &mut lock, deadline, &mut replies);
+        let ending = rounds.await;
+        let failure = || {
+            ending.clone()?;
+            let reason = "the object changes too fast to be written; try again";
+            Err(Status::unavailable(reason))
         };
         let replies = replies.into_iter();
-        let replies = replies.map(|reply| reply.unwrap_or_else(|| Err(fallback_error.clone())));
-        replies.collect()
+        replies.map(|reply| reply.unwrap_or_else(failure)).collect()
     }
 
     /// Plans and commits until each request has a reply, or until the deadline or [`PLAN_ROUNDS_MAX`] is reached. An
@@ -174,7 +165,7 @@ impl LeaderClient {
                 .await?;
             let planned_at = planned.revision;
             start.get_or_insert(planned_at);
-            let reservation = Rc::new(self.plan_memory.reserve(requests, planned.bytes())?);
+            let reservation = Rc::new(reserve(&self.memory, &requests[0], planned.bytes())?);
             fill_replies_of_invalid_requests(&planned.answers, replies);
             let (basis, held) = ((committer, planned_at), (&mut *lock, &reservation));
             let conflicts = self
@@ -196,7 +187,10 @@ impl LeaderClient {
                         .await?;
                     (again.answers, again.revision)
                 };
-                fill_replies(answers, min_revision, replies);
+                for (index, answer) in answers {
+                    let finish = || answer.map(|reply| reply.finish(min_revision));
+                    replies[index].get_or_insert_with(finish);
+                }
             } else {
                 drop(reservation);
             }
@@ -212,8 +206,15 @@ impl LeaderClient {
             if Instant::now() >= deadline || !self.wait_to_repeat(requests, lock, deadline).await {
                 return Ok(());
             }
-            let after_conflicts = self.revision_after(&conflicts, committer, deadline).await?;
-            min_revision = min_revision.max(after_conflicts).max(last_revision(lock));
+            min_revision = min_revision
+                .max(conflicts.revision)
+                .max(last_revision(lock));
+            if conflicts.has_deletion && committer == Committer::AnyLeader {
+                // A conflict on a deleted key does not report the revision of the deletion. Without this read, the node would
+                // plan again after every commit until it has applied the deletion.
+                let newest = self.newest_view(committer, deadline).await?;
+                min_revision = min_revision.max(newest.revision());
+            }
         }
         Ok(())
     }
@@ -237,22 +238,6 @@ impl LeaderClient {
         lock.is_some()
     }
 
-    /// A revision that includes the writes that caused `conflicts`.
-    async fn revision_after(
-        &mut self,
-        conflicts: &Conflicts,
-        committer: Committer,
-        deadline: Instant,
-    ) -> Result<Revision, Status> {
-        if !conflicts.has_deletion || committer != Committer::AnyLeader {
-            return Ok(conflicts.revision);
-        }
-        // A conflict on a deleted key does not report the revision of the deletion. Without this read, the node would
-        // plan again after every commit until it has applied the deletion.
-        let newest = self.newest_view(committer, deadline).await?;
-        Ok(conflicts.revision.max(newest.revision()))
-    }
-
     /// Waits until this node's copy of the state has reached `min_revision`, and returns the copy.
     async fn wait_for_replica(
         &mut self,
@@ -260,28 +245,16 @@ impl LeaderClient {
         min_revision: Revision,
         deadline: Instant,
     ) -> Result<View, Status> {
-        let can_commit = |cluster_view: &ClusterView| match committer {
-            Committer::AnyLeader => true,
-            Committer::ThisNode(term) => {
-                cluster_view.soft_state.is_leading && cluster_view.soft_state.term == term
+        let view = self.wait_for(deadline, |state| {
+            if let Committer::ThisNode(term) = committer
+                && state.and_then(leading_term) != Some(term)
+            {
+                return Some(Err(not_leader()));
             }
-        };
-        let can_stop_waiting = |cluster_view: &Option<ClusterView>| match cluster_view {
-            Some(cluster_view) => {
-                !can_commit(cluster_view) || cluster_view.view.revision() >= min_revision
-            }
-            None => committer != Committer::AnyLeader,
-        };
-        let Ok(Ok(cluster_view)) =
-            timeout_at(deadline, self.cluster_view.wait_for(can_stop_waiting)).await
-        else {
-            return Err(no_leader());
-        };
-        let view = cluster_view
-            .as_ref()
-            .filter(|cluster_view| can_commit(cluster_view));
-        view.map(|cluster_view| cluster_view.view.clone())
-            .ok_or_else(not_leader)
+            let view = &state?.view;
+            (view.revision() >= min_revision).then(|| Ok(view.clone()))
+        });
+        view.await.ok_or_else(no_leader)?
     }
 
     /// A view that contains every write that was acknowledged before the call.
@@ -332,19 +305,20 @@ impl LeaderClient {
             let mut batch = Batch::new(view, start.unwrap_or(revision));
             for index in unanswered {
                 let request = &all[index];
-                let namespace = charged_namespace(view, request);
+                let namespace = (all.len() > 1)
+                    .then(|| charged_namespace(view, request))
+                    .flatten();
                 if namespace.is_some_and(|name| charged.contains(name)) {
                     continue;
                 }
                 let plan = catch_panic(|| batch.plan(request, &mut inputs));
-                let plan = plan.unwrap_or_else(|error| Err(error.into()));
-                if plan
-                    .as_ref()
-                    .is_ok_and(|plan| !plan.transactions.is_empty())
-                {
-                    charged.extend(namespace);
+                match plan.unwrap_or_else(|error| Err(error.into())) {
+                    Ok(plan) if !plan.transactions.is_empty() => {
+                        charged.extend(namespace);
+                        planned.writes.push((index, plan));
+                    }
+                    answer => planned.answers.push((index, answer.map(|plan| plan.reply))),
                 }
-                planned.add(index, plan);
             }
             planned
         };
@@ -447,18 +421,6 @@ fn fill_replies_of_invalid_requests(
         {
             replies[*index] = Some(Err(status.clone()));
         }
-    }
-}
-
-/// Fills in the replies of requests that need no write. `revision` is the revision of the state that they were answered
-/// from.
-fn fill_replies(
-    answers: Vec<(usize, Result<PlannedReply, Status>)>,
-    revision: Revision,
-    replies: &mut Replies,
-) {
-    for (index, answer) in answers {
-        replies[index].get_or_insert_with(|| answer.map(|reply| reply.finish(revision)));
     }
 }
 

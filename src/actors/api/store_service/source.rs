@@ -123,15 +123,8 @@ impl Handler<Published> for StoreService {
         for line in lines {
             tracing::info!(term = soft_state.term, "{line}");
         }
-        self.apply(Update {
-            cluster_view: Some(ClusterView { view, soft_state }),
-            changes: if events.is_empty() {
-                Vec::new()
-            } else {
-                vec![events]
-            },
-            has_gap: restored,
-        });
+        let state = ClusterView { view, soft_state };
+        self.apply(Update::new(state, events, restored));
     }
 }
 

@@ -3,35 +3,16 @@
 use futures::FutureExt;
 
 use super::*;
+use crate::testing::store::write;
 
 /// A commit of `bytes` in the term in which peer 1 leads, or while it does not lead.
 fn commit(store: &mut Store, leading_term: Option<Term>, bytes: usize) -> Update {
-    let sequence = store.revision() + 1;
-    let put = Operation::Put {
-        key: format!("configmaps/a/{sequence}"),
-        value: vec![b'x'; bytes].into(),
-    };
-    let applied = store.apply(&Command {
-        id: ProposalId {
-            origin: 1,
-            sequence,
-        },
-        time_ms: 0,
-        transaction: Transaction {
-            compare: Vec::new(),
-            operations: vec![put],
-        },
-    });
+    let key = format!("configmaps/a/{}", store.revision());
+    let events = write(store, &key, Some(&"x".repeat(bytes)));
     let mut soft_state = published(&[1], Some(1)).soft_state;
     (soft_state.is_leading, soft_state.term) = (leading_term.is_some(), leading_term.unwrap_or(1));
-    Update {
-        cluster_view: Some(ClusterView {
-            view: store.view(),
-            soft_state,
-        }),
-        changes: vec![Arc::new(applied.events)],
-        has_gap: false,
-    }
+    let view = store.view();
+    Update::new(ClusterView { view, soft_state }, Arc::new(events), false)
 }
 
 #[test]
