@@ -8,9 +8,8 @@ use actix_web::body::BoxBody;
 use actix_web::dev::{Extensions, ServiceFactory, ServiceRequest, ServiceResponse};
 use actix_web::http::{Method, Uri};
 use actix_web::middleware::{Next, from_fn};
-use actix_web::{
-    App, Error, FromRequest, Handler, HttpMessage, HttpRequest, HttpResponse, Responder, web,
-};
+use actix_web::{App, Error, FromRequest, Handler, HttpMessage, HttpRequest, Resource, Route, web};
+use futures::FutureExt;
 use kagero_actors::protocol::streams::NodeReport;
 use kagero_resource::Status;
 
@@ -24,7 +23,7 @@ use crate::objects::{paths, resources};
 use crate::operations::metrics::RequestLabels;
 use crate::operations::{backups, eviction, health, history, node_reports, recovery};
 use crate::request::route::{self, OriginalUri};
-use crate::response::answer;
+use crate::response::answer::{self, Answer};
 
 /// Creates the application. `state` connects the handlers to the node's actors.
 pub fn app(
@@ -55,7 +54,7 @@ pub(crate) fn app_with_context(
 > {
     App::new()
         .configure(routes)
-        .default_service(web::to(other_path))
+        .default_service(to(web::route(), other_path))
         .wrap(from_fn(move |request, next| {
             handle(context.clone(), request, next)
         }))
@@ -124,29 +123,17 @@ fn routes(config: &mut web::ServiceConfig) {
     config
         .service(route_get("/version", discovery::version))
         // Load balancers and monitors may send HEAD requests.
-        .service(route_get("/healthz", health::live).route(web::head().to(health::live)))
-        .service(route_get("/livez", health::live).route(web::head().to(health::live)))
-        .service(route_get("/readyz", health::ready).route(web::head().to(health::ready)))
-        .service(route_get("/", paths::index))
+        .service(route_get("/healthz", health::live).route(to(web::head(), health::live)))
+        .service(route_get("/livez", health::live).route(to(web::head(), health::live)))
+        .service(route_get("/readyz", health::ready).route(to(web::head(), health::ready)))
+        .service(resource("/").route(web::get().to(paths::index)))
         .service(route_get("/kagero/v1/status", health::cluster_status))
         .service(route_get("/kagero/v1/history", history::show))
-        .service(
-            web::resource("/kagero/v1/recovery")
-                .route(web::post().to(recovery::recover))
-                .default_service(web::to(method_not_allowed)),
-        )
+        .service(route_post("/kagero/v1/recovery", recovery::recover))
         .service(route_get("/kagero/v1/backups", backups::list))
         .service(route_get("/kagero/v1/backups/content", backups::show))
-        .service(
-            web::resource("/kagero/v1/restores")
-                .route(web::post().to(backups::restore))
-                .default_service(web::to(method_not_allowed)),
-        )
-        .service(
-            web::resource("/kagero/v1/evictions")
-                .route(web::post().to(eviction::evict))
-                .default_service(web::to(method_not_allowed)),
-        )
+        .service(route_post("/kagero/v1/restores", backups::restore))
+        .service(route_post("/kagero/v1/evictions", eviction::evict))
         .service(route_get(
             "/.well-known/openid-configuration",
             tokens::discovery,
@@ -158,36 +145,54 @@ fn routes(config: &mut web::ServiceConfig) {
         .service(route_get("/apis", discovery::groups));
 }
 
-/// Routes GET requests for `path` to `handler`. Other methods get 405, unless the caller adds routes for them.
-fn route_get<F, Args>(path: &str, handler: F) -> actix_web::Resource
-where
-    F: Handler<Args>,
-    Args: FromRequest + 'static,
-    F::Output: Responder + 'static,
-{
-    web::resource(path)
-        .route(web::get().to(handler))
-        .default_service(web::to(method_not_allowed))
+/// A path whose methods get 405, unless the caller adds routes for them.
+fn resource(path: &str) -> Resource {
+    let refuse = || async { answer::failure(&Status::method_not_allowed()) };
+    web::resource(path).default_service(web::to(refuse))
 }
 
-async fn method_not_allowed() -> HttpResponse {
-    answer::failure(&Status::method_not_allowed())
+/// Like [`Route::to`], for a handler that may fail.
+fn to<A: FromRequest + 'static>(route: Route, handler: impl Handler<A, Output = Answer>) -> Route {
+    route.to(move |arguments: A| handler.call(arguments).map(answer::or_failure))
+}
+
+fn route_get<A: FromRequest + 'static>(
+    path: &str,
+    handler: impl Handler<A, Output = Answer>,
+) -> Resource {
+    resource(path).route(to(web::get(), handler))
+}
+
+fn route_post(
+    path: &str,
+    handler: impl AsyncFn(&HttpRequest, &Context, web::Payload) -> Answer + Copy + 'static,
+) -> Resource {
+    let audited = move |request: HttpRequest,
+                        context: web::Data<Context>,
+                        payload: web::Payload| async move {
+        // The guard writes the audit record if the client disconnects before the response.
+        let audit_guard = audit::DisconnectGuard::new(&context, &request);
+        let response = handler(&request, &context, payload).await;
+        audit_guard.disarm();
+        answer::or_failure(response)
+    };
+    resource(path).route(web::post().to(audited))
 }
 
 /// Answers the paths that have a variable part, for which the router would need regular expressions.
-async fn other_path(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
+async fn other_path(request: HttpRequest, context: web::Data<Context>) -> Answer {
     let segments: Vec<_> = request.match_info().as_str().splitn(4, '/').collect();
     match segments[..] {
         ["", "healthz" | "livez" | "readyz", _] | ["", "openapi", "v3", _]
             if request.method() != Method::GET =>
         {
-            answer::failure(&Status::method_not_allowed())
+            Err(Status::method_not_allowed())
         }
         ["", "healthz" | "livez" | "readyz", check] => {
-            paths::single_check(&request, check, &context)
+            Ok(paths::single_check(&request, check, &context))
         }
-        ["", "openapi", "v3", path] => openapi::document(request.clone(), path, context).await,
-        _ => answer::failure(&Status::unknown_path(request.path())),
+        ["", "openapi", "v3", path] => openapi::document(&request, path, context).await,
+        _ => Err(Status::unknown_path(request.path())),
     }
 }
 

@@ -18,7 +18,7 @@ use kagero_store::{Revision, View};
 use super::state::State;
 use crate::auth::policy_cache::PolicyCache;
 use crate::auth::token_cache::TokenCache;
-use crate::catalog::discovery_cache::{CustomDiscoveryCache, ExtensionDiscoveryCache};
+use crate::catalog::discovery_cache::{CustomDiscoveryCache, ExtensionLists};
 use crate::catalog::documents::Documents;
 use crate::limits::gate::{Gate, Heavy, Pass, Seat};
 use crate::limits::memory::MemoryBudget;
@@ -27,7 +27,7 @@ use crate::objects::selectable::SelectableCache;
 use crate::operations::metrics::{Metrics, register_flow_rejections};
 use crate::operations::node_reports::LocalNode;
 use crate::response::failure;
-use crate::transport::connections::{Connections, Waits};
+use crate::transport::connections::{Connections, Controls};
 
 /// Timeout for an actor's answer, after which the client gets 504. The same as Kubernetes' limit for a request.
 const ANSWER_SECONDS_MAX: u64 = 60;
@@ -44,8 +44,7 @@ pub(crate) struct Context {
     /// The name of the request's flow; "" before authentication.
     pub(crate) flow: String,
     pub(crate) budget: MemoryBudget,
-    /// The waits of the request's connection.
-    pub(crate) waits: Waits,
+    pub(crate) connection: Controls,
 }
 
 /// The state of one server, used by one thread.
@@ -66,10 +65,9 @@ pub(crate) struct Server {
     pub(crate) openapi_documents: Documents,
     /// Cached discovery responses that list custom resources.
     pub(crate) custom_discovery: CustomDiscoveryCache,
-    /// Cached discovery responses of extension API servers.
-    pub(crate) extension_discovery: ExtensionDiscoveryCache,
-    /// Held by the one request that works with a copy of all APIServices.
-    pub(crate) all_extensions_lock: tokio::sync::Mutex<()>,
+    /// Cached discovery responses of extension API servers. The one request that works with a copy of all APIServices
+    /// holds the lock.
+    pub(crate) extension_discovery: tokio::sync::Mutex<ExtensionLists>,
     /// This node; `None` if the API runs without one.
     pub(crate) local_node: Option<LocalNode>,
     /// The cached RBAC policy and flow control configuration.
@@ -105,24 +103,23 @@ impl Context {
             openapi_documents: Documents::default(),
             custom_discovery: CustomDiscoveryCache::default(),
             bound_metadata: BoundMetadataCache::default(),
-            extension_discovery: ExtensionDiscoveryCache::default(),
-            all_extensions_lock: tokio::sync::Mutex::default(),
+            extension_discovery: tokio::sync::Mutex::default(),
         };
         Self {
             server: Rc::new(server),
             flow: String::new(),
             budget: MemoryBudget::new(memory),
-            waits: Waits::default(),
+            connection: Controls::default(),
         }
     }
 
     /// The same server, for a request of `flow`.
-    pub(crate) fn for_request(&self, flow: String, waits: Waits) -> Self {
+    pub(crate) fn for_request(&self, flow: String, connection: Controls) -> Self {
         Self {
             server: self.server.clone(),
             budget: self.budget.for_flow(&flow),
             flow,
-            waits,
+            connection,
         }
     }
 
@@ -131,7 +128,7 @@ impl Context {
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Panicked> {
-        let _wait = self.waits.begin();
+        let _wait = self.connection.begin_wait();
         self.state.workers.for_flow(&self.flow).compute(job).await
     }
 

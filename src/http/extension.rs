@@ -35,7 +35,6 @@ use crate::operations::metrics::RequestLabels;
 use crate::request::body::CompleteBody;
 use crate::request::query::Query;
 use crate::streams::proxy;
-use crate::transport::connection::SharedWriteTimeout;
 
 /// How long a server may take to start its response. This is Kubernetes' timeout for a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -92,11 +91,9 @@ pub(crate) async fn forward(
     if let Some(why) = rejection_reason(upstream.status()) {
         return Err(unavailable(why));
     }
-    let write_timeout = request.extensions().get::<SharedWriteTimeout>().cloned();
+    let write_timeout = &context.connection.write_timeout;
     // A watch may be idle for hours.
-    let no_timeout = write_timeout
-        .filter(|_| info.is_long_running())
-        .map(|timeout| timeout.disable());
+    let no_timeout = info.is_long_running().then(|| write_timeout.disable());
     // The request's body still counts, because the server may answer before it has read that body.
     let metrics_guard = context.metrics.begin_stream(labels);
     let guards = (call_guard, metrics_guard, no_timeout, body);

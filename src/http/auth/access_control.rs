@@ -171,8 +171,8 @@ pub(crate) async fn admit(
         }
         identity.impersonator = Some(std::mem::replace(&mut identity.user, Rc::new(user)));
     }
-    let waits = connection.map(|connection| connection.waits.clone());
-    let context = server.for_request(identity.flow_name(), waits.unwrap_or_default());
+    let controls = connection.map(|connection| connection.controls.clone());
+    let context = server.for_request(identity.flow_name(), controls.unwrap_or_default());
     if !route::is_below_api(path) && !node_reports::is_report(request.method(), path) {
         context
             .authorize_path(&identity, request.request(), path)

@@ -26,7 +26,7 @@ use crate::context::Context;
 use crate::request::body::CompleteBody;
 use crate::request::call::Call;
 use crate::request::{accept, body};
-use crate::response::answer;
+use crate::response::answer::{self, Answer};
 
 /// The path of the public keys, relative to the issuer's URL.
 const JWKS_PATH: &str = "/openid/v1/jwks";
@@ -179,32 +179,27 @@ pub(crate) async fn review(context: &Context, spec: &Value) -> Result<Value, Sta
 
 /// `/.well-known/openid-configuration`: tells other programs the URL of the public keys (OpenID Connect Discovery 1.0,
 /// section 3).
-pub(crate) async fn discovery(context: web::Data<Context>) -> HttpResponse {
-    match context.token_keys() {
-        Ok(_) => answer::value(&json!({
-            "issuer": ISSUER,
-            "jwks_uri": format!("{ISSUER}{JWKS_PATH}"),
-            "response_types_supported": ["id_token"],
-            "subject_types_supported": ["public"],
-            "id_token_signing_alg_values_supported": ["ES256"],
-        })),
-        Err(status) => answer::failure(&status),
-    }
+pub(crate) async fn discovery(context: web::Data<Context>) -> Answer {
+    context.token_keys()?;
+    Ok(answer::value(&json!({
+        "issuer": ISSUER,
+        "jwks_uri": format!("{ISSUER}{JWKS_PATH}"),
+        "response_types_supported": ["id_token"],
+        "subject_types_supported": ["public"],
+        "id_token_signing_alg_values_supported": ["ES256"],
+    })))
 }
 
 /// `/openid/v1/jwks`: returns the public keys as a JSON Web Key Set (RFC 7517).
-pub(crate) async fn keys(context: web::Data<Context>) -> HttpResponse {
-    let keys = match context.token_keys() {
-        Ok(keys) => keys,
-        Err(status) => return answer::failure(&status),
-    };
+pub(crate) async fn keys(context: web::Data<Context>) -> Answer {
+    let keys = context.token_keys()?;
     let keys = keys.public_keys().iter().map(|key| {
         json!({"use": "sig", "kty": "EC", "kid": key.id, "crv": "P-256", "alg": "ES256", "x": key.x, "y": key.y})
     });
     let key_set = json!({"keys": keys.collect::<Vec<_>>()});
-    HttpResponse::Ok()
+    Ok(HttpResponse::Ok()
         .content_type("application/jwk-set+json")
-        .body(key_set.to_string())
+        .body(key_set.to_string()))
 }
 
 /// Converts a user to the JSON of a `UserInfo` (`authentication.k8s.io/v1`).

@@ -14,16 +14,17 @@ use kagero_store::View;
 use serde_json::{Value, json};
 use tokio::sync::MutexGuard;
 
+use super::discovery_cache::ExtensionLists;
 use crate::context::Context;
 use crate::extension;
 use crate::request::accept::{self, DiscoveryForm};
 use crate::request::call::header;
-use crate::response::answer;
+use crate::response::answer::{self, Answer};
 
 /// `/version`. Clients compare the server's version with their own. Google's kubectl wrapper uses the version to select
 /// a kubectl binary.
-pub(crate) async fn version() -> HttpResponse {
-    answer::value(&json!({
+pub(crate) async fn version() -> Answer {
+    Ok(answer::value(&json!({
         "major": "1",
         "minor": KUBERNETES_MINOR.to_string(),
         "gitVersion": discovery::git_version(env!("CARGO_PKG_VERSION")),
@@ -33,45 +34,33 @@ pub(crate) async fn version() -> HttpResponse {
         "goVersion": "none",
         "compiler": "rustc",
         "platform": format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
-    }))
+    })))
 }
 
 /// `/api`: the versions of the core group.
-pub(crate) async fn core(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
-    let legacy_versions = || {
-        let mut versions = discovery::api_versions();
-        versions["serverAddressByClientCIDRs"] =
-            json!([{"clientCIDR": "0.0.0.0/0", "serverAddress": context.state.server_address}]);
-        versions
-    };
-    match accept::discovery(header(request.headers(), ACCEPT)) {
-        Ok(DiscoveryForm::Legacy) => answer::value(&legacy_versions()),
-        Ok(form @ DiscoveryForm::Aggregated(version)) => {
-            let is_core = true;
-            let list = aggregated_list(is_core, &[], version);
-            response_builder(form).body(list.to_string())
-        }
-        Err(status) => answer::failure(&status),
+pub(crate) async fn core(request: HttpRequest, context: web::Data<Context>) -> Answer {
+    let form = accept::discovery(header(request.headers(), ACCEPT))?;
+    if let DiscoveryForm::Aggregated(version) = form {
+        let is_core = true;
+        let list = aggregated_list(is_core, &[], version);
+        return Ok(response_builder(form).body(list.to_string()));
     }
+    let mut versions = discovery::api_versions();
+    versions["serverAddressByClientCIDRs"] =
+        json!([{"clientCIDR": "0.0.0.0/0", "serverAddress": context.state.server_address}]);
+    Ok(answer::value(&versions))
 }
 
 /// `/apis`: all other groups, including those of custom resources and extension API servers.
-pub(crate) async fn groups(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
-    let answer = list_groups(&request, &context).await;
-    answer.unwrap_or_else(|status| answer::failure(&status))
-}
-
-async fn list_groups(
-    request: &HttpRequest,
-    context: &web::Data<Context>,
-) -> Result<HttpResponse, Status> {
+pub(crate) async fn groups(request: HttpRequest, context: web::Data<Context>) -> Answer {
     let form = accept::discovery(header(request.headers(), ACCEPT))?;
     let view = context.definitions_view().await?;
-    let (servers, _lock) = context.all_extensions(&view).await;
+    let (servers, mut lists) = context.all_extensions(&view).await;
     let (cache_key, extension_groups) = match form {
         DiscoveryForm::Legacy => ("list", extensions::group_entries(&servers)),
         DiscoveryForm::Aggregated(version) => {
-            let extension_groups = extension::aggregated_groups(context, &servers).await;
+            let extension_groups =
+                extension::aggregated_groups(&context, &servers, &mut lists).await;
             (version, extension_groups)
         }
     };
@@ -167,9 +156,12 @@ pub(crate) async fn group(
 impl Context {
     /// Decodes all APIServices that point to other servers. Other callers wait until the guard is dropped, so that
     /// thousands of waiting requests do not each hold a copy of the servers and their resources.
-    pub(crate) async fn all_extensions(&self, view: &View) -> (Vec<Extension>, MutexGuard<'_, ()>) {
-        let _wait = self.waits.begin();
-        let lock = self.all_extensions_lock.lock().await;
+    pub(crate) async fn all_extensions(
+        &self,
+        view: &View,
+    ) -> (Vec<Extension>, MutexGuard<'_, ExtensionLists>) {
+        let _wait = self.connection.begin_wait();
+        let lock = self.extension_discovery.lock().await;
         (Extension::all(view, None), lock)
     }
 
@@ -185,8 +177,8 @@ impl Context {
         build: impl FnOnce(&[Resource], Vec<Value>) -> Vec<u8> + Send + 'static,
     ) -> Result<Bytes, Status> {
         let definitions_version = custom::definitions_version(&view);
-        let _wait = self.waits.begin();
-        let mut cache = self.custom_discovery.0.lock().await;
+        let _wait = self.connection.begin_wait();
+        let mut cache = self.custom_discovery.lock().await;
         let cached = cache
             .take()
             .filter(|(version, _)| *version == definitions_version);

@@ -9,10 +9,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 /// The responses that list all custom resources. They are valid until a CustomResourceDefinition changes.
-#[derive(Default)]
-pub(crate) struct CustomDiscoveryCache(
-    pub(crate) Mutex<Option<(DefinitionsVersion, ResponsesByFormat)>>,
-);
+pub(crate) type CustomDiscoveryCache = Mutex<Option<(DefinitionsVersion, ResponsesByFormat)>>;
 
 /// The cached response for each format. Each entry holds the API groups of the extension servers that the response
 /// lists, and the response's body.
@@ -22,10 +19,8 @@ type ResponsesByFormat = BTreeMap<&'static str, (Vec<Value>, Bytes)>;
 /// See [`kagero_resource::custom::definitions_version`].
 type DefinitionsVersion = (usize, Revision);
 
-/// The last response of each extension API server, by the name of its APIService. The mutex lets only one request at a
-/// time refresh the responses.
-#[derive(Default)]
-pub(crate) struct ExtensionDiscoveryCache(pub(crate) Mutex<BTreeMap<String, ServerResources>>);
+/// The last response of each extension API server, by the name of its APIService.
+pub(crate) type ExtensionLists = BTreeMap<String, ServerResources>;
 
 /// The cached resource list of one extension API server.
 pub(crate) struct ServerResources {

@@ -19,7 +19,7 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
 use super::{Context, send};
-use crate::catalog::discovery_cache::ServerResources;
+use crate::catalog::discovery_cache::{ExtensionLists, ServerResources};
 
 /// The timeout for fetching the lists of all servers.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,11 +45,11 @@ const USER: &str = "system:kube-aggregator";
 pub(crate) async fn aggregated_groups(
     context: &web::Data<Context>,
     servers: &[Extension],
+    cached_lists: &mut ExtensionLists,
 ) -> Vec<Value> {
     if servers.is_empty() {
         return Vec::new();
     }
-    let mut cached_lists = context.extension_discovery.0.lock().await;
     let listed_servers = &servers[..servers.len().min(SERVERS_MAX)];
     let started_at = Instant::now();
     cached_lists.retain(|name, cached| {
@@ -84,7 +84,7 @@ pub(crate) async fn aggregated_groups(
             .remove(&server.name)
             .map(|cached| cached.resources);
         let has_answered = resources.is_some();
-        let resources = resources.filter(|resources| fits(&server.name, resources, &cached_lists));
+        let resources = resources.filter(|resources| fits(&server.name, resources, cached_lists));
         let last_fetch_succeeded = resources.is_some();
         let ttl = if has_answered {
             CACHE_TTL

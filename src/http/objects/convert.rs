@@ -81,7 +81,7 @@ pub(crate) async fn convert_and_cache(
             let bytes = convert_batch(context, resource, batch).await?;
             Ok::<_, Status>((bytes, context.budget.reserve_decoded_bytes(bytes)?))
         };
-        let _wait = context.waits.begin();
+        let _wait = context.connection.begin_wait();
         let (bytes, reservation) = pass.without_seat(Box::pin(convert)).await??;
         conversions.reservations.push(reservation);
         conversions.work_bytes += kind.decode_work_bytes(bytes);

@@ -8,7 +8,7 @@ use std::future::{pending, ready};
 use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
-use kagero_actors::protocol::messages::{Consistency, Subscription};
+use kagero_actors::protocol::messages::Consistency;
 use kagero_resource::Status;
 use kagero_resource::custom::{DEFINITIONS, load_definition};
 use kagero_resource::kinds::registry::AnyKind;
@@ -45,35 +45,23 @@ pub(crate) async fn subscribe(
     }
     let revision = view.revision();
     drop(view);
-    let subscription = context.subscribe(key.clone(), revision).await?;
-    let was_terminating = definition.terminating;
-    Ok(Box::pin(wait_for_change(
-        subscription,
-        key,
-        name,
-        was_terminating,
-    )))
-}
-
-/// Waits for a change of `key`. Also returns if the subscription ends, because a change may then be missed.
-async fn wait_for_change(
-    mut subscription: Subscription,
-    key: String,
-    name: String,
-    mut was_terminating: bool,
-) {
-    let mut next_batch = Some(Arc::new(std::mem::take(&mut subscription.backlog)));
-    while let Some(batch) = next_batch {
-        // The subscription matches a key prefix, so it may also deliver the changes of other definitions.
-        for event in batch.iter().filter(|event| *event.key == *key) {
-            if was_terminating || !is_terminating(&name, event) {
-                return;
+    let mut subscription = context.subscribe(key.clone(), revision).await?;
+    let mut was_terminating = definition.terminating;
+    // The future also completes if the subscription ends, because a change may then be missed.
+    Ok(Box::pin(async move {
+        let mut next_batch = Some(Arc::new(std::mem::take(&mut subscription.backlog)));
+        while let Some(batch) = next_batch {
+            // The subscription matches a key prefix, so it may also deliver the changes of other definitions.
+            for event in batch.iter().filter(|event| *event.key == *key) {
+                if was_terminating || !is_terminating(&name, event) {
+                    return;
+                }
+                was_terminating = true;
             }
-            was_terminating = true;
+            drop(batch);
+            next_batch = subscription.events.recv().await;
         }
-        drop(batch);
-        next_batch = subscription.events.recv().await;
-    }
+    }))
 }
 
 /// Whether the definition still exists after the change, and is being deleted.

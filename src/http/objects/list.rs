@@ -52,7 +52,7 @@ pub(crate) async fn list(call: &Call) -> Result<HttpResponse, Status> {
         ListStart::At(start) => start,
         ListStart::Expired(response) => return Ok(response),
     };
-    let (wait, view) = (call.context.waits.begin(), start.view);
+    let (wait, view) = (call.context.connection.begin_wait(), start.view);
     let page = select_page(
         call,
         &view,
@@ -118,7 +118,7 @@ async fn select_page(
     let mut items = Vec::new();
     let context = &call.context;
     let mut reservation = context.budget.reserve_objects(0)?;
-    loop {
+    let next = loop {
         let (batch_len, bytes) = selection.batch_size(view, &start, selection.needs_decoding());
         // Only a selector needs the converted objects here.
         let values = view
@@ -134,29 +134,21 @@ async fn select_page(
         let scan_result = context.run(bytes, scan).await?;
         reservation.grow(scan_result.items.len() * UNREAD_OBJECT_BYTES)?;
         items.extend(scan_result.items);
-        let Some(next) = scan_result.next else {
-            let (next, remaining) = (None, None);
-            return Ok(Page {
-                items,
-                reservation,
-                next,
-                remaining,
-            });
-        };
-        if scan_result.is_page_full {
-            let is_unfiltered = selection.is_everything();
-            let remaining =
-                is_unfiltered.then(|| count_remaining(view, selection.scan_prefix(), &next));
-            return Ok(Page {
-                items,
-                reservation,
-                remaining: remaining.flatten(),
-                next: Some(next),
-            });
+        match scan_result.next {
+            Some(next) if !scan_result.is_page_full => start = next,
+            next => break next,
         }
-        start = next;
         tokio::task::yield_now().await;
-    }
+    };
+    let unfiltered = next.as_ref().filter(|_| selection.is_everything());
+    let remaining =
+        unfiltered.and_then(|next| count_remaining(view, selection.scan_prefix(), next));
+    Ok(Page {
+        items,
+        reservation,
+        next,
+        remaining,
+    })
 }
 
 /// The result of scanning one batch.
@@ -302,7 +294,8 @@ async fn respond(
     if writer.tail.is_none() {
         return Ok(answer::in_pieces(first));
     }
-    writer.write_timeout = Some(call.write_timeout.set(Instant::now() + STALL_TIMEOUT));
+    let write_timeout = &call.context.connection.write_timeout;
+    writer.write_timeout = Some(write_timeout.set(Instant::now() + STALL_TIMEOUT));
     let pieces = stream::unfold((first, writer), |(mut chunk, mut writer)| async move {
         let piece = writer.next_piece(&mut chunk).await.transpose()?;
         Some((piece.map_err(ErrorInternalServerError), (chunk, writer)))

@@ -1,7 +1,5 @@
 //! Handles all requests below `/api/` and `/apis/`: parses the path, finds the verb, and calls its handler.
 
-use std::net::Ipv4Addr;
-
 use actix_web::body::MessageBody;
 use actix_web::dev::Payload;
 use actix_web::http::Method;
@@ -25,7 +23,7 @@ use crate::operations::usage;
 use crate::request::body::CompleteBody;
 use crate::request::call::{Call, Verb};
 use crate::request::query::Query;
-use crate::request::route::{self, OriginalUri, ResourcePath, Route};
+use crate::request::route::{self, ResourcePath, Route};
 use crate::request::{accept, body};
 use crate::response::{answer, yaml};
 use crate::streams::{exec, logs, port_forward, proxy};
@@ -40,7 +38,7 @@ pub(crate) async fn handle(
     let audit_guard = DisconnectGuard::new(&context, request);
     let response = dispatch(request, payload, context.clone()).await;
     audit_guard.disarm();
-    response.unwrap_or_else(|status| answer::failure(&status))
+    answer::or_failure(response)
 }
 
 /// Parses and authorizes a request, and calls its handler. The request first waits for a seat, which is one of the
@@ -70,27 +68,10 @@ async fn dispatch(
     }
     let mut resource_path = match route::parse(path, view.as_ref())? {
         Route::ResourcePath(resource_path) => resource_path,
-        Route::Group(group) => {
+        Route::Group(group, version) => {
             context.authorize_path(&identity, request, path).await?;
-            return Box::pin(discovery::group(
-                &context,
-                request.method(),
-                view,
-                group,
-                None,
-            ))
-            .await;
-        }
-        Route::Version(group, version) => {
-            context.authorize_path(&identity, request, path).await?;
-            return Box::pin(discovery::group(
-                &context,
-                request.method(),
-                view,
-                group,
-                Some(version),
-            ))
-            .await;
+            let document = discovery::group(&context, request.method(), view, group, version);
+            return Box::pin(document).await;
         }
         Route::Usage(target) => {
             return Box::pin(usage::get(&context, &identity, request, target)).await;
@@ -120,20 +101,16 @@ async fn dispatch(
         .authorize_and_take_seat(&identity, request, &access)
         .await?;
     load_schema(&context, &resource_path.kind).await?;
-    let peer = request.peer_addr();
     let call = Call {
         context,
         path: resource_path,
         query,
         request: request.clone(),
-        client_ip: peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip()),
         identity,
         pass,
         labels,
-        write_timeout: request.extensions().get().cloned().unwrap_or_default(),
-        upgrade: request.extensions().get().cloned().unwrap_or_default(),
     };
-    respond_while_allowed(call, verb, request, body).await
+    respond_while_allowed(call, verb, body).await
 }
 
 /// Converts a deprecated `/watch/` path to the equivalent request with `?watch=true`.
@@ -187,7 +164,6 @@ async fn load_schema(context: &Context, kind: &AnyKind) -> Result<(), Status> {
 async fn respond_while_allowed(
     call: Call,
     verb: Verb,
-    request: &HttpRequest,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
     let is_long_running = match call.path.subresource.as_deref() {
@@ -200,7 +176,7 @@ async fn respond_while_allowed(
         // The handler reports an `Accept` header that cannot be served.
         let wants_yaml = accept::form(call.accept()).is_ok_and(|format| format.is_yaml);
         let context = call.context.clone();
-        let response = respond(call, verb, request, body).await?;
+        let response = respond(call, verb, body).await?;
         if wants_yaml {
             return Box::pin(yaml::rewrite(&context, response)).await;
         }
@@ -210,11 +186,8 @@ async fn respond_while_allowed(
         // Release the request's concurrency slot, because the request now only waits for a pod.
         call.pass.release_seat();
     }
-    let (permission_lost, upgrade) = (
-        access_control::permission_loss(&call, verb),
-        call.upgrade.clone(),
-    );
-    let response = respond(call, verb, request, body).await?;
+    let (permission_lost, upgrade) = (access_control::permission_loss(&call, verb), call.upgrade());
+    let response = respond(call, verb, body).await?;
     // `permission_lost` is a future. An upgraded connection (WebSocket or SPDY) keeps the future, and closes when it
     // completes. For any other connection, `close_when` returns the future, and the response body polls it.
     Ok(match upgrade.close_when(permission_lost) {
@@ -231,12 +204,7 @@ async fn respond_while_allowed(
 
 /// Calls the handler for the request's kind, subresource and verb. Kinds that are never stored have their own handlers.
 /// The futures are boxed, or each get would allocate and copy the largest of them.
-async fn respond(
-    call: Call,
-    verb: Verb,
-    request: &HttpRequest,
-    body: CompleteBody,
-) -> Result<HttpResponse, Status> {
+async fn respond(call: Call, verb: Verb, body: CompleteBody) -> Result<HttpResponse, Status> {
     if matches!(&call.path.kind, AnyKind::BuiltIn(kind) if registry::is_unstored(kind)) {
         return match call.path.kind.info().plural {
             "bindings" => Box::pin(old_kinds::bind(call, body)).await,
@@ -247,7 +215,7 @@ async fn respond(
     match call.path.subresource.as_deref() {
         Some("exec" | "attach") => return Box::pin(exec::connect(call)).await,
         Some("portforward") => return Box::pin(port_forward::connect(call)).await,
-        Some("proxy") => return Box::pin(forward_to_pod(call, request, body)).await,
+        Some("proxy") => return Box::pin(proxy::forward(call, body)).await,
         Some("token") => return Box::pin(tokens::issue(&call, &body)).await,
         _ => {}
     }
@@ -260,15 +228,4 @@ async fn respond(
         Verb::Watch => Box::pin(watch::watch(call)).await,
         write_verb => Box::pin(write::write(call, write_verb, body)).await,
     }
-}
-
-/// Forwards a request to a server in a pod, with the path that the client sent.
-async fn forward_to_pod(
-    call: Call,
-    request: &HttpRequest,
-    body: CompleteBody,
-) -> Result<HttpResponse, Status> {
-    let original_uri = request.extensions().get::<OriginalUri>().cloned();
-    let uri = original_uri.map_or_else(|| request.uri().clone(), |OriginalUri(uri)| uri);
-    proxy::forward(call, request.method(), &uri, body).await
 }

@@ -68,12 +68,15 @@ pub(crate) async fn watch(call: Call) -> Result<HttpResponse, Status> {
     let selection = Arc::new(Selection::new(&call).await?);
     selection.check_watch_limits()?;
     let timeout = watch_timeout(&call)?;
-    let plan = StartPlan::of(&call)?;
-    let view = match plan.consistency {
-        Some(consistency) => Some(call.view(consistency).await?),
-        None => None,
+    let revision = read::requested_revision(&call.query)?.unwrap_or(0);
+    let send_initial = call.query.optional_flag("sendInitialEvents");
+    // A watch that only continues after a revision needs no view (a snapshot of the store) to begin with.
+    let view = if revision == 0 || send_initial == Some(true) {
+        Some(call.view(read::consistency(&call.query)?).await?)
+    } else {
+        None
     };
-    let after_revision = view.as_ref().map_or(plan.after_revision, View::revision);
+    let after_revision = view.as_ref().map_or(revision, View::revision);
     // The seat keeps one user from filling the queue for the history. But a future revision may never come.
     if view.is_none() && after_revision > call.context.policy_cache.revision() {
         call.pass.release_seat();
@@ -93,20 +96,17 @@ pub(crate) async fn watch(call: Call) -> Result<HttpResponse, Status> {
         .budget
         .reserve_objects(subscription.backlog.len())?;
     let definition_change = definition_change::subscribe(&call.context, &call.path.kind).await?;
-    let now = Instant::now();
+    let (now, write_timeout) = (Instant::now(), &call.context.connection.write_timeout);
     let watcher = Watcher {
-        bookmarks: match (
-            call.query.flag("allowWatchBookmarks"),
-            plan.should_mark_initial_end,
-        ) {
+        bookmarks: match (call.query.flag("allowWatchBookmarks"), send_initial) {
             (false, _) => Bookmarks::Disabled,
-            (true, false) => Bookmarks::Periodic,
-            (true, true) => Bookmarks::WithInitialEnd,
+            (true, None | Some(false)) => Bookmarks::Periodic,
+            (true, Some(true)) => Bookmarks::WithInitialEnd,
         },
         metrics_guard: call.context.metrics.begin_stream(call.labels),
-        write_timeout: call.write_timeout.set(now + timeout + END_GRACE_PERIOD),
+        write_timeout: write_timeout.set(now + timeout + END_GRACE_PERIOD),
         initial: view
-            .filter(|_| plan.should_send_initial)
+            .filter(|_| send_initial != Some(false))
             .map(|view| InitialObjects {
                 next_key: selection.scan_prefix().to_owned(),
                 view,
@@ -133,46 +133,6 @@ pub(crate) async fn watch(call: Call) -> Result<HttpResponse, Status> {
     Ok(HttpResponse::Ok()
         .content_type("application/json")
         .streaming(stream::unfold(watcher, Watcher::next_piece)))
-}
-
-/// Where a watch begins.
-struct StartPlan {
-    /// The consistency of the view (a snapshot of the store) that the watch begins with. `None` if the watch needs no
-    /// view.
-    consistency: Option<Consistency>,
-    /// The watch sends the changes after this revision. Used only if there is no view.
-    after_revision: Revision,
-    /// Whether the view's objects are sent.
-    should_send_initial: bool,
-    /// Whether a bookmark marks the end of the initial objects (`sendInitialEvents`).
-    should_mark_initial_end: bool,
-}
-
-impl StartPlan {
-    fn of(call: &Call) -> Result<Self, Status> {
-        let revision = read::requested_revision(&call.query)?;
-        let send_initial = call.query.optional_flag("sendInitialEvents");
-        let should_mark_initial_end = send_initial == Some(true);
-        let latest = Consistency::Linearizable;
-        let (consistency, after_revision, should_send_initial) = match revision {
-            None => (Some(latest), 0, send_initial != Some(false)),
-            Some(0) => (
-                Some(Consistency::AtLeast(0)),
-                0,
-                send_initial != Some(false),
-            ),
-            Some(revision) if should_mark_initial_end => {
-                (Some(Consistency::AtLeast(revision)), 0, true)
-            }
-            Some(revision) => (None, revision, false),
-        };
-        Ok(Self {
-            consistency,
-            after_revision,
-            should_send_initial,
-            should_mark_initial_end,
-        })
-    }
 }
 
 fn watch_timeout(call: &Call) -> Result<Duration, Status> {
@@ -337,8 +297,8 @@ impl Watcher {
     /// Builds the next lines of the response. The result may be empty.
     async fn next_lines(&mut self) -> Result<Pieces, Status> {
         let mut out = Text::default();
-        if self.initial.is_some() {
-            self.put_initial(&mut out).await?;
+        if let Some(initial) = self.initial.take() {
+            self.put_initial(initial, &mut out).await?;
         } else if self.pending.is_empty() {
             self.wait(&mut out).await?;
         } else {
@@ -348,14 +308,8 @@ impl Watcher {
     }
 
     /// Writes the next batch of the initial objects to `out`.
-    async fn put_initial(&mut self, out: &mut Text) -> Result<(), Status> {
-        let Some(InitialObjects {
-            view,
-            next_key: start,
-        }) = self.initial.take()
-        else {
-            return Ok(());
-        };
+    async fn put_initial(&mut self, initial: InitialObjects, out: &mut Text) -> Result<(), Status> {
+        let (view, start) = (initial.view, initial.next_key);
         let selection = self.encoder.selection.clone();
         let should_count_bytes = true;
         let (record_count, bytes) = selection.batch_size(&view, &start, should_count_bytes);

@@ -80,13 +80,17 @@ pub(crate) async fn write(
     let request = call.build_request(verb, options);
     drop(call); // its query may be large, and the write may wait
     let mut reply = context.submit(request, seat, &needs).await?;
-    reply.body = translate_body(reply.body, translation);
+    if let Some(translate) = translation {
+        // From the stored API version to the requested one. The planner has converted the items of a list.
+        reply.body = change_object(reply.body, translate);
+    }
     if format.form == Form::PartialMetadata {
-        let full_body = reply.body;
+        let reduce = move |object: &mut Value| {
+            *object = to_partial_metadata(object.take(), format.meta_version);
+        };
+        let full = reply.body;
         reply.body = context
-            .run(full_body.len(), move || {
-                body_to_partial_metadata(full_body, format.meta_version)
-            })
+            .run(full.len(), move || change_object(full, reduce))
             .await?;
     }
     drop(reservation);
@@ -123,27 +127,12 @@ fn take_write_needs(call: &mut Call, verb: Verb, body: &CompleteBody) -> WriteNe
     }
 }
 
-/// Converts a response body from the stored API version to the requested one. A `Status` is left unchanged, and so
-/// is a list, whose items the planner has converted.
-fn translate_body(body: Bytes, translate: Option<fn(&mut Value)>) -> Bytes {
-    let Some(translate) = translate else {
-        return body;
-    };
+/// Changes the object in a response body. A body without a name, such as a `Status` or a list, is left unchanged.
+fn change_object(body: Bytes, change: impl FnOnce(&mut Value)) -> Bytes {
     match serde_json::from_slice::<Value>(&body) {
         Ok(mut object) if object["metadata"]["name"].is_string() => {
-            translate(&mut object);
+            change(&mut object);
             object.to_string().into()
-        }
-        _ => body,
-    }
-}
-
-/// Converts a response body to `PartialObjectMetadata`. A body without a name, such as a `Status` or a list, is left
-/// unchanged.
-fn body_to_partial_metadata(body: Bytes, meta_version: &str) -> Bytes {
-    match serde_json::from_slice::<Value>(&body) {
-        Ok(object) if object["metadata"]["name"].is_string() => {
-            to_partial_metadata(object, meta_version).to_string().into()
         }
         _ => body,
     }

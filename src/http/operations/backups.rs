@@ -4,65 +4,45 @@
 //! not enough: the client must be allowed to do everything.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use kagero_actors::backup::{Backups, NO_STORE, RestoreReport, RestoreRequest};
+use kagero_actors::backup::{Backups, NO_STORE, RestoreRequest};
 use kagero_actors::protocol::messages::Consistency;
 use kagero_env::lanes::OnLane;
 use kagero_resource::Status;
 use kagero_resource::rbac::Access;
-use serde::Serialize;
 
-use crate::auth::audit::DisconnectGuard;
 use crate::auth::identity::Identity;
 use crate::context::Context;
 use crate::request::body;
 use crate::request::query::Query;
-use crate::response::answer;
+use crate::response::answer::Answer;
 
 /// Lists all snapshots and all backups of volumes.
-pub(crate) async fn list(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
-    let list = async {
-        let backups = admit(&request, &context).await?;
-        backups.call(async |backups| backups.list().await).await?
-    };
-    respond(list.await)
+pub(crate) async fn list(request: HttpRequest, context: web::Data<Context>) -> Answer {
+    let backups = admit(&request, &context).await?;
+    let list = backups.call(async |backups| backups.list().await).await??;
+    Ok(HttpResponse::Ok().json(list))
 }
 
 /// Describes a snapshot. The query may name a `snapshot` and a `namespace`.
-pub(crate) async fn show(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
-    let content = async {
-        let backups = admit(&request, &context).await?;
-        let query = Query::parse(request.query_string())?;
-        let [snapshot, namespace] =
-            ["snapshot", "namespace"].map(|name| query.get(name).map(str::to_owned));
+pub(crate) async fn show(request: HttpRequest, context: web::Data<Context>) -> Answer {
+    let backups = admit(&request, &context).await?;
+    let query = Query::parse(request.query_string())?;
+    let [snapshot, namespace] =
+        ["snapshot", "namespace"].map(|name| query.get(name).map(str::to_owned));
+    let content = backups.call(async move |backups| {
         backups
-            .call(async move |backups| {
-                backups
-                    .show(snapshot.as_deref(), namespace.as_deref())
-                    .await
-            })
-            .await?
-    };
-    respond(content.await)
+            .show(snapshot.as_deref(), namespace.as_deref())
+            .await
+    });
+    Ok(HttpResponse::Ok().json(content.await??))
 }
 
 /// Handles the POST of a [`RestoreRequest`].
 pub(crate) async fn restore(
-    request: HttpRequest,
-    context: web::Data<Context>,
-    payload: web::Payload,
-) -> HttpResponse {
-    // The guard writes the audit record if the client disconnects before the response.
-    let audit_guard = DisconnectGuard::new(&context, &request);
-    let result = try_restore(&request, &context, payload).await;
-    audit_guard.disarm();
-    respond(result)
-}
-
-async fn try_restore(
     request: &HttpRequest,
     context: &Context,
     payload: web::Payload,
-) -> Result<RestoreReport, Status> {
+) -> Answer {
     let backups = admit(request, context).await?;
     let body = body::read(payload, &context.budget).await?;
     let restore: RestoreRequest = serde_json::from_slice(&body)
@@ -74,7 +54,8 @@ async fn try_restore(
         kagero_env::task::spawn(async move { backups.restore(restore, live).await })
     });
     let result = restoring.await?;
-    result.map_err(|error| Status::internal(error.to_string()))?
+    let report = result.map_err(|error| Status::internal(error.to_string()))??;
+    Ok(HttpResponse::Ok().json(report))
 }
 
 /// Checks that the client is an administrator of the cluster, and that there is an object store.
@@ -86,11 +67,4 @@ async fn admit<'a>(
     context.authorize(&identity, &everything).await?;
     let backups = context.state.backups.as_ref();
     backups.ok_or_else(|| Status::new(412, "NoObjectStore", NO_STORE))
-}
-
-fn respond(result: Result<impl Serialize, Status>) -> HttpResponse {
-    match result {
-        Ok(response) => HttpResponse::Ok().json(response),
-        Err(status) => answer::failure(&status),
-    }
 }

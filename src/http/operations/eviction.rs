@@ -12,33 +12,17 @@ use kagero_actors::protocol::registration::{announce_termination, read_registrat
 use kagero_resource::cache::nodes::{TerminationNotice, termination_notice_of};
 use kagero_resource::{Request, Status};
 
-use crate::auth::audit::DisconnectGuard;
 use crate::auth::identity::Identity;
 use crate::context::{Context, WriteNeeds};
 use crate::request::body;
-use crate::response::answer;
+use crate::response::answer::Answer;
 
 /// Handles the POST of an [`Evict`] request. The response describes the termination notice that was written.
 pub(crate) async fn evict(
-    request: HttpRequest,
-    context: web::Data<Context>,
-    payload: web::Payload,
-) -> HttpResponse {
-    // The guard writes the audit record if the client disconnects before the response.
-    let audit_guard = DisconnectGuard::new(&context, &request);
-    let result = try_evict(&request, &context, payload).await;
-    audit_guard.disarm();
-    match result {
-        Ok(response) => HttpResponse::Ok().json(response),
-        Err(status) => answer::failure(&status),
-    }
-}
-
-async fn try_evict(
     request: &HttpRequest,
     context: &Context,
     payload: web::Payload,
-) -> Result<Evicted, Status> {
+) -> Answer {
     let body = body::read(payload, &context.budget).await?;
     let Evict { node, in_ms } = serde_json::from_slice(&body)
         .map_err(|error| Status::bad_request(format!("not a valid eviction request: {error}")))?;
@@ -77,12 +61,12 @@ async fn try_evict(
         in_ms,
         "an operator announced that a node's machine will be taken away"
     );
-    Ok(Evicted {
+    Ok(HttpResponse::Ok().json(Evicted {
         node,
         incarnation: notice.incarnation,
         since: notice.since.to_string(),
         deadline: notice.deadline.to_string(),
-    })
+    }))
 }
 
 /// The incarnation of a node: the ID of its current process. If the node restarts before the announcement is written,

@@ -1,7 +1,7 @@
 //! Endpoints for operators and their tools: liveness, readiness, metrics, the cluster's status.
 
 use actix_web::http::header::USER_AGENT;
-use actix_web::{HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse, web};
 use kagero_actors::protocol::former_names::for_client;
 use kagero_actors::protocol::messages::DescribeCluster;
 use kagero_resource::Status;
@@ -9,25 +9,22 @@ use prometheus::TextEncoder;
 
 use crate::context::{Context, ask};
 use crate::request::query::Query;
-use crate::response::answer;
+use crate::response::answer::{self, Answer};
 
 /// `/healthz`, `/livez`: whether the process answers.
-pub(crate) async fn live(request: actix_web::HttpRequest) -> HttpResponse {
-    report(&request, &[("ping", Ok(()))])
+pub(crate) async fn live(request: HttpRequest) -> Answer {
+    Ok(report(&request, &[("ping", Ok(()))]))
 }
 
 /// `/readyz`: whether the node can serve requests.
-pub(crate) async fn ready(
-    request: actix_web::HttpRequest,
-    context: web::Data<Context>,
-) -> HttpResponse {
+pub(crate) async fn ready(request: HttpRequest, context: web::Data<Context>) -> Answer {
     let readiness = (context.state.readiness)();
-    report(&request, &[("ping", Ok(())), ("node", readiness)])
+    Ok(report(&request, &[("ping", Ok(())), ("node", readiness)]))
 }
 
 /// Reports the results of named checks, in the format of Kubernetes. If a check failed or the query has `verbose`, the
 /// body has one line for each check. Otherwise the body is just `ok`.
-fn report(request: &actix_web::HttpRequest, checks: &[(&str, Result<(), String>)]) -> HttpResponse {
+fn report(request: &HttpRequest, checks: &[(&str, Result<(), String>)]) -> HttpResponse {
     let has_failure = checks.iter().any(|(_, outcome)| outcome.is_err());
     let verbose = Query::parse(request.query_string()).is_ok_and(|query| query.flag("verbose"));
     if !has_failure && !verbose {
@@ -48,25 +45,17 @@ fn report(request: &actix_web::HttpRequest, checks: &[(&str, Result<(), String>)
 }
 
 /// `/metrics` without the kubelet's series, for a client that has not called a Node's address.
-pub(crate) fn metrics(context: &Context) -> HttpResponse {
+pub(crate) fn metrics(context: &Context) -> Answer {
     let text = TextEncoder::new().encode_to_string(&context.state.registry.gather());
-    match text {
-        Ok(text) => HttpResponse::Ok()
-            .content_type(prometheus::TEXT_FORMAT)
-            .body(text),
-        Err(error) => answer::failure(&Status::internal(error.to_string())),
-    }
+    let text = text.map_err(|error| Status::internal(error.to_string()))?;
+    Ok(HttpResponse::Ok()
+        .content_type(prometheus::TEXT_FORMAT)
+        .body(text))
 }
 
 /// `/kagero/v1/status`: the cluster's status according to its leader.
-pub(crate) async fn cluster_status(
-    request: actix_web::HttpRequest,
-    context: web::Data<Context>,
-) -> HttpResponse {
+pub(crate) async fn cluster_status(request: HttpRequest, context: web::Data<Context>) -> Answer {
     let has_user_agent = request.headers().contains_key(USER_AGENT);
-    let result = ask(&context.state.cluster, DescribeCluster).await;
-    match result.and_then(|result| result) {
-        Ok(description) => HttpResponse::Ok().json(for_client(&description, has_user_agent)),
-        Err(status) => answer::failure(&status),
-    }
+    let description = ask(&context.state.cluster, DescribeCluster).await??;
+    Ok(HttpResponse::Ok().json(for_client(&description, has_user_agent)))
 }

@@ -1,22 +1,15 @@
 //! `/kagero/v1/history`: the series behind the charts of `kagero ui`, from this node's memory.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use kagero_actors::history::{Charts, Range};
+use kagero_actors::history::Range;
 use kagero_resource::Status;
 
 use crate::context::Context;
 use crate::request::query::Query;
-use crate::response::answer;
+use crate::response::answer::Answer;
 
 /// The query may name a `range`.
-pub(crate) async fn show(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
-    match charts(&request, &context).await {
-        Ok(charts) => HttpResponse::Ok().json(charts),
-        Err(status) => answer::failure(&status),
-    }
-}
-
-async fn charts(request: &HttpRequest, context: &Context) -> Result<Charts, Status> {
+pub(crate) async fn show(request: HttpRequest, context: web::Data<Context>) -> Answer {
     let range = match Query::parse(request.query_string())?.get("range") {
         None | Some("1h") => Range::Hour,
         Some("24h") => Range::Day,
@@ -26,7 +19,6 @@ async fn charts(request: &HttpRequest, context: &Context) -> Result<Charts, Stat
     let node = context.local_node.as_ref();
     let history = node.and_then(|node| node.history.as_ref());
     let history = history.ok_or_else(|| Status::unknown_path(request.path()))?;
-    Ok(history
-        .call(async move |history| history.charts(range))
-        .await?)
+    let charts = history.call(async move |history| history.charts(range));
+    Ok(HttpResponse::Ok().json(charts.await?))
 }

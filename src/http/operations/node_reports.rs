@@ -28,7 +28,7 @@ use crate::auth::identity::Identity;
 use crate::context::{Context, ask};
 use crate::limits::gate::Heavy;
 use crate::request::call::{Call, header};
-use crate::response::answer;
+use crate::response::answer::Answer;
 
 /// The kubelet's usual port, which clients put into `nodes/NAME:PORT/proxy` without reading the Node.
 const KUBELET_PORT: u16 = 10_250;
@@ -49,18 +49,8 @@ pub(crate) fn is_report(method: &Method, path: &str) -> bool {
 }
 
 /// Answers a request for the path of a report.
-pub(crate) async fn at_node_port(
-    request: HttpRequest,
-    context: web::Data<Context>,
-) -> HttpResponse {
-    let response = try_at_node_port(&request, &context).await;
-    response.unwrap_or_else(|status| answer::failure(&status))
-}
-
-async fn try_at_node_port(
-    request: &HttpRequest,
-    context: &Context,
-) -> Result<HttpResponse, Status> {
+pub(crate) async fn at_node_port(request: HttpRequest, context: web::Data<Context>) -> Answer {
+    let (request, context) = (&request, &context);
     let (identity, path) = (Identity::of(request)?, request.path());
     let report = NodeReport::at(path).ok_or_else(|| Status::unknown_path(path))?;
     let host = header(request.headers(), HOST);
@@ -69,7 +59,7 @@ async fn try_at_node_port(
         context.authorize_path(&identity, request, path).await?;
         called?;
         if report == NodeReport::Metrics {
-            return Ok(health::metrics(context));
+            return health::metrics(context);
         }
         let why = format!(
             "no Node has the address {:?}: use its InternalIP or name with the port in status.daemonEndpoints, \
@@ -138,11 +128,7 @@ async fn granted_access<'a>(
 }
 
 /// `/api/v1/nodes/NAME/proxy/PATH`. `request_path` is all of that. NAME may have the form `[https:]NAME:PORT`.
-pub(crate) async fn through_proxy(
-    call: Call,
-    method: &Method,
-    request_path: &str,
-) -> Result<HttpResponse, Status> {
+pub(crate) async fn through_proxy(call: &Call, request_path: &str) -> Result<HttpResponse, Status> {
     // The prefix ends before the sixth slash.
     let rest = request_path.match_indices('/').nth(5);
     let path = rest.map_or("/", |(at, _)| &request_path[at..]);
@@ -168,7 +154,7 @@ pub(crate) async fn through_proxy(
         let why = format!("a node serves only {paths}, not {}", truncated(path));
         return Err(Status::new(404, "NotFound", why));
     };
-    if ![Method::GET, Method::HEAD].contains(method) {
+    if ![Method::GET, Method::HEAD].contains(call.request.method()) {
         return Err(Status::method_not_allowed());
     }
     respond(&call.context, node.to_owned(), report).await

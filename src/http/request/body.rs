@@ -114,7 +114,8 @@ pub(crate) async fn object(
     body: &CompleteBody,
     reservation: &mut Option<Reservation>,
 ) -> Result<Document, Status> {
-    decode(call, body, decode_object, reservation).await
+    let size = |object: &Document| memory_bytes(&object.value);
+    decode(call, body, decode_object, size, reservation).await
 }
 
 /// Decodes a patch. Sets `reservation`, which counts the patch towards the node's memory limit.
@@ -123,44 +124,22 @@ pub(crate) async fn patch(
     body: &CompleteBody,
     reservation: &mut Option<Reservation>,
 ) -> Result<(PatchType, Document), Status> {
-    decode(call, body, decode_patch, reservation).await
+    let size = |(_, patch): &(PatchType, Document)| memory_bytes(&patch.value);
+    decode(call, body, decode_patch, size, reservation).await
 }
 
 /// Decodes `DeleteOptions`. The returned flag is true if the client requests a dry run.
 pub(crate) async fn deletion(call: &Call, body: &CompleteBody) -> Result<(Deletion, bool), Status> {
-    decode(call, body, decode_deletion, &mut None).await
-}
-
-/// A decoded body.
-trait Decoded: Send + 'static {
-    /// Roughly how much memory it takes.
-    fn memory_bytes(&self) -> usize;
-}
-
-impl Decoded for Document {
-    fn memory_bytes(&self) -> usize {
-        memory_bytes(&self.value)
-    }
-}
-
-impl Decoded for (PatchType, Document) {
-    fn memory_bytes(&self) -> usize {
-        self.1.memory_bytes()
-    }
-}
-
-impl Decoded for (Deletion, bool) {
-    fn memory_bytes(&self) -> usize {
-        0
-    }
+    decode(call, body, decode_deletion, |_| 0, &mut None).await
 }
 
 /// Decodes a body. A long body is decoded on another thread, because a few megabytes of YAML take seconds. All request
-/// bodies for resources are decoded here.
-async fn decode<T: Decoded>(
+/// bodies for resources are decoded here. `size` says roughly how much memory the result takes.
+async fn decode<T: Send + 'static>(
     call: &Call,
     body: &CompleteBody,
     decoder: fn(&str, &[u8]) -> Result<T, Status>,
+    size: fn(&T) -> usize,
     reservation: &mut Option<Reservation>,
 ) -> Result<T, Status> {
     let media_type = media_type(call.request.headers());
@@ -170,7 +149,7 @@ async fn decode<T: Decoded>(
     // The job itself reserves the memory, so each thread holds at most one decoded body that is not counted.
     let decode_and_reserve = move || {
         let decoded = decoder(&media_type, &body)?;
-        reserved.grow(decoded.memory_bytes())?;
+        reserved.grow(size(&decoded))?;
         Ok::<_, Status>((decoded, reserved))
     };
     let (decoded, reserved) = call.context.run(cost, decode_and_reserve).await??;

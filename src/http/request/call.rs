@@ -1,10 +1,10 @@
 //! [`Call`]: a request for a resource, in the form that handlers receive. The module also defines [`Verb`].
 
-use std::net::IpAddr;
+use std::rc::Rc;
 
 use actix_web::http::Method;
 use actix_web::http::header::{ACCEPT, HeaderMap, HeaderName, USER_AGENT};
-use actix_web::{HttpRequest, web};
+use actix_web::{HttpMessage, HttpRequest, web};
 use kagero_actors::protocol::messages::Consistency;
 use kagero_resource::plan::may_need_webhooks;
 use kagero_resource::{self as resource, Options, Request, Status};
@@ -16,9 +16,9 @@ use super::route::ResourcePath;
 use crate::auth::identity::Identity;
 use crate::context::Context;
 use crate::limits::gate::Pass;
-use crate::operations::metrics::{RequestLabels, method_verb};
+use crate::operations::metrics::{RequestLabels, StreamGuard, method_verb};
 use crate::streams::upgrade::Upgrade;
-use crate::transport::connection::SharedWriteTimeout;
+use crate::transport::connections::Activity;
 
 /// A request with its parsed path, without its body.
 pub(crate) struct Call {
@@ -30,24 +30,27 @@ pub(crate) struct Call {
     pub(crate) query: Query,
     /// The head of the request.
     pub(crate) request: HttpRequest,
-    /// The client's address; `0.0.0.0` if it is unknown.
-    pub(crate) client_ip: IpAddr,
     /// The user.
     pub(crate) identity: Identity,
     /// The request's priority level and its seat (concurrency slot) in API Priority and Fairness.
     pub(crate) pass: Pass,
     /// The request's labels in the metrics.
     pub(crate) labels: RequestLabels,
-    /// The timeout for a client that does not read the response.
-    pub(crate) write_timeout: SharedWriteTimeout,
-    /// Lets the handler switch the connection to another protocol after the response.
-    pub(crate) upgrade: Upgrade,
 }
 
 impl Call {
-    /// The text of a header; "" if it is absent or not ASCII.
-    fn header(&self, name: HeaderName) -> &str {
-        header(self.request.headers(), name)
+    /// Lets the handler switch the connection to another protocol after the response.
+    pub(crate) fn upgrade(&self) -> Upgrade {
+        let connection = self.request.extensions().get::<Rc<Activity>>().cloned();
+        connection.map_or_else(Upgrade::default, |connection| connection.upgrade.clone())
+    }
+
+    /// Counts a connection to a pod in the metrics.
+    pub(crate) fn begin_connect(&self) -> StreamGuard {
+        self.context.metrics.begin_stream(RequestLabels {
+            verb: "CONNECT",
+            ..self.labels
+        })
     }
 
     /// Returns a view (a snapshot of the store) that is as new as the client requires. A client may ask for a revision
@@ -98,12 +101,12 @@ impl Call {
 
     /// The `Accept` header.
     pub(crate) fn accept(&self) -> &str {
-        self.header(ACCEPT)
+        header(self.request.headers(), ACCEPT)
     }
 
     /// The `User-Agent` header.
     pub(crate) fn user_agent(&self) -> &str {
-        self.header(USER_AGENT)
+        header(self.request.headers(), USER_AGENT)
     }
 }
 

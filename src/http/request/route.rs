@@ -33,10 +33,8 @@ pub(crate) struct ResourcePath {
 /// A path below `/api` or `/apis`.
 #[derive(Debug)]
 pub(crate) enum Route<'a> {
-    /// `/apis/<group>`.
-    Group(&'a str),
-    /// `/api/v1` or `/apis/<group>/<version>`. Holds the group and the version.
-    Version(&'a str, &'a str),
+    /// `/apis/<group>`, `/api/v1` or `/apis/<group>/<version>`. Holds the group and the version.
+    Group(&'a str, Option<&'a str>),
     /// The resource usage of nodes or pods (`metrics.k8s.io`).
     Usage(UsageTarget),
     /// A collection, an object or a subresource.
@@ -92,9 +90,9 @@ pub(crate) fn strip_watch_segment(path: &str) -> Option<String> {
 pub(crate) fn parse<'a>(path: &'a str, view: Option<&View>) -> Result<Route<'a>, Status> {
     check_length(path)?;
     match segments(path)[..] {
-        ["apis", group] => Ok(Route::Group(group)),
-        ["api", version] => Ok(Route::Version("", version)),
-        ["apis", group, version] => Ok(Route::Version(group, version)),
+        ["apis", group] => Ok(Route::Group(group, None)),
+        ["api", version] => Ok(Route::Group("", Some(version))),
+        ["apis", group, version] => Ok(Route::Group(group, Some(version))),
         [
             "apis",
             metrics_api::GROUP,
@@ -248,15 +246,15 @@ mod tests {
     fn groups_and_versions_are_distinguished_from_resources() {
         assert!(matches!(
             parse("/apis/apps", None),
-            Ok(Route::Group("apps"))
+            Ok(Route::Group("apps", None))
         ));
         assert!(matches!(
             parse("/api/v1/", None),
-            Ok(Route::Version("", "v1"))
+            Ok(Route::Group("", Some("v1")))
         ));
         assert!(matches!(
             parse("/apis/apps/v1", None),
-            Ok(Route::Version("apps", "v1"))
+            Ok(Route::Group("apps", Some("v1")))
         ));
     }
 }

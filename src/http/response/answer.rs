@@ -20,6 +20,13 @@ const WARNING_BYTES_MAX: usize = 1_024;
 const WARNINGS_MAX: usize = 32;
 static JSON: HeaderValue = HeaderValue::from_static("application/json");
 
+/// What a handler returns.
+pub(crate) type Answer = Result<HttpResponse, Status>;
+
+pub(crate) fn or_failure(answer: Answer) -> HttpResponse {
+    answer.unwrap_or_else(|status| failure(&status))
+}
+
 /// A `200 OK` response with this JSON text.
 pub(crate) fn json(body: impl Into<Bytes>) -> HttpResponse {
     HttpResponse::Ok()

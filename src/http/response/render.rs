@@ -81,19 +81,17 @@ impl Renderer {
         revision: Revision,
         now: jiff::Timestamp,
     ) {
-        match (self.form, &self.kind) {
-            (Form::Object, AnyKind::BuiltIn(kind)) if kind.translation().is_none() => {
-                out.put_object(value, revision);
-            }
-            (Form::Object, _) => {
+        match self.form {
+            Form::Object if !self.needs_decoding() => out.put_object(value, revision),
+            Form::Object => {
                 let mut object = decode(&self.kind, value, revision);
                 if let Some(translate) = self.kind.info().translation() {
                     translate(&mut object);
                 }
                 out.put_json(&object);
             }
-            (Form::Table, _) => out.put_json(&self.table_row(value, revision, now)),
-            (Form::PartialMetadata, _) => {
+            Form::Table => out.put_json(&self.table_row(value, revision, now)),
+            Form::PartialMetadata => {
                 out.put_json(&to_partial_metadata(
                     decode_stored(value, revision),
                     self.meta_version,
@@ -142,25 +140,17 @@ impl Renderer {
     /// Returns two texts: the JSON before the items of a list, which includes `metadata`, and the JSON after the items.
     pub(crate) fn list_envelope(&self, metadata: &Value) -> (String, &'static str) {
         let kind_info = self.kind.info();
-        let (kind, api_version, items_opening) = match self.form {
-            Form::Object => (
-                kind_info.list_kind(),
-                kind_info.api_version(),
-                "\"items\":[".to_owned(),
-            ),
-            Form::PartialMetadata => (
-                "PartialObjectMetadataList".to_owned(),
-                self.meta_version.to_owned(),
-                "\"items\":[".to_owned(),
-            ),
-            Form::Table => (
-                "Table".to_owned(),
-                self.meta_version.to_owned(),
-                format!(
-                    "\"columnDefinitions\":{},\"rows\":[",
-                    table::column_definitions(&kind_info)
-                ),
-            ),
+        let meta = |kind: &str| (kind.to_owned(), self.meta_version.to_owned());
+        let (kind, api_version) = match self.form {
+            Form::Object => (kind_info.list_kind(), kind_info.api_version()),
+            Form::PartialMetadata => meta("PartialObjectMetadataList"),
+            Form::Table => meta("Table"),
+        };
+        let items_opening = if self.form == Form::Table {
+            let columns = table::column_definitions(&kind_info);
+            format!("\"columnDefinitions\":{columns},\"rows\":[")
+        } else {
+            "\"items\":[".to_owned()
         };
         let head = format!(
             "{{\"kind\":\"{kind}\",\"apiVersion\":\"{api_version}\",\"metadata\":{metadata},{items_opening}"

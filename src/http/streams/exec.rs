@@ -13,7 +13,7 @@ use std::time::Duration;
 use actix::Recipient;
 use actix_web::HttpResponse;
 use bytes::{Buf, Bytes};
-use futures::future::select;
+use futures::future::{FutureExt, select};
 use kagero_actors::api::ports::open_stream_message;
 use kagero_actors::protocol::streams::{OpenStream, StreamTarget};
 use kagero_env::exec::{Exec, ExecError, ExecOutput, TerminalSize};
@@ -29,7 +29,6 @@ use super::upgrade::{CLOSE_TIMEOUT, HEARTBEAT_INTERVAL, UpgradeRequest, upgrade_
 use super::websocket::{Incoming, Reader, Writer};
 use crate::context::ask;
 use crate::objects::read;
-use crate::operations::metrics::RequestLabels;
 use crate::request::call::Call;
 use crate::request::query::Query;
 
@@ -87,24 +86,21 @@ pub(crate) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     let stream_count = 1 + flags.iter().filter(|flag| **flag).count() - usize::from(stderr && tty);
     let is_spdy = matches!(upgrade_request, UpgradeRequest::Spdy { .. });
     let reservation = call.context.budget.reserve_stream()?;
-    let metrics_guard = call.context.metrics.begin_stream(RequestLabels {
-        verb: "CONNECT",
-        ..call.labels
-    });
+    let metrics_guard = call.begin_connect();
     let stream_opener = call.context.state.streams.clone();
-    Ok(call
-        .upgrade
-        .accept(&upgrade_request, protocol, async move |stream| {
-            let _guards = (reservation, metrics_guard);
-            let result = if is_spdy {
-                by_spdy::serve_session(stream, stream_count, &stream_opener, open_message).await
-            } else {
-                serve_session(stream, protocol, &stream_opener, open_message).await
-            };
-            if let Err(error) = result {
-                tracing::debug!(%error, "a client of a container disconnected");
-            }
-        }))
+    let switch = call.upgrade();
+    let response = switch.accept(&upgrade_request, protocol, async move |stream| {
+        let _guards = (reservation, metrics_guard);
+        let result = if is_spdy {
+            by_spdy::serve_session(stream, stream_count, &stream_opener, open_message).await
+        } else {
+            serve_session(stream, protocol, &stream_opener, open_message).await
+        };
+        if let Err(error) = result {
+            tracing::debug!(%error, "a client of a container disconnected");
+        }
+    });
+    Ok(response)
 }
 
 fn stream_target(
@@ -158,7 +154,7 @@ async fn serve_session(
     let should_drain_input = has_piped_stdin(&open_message.target);
     // Clients wait for a first message, which shows that the connection is open.
     writer.send_on_channel(STDOUT, b"").await?;
-    let final_status = match open_stream(stream_opener, open_message).await {
+    let final_status = match ask(stream_opener, open_message).await.flatten() {
         Ok(Exec {
             stdin,
             size,
@@ -205,22 +201,9 @@ async fn serve_session(
     Ok(())
 }
 
-async fn open_stream(
-    stream_opener: &Recipient<OpenStream>,
-    open_message: OpenStream,
-) -> Result<Exec, Status> {
-    ask(stream_opener, open_message).await?
-}
-
 /// Whether the target is a command with standard input, but without a terminal.
 fn has_piped_stdin(target: &StreamTarget) -> bool {
-    let StreamTarget::Exec {
-        stdin, terminal, ..
-    } = target
-    else {
-        return false;
-    };
-    *stdin && !terminal
+    matches!(target, StreamTarget::Exec { stdin, terminal, .. } if *stdin && !terminal)
 }
 
 /// Lets a command read the input that its client sent before disconnecting. `forwarding` delivers that input. The
@@ -228,17 +211,8 @@ fn has_piped_stdin(target: &StreamTarget) -> bool {
 async fn drain_input(mut output: mpsc::Receiver<ExecOutput>, forwarding: impl Future) {
     let ended =
         async { while !matches!(output.recv().await, None | Some(ExecOutput::Ended(_))) {} };
-    let _ = timeout(
-        DRAIN_TIMEOUT,
-        select(pin!(ended), pin!(run_then_hang(forwarding))),
-    )
-    .await;
-}
-
-/// Runs `work`, and then waits forever.
-async fn run_then_hang(work: impl Future) {
-    work.await;
-    pending::<()>().await;
+    let forwarding = forwarding.then(|_| pending::<()>());
+    let _ = timeout(DRAIN_TIMEOUT, select(pin!(ended), pin!(forwarding))).await;
 }
 
 /// Converts the result of a command to a Kubernetes `Status`.

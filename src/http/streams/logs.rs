@@ -17,7 +17,6 @@ use tokio::sync::mpsc;
 use super::upgrade::UpgradeRequest;
 use crate::context::ask;
 use crate::objects::read;
-use crate::operations::metrics::RequestLabels;
 use crate::request::call::Call;
 use crate::request::query::Query;
 use crate::transport::connections::ConnectionSlot;
@@ -41,7 +40,9 @@ pub(crate) async fn logs(call: Call) -> Result<HttpResponse, Status> {
     let protocol = protocol.transpose()?;
     let reservation = call.context.budget.reserve_stream()?;
     let log = ask(&call.context.state.logs, open_message).await??;
-    let (slot, registration) = call.context.log_readers.add(call.client_ip);
+    let peer = call.request.peer_addr();
+    let client_ip = peer.map_or([0; 4].into(), |peer| peer.ip());
+    let (slot, registration) = call.context.log_readers.add(client_ip);
     slot.activity().set_user(&call.context.flow);
     let abort_handle = registration.handle(); // Aborted if too many logs are read at once.
     let (sender, receiver) = mpsc::channel(1);
@@ -49,24 +50,23 @@ pub(crate) async fn logs(call: Call) -> Result<HttpResponse, Status> {
         let _reservation = reservation;
         Abortable::new(forward_log(log, sender, slot), registration).await
     });
-    let metrics_guard = call.context.metrics.begin_stream(RequestLabels {
-        verb: "CONNECT",
-        ..call.labels
-    });
+    let metrics_guard = call.begin_connect();
     if let Some((upgrade, protocol)) = upgrade.zip(protocol) {
-        return Ok(call
-            .upgrade
-            .accept(&upgrade, protocol, async move |stream| {
-                let _guard = metrics_guard;
-                let is_aborted = || abort_handle.is_aborted();
-                if let Err(error) = by_websocket::send(stream, protocol, receiver, is_aborted).await
-                {
-                    tracing::debug!(%error, "a reader of a log disconnected");
-                }
-            }));
+        let switch = call.upgrade();
+        let response = switch.accept(&upgrade, protocol, async move |stream| {
+            let _guard = metrics_guard;
+            let is_aborted = || abort_handle.is_aborted();
+            if let Err(error) = by_websocket::send(stream, protocol, receiver, is_aborted).await {
+                tracing::debug!(%error, "a reader of a log disconnected");
+            }
+        });
+        return Ok(response);
     }
     // The client may pause for hours.
-    let guards = (metrics_guard, call.write_timeout.disable());
+    let guards = (
+        metrics_guard,
+        call.context.connection.write_timeout.disable(),
+    );
     let pieces = stream::unfold((receiver, guards), move |(mut log, guards)| {
         let abort_handle = abort_handle.clone();
         async move {

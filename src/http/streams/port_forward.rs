@@ -25,7 +25,6 @@ use super::upgrade::{HEARTBEAT_INTERVAL, UpgradeRequest, upgrade_required};
 use super::websocket::{self, Incoming};
 use crate::context::{Context, ask};
 use crate::objects::read;
-use crate::operations::metrics::RequestLabels;
 use crate::request::call::Call;
 use crate::request::query::Query;
 
@@ -62,27 +61,24 @@ pub(crate) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     let options = json!({"ports": ports});
     call.admit_connect("PodPortForwardOptions", options).await?;
     let reservation = call.context.budget.reserve_stream()?;
-    let metrics_guard = call.context.metrics.begin_stream(RequestLabels {
-        verb: "CONNECT",
-        ..call.labels
-    });
+    let metrics_guard = call.begin_connect();
     let pod = TargetPod {
         context: call.context.clone(),
         open_message,
     };
-    Ok(call
-        .upgrade
-        .accept(&upgrade_request, protocol, async move |stream| {
-            let _guards = (reservation, metrics_guard);
-            let result = match protocol {
-                WEBSOCKET_CHANNELS => by_channels::serve(stream, &pod, ports).await,
-                SPDY_IN_WEBSOCKET => serve_spdy_tunnel(stream, &pod).await,
-                _ => by_spdy::serve(stream, &pod).await,
-            };
-            if let Err(error) = result {
-                tracing::debug!(%error, "a client of a pod's port disconnected");
-            }
-        }))
+    let switch = call.upgrade();
+    let response = switch.accept(&upgrade_request, protocol, async move |stream| {
+        let _guards = (reservation, metrics_guard);
+        let result = match protocol {
+            WEBSOCKET_CHANNELS => by_channels::serve(stream, &pod, ports).await,
+            SPDY_IN_WEBSOCKET => serve_spdy_tunnel(stream, &pod).await,
+            _ => by_spdy::serve(stream, &pod).await,
+        };
+        if let Err(error) = result {
+            tracing::debug!(%error, "a client of a pod's port disconnected");
+        }
+    });
+    Ok(response)
 }
 
 /// The message that opens a stream to a port of `pod`. Fails unless the pod is running.
@@ -136,30 +132,23 @@ impl TargetPod {
         mut input: mpsc::Receiver<Bytes>,
         mut emit: impl AsyncFnMut(PortEvent),
     ) {
-        let (pod, uid) = (self.open_message.pod.clone(), self.open_message.uid.clone());
-        let error_message =
-            |why: &str| format!("error forwarding port {port} to pod {pod}, uid {uid}: {why}");
+        let OpenStream { pod, uid, .. } = &self.open_message;
+        let failed = |why: String| {
+            let message = format!("error forwarding port {port} to pod {pod}, uid {uid}: {why}");
+            PortEvent::Ended(Some(message))
+        };
         let open_message = OpenStream {
             target: StreamTarget::Port(port),
-            ..self.open_message
+            ..self.open_message.clone()
         };
         let _reservation = match self.context.budget.reserve_stream() {
             Ok(reservation) => reservation,
-            Err(status) => {
-                return emit(PortEvent::Ended(Some(error_message(&status.message)))).await;
-            }
+            Err(status) => return emit(failed(status.message)).await,
         };
-        let connect_result = ask(&self.context.state.streams, open_message)
-            .await
-            .and_then(|result| result);
         // A connection to a port has the same interface as a command: `stdin` goes to the pod, and `Stdout` comes back.
-        let Exec {
-            stdin, mut output, ..
-        } = match connect_result {
-            Ok(connection) => connection,
-            Err(status) => {
-                return emit(PortEvent::Ended(Some(error_message(&status.message)))).await;
-            }
+        let (stdin, mut output) = match ask(&self.context.state.streams, open_message).await {
+            Ok(Ok(Exec { stdin, output, .. })) => (stdin, output),
+            Ok(Err(status)) | Err(status) => return emit(failed(status.message)).await,
         };
         let forward_input = async {
             if let Some(stdin) = stdin {
@@ -173,19 +162,15 @@ impl TargetPod {
             std::future::pending::<()>().await;
         };
         let forward_output = async {
-            loop {
+            let end = loop {
                 match output.recv().await {
                     Some(ExecOutput::Stdout(bytes)) => emit(PortEvent::Data(bytes)).await,
-                    Some(ExecOutput::Ended(Err(error))) => {
-                        return emit(PortEvent::Ended(Some(error_message(&error.to_string()))))
-                            .await;
-                    }
-                    Some(ExecOutput::Ended(Ok(_))) | None => {
-                        return emit(PortEvent::Ended(None)).await;
-                    }
+                    Some(ExecOutput::Ended(Err(error))) => break failed(error.to_string()),
+                    Some(ExecOutput::Ended(Ok(_))) | None => break PortEvent::Ended(None),
                     Some(ExecOutput::Stderr(_)) => {}
                 }
-            }
+            };
+            emit(end).await;
         };
         tokio::select! {
             biased;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use actix_web::http::{Method, StatusCode, Uri};
-use actix_web::{HttpResponse, HttpResponseBuilder};
+use actix_web::{HttpMessage, HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
 use futures::stream::LocalBoxStream;
 use futures::stream::{self, StreamExt};
@@ -30,10 +30,10 @@ use serde_json::json;
 use self::server::Server;
 use crate::context::ask;
 use crate::limits::memory::MemoryBudget;
-use crate::operations::metrics::RequestLabels;
 use crate::operations::node_reports;
 use crate::request::body::CompleteBody;
 use crate::request::call::Call;
+use crate::request::route::OriginalUri;
 use crate::response::answer;
 
 /// How long the program in the pod may take to answer. Long polls are usually shorter.
@@ -98,15 +98,13 @@ impl SplitUri {
     }
 }
 
-/// Forwards a request with any method. `uri` is the URI as the client sent it.
-pub(crate) async fn forward(
-    call: Call,
-    method: &Method,
-    uri: &Uri,
-    body: CompleteBody,
-) -> Result<HttpResponse, Status> {
+/// Forwards a request with any method, and with the URI as the client sent it.
+pub(crate) async fn forward(call: Call, body: CompleteBody) -> Result<HttpResponse, Status> {
+    let original = call.request.extensions().get::<OriginalUri>().cloned();
+    let uri = original.as_ref().map_or(call.request.uri(), |uri| &uri.0);
+    let method = call.request.method();
     if call.path.kind.info().plural == "nodes" {
-        return node_reports::through_proxy(call, method, uri.path()).await;
+        return node_reports::through_proxy(&call, uri.path()).await;
     }
     let target = SplitUri::of(uri);
     if target.rest.is_none() && [Method::GET, Method::HEAD].contains(method) {
@@ -152,16 +150,13 @@ pub(crate) async fn forward(
     })?;
     let upstream_response =
         upstream_response.map_err(|error| unreachable_error(error.to_string()))?;
-    let metrics_guard = call.context.metrics.begin_stream(RequestLabels {
-        verb: "CONNECT",
-        ..call.labels
-    });
+    let metrics_guard = call.begin_connect();
     // The write timeout is disabled, because the client may pause as long as it likes. The request's body still
     // counts, because the pod may answer before it has read that body.
     let guards = (
         reservation,
         metrics_guard,
-        call.write_timeout.disable(),
+        call.context.connection.write_timeout.disable(),
         body,
     );
     client_response(upstream_response, &target, &call.context.budget, guards)
@@ -270,17 +265,10 @@ pub(crate) async fn client_response<G: 'static>(
         }
         buffered.push(Ok(page));
     }
-    let rest = stream::unfold((body, guards), |(mut body, guards)| async move {
-        loop {
-            let frame = match body.frame().await? {
-                Ok(frame) => frame,
-                Err(error) => return Some((Err(std::io::Error::other(error)), (body, guards))),
-            };
-            // Trailers are left out.
-            if let Ok(bytes) = frame.into_data() {
-                return Some((Ok(bytes), (body, guards)));
-            }
-        }
+    // Trailers are left out.
+    let rest = body.into_data_stream().map(move |piece| {
+        let _guards = &guards;
+        piece.map_err(std::io::Error::other)
     });
     Ok(response.streaming(stream::iter(buffered).chain(rest)))
 }

@@ -25,12 +25,10 @@ use hyper::{Request, Response, StatusCode, header};
 use kagero_env::network::Remote;
 use kagero_resource::Status;
 
-use super::connection::SharedWriteTimeout;
 use super::connections::InProgress;
 use crate::limits::memory::SMALL_TEXT_BYTES;
 use crate::request::route;
 use crate::response::answer;
-use crate::streams::upgrade::Upgrade;
 
 /// The actix-web application as a service.
 pub(crate) trait Application:
@@ -49,8 +47,6 @@ pub(crate) async fn answer(
     application: &impl Application,
     request: Request<Incoming>,
     peer: &Remote,
-    write_timeout: SharedWriteTimeout,
-    upgrade: Upgrade,
     in_progress: InProgress,
 ) -> Response<ResponseBody> {
     let has_unread_body = Rc::new(Cell::new(false));
@@ -60,8 +56,6 @@ pub(crate) async fn answer(
             if let Some(certificate) = &peer.certificate {
                 request.extensions_mut().insert(certificate.clone());
             }
-            request.extensions_mut().insert(write_timeout);
-            request.extensions_mut().insert(upgrade);
             request.extensions_mut().insert(in_progress.0.clone());
             match application.call(request).await {
                 Ok(answer) => answer.into_parts().1,

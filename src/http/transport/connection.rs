@@ -99,7 +99,6 @@ pub(crate) struct Connection {
     has_just_looked: bool,
     /// Fires when `read_ahead` has been full for too long.
     read_ahead_full_timer: Option<Pin<Box<Sleep>>>,
-    write_timeout: SharedWriteTimeout,
     /// When the pending write times out with [`WriteTimeout::Standard`].
     standard_deadline: Option<Instant>,
     /// Fires when the pending write times out.
@@ -119,7 +118,6 @@ impl Connection {
             is_hyper_waiting: false,
             has_just_looked: false,
             read_ahead_full_timer: None,
-            write_timeout: SharedWriteTimeout::default(),
             standard_deadline: None,
             write_timer: None,
             linger_timer: None,
@@ -137,11 +135,6 @@ impl Connection {
         ))
     }
 
-    /// The connection's write timeout, which its handlers may change.
-    pub(crate) fn write_timeout(&self) -> SharedWriteTimeout {
-        self.write_timeout.clone()
-    }
-
     /// Fails a write or flush that has been pending for longer than the write timeout.
     fn apply_write_timeout<T>(
         &mut self,
@@ -149,7 +142,7 @@ impl Connection {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
         self.finish_head();
-        let write_timeout = self.write_timeout.0.get();
+        let write_timeout = self.activity.controls.write_timeout.0.get();
         if written.is_pending() {
             // A log stream has no timeout and does not count as stalled, because it keeps no old cluster state in memory.
             self.activity
@@ -341,7 +334,7 @@ mod tests {
         let (slot, _) = Connections::new(1).add([127, 0, 0, 1].into());
         let head = Memory::default().empty_reservation(Class::Bodies);
         let mut connection = Connection::new(Box::new(server_end), slot.activity(), head);
-        let no_timeout_guard = connection.write_timeout().disable();
+        let no_timeout_guard = connection.activity.controls.write_timeout.disable();
         let write = timeout(2 * STALL_TIMEOUT, connection.write_all(b"more than fits"));
         assert!(write.await.is_err(), "the write should still be pending");
         assert!(!slot.activity().is_stalled());

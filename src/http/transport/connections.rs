@@ -20,6 +20,9 @@ use kagero_store::View;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
+use super::connection::SharedWriteTimeout;
+use crate::streams::upgrade::Upgrade;
+
 /// A connection without a request only counts as idle after this time. A client that has just connected, or has just
 /// got a response, is about to send a request: on a slow machine or network that takes a second or two.
 const IDLE_THRESHOLD: Duration = Duration::from_secs(3);
@@ -39,14 +42,14 @@ struct ConnectionTable {
     last_id: u64,
     /// The connections by id, which is the order of their arrival.
     entries: BTreeMap<u64, Entry>,
-    /// The number of connections from each address.
-    counts_by_address: BTreeMap<IpAddr, Rc<Cell<usize>>>,
+    /// Each value has one weak reference for each connection from its address.
+    counts_by_address: BTreeMap<IpAddr, Rc<()>>,
 }
 
 struct Entry {
     from: IpAddr,
-    /// The number of connections from the same address.
-    connections_from_address: Rc<Cell<usize>>,
+    /// Counts the connections from the same address.
+    of_address: Weak<()>,
     activity: Rc<Activity>,
     /// If the request is stalled: when it began, and the cluster state when it was first seen stalled.
     stall: Option<(Instant, View)>,
@@ -71,8 +74,9 @@ pub(crate) struct Activity {
     may_begin_request: Cell<bool>,
     /// Whether a part of a response waits until the client has read the parts before it.
     waits_for_reader: Cell<bool>,
-    /// The request's other waits, such as for a worker thread or a conversion webhook.
-    pub(crate) waits: Waits,
+    pub(crate) controls: Controls,
+    /// Not among the `controls`: its callback keeps them, so it would keep itself.
+    pub(crate) upgrade: Upgrade,
     /// The user of the latest request; "" for all who have not authenticated.
     pub(crate) flow: TaskFlow,
     /// That user's value in `users`. It has one reference for each connection of the user.
@@ -80,16 +84,22 @@ pub(crate) struct Activity {
     users: Rc<WeakMap<()>>,
 }
 
-/// Counts a connection's waits during which a request keeps a view, and so all objects that are replaced meanwhile.
+/// How a handler controls its connection. Clones control the same one.
 #[derive(Clone, Default)]
-pub(crate) struct Waits(Rc<()>);
+pub(crate) struct Controls {
+    /// The timeout for a client that does not read the response.
+    pub(crate) write_timeout: SharedWriteTimeout,
+    /// Counts the waits during which a request keeps a view, and so all objects that are replaced meanwhile: for a worker
+    /// thread, for example, or for a conversion webhook.
+    waits: Rc<()>,
+}
 
 /// A wait that lasts until this value is dropped.
 pub(crate) type Wait = Weak<()>;
 
-impl Waits {
-    pub(crate) fn begin(&self) -> Wait {
-        Rc::downgrade(&self.0)
+impl Controls {
+    pub(crate) fn begin_wait(&self) -> Wait {
+        Rc::downgrade(&self.waits)
     }
 }
 
@@ -122,22 +132,21 @@ impl Connections {
         let mut table = self.0.borrow_mut();
         table.make_room(1);
         let (abort_handle, registration) = AbortHandle::new_pair();
-        let connections_from_address = table.counts_by_address.entry(from).or_default().clone();
-        connections_from_address.set(connections_from_address.get() + 1);
         let activity = Rc::new(Activity {
             has_request_in_progress: Cell::new(false),
             since: Cell::new(Instant::now()),
             new_request_flag: Cell::new(false),
             may_begin_request: Cell::new(true),
             waits_for_reader: Cell::new(false),
-            waits: Waits::default(),
+            controls: Controls::default(),
+            upgrade: Upgrade::default(),
             flow: TaskFlow::default(),
             user: RefCell::new(table.users.get_or_create("", || ())),
             users: table.users.clone(),
         });
         let entry = Entry {
             from,
-            connections_from_address,
+            of_address: Rc::downgrade(table.counts_by_address.entry(from).or_default()),
             activity: activity.clone(),
             stall: None,
             abort_handle,
@@ -228,7 +237,7 @@ impl ConnectionTable {
                 ..
             } = &*entry.activity;
             let of_user = Arc::strong_count(&entry.activity.user.borrow());
-            let busiest_first = Reverse((of_user, entry.connections_from_address.get()));
+            let busiest_first = Reverse((of_user, entry.of_address.weak_count()));
             let is_busy = has_request_in_progress.get() || since.get().elapsed() < IDLE_THRESHOLD;
             (busiest_first, is_busy, since.get())
         });
@@ -240,13 +249,9 @@ impl ConnectionTable {
     }
 
     fn remove(&mut self, id: u64) {
-        let Some(entry) = self.entries.remove(&id) else {
-            return;
-        };
-        entry
-            .connections_from_address
-            .set(entry.connections_from_address.get() - 1);
-        if entry.connections_from_address.get() == 0 {
+        if let Some(entry) = self.entries.remove(&id)
+            && entry.of_address.weak_count() == 1
+        {
             self.counts_by_address.remove(&entry.from);
         }
     }
@@ -302,7 +307,7 @@ impl Activity {
 
     /// Whether the request waits for its client to read, or for something else while it keeps old state.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.waits_for_reader.get() || Rc::weak_count(&self.waits.0) > 0
+        self.waits_for_reader.get() || Rc::weak_count(&self.controls.waits) > 0
     }
 
     /// Sets whether a part of a response waits for the client.
@@ -488,7 +493,7 @@ mod tests {
             registration.handle().is_aborted()
         };
         stalled.0.activity().set_stalled(true);
-        let _waits = [&waiting, &busy].map(|(slot, _)| slot.activity().waits.begin());
+        let _waits = [&waiting, &busy].map(|(slot, _)| slot.activity().controls.begin_wait());
         for sequence in 1..=6 {
             assert!(!is_cut_off(&stalled) && !is_cut_off(&waiting), "{sequence}");
             // The busy connection always waits too, but each time with a new request.

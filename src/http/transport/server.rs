@@ -36,7 +36,6 @@ use crate::app::app_with_context;
 use crate::context::Context;
 use crate::operations::node_reports::LocalNode;
 use crate::state::State;
-use crate::streams::upgrade::Upgrade;
 
 /// The maximum number of open connections. [`connections_max`] returns a lower limit if the process may open only a few
 /// files. Each watch needs a connection, and the design allows for 1,000 watches. A connection takes about 20 KB.
@@ -188,25 +187,15 @@ async fn serve_requests(
 ) {
     let (activity, address) = (slot.activity(), peer.address);
     let stream = Connection::new(stream, activity.clone(), head);
-    let (write_timeout, upgrade) = (stream.write_timeout(), Upgrade::default());
     let unauthenticated_slot = Cell::new(unauthenticated_slot);
     let service = service_fn(|request| {
         let in_progress = activity.begin();
         slot.close_excess_connections();
         let (application, activity, peer, unauthenticated_slot) =
             (&application, &activity, &peer, &unauthenticated_slot);
-        let (write_timeout, upgrade) = (write_timeout.clone(), upgrade.clone());
         async move {
             activity.yield_between_requests().await;
-            let answer = adapter::answer(
-                &**application,
-                request,
-                peer,
-                write_timeout,
-                upgrade,
-                in_progress,
-            )
-            .await;
+            let answer = adapter::answer(&**application, request, peer, in_progress).await;
             if proves_authentication(&answer) {
                 unauthenticated_slot.set(None);
             }
@@ -221,7 +210,7 @@ async fn serve_requests(
     let mut connection = pin!(async {
         let parts = connection.without_shutdown().await?;
         let mut stream = parts.io.into_inner();
-        match upgrade.take() {
+        match activity.upgrade.take() {
             Some(on_upgrade) => {
                 let _in_progress = activity.begin();
                 on_upgrade(stream.into_inner(parts.read_buf)).await;

@@ -16,9 +16,8 @@ use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::{
-    CLOSE_TIMEOUT, InputSinks, PINGS_MAX, drain_input, exit_status, has_piped_stdin, open_stream,
-};
+use super::{CLOSE_TIMEOUT, InputSinks, PINGS_MAX, drain_input, exit_status, has_piped_stdin};
+use crate::context::ask;
 use crate::streams::spdy::{Frame, Reader, Writer};
 
 /// The only SPDY subprotocol that reports the exit status as JSON. kubectl has offered it since 2016.
@@ -98,7 +97,7 @@ pub(super) async fn serve_session(
     let streams = timeout(STREAM_CREATION_TIMEOUT, accept_streams).await??;
     // A command with piped input may finish reading that input after the client has disconnected.
     let should_drain_input = has_piped_stdin(&open_message.target);
-    let final_status: Value = match open_stream(stream_opener, open_message).await {
+    let final_status: Value = match ask(stream_opener, open_message).await.flatten() {
         Ok(Exec {
             stdin,
             size,
