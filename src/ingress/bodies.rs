@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -98,12 +98,7 @@ impl ClientBody {
 
     /// The body of a request that has no content.
     pub(crate) fn empty() -> Self {
-        Self {
-            unread_body: Arc::default(),
-            is_empty: true,
-            bytes_max: None,
-            progress: UploadProgress::new(),
-        }
+        Self::new(BoxedBody::default(), None)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -112,20 +107,17 @@ impl ClientBody {
 
     /// Whether a new [`Upload`] would still get the complete body.
     pub(crate) fn is_unread(&self) -> bool {
-        let unread_body = self.unread_body.lock();
-        self.is_empty
-            || unread_body
-                .unwrap_or_else(PoisonError::into_inner)
-                .is_some()
+        self.is_empty || self.lock().is_some()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<BoxedBody>> {
+        let body = self.unread_body.lock();
+        body.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns an [`Upload`] to send to an endpoint. The `Upload` takes the client's body only when it is first polled.
     pub(crate) fn upload(&self) -> Upload {
-        let size = match &*self
-            .unread_body
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-        {
+        let size = match &*self.lock() {
             Some(body) => body.size_hint(),
             None => SizeHint::with_exact(0),
         };
@@ -161,13 +153,7 @@ impl Body for Upload {
             return Poll::Ready(None);
         }
         if self.active_body.is_none() {
-            let mut unread_body = self
-                .source
-                .unread_body
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            let taken_body = unread_body.take();
-            drop(unread_body);
+            let taken_body = self.source.lock().take();
             self.active_body = taken_body;
         }
         let Some(body) = &mut self.active_body else {
@@ -257,36 +243,10 @@ pub(crate) fn with_guard(
     response: Response<BoxedBody>,
     guard: impl Unpin + Send + Sync + 'static,
 ) -> Response<BoxedBody> {
-    response.map(|body| {
-        GuardedBody {
-            body,
-            _guard: guard,
-        }
-        .boxed()
-    })
-}
-
-struct GuardedBody<T> {
-    body: BoxedBody,
-    _guard: T,
-}
-
-impl<T: Unpin> Body for GuardedBody<T> {
-    type Data = Bytes;
-    type Error = BodyError;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
+    // The body owns this closure. Unlike `map_frame`, `map_err` passes the body's length on.
+    let keep_guard = move |error: BodyError| {
+        let _guard: &dyn Send = &guard;
+        error
+    };
+    response.map(|body| body.map_err(keep_guard).boxed())
 }
