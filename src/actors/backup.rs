@@ -26,7 +26,6 @@ use kagero_resource::{PatchType, Reply, Request, ResourceName, Status, Verb, Wri
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::protocol::errors::stopping;
 use crate::protocol::messages::Submit;
 pub use restore::{Outcome, RestoreReport, RestoreRequest};
 pub use service::{BackupList, Backups, SnapshotContent};
@@ -96,10 +95,8 @@ impl Reporter {
     async fn write(&self, request: Request) -> Result<Reply, Status> {
         let mut attempts = 0;
         loop {
-            let replies = self.submit.send(Submit(vec![request.clone()])).await;
-            let reply = replies.ok().and_then(|mut replies| replies.pop());
             attempts += 1;
-            match reply.ok_or_else(stopping)? {
+            match Submit::one(&self.submit, request.clone()).await {
                 Err(Status {
                     code: 429 | 503, ..
                 }) if attempts < WRITE_ATTEMPTS_MAX => tokio::time::sleep(WRITE_RETRY_DELAY).await,
@@ -135,12 +132,7 @@ impl Reporter {
 
     /// Writes an Event about an object of the core group.
     fn event(&self, kind: &'static str, meta: &ObjectMeta, level: Level, reason: &str, text: &str) {
-        let source = EventSource {
-            component: "kagero-backup",
-            api_version: "v1",
-            kind,
-            meta,
-        };
+        let source = EventSource::core("kagero-backup", kind, meta);
         let message = format!("node {}: {text}", self.node);
         let (now, mut entropy) = (self.clock.wall_time(), self.entropy.clone());
         let event = event(source, level, reason, &message, now, &mut entropy);

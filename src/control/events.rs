@@ -30,6 +30,18 @@ pub struct EventSource<'a> {
     pub meta: &'a ObjectMeta,
 }
 
+impl<'a> EventSource<'a> {
+    /// For an object of the core group.
+    pub fn core(component: &'static str, kind: &'static str, meta: &'a ObjectMeta) -> Self {
+        Self {
+            component,
+            api_version: "v1",
+            kind,
+            meta,
+        }
+    }
+}
+
 /// Builds the request that creates an Event about the object in `source`.
 ///
 /// An Event about a cluster-scoped object is created in the namespace `default`. The Event's name is the object's name,

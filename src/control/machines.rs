@@ -522,11 +522,10 @@ fn machine_event(
         namespace: Some(LEDGER_NAMESPACE.to_owned()),
         ..ObjectMeta::default()
     };
-    let source = EventSource {
-        component: COMPONENT,
-        api_version: "v1",
-        kind: if node.is_some() { "Node" } else { "ConfigMap" },
-        meta: node.unwrap_or(&ledger_meta),
-    };
+    let source = EventSource::core(
+        COMPONENT,
+        if node.is_some() { "Node" } else { "ConfigMap" },
+        node.unwrap_or(&ledger_meta),
+    );
     event(source, level, reason, message, now, entropy)
 }

@@ -106,12 +106,7 @@ pub fn pod_events(
             continue;
         };
         let before = change.previous.as_ref().and_then(Pod::read);
-        let source = EventSource {
-            component: COMPONENT,
-            api_version: "v1",
-            kind: "Pod",
-            meta: &pod.metadata,
-        };
+        let source = EventSource::core(COMPONENT, "Pod", &pod.metadata);
         for (level, reason, message) in transition_events(before.as_ref(), &pod) {
             requests.push(event(source, level, reason, &message, now, entropy));
         }

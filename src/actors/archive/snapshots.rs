@@ -283,12 +283,7 @@ impl Snapshots {
             name: Some(EVENT_NAMESPACE.to_owned()),
             ..ObjectMeta::default()
         };
-        let source = EventSource {
-            component: "kagero-snapshots",
-            api_version: "v1",
-            kind: "Namespace",
-            meta: &meta,
-        };
+        let source = EventSource::core("kagero-snapshots", "Namespace", &meta);
         let (now, entropy) = (self.deps.clock.wall_time(), &mut self.deps.entropy);
         let event = event(source, level, reason, message, now, entropy);
         self.deps.submit.do_send(Submit(vec![event]));

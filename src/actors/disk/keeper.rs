@@ -292,12 +292,7 @@ impl Keeper {
             name: Some(self.node.clone()),
             ..ObjectMeta::default()
         };
-        let source = EventSource {
-            component: "kagero-snapshots",
-            api_version: "v1",
-            kind: "Node",
-            meta: &meta,
-        };
+        let source = EventSource::core("kagero-snapshots", "Node", &meta);
         let (now, mut entropy) = (self.clock.wall_time(), self.entropy.clone());
         let event = event(source, Level::Warning, reason, message, now, &mut entropy);
         self.submit.do_send(Submit(vec![event]));

@@ -57,8 +57,7 @@ impl Forwarder {
             }
         };
         let Some(address) = member else {
-            let replies = self.store_service.send(Submit(requests)).await;
-            return replies.unwrap_or_else(|_| vec![Err(stopping()); count]);
+            return Submit(requests).to(&self.store_service).await;
         };
         let mut replies = Vec::with_capacity(count);
         for request in requests {

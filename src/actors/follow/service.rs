@@ -22,7 +22,6 @@ use super::selection::Reader;
 use super::topics::{Subscription, Update};
 use super::{has_leader, split_into_parts, worker_writes};
 use crate::membership::workers::WorkerService;
-use crate::protocol::errors::stopping;
 use crate::protocol::messages::Submit;
 use crate::protocol::wire::{Answer, FromDialler, FromListener};
 use crate::protocol::workers::{Topic, TopicRequest};
@@ -130,9 +129,7 @@ impl FollowerService {
             request = worker_writes::rebuild(&view, worker, &request, now, &mut entropy)?;
         }
         drop(view);
-        let replies = self.submit.send(Submit(vec![request])).await;
-        let reply = replies.ok().and_then(|mut replies| replies.pop());
-        reply.ok_or_else(stopping)?.map(Answer::Written)
+        Ok(Answer::Written(Submit::one(&self.submit, request).await?))
     }
 
     /// Streams the objects for the pods' network, and their changes, until the connection or the hub ends.

@@ -357,12 +357,7 @@ fn own_event(
     };
     let meta =
         meta.ok_or_else(|| forbidden("write an Event about an object that is not its own"))?;
-    let source = EventSource {
-        component: "worker",
-        api_version: "v1",
-        kind,
-        meta: &meta,
-    };
+    let source = EventSource::core("worker", kind, &meta);
     let level = if object["type"] == "Warning" {
         Level::Warning
     } else {

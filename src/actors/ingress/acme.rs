@@ -316,8 +316,5 @@ fn patch(plural: &str, key: &ObjectKey, patch: Value) -> Request {
 }
 
 async fn write(submit: &Recipient<Submit>, request: Request) -> Result<(), Status> {
-    let replies = submit.send(Submit(vec![request])).await;
-    let reply = replies.ok().and_then(|mut replies| replies.pop());
-    reply.unwrap_or_else(|| Err(Status::internal("the node is stopping")))?;
-    Ok(())
+    Submit::one(submit, request).await.map(drop)
 }

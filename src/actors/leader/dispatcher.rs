@@ -140,16 +140,6 @@ pub struct Dispatcher {
     store: Option<Recipient<SubmitInTerm>>,
 }
 
-/// The Raft peer has answered with the cluster's id.
-#[derive(Message)]
-#[rtype(result = "()")]
-struct ClusterIdReceived {
-    term: Term,
-    cluster: ClusterId,
-    /// The leader's own peer address.
-    leader_address: String,
-}
-
 impl Dispatcher {
     /// Creates a dispatcher without sessions.
     pub fn new(
@@ -395,46 +385,19 @@ impl Handler<CacheCompleted> for Dispatcher {
         }
         self.pod_counter = PodCounter::default();
         self.count_timer = every(ctx, count::INTERVAL, |this, _| this.count_pods());
-        let status_query = self
-            .peer
-            .send(GetStatus)
-            .into_actor(self)
-            .map(move |status, _, ctx| {
-                // No answer means that the node is stopping.
-                if let Ok(Some((cluster, status))) = status {
-                    let own_contact = status.configuration.contacts.get(&status.id);
-                    let own_contact = own_contact.and_then(|bytes| Contact::decode(bytes).ok());
-                    let leader_address = own_contact
-                        .map(|own_contact| own_contact.address)
-                        .unwrap_or_default();
-                    ctx.notify(ClusterIdReceived {
-                        term,
-                        cluster,
-                        leader_address,
-                    });
-                }
-            });
-        ctx.spawn(status_query);
-    }
-}
-
-impl Handler<ClusterIdReceived> for Dispatcher {
-    type Result = ();
-
-    fn handle(
-        &mut self,
-        ClusterIdReceived {
-            term,
-            cluster,
-            leader_address,
-        }: ClusterIdReceived,
-        ctx: &mut Self::Context,
-    ) {
-        if let Some(leading) = self.leading.as_mut().filter(|leading| leading.term == term) {
-            leading.cluster = Some(cluster);
-            leading.leader_address = leader_address;
-            self.update_sessions(ctx);
-        }
+        let status = self.peer.send(GetStatus).into_actor(self);
+        ctx.spawn(status.map(move |status, this, ctx| {
+            // No answer means that the node is stopping.
+            if let Ok(Some((cluster, status))) = status
+                && let Some(leading) = this.leading.as_mut().filter(|leading| leading.term == term)
+            {
+                let own = status.configuration.contacts.get(&status.id);
+                let own = own.and_then(|bytes| Contact::decode(bytes).ok());
+                leading.leader_address = own.map(|own| own.address).unwrap_or_default();
+                leading.cluster = Some(cluster);
+                this.update_sessions(ctx);
+            }
+        }));
     }
 }
 

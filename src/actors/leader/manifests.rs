@@ -272,9 +272,7 @@ impl Dependencies {
     }
 
     async fn submit(&self, request: Request) -> Result<Reply, Status> {
-        let replies = self.submit.send(Submit(vec![request])).await;
-        let reply = replies.ok().and_then(|replies| replies.into_iter().next());
-        reply.unwrap_or_else(|| Err(crate::protocol::errors::stopping()))
+        Submit::one(&self.submit, request).await
     }
 
     fn report_failure(&mut self, manifest: &Manifest, status: &Status) {

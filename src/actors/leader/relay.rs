@@ -14,7 +14,6 @@ use kagero_resource::{Cache, ObjectKey, Reply, Status};
 use super::dispatcher::{Dispatcher, is_forced_pod_deletion};
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew, CacheReader};
 use super::machines::MachineKeeper;
-use crate::protocol::errors::stopping;
 use crate::protocol::messages::Submit;
 
 /// How long a change that is not urgent waits for others. The reader gets every revision in the end, because it may
@@ -181,20 +180,14 @@ impl Handler<Submit> for Relay<Writers> {
     type Result = ResponseFuture<Vec<Result<Reply, Status>>>;
 
     fn handle(&mut self, submit: Submit, ctx: &mut Self::Context) -> Self::Result {
-        let count = submit.0.len();
-        let replies = if submit.0.iter().any(is_forced_pod_deletion) {
+        if submit.0.iter().any(is_forced_pod_deletion) {
             // The dispatcher must know every pod that the controller has seen.
             if let Some(changed) = self.take_unsent(ctx) {
                 self.reader.changed.do_send(changed);
             }
-            self.writers.dispatcher.send(submit)
+            submit.to(&self.writers.dispatcher)
         } else {
-            self.writers.store.send(submit)
-        };
-        Box::pin(async move {
-            replies
-                .await
-                .unwrap_or_else(|_| vec![Err(stopping()); count])
-        })
+            submit.to(&self.writers.store)
+        }
     }
 }

@@ -107,12 +107,7 @@ impl StateAlarm {
             name: Some(ALARM_NAMESPACE.to_owned()),
             ..ObjectMeta::default()
         };
-        let source = EventSource {
-            component: "kagero-state-quota",
-            api_version: "v1",
-            kind: "Namespace",
-            meta: &meta,
-        };
+        let source = EventSource::core("kagero-state-quota", "Namespace", &meta);
         let now = self.clock.wall_time();
         let event = event(source, level, reason, message, now, &mut self.entropy);
         self.submit.do_send(Submit(vec![event]));

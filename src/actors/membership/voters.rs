@@ -502,14 +502,7 @@ impl Handler<Admit> for Membership {
             let Admit { id, contact, .. } = request;
             let registration = register(existing_node.as_ref(), id, &contact);
             let _guard = OptionFuture::from(reservation.as_ref().map(|_| lock.lock())).await;
-            let replies = submit
-                .send(Submit(vec![registration]))
-                .await
-                .map_err(stopping)?;
-            drop(reservation);
-            for reply in replies {
-                reply?;
-            }
+            Submit::one(&submit, registration).await?;
             tracing::info!(node = contact.name, %id, "incarnation admitted");
             Ok(cluster)
         })

@@ -17,12 +17,35 @@ use kagero_store::{Event, Revision, View};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
+use super::errors::stopping;
+
 /// Turn these write requests into transactions, and commit them in order. Each write succeeds or fails independently.
 /// Any node accepts this message, and the leader commits the writes. The replies are in the order of the requests. One
 /// message may hold at most [`SUBMIT_REQUESTS_MAX`] requests.
 #[derive(Message, Debug)]
 #[rtype(result = "Vec<Result<Reply, Status>>")]
 pub struct Submit(pub Vec<Request>);
+
+impl Submit {
+    /// Sends the requests. If the node is stopping, each reply says so.
+    pub(crate) fn to(
+        self,
+        recipient: &Recipient<Self>,
+    ) -> ResponseFuture<Vec<Result<Reply, Status>>> {
+        let (count, replies) = (self.0.len(), recipient.send(self));
+        let stopped = move |_| vec![Err(stopping()); count];
+        Box::pin(async move { replies.await.unwrap_or_else(stopped) })
+    }
+
+    /// Sends one request, and returns its reply.
+    pub(crate) async fn one(
+        recipient: &Recipient<Self>,
+        request: Request,
+    ) -> Result<Reply, Status> {
+        let mut replies = Self(vec![request]).to(recipient).await;
+        replies.pop().ok_or_else(stopping)?
+    }
+}
 
 /// Get the webhook calls (each is a `Question`) that must be made before this write. If the answer is an error, the
 /// write fails with that error.

@@ -11,6 +11,7 @@ pub(crate) mod lease;
 pub(crate) mod machine;
 pub mod messages;
 pub mod node_messages;
+pub(crate) mod parts;
 pub mod recovery;
 pub mod registration;
 pub mod roles;

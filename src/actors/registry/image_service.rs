@@ -125,11 +125,7 @@ impl ImageService {
             name,
             verb,
         );
-        let replies = self.submit.send(Submit(vec![request])).await;
-        replies
-            .ok()
-            .and_then(|mut replies| replies.pop())
-            .ok_or_else(stopping)??;
+        Submit::one(&self.submit, request).await?;
         Ok(image.digest.clone())
     }
 

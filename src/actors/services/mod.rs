@@ -264,12 +264,7 @@ impl ServiceProxy {
         let Some(node) = self.nodes.get(&key).filter(|_| !messages.is_empty()) else {
             return;
         };
-        let source = EventSource {
-            component: "kagero-service-proxy",
-            api_version: "v1",
-            kind: "Node",
-            meta: &node.metadata,
-        };
+        let source = EventSource::core("kagero-service-proxy", "Node", &node.metadata);
         let (now, entropy) = (self.deps.clock.wall_time(), &mut self.deps.entropy);
         let requests = messages
             .iter()

@@ -46,12 +46,7 @@ impl NodeWarnings {
                 break node.metadata;
             }
         };
-        let source = EventSource {
-            component: "kagero-node",
-            api_version: "v1",
-            kind: "Node",
-            meta: &meta,
-        };
+        let source = EventSource::core("kagero-node", "Node", &meta);
         let (now, mut entropy) = (self.clock.wall_time(), self.entropy.clone());
         let request = event(source, Level::Warning, reason, message, now, &mut entropy);
         loop {

@@ -73,13 +73,7 @@ impl PlannedStop {
                     None if time_left.is_none() => break,
                     None => {}
                     Some(request) => {
-                        // No answer means that the node is stopping.
-                        let mut replies = self
-                            .submit
-                            .send(Submit(vec![request]))
-                            .await
-                            .unwrap_or_default();
-                        if let Some(Err(refused)) = replies.pop() {
+                        if let Err(refused) = Submit::one(&self.submit, request).await {
                             tracing::debug!(%refused, "cannot write a planned stop; trying again");
                         }
                     }
@@ -126,12 +120,7 @@ impl PlannedStop {
             name: Some("kube-system".to_owned()),
             ..ObjectMeta::default()
         };
-        let source = EventSource {
-            component: "kagero-node",
-            api_version: "v1",
-            kind: "Namespace",
-            meta: &meta,
-        };
+        let source = EventSource::core("kagero-node", "Namespace", &meta);
         let mut request = event(
             source,
             Level::Warning,

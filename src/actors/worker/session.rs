@@ -23,6 +23,7 @@ use crate::protocol::lease::LEASE;
 use crate::protocol::node_messages::{
     AssignPods, DescribeNode, HeldPod, LeasePods, PodReport, PodReports, WireMap, WirePod,
 };
+use crate::protocol::parts::split_by_size;
 use crate::protocol::wire::{ToLeader, ToNode};
 
 pub mod assigning;
@@ -58,8 +59,7 @@ const PODS_MAX: usize = 10_000;
 /// the pods of one node may read the whole state.
 const ASSIGNMENT_BYTES_MAX: usize = 2 << 30;
 
-/// A frame of held pods is sent once it has this many bytes. Even if the last pod is as large as possible, the frame
-/// stays below its size limit.
+/// The size of a frame of held pods, unless one pod alone is larger.
 const HELD_FRAME_BYTES: usize = 1 << 20;
 
 /// The leader has sent a message.
@@ -295,16 +295,8 @@ impl LeaderSession {
                 status: report.status.clone(),
             })
         });
-        let (mut part, mut bytes) = (Vec::new(), 0);
-        for pod in held.collect::<Vec<_>>() {
-            bytes += pod.pod.len() + pod.status.len();
-            part.push(pod);
-            if bytes >= HELD_FRAME_BYTES {
-                self.send(ToLeader::HeldPods(std::mem::take(&mut part)));
-                bytes = 0;
-            }
-        }
-        if !part.is_empty() {
+        let bytes = |pod: &HeldPod| pod.pod.len() + pod.status.len();
+        for part in split_by_size(held.collect(), HELD_FRAME_BYTES, bytes) {
             self.send(ToLeader::HeldPods(part));
         }
     }

@@ -67,12 +67,7 @@ impl Dependencies {
         reason: &str,
         message: &str,
     ) {
-        let source = EventSource {
-            component: "local-path-provisioner",
-            api_version: "v1",
-            kind,
-            meta,
-        };
+        let source = EventSource::core("local-path-provisioner", kind, meta);
         let message = format!("node {}: {message}", self.node);
         let (now, mut entropy) = (self.clock.wall_time(), self.entropy.clone());
         let event = event(source, level, reason, &message, now, &mut entropy);

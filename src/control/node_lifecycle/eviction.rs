@@ -15,7 +15,7 @@ use kagero_resource::cache::taints::{NOT_READY, UNREACHABLE, taints, tolerations
 use kagero_resource::{Cache, Deletion, ObjectKey};
 use rand::RngCore;
 
-use super::{Health, Level, NO_EXECUTE, Outcome, WRITER, event, pod_event_source};
+use super::{EventSource, Health, Level, NO_EXECUTE, Outcome, WRITER, event};
 
 const COMPONENT: &str = "taint-eviction-controller";
 /// The time from a node becoming unready until its pods are evicted. A node becomes unready 10 s after its last
@@ -169,7 +169,7 @@ fn evict_pod(
         ..Deletion::default()
     };
     let delete = WRITER.delete_with_options::<Pod>(key, &pod.metadata, deletion);
-    let source = pod_event_source(COMPONENT, pod);
+    let source = EventSource::core(COMPONENT, "Pod", &pod.metadata);
     let message = format!("Marking for deletion Pod {key}");
     let reason = "TaintManagerEviction";
     let event = event(source, Level::Normal, reason, &message, now, entropy);

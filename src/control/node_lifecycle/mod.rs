@@ -189,12 +189,7 @@ fn sync_taints(
         (true, false) => "NodeReady",
         _ => return outcome.write(patch),
     };
-    let source = EventSource {
-        component: COMPONENT,
-        api_version: "v1",
-        kind: "Node",
-        meta: &node.metadata,
-    };
+    let source = EventSource::core(COMPONENT, "Node", &node.metadata);
     let message = format!("Node {} status is now: {event_reason}", key.name);
     // A node that has not reported its status yet is new, so the Event announces its registration instead.
     let (event_reason, message) = if event_reason == "NodeNotReady" && health.since.is_none() {
@@ -252,7 +247,7 @@ fn mark_pods_not_ready(
             "lastTransitionTime": time::text(now),
         });
         let patch = WRITER.merge_status::<Pod>(key, json!({ "conditions": [condition] }));
-        let source = pod_event_source(COMPONENT, pod);
+        let source = EventSource::core(COMPONENT, "Pod", &pod.metadata);
         let event = event(
             source,
             Level::Warning,
@@ -310,13 +305,4 @@ fn is_marked_not_ready(pod: &Pod) -> bool {
 fn is_reported_ready_by_node(pod: &Pod) -> bool {
     let containers = condition(pod, "ContainersReady");
     containers.is_some_and(|condition| condition.status == "True") && are_readiness_gates_met(pod)
-}
-
-fn pod_event_source<'a>(component: &'static str, pod: &'a Pod) -> EventSource<'a> {
-    EventSource {
-        component,
-        api_version: "v1",
-        kind: "Pod",
-        meta: &pod.metadata,
-    }
 }

@@ -15,7 +15,7 @@ use kagero_resource::{Cache, Deletion, ObjectKey};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::{Level, Outcome, WRITER, event, pod_event_source};
+use super::{EventSource, Level, Outcome, WRITER, event};
 use crate::EventSource;
 use crate::notice::{deletion_deadline, grace_seconds, has_moving_volume};
 use crate::patches::version_precondition;
@@ -87,12 +87,7 @@ pub(super) fn sync_cordon(
     metadata.insert("annotations".into(), annotations);
     patch["metadata"] = metadata.into();
     let patch = WRITER.patch::<Node>(key, patch);
-    let source = EventSource {
-        component: COMPONENT,
-        api_version: "v1",
-        kind: "Node",
-        meta: &node.metadata,
-    };
+    let source = EventSource::core(COMPONENT, "Node", &node.metadata);
     let event = event(source, Level::Normal, event_reason, &message, now, entropy);
     outcome.write_with_event(patch, event);
     true
@@ -155,7 +150,7 @@ pub(super) fn evict(
             "The machine of node {} will be terminated; the pod has {grace} s to end",
             key.name
         );
-        let source = pod_event_source(COMPONENT, pod);
+        let source = EventSource::core(COMPONENT, "Pod", &pod.metadata);
         let event = event(source, Level::Normal, "Evicted", &message, now, entropy);
         outcome.write_with_event(delete, event);
     }

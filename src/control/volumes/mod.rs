@@ -81,12 +81,7 @@ impl EventBuilder<'_> {
         reason: &str,
         message: &str,
     ) -> Request {
-        let source = EventSource {
-            component: COMPONENT,
-            api_version: "v1",
-            kind,
-            meta,
-        };
+        let source = EventSource::core(COMPONENT, kind, meta);
         event(source, level, reason, message, self.now, self.entropy)
     }
 }

@@ -26,6 +26,7 @@ use super::write::Committer;
 use super::{LeaderClient, LeaderLocation, deadline_in, unexpected_answer};
 use crate::protocol::commit::{Commit, ProposeError};
 use crate::protocol::errors::{is_not_leader, is_outcome_unknown, no_leader, outcome_unknown};
+use crate::protocol::parts::split_by_size;
 use crate::protocol::wire::{Answer, Call};
 use crate::raft::cluster_view::ClusterView;
 pub(super) use crate::raft::peer::Outcomes;
@@ -255,20 +256,9 @@ fn classify_outcomes(outcomes: &Outcomes) -> CallResult {
 fn split_into_calls(
     transactions: Vec<(ProposalId, Transaction)>,
 ) -> Vec<Vec<(ProposalId, Transaction)>> {
-    let (mut calls, mut bytes) = (vec![Vec::new()], 0);
-    for (id, transaction) in transactions {
-        let size = transaction_bytes(&transaction);
-        if bytes > 0 && bytes + size > CALL_BYTES_MAX {
-            calls.push(Vec::new());
-            bytes = 0;
-        }
-        bytes += size;
-        calls
-            .last_mut()
-            .expect("`calls` is never empty")
-            .push((id, transaction));
-    }
-    calls
+    split_by_size(transactions, CALL_BYTES_MAX, |(_, one)| {
+        transaction_bytes(one)
+    })
 }
 
 /// Approximate encoded size of a transaction, in bytes.

@@ -31,8 +31,10 @@ use crate::protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_
 /// with other writes. The cluster as a whole still makes progress in such a round, because each conflict means that a
 /// competing write succeeded.
 const PLAN_ROUNDS_MAX: usize = 64;
-/// How many writes of one of the leader's actors are planned and committed together. That bounds their memory.
+/// How many writes of one of the leader's actors are planned and committed together.
 const CHUNK_WRITES_MAX: usize = 128;
+/// A round plans no further request once its writes have this size. Defaults can make a megabyte of a small request.
+const ROUND_BYTES_MAX: usize = 2 << 20;
 
 /// Which node may commit a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -301,9 +303,12 @@ impl LeaderClient {
                 pod_security,
             };
             // A second write that changes the usage of a namespace's ResourceQuotas is planned in the next round.
-            let mut charged = BTreeSet::new();
+            let (mut charged, mut bytes) = (BTreeSet::new(), 0);
             let mut batch = Batch::new(view, start.unwrap_or(revision));
             for index in unanswered {
+                if bytes >= ROUND_BYTES_MAX {
+                    break;
+                }
                 let request = &all[index];
                 let namespace = (all.len() > 1)
                     .then(|| charged_namespace(view, request))
@@ -315,6 +320,7 @@ impl LeaderClient {
                 match plan.unwrap_or_else(|error| Err(error.into())) {
                     Ok(plan) if !plan.transactions.is_empty() => {
                         charged.extend(namespace);
+                        bytes += plan.as_ref().map_or(0, plan_bytes);
                         planned.writes.push((index, plan));
                     }
                     answer => planned.answers.push((index, answer.map(|plan| plan.reply))),

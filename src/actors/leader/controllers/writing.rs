@@ -19,7 +19,6 @@ use tokio::sync::watch;
 use super::batch::{Batch, KeyWrites};
 use super::{ControllerHost, Duration, WORK_SHARE};
 use crate::api::admission::Admission;
-use crate::protocol::errors::stopping;
 use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::raft::cluster_view::ClusterView;
 
@@ -139,9 +138,7 @@ impl AdmissionClient {
         let (positions, direct): (Vec<usize>, Vec<Request>) = direct.into_iter().unzip();
         let mut replies = Vec::new();
         if !direct.is_empty() {
-            let count = direct.len();
-            let direct_replies = submit.send(Submit(direct)).await;
-            let direct_replies = direct_replies.unwrap_or_else(|_| vec![Err(stopping()); count]);
+            let direct_replies = Submit(direct).to(&submit).await;
             replies.extend(positions.into_iter().zip(direct_replies));
         }
         let with_webhooks = stream::iter(with_webhooks).map(async |(index, request)| {

@@ -95,12 +95,7 @@ impl Dispatcher {
                 (Level::Warning, "NotAdopted", message)
             };
             tracing::warn!(pod = %adoption.key.name, node, reason, "found a pod of an earlier epoch");
-            let source = EventSource {
-                component: "kagero-recovery",
-                api_version: "v1",
-                kind: "Pod",
-                meta: &adoption.pod.metadata,
-            };
+            let source = EventSource::core("kagero-recovery", "Pod", &adoption.pod.metadata);
             events.push(event(
                 source,
                 level,

@@ -19,7 +19,7 @@ use kagero_resource::{Cache, ObjectKey, Reply, Request, Status, Verb};
 use super::{Dispatcher, LeaderState};
 use crate::leader::session::notifications::NodeReplied;
 use crate::leader::session::{Assign, GrantLease};
-use crate::protocol::errors::{not_leader, stopping, too_early_to_delete};
+use crate::protocol::errors::{not_leader, too_early_to_delete};
 use crate::protocol::messages::Submit;
 use crate::protocol::node_messages::{WireMap, WirePod};
 use crate::raft::peer::{GetStatus, ReadIndex};
@@ -109,13 +109,6 @@ fn forced_deletion(cache: &Cache, request: &Request) -> Option<(ObjectKey, Strin
     Some((key, node))
 }
 
-/// Submits one request, and returns its reply.
-async fn submit_one(submit: Recipient<Submit>, request: Request) -> Result<Reply, Status> {
-    let replies = submit.send(Submit(vec![request])).await;
-    let reply = replies.unwrap_or_default().into_iter().next();
-    reply.unwrap_or_else(|| Err(stopping()))
-}
-
 impl Dispatcher {
     /// Asks a quorum whether this node still leads, so that the waiting replies can be acknowledged. Only one check
     /// runs at a time.
@@ -155,7 +148,7 @@ impl Dispatcher {
         }
         let (submit, me) = (self.submit.clone(), ctx.address());
         let retry = async move {
-            let result = submit_one(submit, release.request.clone()).await;
+            let result = Submit::one(&submit, release.request.clone()).await;
             me.do_send(ReleaseFinished { release, result });
         };
         ctx.spawn(retry.into_actor(self));
@@ -244,13 +237,11 @@ impl Handler<Submit> for Dispatcher {
             let (positions, other_requests): (Vec<usize>, Vec<Request>) =
                 other_requests.into_iter().unzip();
             if !other_requests.is_empty() {
-                let count = other_requests.len();
-                let results = submit.send(Submit(other_requests)).await;
-                let results = results.unwrap_or_else(|_| vec![Err(stopping()); count]);
+                let results = Submit(other_requests).to(&submit).await;
                 replies.extend(positions.into_iter().zip(results));
             }
             for (index, release) in releases {
-                let result = submit_one(submit.clone(), release.request.clone()).await;
+                let result = Submit::one(&submit, release.request.clone()).await;
                 replies.push((index, result.clone()));
                 me.do_send(ReleaseFinished { release, result });
             }

@@ -44,12 +44,7 @@ pub(super) fn unschedulable(
 }
 
 fn source(pod: &Pod) -> EventSource<'_> {
-    EventSource {
-        component: "default-scheduler",
-        api_version: "v1",
-        kind: "Pod",
-        meta: &pod.metadata,
-    }
+    EventSource::core("default-scheduler", "Pod", &pod.metadata)
 }
 
 /// The Event for a pod that is evicted in favour of a pod with a higher priority.

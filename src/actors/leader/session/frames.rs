@@ -7,6 +7,7 @@ use kagero_env::frames::{Outbox, SendError};
 use tokio::sync::mpsc;
 
 use crate::protocol::node_messages::{WireMap, WirePod};
+use crate::protocol::parts::split_by_size;
 use crate::protocol::wire::{FromDialler, ToNode};
 
 /// The size of one part of an assignment, in bytes. This is far below the size limit of a frame, so that heartbeats
@@ -51,10 +52,10 @@ pub(super) fn split_into_frames(
     upsert: Vec<WirePod>,
     remove: Vec<String>,
 ) -> Vec<ToNode> {
-    let maps = split_by_size(maps, WireMap::bytes)
+    let maps = split_by_size(maps, PART_BYTES, WireMap::bytes)
         .into_iter()
         .map(ToNode::Maps);
-    let mut pod_parts = split_by_size(upsert, |assignment| assignment.pod.len());
+    let mut pod_parts = split_by_size(upsert, PART_BYTES, |assignment| assignment.pod.len());
     let last_part = pod_parts.pop().unwrap_or_default();
     let parts = maps.chain(pod_parts.into_iter().map(ToNode::AssignPart));
     let mut frames = Vec::new();
@@ -70,20 +71,4 @@ pub(super) fn split_into_frames(
         remove,
     });
     frames
-}
-
-/// Splits objects into parts of at most [`PART_BYTES`]. A larger object gets a part of its own.
-fn split_by_size<T>(objects: Vec<T>, size_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
-    let (mut parts, mut space_left) = (Vec::<Vec<T>>::new(), 0);
-    for object in objects {
-        let size = size_of(&object);
-        if let Some(part) = parts.last_mut().filter(|_| size <= space_left) {
-            part.push(object);
-        } else {
-            parts.push(vec![object]);
-            space_left = PART_BYTES;
-        }
-        space_left = space_left.saturating_sub(size);
-    }
-    parts
 }

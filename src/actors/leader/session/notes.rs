@@ -25,12 +25,7 @@ impl NodeSession {
                 uid: Some(pod_event.uid),
                 ..ObjectMeta::default()
             };
-            let source = EventSource {
-                component: "kubelet",
-                api_version: "v1",
-                kind: "Pod",
-                meta: &meta,
-            };
+            let source = EventSource::core("kubelet", "Pod", &meta);
             let level = if pod_event.is_warning {
                 Level::Warning
             } else {
