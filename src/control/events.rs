@@ -42,6 +42,14 @@ impl<'a> EventSource<'a> {
     }
 }
 
+/// The metadata for an Event about a Node or Namespace of which only the name is at hand.
+pub fn named(name: &str) -> ObjectMeta {
+    ObjectMeta {
+        name: Some(name.to_owned()),
+        ..ObjectMeta::default()
+    }
+}
+
 /// Builds the request that creates an Event about the object in `source`.
 ///
 /// An Event about a cluster-scoped object is created in the namespace `default`. The Event's name is the object's name,

@@ -61,7 +61,7 @@ pub use disruption::DisruptionBudgets;
 pub use endpoints::{EndpointSlices, EndpointsMirror, LeftoverEndpoints, WholeEndpoints};
 pub use event_filter::EventFilter;
 pub use event_ttl::EventTtl;
-pub use events::{EventSource, Level, event};
+pub use events::{EventSource, Level, event, named};
 pub use extensions::Extensions;
 pub use flow_schemas::FlowSchemas;
 pub use garbage::GarbageCollector;

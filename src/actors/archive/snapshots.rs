@@ -14,7 +14,6 @@ use std::time::Duration;
 use actix::prelude::*;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::volumes::local_path::mark_in_snapshot_request;
 use kagero_control::{EventSource, Level, event};
 use kagero_env::clock::Clock;
@@ -279,10 +278,7 @@ impl Snapshots {
     /// Writes an Event, which `kubectl get events -A` shows. If the write fails, the log and the metrics still show
     /// what happened.
     fn write_event(&mut self, level: Level, reason: &str, message: &str) {
-        let meta = ObjectMeta {
-            name: Some(EVENT_NAMESPACE.to_owned()),
-            ..ObjectMeta::default()
-        };
+        let meta = kagero_control::named(EVENT_NAMESPACE);
         let source = EventSource::core("kagero-snapshots", "Namespace", &meta);
         let (now, entropy) = (self.deps.clock.wall_time(), &mut self.deps.entropy);
         let event = event(source, level, reason, message, now, entropy);

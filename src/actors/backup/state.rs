@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use actix::Recipient;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::Level;
 use kagero_resource::cache::storage::{annotation, phase};
 use kagero_store::{Revision, View};
@@ -127,10 +126,7 @@ impl StateBackups {
 
     fn report_failure(&self, error: &str) {
         tracing::warn!(error, "cannot keep a snapshot for `kagero backup`");
-        let meta = ObjectMeta {
-            name: Some(STATE_NAMESPACE.to_owned()),
-            ..ObjectMeta::default()
-        };
+        let meta = kagero_control::named(STATE_NAMESPACE);
         let message = format!("Cannot keep a snapshot for `kagero backup`: {error}");
         let (reporter, level) = (&self.reporter, Level::Warning);
         reporter.event("Namespace", &meta, level, "BackupFailed", &message);

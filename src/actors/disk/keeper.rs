@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::{EventSource, Level, event};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
@@ -288,10 +287,7 @@ impl Keeper {
     /// Writes to the log, and an Event about this node.
     fn warn(&self, reason: &str, message: &str) {
         tracing::error!("{message}");
-        let meta = ObjectMeta {
-            name: Some(self.node.clone()),
-            ..ObjectMeta::default()
-        };
+        let meta = kagero_control::named(&self.node);
         let source = EventSource::core("kagero-snapshots", "Node", &meta);
         let (now, mut entropy) = (self.clock.wall_time(), self.entropy.clone());
         let event = event(source, Level::Warning, reason, message, now, &mut entropy);

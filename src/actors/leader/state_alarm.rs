@@ -8,7 +8,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::{EventSource, Level, event};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
@@ -103,10 +102,7 @@ impl StateAlarm {
 
     /// Writes an Event, which `kubectl get events -A` shows.
     fn write_event(&mut self, level: Level, reason: &str, message: &str) {
-        let meta = ObjectMeta {
-            name: Some(ALARM_NAMESPACE.to_owned()),
-            ..ObjectMeta::default()
-        };
+        let meta = kagero_control::named(ALARM_NAMESPACE);
         let source = EventSource::core("kagero-state-quota", "Namespace", &meta);
         let now = self.clock.wall_time();
         let event = event(source, level, reason, message, now, &mut self.entropy);

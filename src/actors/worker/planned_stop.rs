@@ -10,7 +10,6 @@ use std::time::Duration;
 use actix::Recipient;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::{EventSource, Level, event};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
@@ -116,10 +115,7 @@ impl PlannedStop {
             names.join(", "),
             time::text(stop_time)
         );
-        let meta = ObjectMeta {
-            name: Some("kube-system".to_owned()),
-            ..ObjectMeta::default()
-        };
+        let meta = kagero_control::named("kube-system");
         let source = EventSource::core("kagero-node", "Namespace", &meta);
         let mut request = event(
             source,

@@ -345,6 +345,13 @@ async fn large_planned_objects_are_refused_while_too_many_wait_for_the_leader() 
         assert_eq!(refused.iter().filter(|refused| **refused).count(), 2);
         assert_eq!(refused.last(), Some(&false));
     }
+    // The writes of one message are planned a few at a time, so they fit.
+    let mut large = create_request();
+    let metadata =
+        serde_json::json!({"generateName": "a", "annotations": {"a": "x".repeat(250_000)}});
+    large.verb = Verb::Create(serde_json::json!({ "metadata": metadata }));
+    let replies = service.send(Submit(vec![large; 40])).await.unwrap();
+    assert_eq!(replies[0].as_ref().unwrap_err().code, 503);
 }
 
 /// On a stale copy of the state, the selector would miss objects whose creation was already acknowledged. No
