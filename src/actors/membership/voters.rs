@@ -59,19 +59,6 @@ const NAME_TIMEOUT_MS: u64 = 10_000;
 /// Node label that holds the failure domain.
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// The Raft peer has accepted or rejected a membership change.
-#[derive(Message)]
-#[rtype(result = "()")]
-struct ReconfigureFinished {
-    change: Change,
-    result: Result<(), raft::Rejected>,
-}
-
-/// The cloud has reported that the machines of these members are gone.
-#[derive(Message)]
-#[rtype(result = "()")]
-struct InstancesGone(BTreeSet<PeerId>);
-
 /// The Raft peer has answered with its status.
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -231,12 +218,15 @@ impl Membership {
         true
     }
 
-    /// Asks the cloud whether the machines of unresponsive members still exist. The answer arrives as `InstancesGone`.
+    /// Asks the cloud whether the machines of unresponsive members still exist.
     fn query_cloud(&mut self, status: &raft::Status, ctx: &mut Context<Self>) {
-        let me = ctx.address();
         if let Some(query) = self.instances.next_query(status) {
-            let request = async move { me.do_send(InstancesGone(query.await)) };
-            ctx.spawn(request.into_actor(self));
+            ctx.spawn(query.into_actor(self).map(|gone, this, ctx| {
+                if !gone.is_empty() {
+                    this.instances.record_gone(gone);
+                    this.check_soon(ctx);
+                }
+            }));
         }
     }
 
@@ -405,42 +395,18 @@ impl Handler<RaftStatusReceived> for Membership {
         let Some(change) = plan else {
             return self.finish_check(ctx);
         };
-        let (peer, me) = (self.peer.clone(), ctx.address());
-        let reconfigure = async move {
-            if let Ok(result) = peer.send(Reconfigure(change.clone())).await {
-                me.do_send(ReconfigureFinished { change, result });
+        let answer = self.peer.send(Reconfigure(change.clone()));
+        ctx.spawn(answer.into_actor(self).map(move |result, this, ctx| {
+            // No answer means that the node is stopping.
+            let Ok(result) = result else { return };
+            this.finish_check(ctx);
+            match result {
+                Ok(()) => tracing::info!(?change, "changing the membership"),
+                Err(rejected) => {
+                    tracing::debug!(?change, %rejected, "membership change refused; trying again");
+                }
             }
-        };
-        ctx.spawn(reconfigure.into_actor(self));
-    }
-}
-
-impl Handler<InstancesGone> for Membership {
-    type Result = ();
-
-    fn handle(&mut self, InstancesGone(members): InstancesGone, ctx: &mut Self::Context) {
-        if !members.is_empty() {
-            self.instances.record_gone(members);
-            self.check_soon(ctx);
-        }
-    }
-}
-
-impl Handler<ReconfigureFinished> for Membership {
-    type Result = ();
-
-    fn handle(
-        &mut self,
-        ReconfigureFinished { change, result }: ReconfigureFinished,
-        ctx: &mut Self::Context,
-    ) {
-        self.finish_check(ctx);
-        match result {
-            Ok(()) => tracing::info!(?change, "changing the membership"),
-            Err(rejected) => {
-                tracing::debug!(?change, %rejected, "membership change refused; trying again");
-            }
-        }
+        }));
     }
 }
 

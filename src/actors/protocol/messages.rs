@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use kagero_resource::cache::usage::ClusterUsage;
 use kagero_resource::external_calls::Question;
 use kagero_resource::{Reply, Request, Status};
@@ -31,7 +32,7 @@ impl Submit {
     pub(crate) fn to(
         self,
         recipient: &Recipient<Self>,
-    ) -> ResponseFuture<Vec<Result<Reply, Status>>> {
+    ) -> BoxFuture<'static, Vec<Result<Reply, Status>>> {
         let (count, replies) = (self.0.len(), recipient.send(self));
         let stopped = move |_| vec![Err(stopping()); count];
         Box::pin(async move { replies.await.unwrap_or_else(stopped) })

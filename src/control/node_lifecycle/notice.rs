@@ -15,7 +15,7 @@ use kagero_resource::{Cache, Deletion, ObjectKey};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::{EventSource, Level, Outcome, WRITER, event};
+use super::{Level, Outcome, WRITER, event};
 use crate::EventSource;
 use crate::notice::{deletion_deadline, grace_seconds, has_moving_volume};
 use crate::patches::version_precondition;

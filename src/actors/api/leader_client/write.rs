@@ -320,7 +320,7 @@ impl LeaderClient {
                 match plan.unwrap_or_else(|error| Err(error.into())) {
                     Ok(plan) if !plan.transactions.is_empty() => {
                         charged.extend(namespace);
-                        bytes += plan.as_ref().map_or(0, plan_bytes);
+                        bytes += plan_bytes(&plan);
                         planned.writes.push((index, plan));
                     }
                     answer => planned.answers.push((index, answer.map(|plan| plan.reply))),
