@@ -128,6 +128,8 @@ pub(super) struct SessionTarget {
     pub(super) leader_address: String,
     /// Whether the node is ready according to the store.
     pub(super) ready: bool,
+    /// Whether the node has had a unique pod during this session.
+    pub(super) needs_lease: bool,
     /// When the node's machine will be terminated, according to the store.
     pub(super) terminates_at: Option<Timestamp>,
 }
@@ -157,8 +159,6 @@ pub(super) struct NodeSession {
     /// The factor with which `timers` were set.
     slowdown: u32,
     timers: Option<[SpawnHandle; 2]>,
-    /// Whether the node has been sent a unique pod.
-    needs_lease: bool,
     opened_at: Instant,
     backoff: Backoff,
     /// Whether all the node's pods were sent on the open connection. Partial updates are sent only after that.
@@ -231,7 +231,6 @@ impl NodeSession {
             connection: Weak::new(),
             slowdown: 0,
             timers: None,
-            needs_lease: false,
             opened_at: Instant::now(),
             backoff: Backoff::default(),
             has_sent_all_pods: false,
@@ -533,6 +532,7 @@ impl Handler<Assign> for NodeSession {
 
     fn handle(&mut self, assign: Assign, _: &mut Self::Context) {
         let (full, mut upsert, remove) = (assign.full, assign.upsert, assign.remove);
+        self.target.needs_lease |= assign.poll;
         self.has_sent_all_pods = self.outbox.is_some() && (self.has_sent_all_pods || full);
         if self.has_sent_all_pods {
             if let Some(guard) = &mut self.guard {
@@ -546,7 +546,6 @@ impl Handler<Assign> for NodeSession {
             }
             self.send_all(split_into_frames(full, assign.maps, upsert, remove));
             if assign.poll {
-                self.needs_lease = true;
                 self.send(ToNode::Poll);
             }
         }

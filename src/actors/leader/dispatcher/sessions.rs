@@ -88,6 +88,7 @@ impl Dispatcher {
             term: leading.term,
             leader_address: leading.leader_address.clone(),
             ready,
+            needs_lease: leading.cache.has_unique_pods_on(&name),
             terminates_at: node
                 .and_then(|node| termination_notice_of(node))
                 .map(|notice| notice.deadline),

@@ -27,7 +27,7 @@ impl NodeSession {
     pub(super) fn set_timers(&mut self, ctx: &mut Context<Self>) {
         let mut slowdown = 1;
         if self.target.token.is_some() {
-            if !self.needs_lease {
+            if !self.target.needs_lease {
                 slowdown = self.deps.slowdown.get();
             }
             if let Some(connection) = self.connection.upgrade() {

@@ -60,6 +60,7 @@ fn target() -> SessionTarget {
         cluster: ClusterId { id: 1, epoch: 0 },
         term: 1,
         ready: false,
+        needs_lease: false,
         terminates_at: None,
     }
 }
@@ -467,19 +468,22 @@ async fn a_stall_of_the_leader_does_not_count_as_silence_of_the_node() {
 }
 
 #[actix::test]
-async fn a_worker_of_a_large_cluster_may_be_silent_for_longer() {
+async fn a_worker_of_a_large_cluster_may_be_silent_for_longer_unless_it_needs_a_lease() {
     tokio::time::pause();
-    let leader = LeaderHandle::start();
-    leader.add_node("n1").await;
-    let worker = SessionTarget {
-        ready: true,
-        token: Some("pool".into()),
-        ..target()
-    };
-    let _session = start_session_with(&leader, worker).await;
-    for (seconds, expected) in [(45, "True"), (10, "Unknown")] {
-        tokio::time::sleep(Duration::from_secs(seconds)).await;
-        let nodes = leader.objects("nodes/").await;
-        assert_eq!(nodes[0]["status"]["conditions"][0]["status"], expected);
+    for (needs_lease, limit) in [(false, 50), (true, 10)] {
+        let leader = LeaderHandle::start();
+        leader.add_node("n1").await;
+        let worker = SessionTarget {
+            ready: true,
+            token: Some("pool".into()),
+            needs_lease,
+            ..target()
+        };
+        let _session = start_session_with(&leader, worker).await;
+        for (seconds, expected) in [(limit - 4, "True"), (8, "Unknown")] {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            let nodes = leader.objects("nodes/").await;
+            assert_eq!(nodes[0]["status"]["conditions"][0]["status"], expected);
+        }
     }
 }
