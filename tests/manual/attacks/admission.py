@@ -21,6 +21,9 @@ HOOK = {"sideEffects": "None", "admissionReviewVersions": ["v1"]}
 # About 4,000 values, which take 2.5 MB when they are decoded.
 MANY_MAPS = {"metadata": {"name": "t"}, "template": {"spec": {"containers": [
     {"name": f"c{n}", "image": "i", "env": [{"name": "a"}] * 1_000} for n in range(4)]}}}
+# Compiles to 5,000 instructions. Go's syntax allows no count above 1,000, not even as a product of nested counts.
+LARGE_PATTERN = "a{1000}" * 5
+LARGE_MATCHES = "||".join(f"''.matches('{LARGE_PATTERN}{n}')" for n in range(14))
 
 
 def named(name, **fields):
@@ -96,9 +99,9 @@ def nested_variables(attacker):
 
 def regular_expressions_in_policies(attacker):
     """Short regular expressions take much memory and time when they are compiled."""
-    expression = "||".join(f"''.matches('(a{{99}}){{{50 + n}}}')" for n in range(14))
     for n, count in enumerate([1, 100, 400]):
-        policy(attacker, f"p{n}", validations=[{"expression": expression}] * count)
+        policy(attacker, f"p{n}", validations=[{"expression": LARGE_MATCHES}] * count)
+    expect(attacker.codes[201], "no policy was accepted")
     bind(attacker, "p0")
     attacker.ask("POST", SECRETS, named("s"))
 
@@ -106,11 +109,12 @@ def regular_expressions_in_policies(attacker):
 def thousands_of_named_groups_in_policies(attacker):
     """The parser inserts each name at the start of a sorted list. Because of `{0}`, the groups take no memory afterwards."""
     groups = [f"(?P<{''.join(name)}>)" for name in itertools.product(string.ascii_uppercase, repeat=3)]
-    for count, expressions in (11_000, 13), (1_800, 40):
-        pattern = f"(?:{''.join(groups[:count])}){{0}}a{{5000}}"
+    # Only a pattern that Go refuses reaches that parser with its names. Its policy is refused afterwards.
+    for case, (count, expressions, end) in enumerate([(11_000, 13, "a{5000}"), (1_800, 40, "a{5000}"), (1_800, 40, LARGE_PATTERN)]):
+        pattern = f"(?:{''.join(groups[:count])}){{0}}{end}"
         for n in range(3):
-            policy(attacker, f"p{count}-{n}", validations=[{"expression": f"''.matches('{pattern}')"}] * expressions)
-            bind(attacker, f"p{count}-{n}")
+            policy(attacker, f"p{case}-{n}", validations=[{"expression": f"''.matches('{pattern}')"}] * expressions)
+            bind(attacker, f"p{case}-{n}")
     expect(len(attacker.must("GET", f"{ADMISSION}/validatingadmissionpolicies")["items"]) >= 3, "too few policies were accepted")
     attacker.must("POST", SECRETS, named("s"))
 

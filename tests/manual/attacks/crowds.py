@@ -7,7 +7,7 @@ import sys
 import threading
 import time
 
-from admission import ADMISSION, DEFAULT, SECRETS, bind, named, policy, serve_webhook
+from admission import ADMISSION, DEFAULT, LARGE_MATCHES, SECRETS, bind, named, policy, serve_webhook
 from admission import rule as admission_rule
 from attacker import MERGE_PATCH, PODS, pod_spec
 from cluster import MAPS, NODES, expect, until
@@ -124,8 +124,7 @@ def limit_ranges_at_once(attacker):
 
 def policies_at_once(attacker):
     """150 short policies arrive at once. Each takes half of the memory that all parsed expressions may take."""
-    expression = "||".join(f"''.matches('(a{{99}}){{{50 + n}}}')" for n in range(14))
-    spec = {"matchConstraints": {"resourceRules": [admission_rule("secrets")]}, "validations": [{"expression": expression}] * 6}
+    spec = {"matchConstraints": {"resourceRules": [admission_rule("secrets")]}, "validations": [{"expression": LARGE_MATCHES}] * 6}
     clients = connections(attacker, 150, nodes=(1, 2, 3))
     send_on_all(clients, 1, "POST", f"{ADMISSION}/validatingadmissionpolicies", json.dumps({"metadata": {"generateName": "p"}, "spec": spec}))
     expect(count_created(clients) > 0, "one policy fits")

@@ -197,8 +197,7 @@ def annotations_in_many_files(attacker):
 def dense_updates(attacker):
     """Updates replace a long text with many tiny values. The stored objects shrink, while the decoded objects grow."""
     plain = pod_spec(containers=[container(args=["x" * 36_000])])
-    templates = [claim | {"metadata": {"managedFields": claim["metadata"]["managedFields"]}} for claim in dense_claims(9)]
-    dense = pod_spec(volumes=[{"name": f"v{n}", "ephemeral": {"volumeClaimTemplate": claim}} for n, claim in enumerate(templates)])
+    dense = pod_spec(volumes=[{"name": f"v{n}", "projected": {"sources": [{}] * 1_000}} for n in range(9)])
     attacker.repeat(lambda n: attacker.must("POST", APPS + "/replicasets", workload(f"r{n}", 0, plain)), 1_200)
     text = json.dumps(workload("NAME", 0, dense))
     attacker.repeat(lambda n: attacker.ask("PUT", f"{APPS}/replicasets/r{n}", text.replace("NAME", f"r{n}")), 1_200, threads=4, seconds=40)
