@@ -191,7 +191,8 @@ def policy_for_many_pods_of_one_machine(attacker):
     attacker.must("POST", NODES, {"metadata": {"name": "twin"}})
     attacker.must("PATCH", f"{NODES}/twin/status", {"status": {"addresses": addresses}}, MERGE_PATCH)
     def create(n):
-        attacker.must("POST", PODS, {"metadata": {"name": f"p{n}"}, "spec": pod_spec(nodeName="twin")})
+        # The Node is not ready, so a pod without the toleration is evicted within seconds.
+        attacker.must("POST", PODS, {"metadata": {"name": f"p{n}"}, "spec": pod_spec(nodeName="twin", tolerations=[{"operator": "Exists"}])})
         attacker.must("PATCH", f"{PODS}/p{n}/status", {"status": {"podIP": address(n), "podIPs": [{"ip": address(n)}]}}, MERGE_PATCH)
     attacker.repeat(create, 1000, seconds=8)
     peers = [{"ipBlock": {"cidr": f"{address(number)}/32"}} for number in range(1000)]

@@ -101,10 +101,15 @@ def repeated_pull_secret(attacker):
     time.sleep(5)
 
 
+def largest_volume_term(operator):
+    """A volume's node affinity may have 1,000 values, with its lists and maps. This leaves room for one short term."""
+    return {"matchExpressions": [{"key": "a", "operator": operator, "values": [f"v{value:04}" for value in range(986)]}]}
+
+
 def large_volume_affinity(attacker):
     """A pod uses a volume 256 times, and the scheduler compares the volume's large node affinity with each node."""
     add_fake_nodes(attacker, 300)
-    terms = [{"matchExpressions": [{"key": "a", "operator": "In", "values": [f"v{value:04}" for value in range(1_000)]}]}] * 45
+    terms = [largest_volume_term("In")]
     terms.append({"matchExpressions": [{"key": "a", "operator": "Exists"}]})
     add_bound_claim(attacker, "v", hostPath={"path": "/none"}, nodeAffinity={"required": {"nodeSelectorTerms": terms}})
     time.sleep(1)
@@ -114,7 +119,7 @@ def large_volume_affinity(attacker):
 
 def large_volume_mounted_often(attacker):
     """The containers of a pod mount a large PersistentVolume thousands of times."""
-    terms = [{"matchExpressions": [{"key": "a", "operator": "NotIn", "values": [f"v{value:04}" for value in range(1_000)]}]}] * 45
+    terms = [largest_volume_term("NotIn")]
     add_bound_claim(attacker, "v", hostPath={"path": "/tmp", "type": "Directory"}, nodeAffinity={"required": {"nodeSelectorTerms": terms}})
     mounts = [{"name": "v0", "mountPath": f"/m{number}", "readOnly": True} for number in range(255)]
     containers = [{"name": f"c{number}", "image": "i", "command": ["true"], "volumeMounts": mounts} for number in range(8)]

@@ -66,7 +66,7 @@ def encode(data):
 
 def send_forged_tokens(attacker):
     token = ".".join(map(encode, [b'{"alg":"RS256"}', json.dumps({"iss": URL}).encode(), b"\1" * 1_024]))
-    attacker.cluster.tls = stranger()
+    attacker.tls = stranger()
     attacker.repeat(lambda _: attacker.ask("GET", "/api", headers=f"Authorization: Bearer {token}\r\n"), 100_000, threads=200, seconds=6)
     expect(attacker.codes["/.well-known/openid-configuration"], "the node did not ask the login service")
 

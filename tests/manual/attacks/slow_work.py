@@ -32,7 +32,7 @@ def millions_of_missing_fields(attacker):
 
 
 def write_with_slow_rules(attacker, objects):
-    """Each write uses all its CEL steps. Each definition has its own operation, and each tier of connections its own owner."""
+    """Each write uses all its CEL steps."""
     numbers = {"type": "array", "items": {"type": "integer"}, "default": [1] * 1_000}
     comparison = "[self.l.map(x, self.l)].all(m, self.l.map(x, m) == self.l.map(x, m))"
     spec = {"type": "object", "properties": {"l": numbers}, "x-kubernetes-validations": [{"rule": comparison}]}
@@ -40,8 +40,9 @@ def write_with_slow_rules(attacker, objects):
         attacker.must("POST", DEFINITIONS, definition(number, spec))
     content_types = ["application/json", "application/yaml"]
     write = lambda number: attacker.ask("POST", f"{things(number % 100)}?dryRun=All", objects[number % len(objects)], content_types[number % 2])
+    # A refused write is planned twice, each time behind its user's other writes. So in the flood all may end with 429.
+    expect(write(0)[0] == 422, "a single validation did not end with 422")
     attacker.repeat(write, 1_000, threads=40, seconds=4)
-    expect(attacker.codes[422] > 0, "no validation ended with 422")
 
 
 def slow_rules_of_many_definitions(attacker):
