@@ -186,6 +186,6 @@ def forwarded_data_that_nobody_reads(attacker):
         connections.append(connection)
         for stream in range(3, 1_020, 4):
             data = struct.pack(">II", stream, 16_000) + bytes(16_000)
-            # A frame that arrives in two parts takes two places in the stream's queue.
-            send_until_closed(connection, opening(stream, [(b"port", b"80"), (b"streamtype", b"data")]) + data * 8)
+            # A frame that arrives in two parts takes two of the four places in the stream's queue.
+            send_until_closed(connection, opening(stream, [(b"port", b"80"), (b"streamtype", b"data")]) + data * 2)
     time.sleep(1)
