@@ -21,8 +21,6 @@ const STACK_BYTES: usize = 8 << 20;
 /// memory that it kept for the thread. With Tokio's default of 10 s, the extra threads from a load peak would never
 /// end, because the node's periodic checks use each idle thread in turn.
 const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(250);
-/// When processors are scarce, Raft gets three times the time of another lane. That takes root.
-const CLUSTER_NICENESS: i32 = -5;
 
 /// An event loop for one thread.
 pub fn runtime() -> io::Result<Runtime> {
@@ -63,11 +61,6 @@ impl Lanes for Threads {
         let (generator, workers) = (env.entropy.fork(), env.workers);
         let run = move || {
             timers::align_to(origin);
-            if lane == Lane::Cluster
-                && let Err(error) = rustix::process::nice(CLUSTER_NICENESS)
-            {
-                tracing::debug!(%error, "cannot raise the priority of Raft's thread");
-            }
             LocalSet::new().block_on(&runtime, async {
                 start_upkeep(lane, watchdog);
                 build(LaneEnv {
