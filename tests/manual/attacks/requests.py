@@ -1,6 +1,8 @@
 """Attacks on the HTTP API: documents, answers that nobody reads, watches, patches and streams."""
 
+import contextlib
 import socket
+import ssl
 import struct
 import time
 import zlib
@@ -189,3 +191,9 @@ def forwarded_data_that_nobody_reads(attacker):
             # A frame that arrives in two parts takes two of the four places in the stream's queue.
             send_until_closed(connection, opening(stream, [(b"port", b"80"), (b"streamtype", b"data")]) + data * 2)
     time.sleep(1)
+    # The first connection's first stream gets more than its queue holds, which must end that connection.
+    send_until_closed(connections[0], (struct.pack(">II", 3, 1) + b"x") * 8)
+    connections[0].settimeout(5)
+    with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
+        while connections[0].recv(65_536):
+            pass

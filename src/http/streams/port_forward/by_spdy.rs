@@ -115,6 +115,14 @@ impl Forwarder<'_> {
                         .get(&stream)
                         .filter(|_| !bytes.is_empty())
                     {
+                        let mut unpaired = self
+                            .incomplete_pairs
+                            .values()
+                            .flat_map(|(pair, _)| &pair.data);
+                        // Nothing would ever empty that queue.
+                        if input.capacity() == 0 && unpaired.any(|(id, _)| *id == stream) {
+                            return Err(io::Error::other("open the error stream before the data"));
+                        }
                         // Sending fails if the pod has closed the connection. The data is then dropped.
                         let _ = input.send(bytes).await;
                     }
