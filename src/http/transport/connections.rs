@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::future::{AbortHandle, AbortRegistration};
 use kagero_env::fair_tasks::TaskFlow;
-use kagero_env::memory::{CONNECTION_BYTES, Class, LIMIT_DIVISOR, Memory};
+use kagero_env::memory::{CONNECTION_BYTES, Class, LIMIT_DIVISOR, Memory, STATE_PERCENT};
 use kagero_env::weak_map::WeakMap;
 use kagero_store::View;
 use tokio::task::yield_now;
@@ -31,6 +31,9 @@ const IDLE_THRESHOLD: Duration = Duration::from_secs(3);
 /// reads all connections. It is still enough: a node with 4,096 connections is down to 512 after 448 requests.
 const CLOSED_AT_ONCE_MAX: usize = LIMIT_DIVISOR;
 
+/// About what the buffers of HTTP and TLS hold for a client that does not read.
+const UNREAD_BYTES: usize = 128 << 10;
+
 /// All connections of a server. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Connections(Rc<RefCell<ConnectionTable>>);
@@ -39,6 +42,8 @@ struct ConnectionTable {
     limit: usize,
     memory: Memory,
     users: Rc<WeakMap<()>>,
+    /// Has one weak reference for each connection that waits for its reader.
+    unread: Rc<()>,
     last_id: u64,
     /// The connections by id, which is the order of their arrival.
     entries: BTreeMap<u64, Entry>,
@@ -73,7 +78,8 @@ pub(crate) struct Activity {
     /// Whether a request may still begin in the current poll of the connection's task. Each poll begins at most one.
     may_begin_request: Cell<bool>,
     /// Whether a part of a response waits until the client has read the parts before it.
-    waits_for_reader: Cell<bool>,
+    waits_for_reader: RefCell<Option<Wait>>,
+    table: Weak<RefCell<ConnectionTable>>,
     pub(crate) controls: Controls,
     /// Not among the `controls`: its callback keeps them, so it would keep itself.
     pub(crate) upgrade: Upgrade,
@@ -113,6 +119,7 @@ impl Connections {
             limit,
             memory: Memory::default(),
             users: Rc::default(),
+            unread: Rc::default(),
             last_id: 0,
             entries: BTreeMap::new(),
             counts_by_address: BTreeMap::new(),
@@ -137,7 +144,8 @@ impl Connections {
             since: Cell::new(Instant::now()),
             new_request_flag: Cell::new(false),
             may_begin_request: Cell::new(true),
-            waits_for_reader: Cell::new(false),
+            waits_for_reader: RefCell::default(),
+            table: Rc::downgrade(&self.0),
             controls: Controls::default(),
             upgrade: Upgrade::default(),
             flow: TaskFlow::default(),
@@ -214,9 +222,12 @@ impl ConnectionTable {
     fn make_room(&mut self, new_count: usize) {
         for _ in 0..CLOSED_AT_ONCE_MAX {
             let count = self.entries.len() + new_count;
-            let fits = self
-                .memory
-                .fits(Class::Connections, count * CONNECTION_BYTES);
+            let (mut bytes, unread) = (count * CONNECTION_BYTES, Rc::weak_count(&self.unread));
+            // These buffers must not take the process to the level at which it refuses everybody's writes.
+            if unread > 0 && self.memory.usage().is_above(STATE_PERCENT / 2) {
+                bytes += unread * UNREAD_BYTES;
+            }
+            let fits = self.memory.fits(Class::Connections, bytes);
             if count <= 1 || fits && self.memory.allows(count, self.limit) {
                 return;
             }
@@ -225,7 +236,7 @@ impl ConnectionTable {
     }
 
     /// Closes one connection of the user with the most, from the busiest address. It chooses the connection that has been
-    /// idle longest. If none is idle, it chooses the connection with the oldest request, which is usually a watch. A
+    /// idle longest. If none is idle, it chooses the oldest unread response, or else the oldest request, usually a watch. A
     /// new connection does not count as idle, so clients that connect at the same time do not close each other's
     /// connections.
     fn close_one(&mut self) {
@@ -239,11 +250,13 @@ impl ConnectionTable {
             let of_user = Arc::strong_count(&entry.activity.user.borrow());
             let busiest_first = Reverse((of_user, entry.of_address.weak_count()));
             let is_busy = has_request_in_progress.get() || since.get().elapsed() < IDLE_THRESHOLD;
-            (busiest_first, is_busy, since.get())
+            let is_read = entry.activity.waits_for_reader.borrow().is_none();
+            (busiest_first, is_busy, is_read, since.get())
         });
         if let Some((&id, entry)) = victim {
             tracing::debug!(from = %entry.from, "too many connections: closing one for a new one");
             entry.abort_handle.abort();
+            entry.activity.set_stalled(false);
             self.remove(id);
         }
     }
@@ -307,12 +320,18 @@ impl Activity {
 
     /// Whether the request waits for its client to read, or for something else while it keeps old state.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.waits_for_reader.get() || Rc::weak_count(&self.controls.waits) > 0
+        self.waits_for_reader.borrow().is_some() || Rc::weak_count(&self.controls.waits) > 0
     }
 
     /// Sets whether a part of a response waits for the client.
     pub(crate) fn set_stalled(&self, is_stalled: bool) {
-        self.waits_for_reader.set(is_stalled);
+        self.waits_for_reader.take();
+        if is_stalled && let Some(table) = self.table.upgrade() {
+            let mut table = table.borrow_mut();
+            self.waits_for_reader
+                .replace(Some(Rc::downgrade(&table.unread)));
+            table.make_room(0);
+        }
     }
 
     /// Polls the connection's task, by calling `poll`.
@@ -390,6 +409,26 @@ mod tests {
         };
         let _requests: Vec<_> = slots.iter().rev().take(10).map(begin_request).collect();
         assert_eq!(open_ids(&connections), (71..=80).collect::<Vec<_>>());
+    }
+
+    #[tokio::test]
+    async fn unread_responses_count_when_memory_is_short() {
+        let (memory, set_short) = Memory::for_test();
+        let connections = Connections::new(4_096).with_memory(memory);
+        let slots: Vec<_> = (0..412).map(|_| connections.add(CLIENT_A).0).collect();
+        // 16 MiB hold 12 connections that are read, and 100 that are not.
+        for (is_short, expected) in [(false, 412), (true, 112)] {
+            set_short(is_short);
+            for slot in slots[12..]
+                .iter()
+                .rev()
+                .take(if is_short { 100 } else { 400 })
+            {
+                slot.activity().set_stalled(true);
+            }
+            assert_eq!(open_ids(&connections).len(), expected);
+        }
+        assert_eq!(open_ids(&connections)[11], 12);
     }
 
     #[tokio::test]
