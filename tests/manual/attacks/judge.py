@@ -225,7 +225,7 @@ def container_cgroups(cluster: Cluster) -> set[Path]:
     for file in [*Path("/proc").glob("[0-9]*/cgroup"), *cluster.folder.glob("*/data/c/*/*.json"), *cluster.folder.glob("*/data/c/*/*/*.json")]:
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # the container has ended meanwhile
             texts.append(file.read_text())
-    names = set(re.findall(r"kagero/[0-9a-f]{16}", "".join(texts)))
+    names = set(re.findall(r"kagero/(?:[0-9a-f]{16}|[0-9a-f-]{36}\.[\w.-]+)", "".join(texts)))
     return {cgroup for name in names for pattern in (name, f"*/{name}") for cgroup in Path("/sys/fs/cgroup").glob(pattern)}
 
 
