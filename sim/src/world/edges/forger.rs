@@ -15,8 +15,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The `reason` field of all forged messages, by which the checker recognises them.
 pub(crate) const FORGED_REASON: &str = "ForgedByAWorker";
-/// A frame's header normally holds the length of its body. This special header closes the connection, and has no body.
-const CLOSE_HEADER: u32 = u32::MAX;
+/// A frame's header normally holds the length of its body. The highest ones close or slow down the connection, and have none.
+const SPECIAL_HEADER_MIN: u32 = u32::MAX - kagero_env::frames::SLOWDOWN_MAX;
 /// Size of the buffer between the node and the forger.
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -111,7 +111,7 @@ async fn forward_with_forgeries(
         let header = from.read_u32().await?;
         let mut body = vec![
             0;
-            if header == CLOSE_HEADER {
+            if header >= SPECIAL_HEADER_MIN {
                 0
             } else {
                 header as usize
