@@ -21,10 +21,10 @@ const ROOMS: [&[&str]; 9] = [
     &["store"],
     &["resource"],
     &["schedule", "control", "agent"],
-    &["env"],
+    &["env", "apply"],
     &["actors", "host"],
     &["http", "client"],
-    &["node", "batch", "ui"],
+    &["node", "batch", "compose", "tenant", "ui"],
     &["cli"],
 ];
 /// Imports between rooms, as `(importer, imported)`, that are forbidden although the order of `ROOMS` would allow them.

@@ -1,0 +1,1 @@
+//! Applies a set of objects, and prunes those that left it.

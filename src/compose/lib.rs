@@ -1,0 +1,1 @@
+//! Runs a Compose or stack file on a cluster.

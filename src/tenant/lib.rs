@@ -1,0 +1,1 @@
+//! Gives each tenant a cluster whose control plane runs in pods.
