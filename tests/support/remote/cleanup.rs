@@ -16,7 +16,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 async fn call(address: &str, method: Method, path: &str, body: Value) -> (u16, Value) {
     let response = send(address, json_request(method, path, &body)).await;
     let code = response.status().as_u16();
-    let body = response.into_body().collect().await.unwrap().to_bytes();
+    let body = match response.into_body().collect().await {
+        Ok(body) => body.to_bytes(),
+        // A busy Kubernetes cuts answers short. Like any failure, this is reported if the object stays.
+        Err(error) => return (502, format!("{error:?}").into()),
+    };
     // The answer for an unknown path is plain text.
     let text = || String::from_utf8_lossy(&body).into();
     (
