@@ -42,6 +42,8 @@ const WRITER: Writer = Writer {
 const BACKOFF_INITIAL: Duration = Duration::from_secs(60);
 /// A started machine should join within this time. Until then, no other machine is started for the same pods.
 const JOIN_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
+/// The scheduler tries each waiting pod within this time after a node became ready. It exceeds its longest back-off.
+const SCHEDULING_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
 /// For this long, an order to start or stop a machine counts as carried out, even if the cloud does not show that yet.
 const LISTING_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 /// How long a Node must be unready before it may be deleted because its machine no longer exists.
@@ -279,7 +281,7 @@ impl Fleet {
                     self.unready_since.remove(&machine.id);
                 }
             }
-            let joining = self.count_joining(&pool, now);
+            let joining = self.count_joining(&pool, snapshot.cache, now);
             self.templates
                 .entry(name.clone())
                 .or_default()
@@ -346,8 +348,8 @@ impl Fleet {
         }
     }
 
-    /// How many machines of a pool were started and will soon join.
-    fn count_joining(&self, pool: &[PoolMachine<'_>], now: Timestamp) -> usize {
+    /// How many machines of a pool were started and will soon get their first pods.
+    fn count_joining(&self, pool: &[PoolMachine<'_>], cache: &Cache, now: Timestamp) -> usize {
         let is_recent = |machine: &Machine| {
             let attempts = self.attempts.get(&machine.id);
             let since = attempts.map(|attempts| attempts.last);
@@ -355,9 +357,16 @@ impl Fleet {
             machine.power == Power::Awaited
                 || since.is_some_and(|since| now.duration_since(since) < JOIN_TIMEOUT)
         };
-        let joining = pool
-            .iter()
-            .filter(|(machine, _)| self.is_running(machine, now) && is_recent(machine));
+        let awaits_scheduler = |(key, node): NodeRef<'_>| {
+            let since = condition(node, "Ready").and_then(|it| it.last_transition_time.as_ref());
+            is_ready(node)
+                && since.is_some_and(|since| now.duration_since(since.0) < SCHEDULING_TIMEOUT)
+                && stopping::is_idle(cache, key)
+        };
+        let joining = pool.iter().filter(|(machine, node)| {
+            self.is_running(machine, now)
+                && (is_recent(machine) || node.is_some_and(awaits_scheduler))
+        });
         joining.count()
     }
 

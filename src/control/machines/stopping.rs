@@ -166,7 +166,7 @@ impl Fleet {
 }
 
 /// Whether a node has only DaemonSet pods and pods that have ended.
-fn is_idle(cache: &Cache, node: &ObjectKey) -> bool {
+pub(super) fn is_idle(cache: &Cache, node: &ObjectKey) -> bool {
     let mut pods = cache.pods_on(&node.name);
     pods.all(|(_, pod)| is_terminated(pod) || is_daemon(pod))
 }

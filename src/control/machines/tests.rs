@@ -268,8 +268,9 @@ fn pending_pods_start_machines_and_idle_machines_are_stopped() {
     fixture.join("batch1");
     assert_eq!(
         fixture.reconcile(),
-        ["+batch2", "+batch3", "+batch4", "MachineStarting"]
+        ["+batch2", "+batch3", "MachineStarting"]
     );
+    fixture.set_power("batch4", Power::On);
     for name in ["batch2", "batch3", "batch4"] {
         fixture.join(name);
     }

@@ -95,6 +95,18 @@ fn pods_that_come_while_machines_join_get_their_machines_at_once() {
 }
 
 #[test]
+fn the_scheduler_gets_time_to_use_a_new_machine_before_another_is_ordered() {
+    let mut fixture = known_pool();
+    add_pods(&mut fixture, "batch", 0..1);
+    assert_eq!(fixture.reconcile(), ["+batch1", "MachineStarting"]);
+    fixture.join("batch1");
+    fixture.advance_clock(10);
+    assert_eq!(fixture.reconcile(), [""; 0]);
+    fixture.advance_clock(10);
+    assert_eq!(summary(&fixture.reconcile()), "+1 -0 MachineStarting");
+}
+
+#[test]
 fn a_selector_that_fits_no_known_machine_costs_one_machine_once() {
     for mut fixture in [empty_pool(), known_pool()] {
         add_pods(&mut fixture, "misspelt", 0..10);
