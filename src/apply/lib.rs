@@ -1,1 +1,33 @@
 //! Applies a set of objects, and prunes those that left it.
+//!
+//! A *pass* has four stages:
+//!
+//! 1. `checks` tries every write as a dry run. One refusal ends the pass.
+//! 2. `inventory` records the objects that are about to be written.
+//! 3. `pass` writes those that differ, by server-side apply.
+//! 4. If all went well, `prune` deletes the recorded objects that are no longer in the set, unless they hold data.
+//!
+//! A pass keeps no state outside the cluster, so it may be cancelled anywhere and repeated. It does not wait for pods:
+//! the caller repeats it while [`Error::is_temporary`].
+
+mod api;
+mod checks;
+mod in_process;
+mod inventory;
+mod kinds;
+mod pass;
+mod prune;
+mod rehearsal;
+mod report;
+pub mod sealed;
+mod set;
+mod target;
+#[cfg(test)]
+mod tests;
+
+pub use api::{Api, Resource, Written};
+pub use in_process::{InProcess, Member};
+pub use pass::{apply, check, remove};
+pub use prune::Data;
+pub use report::{Action, Change, Error, Problem, Reference, Report};
+pub use set::{Object, Set, SetId, account_uid};

@@ -38,7 +38,7 @@ use futures::future::LocalBoxFuture;
 use kagero_batch::BatchError;
 use kagero_client::output::{print, print_stderr};
 pub use kagero_client::{access, client, secret_source};
-use kagero_client::{backup, evict, recover, revoke, roll, rotate, status};
+use kagero_client::{backup, evict, recover, revoke, roll, rotate, seal, status};
 use kagero_env::timers;
 
 /// Exit code of a command that failed.
@@ -84,6 +84,9 @@ pub enum Command {
         #[command(subcommand)]
         command: Option<SecretCommand>,
     },
+    /// Encrypt Secrets with the cluster secret, so that they can live in a repository
+    #[command(after_help = seal::EXAMPLES)]
+    Seal(seal::SealArgs),
     /// Generate a kubeconfig from the cluster secret
     #[command(after_help = issue::KUBECONFIG_EXAMPLES)]
     Kubeconfig(issue::KubeconfigArgs),
@@ -198,6 +201,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         Command::Secret {
             command: Some(SecretCommand::Rotate(arguments)),
         } => run_in_actix(arguments.execute()),
+        Command::Seal(arguments) => run_in_actix(arguments.execute()),
         Command::Kubeconfig(arguments) => run_in_actix(arguments.execute()),
         Command::Token(arguments) => run_in_actix(arguments.execute()),
         Command::Revoke(arguments) => run_in_actix(arguments.execute()),

@@ -8,6 +8,7 @@
 mod exchange;
 pub(crate) mod failover;
 pub(crate) mod login;
+mod objects;
 mod plugin;
 pub(crate) mod proxy;
 pub(crate) mod roster;

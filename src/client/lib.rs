@@ -16,6 +16,7 @@ pub mod recover;
 pub mod revoke;
 pub mod roll;
 pub mod rotate;
+pub mod seal;
 pub mod secret_source;
 pub mod status;
 pub mod text_file;

@@ -148,6 +148,15 @@ impl RotateArgs {
                     format_names(&volume_claims)
                 );
             }
+            let sealed = crate::seal::sealed_with_older(&new_client, &secret).await?;
+            if !sealed.is_empty() {
+                print_stderr(format_args!(
+                    "warning: the files of these Secrets are sealed with the old secret: {}. The cluster cannot apply its \
+                     manifests, nor be rebuilt from them, until you replace each file:\n  \
+                     kubectl get secret -n NAMESPACE NAME -o yaml | kagero seal --secret {store} > FILE",
+                    format_names(&sealed)
+                ));
+            }
             // All nodes have the new secret. Give them time to replace the connections that still use the old secret,
             // so that no write fails.
             sleep(2 * RECONNECT_INTERVAL).await;
@@ -240,7 +249,7 @@ impl RotateArgs {
         crate::output::print("All nodes accept the new secret.\n");
         print_stderr(format_args!(
             "Now make new kubeconfigs (kagero kubeconfig) and join tokens (kagero token) with it, because the old ones end with the \
-             old secret. Then remove it:\n  kagero secret rotate --secret {store} --api {} --finish",
+             old secret. Seal your sealed files again (kagero seal --in-place). Then remove the old secret:\n  kagero secret rotate --secret {store} --api {} --finish",
             self.api
         ));
     }

@@ -1,0 +1,285 @@
+//! The first stage of a pass: finds out what each object needs, and whether the API would accept it. Writes nothing.
+
+use std::collections::BTreeMap;
+
+use kagero_resource::Status;
+use kagero_store::Operation;
+use serde_json::Value;
+
+use crate::api::{Api, Written, dry_run, is_outage, is_webhook_down, items, text};
+use crate::kinds::{DEFINITION, Kinds, Stage, is_custom_group};
+use crate::rehearsal::{self, prerequisites};
+use crate::report::{Action, Error, Identity, Problem, Reference};
+use crate::set::{Set, duplicates};
+use crate::target::Target;
+
+/// A set of which the API refuses nothing.
+pub(crate) struct Checked<'a> {
+    pub(crate) steps: Vec<(Target<'a>, Action)>,
+    /// The objects that wait for something, which the steps may bring about.
+    pub(crate) waiting: Vec<Problem>,
+}
+
+enum Verdict {
+    Take(Action),
+    Wait(String),
+}
+
+struct Checker<'a> {
+    api: &'a dyn Api,
+    kinds: Kinds<'a>,
+    /// The possible prerequisites that the pass changes, as they will be.
+    coming: BTreeMap<Identity, (Action, Operation)>,
+}
+
+/// Checks all objects. `was_complete` says whether any earlier pass has applied all of its objects.
+pub(crate) async fn check_all<'a>(
+    api: &dyn Api,
+    set: &'a Set,
+    was_complete: bool,
+) -> Result<Checked<'a>, Error> {
+    let mut kinds = Kinds::new(api);
+    let (targets, mut waiting) = resolve(&mut kinds, set, was_complete).await?;
+    let mut checker = Checker {
+        api,
+        kinds,
+        coming: BTreeMap::new(),
+    };
+    let (mut steps, mut refusals) = (Vec::new(), Vec::<Problem>::new());
+    for mut target in targets {
+        // One cause, one problem.
+        let is_refused = |object: &Reference| {
+            refusals
+                .iter()
+                .any(|problem| problem.object.as_ref() == Some(object))
+        };
+        if prerequisites(&target).iter().any(is_refused) {
+            continue;
+        }
+        match checker.check(&mut target).await {
+            Ok(Verdict::Take(action)) => steps.push((target, action)),
+            Ok(Verdict::Wait(why)) => {
+                waiting.push(Problem::new(target.origin, Some(&target.reference), why).temporary())
+            }
+            Err(status) if is_webhook_down(&status) => waiting.push(target.problem(&status)),
+            Err(status) => {
+                refusals.push(target.problem(&status));
+                if is_outage(&status) {
+                    break;
+                }
+            }
+        }
+    }
+    if refusals.is_empty() {
+        Ok(Checked { steps, waiting })
+    } else {
+        Err(Error::Refused(refusals))
+    }
+}
+
+/// Finds the resource of each object. Also returns the objects that wait for their kind.
+async fn resolve<'a>(
+    kinds: &mut Kinds<'_>,
+    set: &'a Set,
+    was_complete: bool,
+) -> Result<(Vec<Target<'a>>, Vec<Problem>), Error> {
+    // In a cluster that is being rebuilt, an operator of the set may yet define a kind. Later, it is a typing error.
+    let may_kinds_appear = !was_complete
+        && set
+            .objects()
+            .iter()
+            .any(|object| object.reference.stage() == Stage::Workloads);
+    let (mut targets, mut waiting, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
+    for object in set.objects() {
+        let reference = &object.reference;
+        if reference.stage() == Stage::Definitions {
+            kinds.define(object.value());
+        }
+        let versions = kinds.versions(reference.group(), &reference.kind).await;
+        let versions = versions
+            .map_err(|status| Error::refused(Problem::of(object.origin(), reference, &status)))?;
+        let unserved = |remedy: &str| {
+            object.problem(format!(
+                "{} of {} is not served; {remedy}",
+                reference.kind, reference.api_version
+            ))
+        };
+        if let Some(resource) = versions
+            .iter()
+            .find(|resource| resource.name.version == reference.version())
+        {
+            targets.push(Target::new(set, object, resource));
+        } else if let Some(other) = versions.first() {
+            refusals.push(unserved(&format!("use the version {}", other.name.version)));
+        } else if !is_custom_group(reference.group()) {
+            refusals.push(unserved("`kubectl api-resources` lists the kinds"));
+        } else if may_kinds_appear {
+            waiting.push(unserved("it waits for its CustomResourceDefinition").temporary());
+        } else {
+            refusals.push(unserved(
+                "add its CustomResourceDefinition, or first install the operator that creates it",
+            ));
+        }
+    }
+    // Only here is it known which custom kinds have no namespace.
+    refusals.extend(duplicates(
+        targets
+            .iter()
+            .map(|target| (target.origin, &target.reference)),
+    ));
+    if refusals.is_empty() {
+        Ok((targets, waiting))
+    } else {
+        Err(Error::Refused(refusals))
+    }
+}
+
+impl Checker<'_> {
+    async fn check(&mut self, target: &mut Target<'_>) -> Result<Verdict, Status> {
+        let live = self.read(target).await?;
+        if let Some(live) = &live {
+            if !live["metadata"]["deletionTimestamp"].is_null() {
+                let why = "it is being deleted, and can be created again when it is gone";
+                return match target.reference.stage() {
+                    // The objects in it cannot be checked.
+                    Stage::Namespaces | Stage::Definitions => {
+                        Err(Status::new(409, "Conflict", why))
+                    }
+                    _ => Ok(Verdict::Wait(why.to_owned())),
+                };
+            }
+            target.on_found(live);
+        }
+        let tried = self.api.write(dry_run(target.application())).await;
+        let action = match (&live, &tried) {
+            (None, _) => Action::Created,
+            (Some(live), _) if target.needs_replacement(live, tried.as_ref().err()) => {
+                self.check_replacement(target).await?;
+                return Ok(Verdict::Take(Action::Replaced));
+            }
+            (Some(live), Ok(tried)) if !target.changes(live, &tried.object) => {
+                return Ok(Verdict::Take(Action::Unchanged));
+            }
+            (Some(_), _) => Action::Updated,
+        };
+        let (result, verdict) = match tried {
+            Err(status) if is_webhook_down(&status) => {
+                (self.rehearse(target).await?, Verdict::Wait(status.message))
+            }
+            _ if self.is_premature(target, tried.as_ref().err()) => {
+                (self.rehearse(target).await?, Verdict::Take(action))
+            }
+            _ => (tried?, Verdict::Take(action)),
+        };
+        if target.reference.stage() == Stage::Definitions {
+            require_accepted_names(&result.object)?;
+        }
+        self.foresee(target, action, result.object);
+        Ok(verdict)
+    }
+
+    async fn read(&self, target: &Target<'_>) -> Result<Option<Value>, Status> {
+        if self.coming_action(target, "Namespace") == Some(Action::Created) {
+            return Ok(None);
+        }
+        self.api
+            .get(
+                &target.resource,
+                &target.reference.namespace,
+                &target.reference.name,
+            )
+            .await
+    }
+
+    fn foresee(&mut self, target: &Target<'_>, action: Action, object: Value) {
+        if target.reference.stage() <= Stage::Rules {
+            self.coming.insert(
+                target.reference.identity(),
+                (action, rehearsal::put(&target.reference, object)),
+            );
+        }
+    }
+
+    /// What the pass does to the prerequisite of this kind.
+    fn coming_action(&self, target: &Target<'_>, kind: &str) -> Option<Action> {
+        let prerequisite = prerequisites(target)
+            .into_iter()
+            .find(|object| object.kind == kind)?;
+        Some(self.coming.get(&prerequisite.identity())?.0)
+    }
+
+    /// Whether the cluster may answer otherwise once the earlier objects of the pass are written.
+    fn is_premature(&self, target: &Target<'_>, refusal: Option<&Status>) -> bool {
+        let is_any_coming = || {
+            prerequisites(target)
+                .iter()
+                .any(|object| self.coming.contains_key(&object.identity()))
+        };
+        match refusal {
+            Some(status) if status.code == 404 => is_any_coming(),
+            Some(status) if status.code == 403 => {
+                target.reference.built_in_kind() == "Pod" && is_any_coming()
+            }
+            Some(status) if !status.is_invalid_write() => false,
+            _ => self.coming_action(target, DEFINITION).is_some(),
+        }
+    }
+
+    async fn rehearse(&mut self, target: &Target<'_>) -> Result<Written, Status> {
+        let mut objects = Vec::new();
+        for object in prerequisites(target) {
+            if let Some((_, put)) = self.coming.get(&object.identity()) {
+                objects.push(put.clone());
+                continue;
+            }
+            match self.kinds.read(&object).await {
+                Ok(live) => objects.extend(live.map(|(_, live)| rehearsal::put(&object, live))),
+                // Few users may read the range of Services, and only a fixed address depends on it.
+                Err(status) if status.code == 403 && object.kind == "ServiceCIDR" => {}
+                Err(status) => return Err(status),
+            }
+        }
+        let rehearsed = rehearsal::rehearse(target, &objects)?;
+        if target.reference.built_in_kind() == "Service" && target.live_uid.is_none() {
+            self.require_free_ports(target).await?;
+        }
+        Ok(rehearsed)
+    }
+
+    /// Node ports and addresses belong to the whole cluster, so a dry run in any namespace shows whether they are free.
+    /// Other refusals concern only that namespace.
+    async fn require_free_ports(&self, service: &Target<'_>) -> Result<(), Status> {
+        let mut request = dry_run(service.creation());
+        request.namespace = Some("default".to_owned());
+        match self.api.write(request).await {
+            Err(status) if status.message.contains("already allocated") || is_outage(&status) => {
+                Err(status)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The API validates a new object before it finds that the name is taken.
+    async fn check_replacement(&self, target: &Target<'_>) -> Result<(), Status> {
+        match self.api.write(dry_run(target.creation())).await {
+            Err(status) if status.reason != "AlreadyExists" => Err(status),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The API stores a definition whose names are taken, but does not serve its kind.
+fn require_accepted_names(definition: &Value) -> Result<(), Status> {
+    let is_refusal =
+        |condition: &&Value| condition["type"] == "NamesAccepted" && condition["status"] == "False";
+    match items(&definition["status"]["conditions"])
+        .iter()
+        .find(is_refusal)
+    {
+        Some(refusal) => Err(Status::bad_request(format!(
+            "spec.names: {}",
+            text(&refusal["message"])
+        ))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,216 @@
+//! A pass from its first stage to its last.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kagero_resource::{Request, Status};
+
+use crate::api::{Api, Written, delete, deletion_by_uid, dry_run, is_outage, is_temporary, uid};
+use crate::checks::{Checked, check_all};
+use crate::inventory::Inventory;
+use crate::prune::{Data, Fate, fates};
+use crate::report::{Action, Error, Identity, Problem, Report};
+use crate::set::{Set, SetId};
+use crate::target::Target;
+
+/// The pauses before a write is repeated. Together they outlast an election, and another member's delay in serving a
+/// new kind.
+const RETRY_DELAYS_MS: [u64; 4] = [50, 200, 750, 2_000];
+
+/// Reports what [`apply`] would do, and writes nothing. The warnings name the objects that would have to wait.
+pub async fn check(api: &dyn Api, set: &Set) -> Result<Report, Error> {
+    let mut pass = Pass::begin(api, &set.id).await?;
+    Ok(pass.check(set).await?.1)
+}
+
+/// Makes the cluster match the set. Writes nothing if it already does, or if the API refuses any object.
+pub async fn apply(api: &dyn Api, set: &Set) -> Result<Report, Error> {
+    let mut pass = Pass::begin(api, &set.id).await?;
+    let (Checked { mut steps, waiting }, _) = pass.check(set).await?;
+    for (target, action) in &steps {
+        let uid = target
+            .live_uid
+            .clone()
+            .filter(|_| *action != Action::Replaced);
+        pass.inventory.record(&target.reference, uid);
+    }
+    // Only the inventory's own Namespace is written before the inventory.
+    let home = steps.iter().position(|(target, action)| {
+        *action == Action::Created && set.id.lives_in(&target.reference)
+    });
+    if let Some((target, action)) = home.map(|index| steps.remove(index)) {
+        pass.take(&target, action)
+            .await
+            .map_err(|status| Error::Incomplete(vec![target.problem(&status)]))?;
+    }
+    if let Err(problem) = pass.inventory.save(api).await {
+        return Err(if home.is_some() {
+            Error::Incomplete(vec![problem])
+        } else {
+            Error::refused(problem)
+        });
+    }
+    for (target, action) in steps {
+        if let Err(status) = pass.take(&target, action).await {
+            pass.problems.push(target.problem(&status));
+            if is_outage(&status) {
+                break;
+            }
+        }
+    }
+    pass.problems.extend(waiting);
+    if pass.problems.is_empty() {
+        pass.inventory.was_complete = true;
+        pass.prune(Data::Keep).await;
+    }
+    pass.finish().await
+}
+
+/// Deletes the objects of a set. Does not wait for their pods or finalizers.
+pub async fn remove(api: &dyn Api, id: &SetId, data: Data) -> Result<Report, Error> {
+    let mut pass = Pass::begin(api, id).await?;
+    pass.prune(data).await;
+    pass.finish().await
+}
+
+struct Pass<'a> {
+    api: &'a dyn Api,
+    id: &'a SetId,
+    inventory: Inventory<'a>,
+    staying: BTreeSet<Identity>,
+    report: Report,
+    problems: Vec<Problem>,
+}
+
+impl<'a> Pass<'a> {
+    async fn begin(api: &'a dyn Api, id: &'a SetId) -> Result<Self, Error> {
+        Ok(Self {
+            api,
+            id,
+            inventory: Inventory::load(api, id).await.map_err(Error::refused)?,
+            staying: BTreeSet::new(),
+            report: Report::default(),
+            problems: Vec::new(),
+        })
+    }
+
+    /// Tries all writes and deletions. Returns the steps, and the report that they should lead to.
+    async fn check(&mut self, set: &'a Set) -> Result<(Checked<'a>, Report), Error> {
+        let checked = Box::pin(check_all(self.api, set, self.inventory.was_complete)).await?;
+        let mut forecast = Report::default();
+        for (target, action) in &checked.steps {
+            self.staying.insert(target.reference.identity());
+            forecast.add(&target.reference, *action);
+        }
+        if !checked.waiting.is_empty() {
+            forecast.warnings.clone_from(&checked.waiting);
+            return Ok((checked, forecast));
+        }
+        let fates = fates(
+            self.api,
+            self.id,
+            &self.inventory,
+            &self.staying,
+            Data::Keep,
+        )
+        .await;
+        for (object, fate) in fates.map_err(Error::refused)? {
+            match fate {
+                Fate::Delete(request) => match delete(self.api, dry_run(*request)).await {
+                    Err(status) if !is_temporary(&status) => {
+                        return Err(Error::refused(Problem::of("", &object, &status)));
+                    }
+                    // The pass may delete or mend the webhook that is in the way.
+                    _ => forecast.add(&object, Action::Deleted),
+                },
+                Fate::Keep | Fate::Release => forecast.add(&object, Action::Kept),
+                Fate::Forget => {}
+            }
+        }
+        Ok((checked, forecast))
+    }
+
+    async fn take(&mut self, target: &Target<'_>, action: Action) -> Result<(), Status> {
+        if action != Action::Unchanged {
+            let written = Box::pin(write(self.api, target, action)).await?;
+            self.inventory
+                .record(&target.reference, Some(uid(&written.object).to_owned()));
+            for warning in target.warnings.iter().chain(&written.warnings) {
+                self.report.warnings.push(Problem::new(
+                    target.origin,
+                    Some(&target.reference),
+                    warning,
+                ));
+            }
+        }
+        self.report.add(&target.reference, action);
+        Ok(())
+    }
+
+    /// Decides anew, because the writes may have changed owners and served versions. Stops at the first error, so that
+    /// the inventory outlives all that it lists.
+    async fn prune(&mut self, data: Data) {
+        let fates = match fates(self.api, self.id, &self.inventory, &self.staying, data).await {
+            Ok(fates) => fates,
+            Err(problem) => return self.problems.push(problem),
+        };
+        for (object, fate) in fates {
+            match fate {
+                Fate::Delete(request) => match delete(self.api, *request).await {
+                    Ok(()) => self.report.add(&object, Action::Deleted),
+                    Err(status) => return self.problems.push(Problem::of("", &object, &status)),
+                },
+                Fate::Keep => {
+                    self.report.add(&object, Action::Kept);
+                    continue;
+                }
+                Fate::Release => self.report.add(&object, Action::Kept),
+                Fate::Forget => {}
+            }
+            self.inventory.forget(&object);
+        }
+    }
+
+    async fn finish(mut self) -> Result<Report, Error> {
+        self.problems
+            .extend(self.inventory.save(self.api).await.err());
+        if self.problems.is_empty() {
+            Ok(self.report)
+        } else {
+            Err(Error::Incomplete(self.problems))
+        }
+    }
+}
+
+async fn write(api: &dyn Api, target: &Target<'_>, action: Action) -> Result<Written, Status> {
+    if let (Action::Replaced, Some(uid)) = (action, &target.live_uid) {
+        delete(api, target.request(deletion_by_uid(uid))).await?;
+    }
+    // A controller may be faster with the account `default`.
+    if let Some(creation) = target.account_creation()
+        && let Err(status) = write_patiently(api, creation).await
+        && status.reason != "AlreadyExists"
+    {
+        return Err(status);
+    }
+    let written = write_patiently(api, target.application()).await?;
+    if let Some(takeover) = target.takeover(&written.object) {
+        write_patiently(api, takeover).await?;
+    }
+    Ok(written)
+}
+
+async fn write_patiently(api: &dyn Api, request: Request) -> Result<Written, Status> {
+    for delay_ms in RETRY_DELAYS_MS {
+        match api.write(request.clone()).await {
+            Err(status)
+                if matches!(status.code, 429 | 503)
+                    || status.message.contains("does not serve") && status.code == 404 =>
+            {
+                tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+            }
+            result => return result,
+        }
+    }
+    api.write(request).await
+}

@@ -1,0 +1,147 @@
+//! Decides what becomes of the objects that have left a set.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use kagero_resource::{Request, Status};
+use serde_json::Value;
+
+use crate::api::{Api, deletion_by_uid, items, request, text, uid};
+use crate::inventory::{Entry, Inventory};
+use crate::kinds::{DATA, Kinds};
+use crate::report::{Identity, Problem, Reference};
+use crate::set::SetId;
+use crate::target::is_adopted;
+
+/// What happens to Namespaces, claims, volumes and CustomResourceDefinitions, and to the objects that own them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Data {
+    /// They stay, also in the inventory.
+    Keep,
+    /// They are deleted, if the set has created them.
+    Delete,
+}
+
+pub(crate) enum Fate {
+    Delete(Box<Request>),
+    Keep,
+    /// It stays, but not in the inventory.
+    Release,
+    /// It is gone, or is somebody else's.
+    Forget,
+}
+
+struct Pruner<'a> {
+    api: &'a dyn Api,
+    id: &'a SetId,
+    data: Data,
+    kinds: Kinds<'a>,
+    /// The UIDs of the owners of data, by namespace.
+    owners: BTreeMap<String, BTreeSet<String>>,
+}
+
+/// The fate of each entry that is not `staying`, in the order of deletion. The inventory's own Namespace is last.
+pub(crate) async fn fates(
+    api: &dyn Api,
+    id: &SetId,
+    inventory: &Inventory<'_>,
+    staying: &BTreeSet<Identity>,
+    data: Data,
+) -> Result<Vec<(Reference, Fate)>, Problem> {
+    let mut leaving: Vec<_> = inventory
+        .entries()
+        .filter(|entry| !staying.contains(&entry.object.identity()))
+        .collect();
+    leaving.sort_by_cached_key(|entry| (Reverse(entry.object.stage()), id.lives_in(&entry.object)));
+    let mut pruner = Pruner {
+        api,
+        id,
+        data,
+        kinds: Kinds::new(api),
+        owners: BTreeMap::new(),
+    };
+    let mut fates = Vec::new();
+    for entry in leaving {
+        let fate = pruner
+            .fate(entry)
+            .await
+            .map_err(|status| Problem::of("", &entry.object, &status))?;
+        fates.push((entry.object.clone(), fate));
+    }
+    Ok(fates)
+}
+
+impl Pruner<'_> {
+    async fn fate(&mut self, entry: &Entry) -> Result<Fate, Status> {
+        let object = &entry.object;
+        let Some((resource, live)) = self.kinds.read(object).await? else {
+            return Ok(Fate::Forget);
+        };
+        let is_own = self.id.has_written(&live)
+            && entry
+                .uid
+                .as_ref()
+                .is_none_or(|recorded| recorded == uid(&live));
+        if !is_own || !live["metadata"]["deletionTimestamp"].is_null() {
+            return Ok(Fate::Forget);
+        }
+        if self.data == Data::Keep && self.holds_data(object, &live).await? {
+            return Ok(Fate::Keep);
+        }
+        if is_adopted(&live) {
+            return Ok(Fate::Release);
+        }
+        let deletion = request(
+            &resource,
+            &object.namespace,
+            &object.name,
+            deletion_by_uid(uid(&live)),
+        );
+        Ok(Fate::Delete(Box::new(deletion)))
+    }
+
+    async fn holds_data(&mut self, object: &Reference, live: &Value) -> Result<bool, Status> {
+        // Its controller may not have made it the owner of its claims yet.
+        let deletes_claims =
+            live["spec"]["persistentVolumeClaimRetentionPolicy"]["whenDeleted"] == "Delete";
+        if object.is_data() || deletes_claims {
+            return Ok(true);
+        }
+        if !self.owners.contains_key(&object.namespace) {
+            let owners = self.owners_of_data(&object.namespace).await?;
+            self.owners.insert(object.namespace.clone(), owners);
+        }
+        Ok(self.owners[&object.namespace].contains(uid(live)))
+    }
+
+    /// The UIDs of the objects after whose deletion the garbage collector would delete data, in one namespace or in all.
+    async fn owners_of_data(&mut self, namespace: &str) -> Result<BTreeSet<String>, Status> {
+        let mut dependents = Vec::new();
+        for (group, kind) in DATA {
+            let versions = self.kinds.versions(group, kind).await?;
+            if let Some(resource) = versions
+                .first()
+                .filter(|resource| resource.is_namespaced || namespace.is_empty())
+            {
+                dependents.extend(self.api.list(&resource.name, namespace).await?);
+            }
+        }
+        let mut owners = BTreeSet::new();
+        while let Some(dependent) = dependents.pop() {
+            let metadata = &dependent["metadata"];
+            for link in items(&metadata["ownerReferences"]) {
+                let owner = Reference::new(
+                    text(&link["apiVersion"]),
+                    text(&link["kind"]),
+                    text(&metadata["namespace"]),
+                    text(&link["name"]),
+                );
+                // The claim of an ephemeral volume is meant to end with its pod.
+                if owner.built_in_kind() != "Pod" && owners.insert(text(&link["uid"]).to_owned()) {
+                    dependents.extend(self.kinds.read(&owner).await?.map(|(_, live)| live));
+                }
+            }
+        }
+        Ok(owners)
+    }
+}

@@ -1,0 +1,181 @@
+//! [`Target`]: an object of a set in the form in which it is sent, and the requests that write it.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use kagero_resource::kinds::registry::{self, KindInfo};
+use kagero_resource::request::MANIFESTS_USER;
+use kagero_resource::{PatchType, Request, ResourceName, Status, Verb};
+use serde_json::{Value, json};
+
+use crate::api::{self, Resource, items, take, text};
+use crate::report::{Problem, Reference};
+use crate::set::{ADOPTED_ANNOTATION, Object, SET_ANNOTATION, Set, account_uid};
+
+/// The field manager that owns what an object had before its first server-side apply.
+const EARLIER_MANAGER: &str = "before-first-apply";
+
+pub(crate) struct Target<'a> {
+    set: &'a Set,
+    pub(crate) origin: &'a str,
+    pub(crate) reference: Reference,
+    pub(crate) resource: ResourceName,
+    pub(crate) value: Value,
+    /// The UID of the object in the cluster, if there is one.
+    pub(crate) live_uid: Option<String>,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl<'a> Target<'a> {
+    pub(crate) fn new(set: &'a Set, object: &'a Object, resource: &Resource) -> Self {
+        let (mut reference, mut value) = (object.reference.clone(), object.value().clone());
+        if !resource.is_namespaced {
+            reference.namespace.clear();
+        }
+        // The request names the namespace.
+        take(&mut value["metadata"], "namespace");
+        value["metadata"]["annotations"][SET_ANNOTATION] = set.id.to_string().into();
+        let mut warnings = Vec::new();
+        match reference.built_in_kind() {
+            "Secret" => encode_string_data(&mut value),
+            "Job" if take(&mut value["spec"], "ttlSecondsAfterFinished").is_some() => {
+                warnings.push("spec.ttlSecondsAfterFinished is left out: a deleted Job would be created and run again".to_owned());
+            }
+            _ => {}
+        }
+        Self {
+            set,
+            origin: object.origin(),
+            reference,
+            resource: resource.name.clone(),
+            value,
+            live_uid: None,
+            warnings,
+        }
+    }
+
+    /// Takes note of the object that the cluster has under this name.
+    pub(crate) fn on_found(&mut self, live: &Value) {
+        self.live_uid = Some(api::uid(live).to_owned());
+        if self.reference.is_data() && (is_adopted(live) || !self.set.id.has_written(live)) {
+            self.value["metadata"]["annotations"][ADOPTED_ANNOTATION] = "true".into();
+        }
+    }
+
+    pub(crate) fn request(&self, verb: Verb) -> Request {
+        let mut request = api::request(
+            &self.resource,
+            &self.reference.namespace,
+            &self.reference.name,
+            verb,
+        );
+        request.options.field_manager.clone_from(&self.set.id.name);
+        request.options.force = matches!(request.verb, Verb::Patch(PatchType::Apply, _));
+        request
+    }
+
+    pub(crate) fn creation(&self) -> Request {
+        self.request(Verb::Create(self.value.clone()))
+    }
+
+    /// The write that makes the cluster's object match. Old versions such as `autoscaling/v1` have no server-side apply.
+    pub(crate) fn application(&self) -> Request {
+        let ResourceName {
+            group,
+            version,
+            plural,
+        } = &self.resource;
+        let patch_type =
+            match registry::find(group, version, plural).and_then(KindInfo::translation) {
+                None => PatchType::Apply,
+                Some(_) if self.live_uid.is_some() => PatchType::Merge,
+                Some(_) => return self.creation(),
+            };
+        self.request(Verb::Patch(patch_type, self.value.clone()))
+    }
+
+    /// The write that creates a ServiceAccount with its fixed UID, which server-side apply cannot do.
+    pub(crate) fn account_creation(&self) -> Option<Request> {
+        let is_new_account =
+            self.live_uid.is_none() && self.reference.built_in_kind() == "ServiceAccount";
+        let secret = self.set.secret.as_ref().filter(|_| is_new_account)?;
+        let mut account = self.value.clone();
+        account["metadata"]["uid"] =
+            account_uid(secret, &self.reference.namespace, &self.reference.name).into();
+        let mut request = self.request(Verb::Create(account));
+        MANIFESTS_USER.clone_into(&mut request.user);
+        Some(request)
+    }
+
+    /// The write that takes the fields of an adopted object from [`EARLIER_MANAGER`]. While that shares a field, the
+    /// field would stay when the set drops it.
+    pub(crate) fn takeover(&self, applied: &Value) -> Option<Request> {
+        let managers = items(&applied["metadata"]["managedFields"]);
+        let others: Vec<_> = managers
+            .iter()
+            .filter(|entry| entry["manager"] != EARLIER_MANAGER)
+            .collect();
+        let patch = || {
+            Verb::Patch(
+                PatchType::Merge,
+                json!({"metadata": {"managedFields": others}}),
+            )
+        };
+        (others.len() < managers.len()).then(|| self.request(patch()))
+    }
+
+    /// Whether the result of a dry run differs from `live` in more than bookkeeping. The API itself would write a new
+    /// time into `managedFields` for each `0.5` that it stores as `500m`.
+    pub(crate) fn changes(&self, live: &Value, tried: &Value) -> bool {
+        let essence = |object: &Value| {
+            let mut object = object.clone();
+            if self.value["status"].is_null() {
+                take(&mut object, "status");
+            }
+            take(&mut object["metadata"], "resourceVersion");
+            let managers = take(&mut object["metadata"], "managedFields").unwrap_or_default();
+            let own = items(&managers)
+                .iter()
+                .find(|entry| entry["manager"] == self.set.id.name);
+            (object, own.map(|entry| entry["fieldsV1"].clone()))
+        };
+        essence(live) != essence(tried) || self.takeover(tried).is_some()
+    }
+
+    /// Whether only a new object can match, given the API's `refusal` of an update. These kinds hold no state.
+    pub(crate) fn needs_replacement(&self, live: &Value, refusal: Option<&Status>) -> bool {
+        let is_headless = |service: &Value| {
+            service["spec"]["clusterIP"] == "None" || service["spec"]["clusterIPs"][0] == "None"
+        };
+        let says = |words| {
+            refusal.is_some_and(|status| status.code == 422 && status.message.contains(words))
+        };
+        match self.reference.built_in_kind() {
+            "Job" => says("field is immutable"),
+            "RoleBinding" | "ClusterRoleBinding" => says("cannot change roleRef"),
+            "Service" => is_headless(live) != is_headless(&self.value),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn problem(&self, status: &Status) -> Problem {
+        Problem::of(self.origin, &self.reference, status)
+    }
+}
+
+pub(crate) fn is_adopted(live: &Value) -> bool {
+    live["metadata"]["annotations"][ADOPTED_ANNOTATION] == "true"
+}
+
+/// Moves `stringData` into `data`. The API would too, but then nobody owns the keys, and a dropped key stays. Malformed
+/// fields are left for the API to refuse.
+fn encode_string_data(secret: &mut Value) {
+    let is_well_formed = (secret["data"].is_null() || secret["data"].is_object())
+        && secret["stringData"]
+            .as_object()
+            .is_some_and(|texts| texts.values().all(Value::is_string));
+    if is_well_formed && let Some(Value::Object(texts)) = take(secret, "stringData") {
+        for (key, value) in texts {
+            secret["data"][key] = STANDARD.encode(text(&value)).into();
+        }
+    }
+}
