@@ -59,7 +59,7 @@ pub(crate) async fn check_all<'a>(
         match checker.check(&mut target).await {
             Ok(Verdict::Take(action)) => steps.push((target, action)),
             Ok(Verdict::Wait(why)) => {
-                waiting.push(Problem::new(target.origin, Some(&target.reference), why).temporary())
+                waiting.push(Problem::new(target.origin, Some(&target.reference), why).temporary());
             }
             Err(status) if is_webhook_down(&status) => waiting.push(target.problem(&status)),
             Err(status) => {

@@ -27,7 +27,7 @@ mod tests;
 
 pub use api::{Api, Resource, Written};
 pub use in_process::{InProcess, Member};
-pub use pass::{apply, check, remove};
+pub use pass::{apply, check, inventory, remove};
 pub use prune::Data;
 pub use report::{Action, Change, Error, Problem, Reference, Report};
 pub use set::{Object, Set, SetId, account_uid};

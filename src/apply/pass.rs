@@ -9,7 +9,7 @@ use crate::api::{Api, Written, delete, deletion_by_uid, dry_run, is_outage, is_t
 use crate::checks::{Checked, check_all};
 use crate::inventory::Inventory;
 use crate::prune::{Data, Fate, fates};
-use crate::report::{Action, Error, Identity, Problem, Report};
+use crate::report::{Action, Error, Identity, Problem, Reference, Report};
 use crate::set::{Set, SetId};
 use crate::target::Target;
 
@@ -52,7 +52,10 @@ pub async fn apply(api: &dyn Api, set: &Set) -> Result<Report, Error> {
     }
     for (target, action) in steps {
         if let Err(status) = pass.take(&target, action).await {
-            pass.problems.push(target.problem(&status));
+            let mut problem = target.problem(&status);
+            // Its Namespace or its definition is among the objects that have failed or wait.
+            problem.is_temporary |= status.code == 404;
+            pass.problems.push(problem);
             if is_outage(&status) {
                 break;
             }
@@ -71,6 +74,15 @@ pub async fn remove(api: &dyn Api, id: &SetId, data: Data) -> Result<Report, Err
     let mut pass = Pass::begin(api, id).await?;
     pass.prune(data).await;
     pass.finish().await
+}
+
+/// The objects that a set has applied. Some may have been deleted since.
+pub async fn inventory(api: &dyn Api, id: &SetId) -> Result<Vec<Reference>, Error> {
+    let inventory = Inventory::load(api, id).await.map_err(Error::refused)?;
+    Ok(inventory
+        .entries()
+        .map(|entry| entry.object.clone())
+        .collect())
 }
 
 struct Pass<'a> {
@@ -97,6 +109,11 @@ impl<'a> Pass<'a> {
     /// Tries all writes and deletions. Returns the steps, and the report that they should lead to.
     async fn check(&mut self, set: &'a Set) -> Result<(Checked<'a>, Report), Error> {
         let checked = Box::pin(check_all(self.api, set, self.inventory.was_complete)).await?;
+        let spared = self
+            .inventory
+            .entries()
+            .filter(|entry| (set.is_spared)(&entry.object));
+        self.staying = spared.map(|entry| entry.object.identity()).collect();
         let mut forecast = Report::default();
         for (target, action) in &checked.steps {
             self.staying.insert(target.reference.identity());

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::api::{Api, deletion_by_uid, items, request, text, uid};
 use crate::inventory::{Entry, Inventory};
-use crate::kinds::{DATA, Kinds};
+use crate::kinds::{DATA, Kinds, is_custom_group};
 use crate::report::{Identity, Problem, Reference};
 use crate::set::SetId;
 use crate::target::is_adopted;
@@ -117,7 +117,11 @@ impl Pruner<'_> {
     /// The UIDs of the objects after whose deletion the garbage collector would delete data, in one namespace or in all.
     async fn owners_of_data(&mut self, namespace: &str) -> Result<BTreeSet<String>, Status> {
         let mut dependents = Vec::new();
-        for (group, kind) in DATA {
+        // The role `edit` may not list snapshots.
+        for (group, kind) in DATA
+            .into_iter()
+            .filter(|(group, _)| !is_custom_group(group))
+        {
             let versions = self.kinds.versions(group, kind).await?;
             if let Some(resource) = versions
                 .first()

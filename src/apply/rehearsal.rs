@@ -7,7 +7,7 @@ use kagero_resource::{PlanInputs, PodSecurity, Status, plan};
 use kagero_store::{Operation, Store};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::api::{Written, dry_run, take, text};
 use crate::kinds::DEFINITION;
@@ -72,6 +72,10 @@ pub(crate) fn put(reference: &Reference, mut object: Value) -> Operation {
         .built_in()
         .expect("prerequisites are of built-in kinds");
     take(&mut object["metadata"], "resourceVersion");
+    if kind.kind == DEFINITION {
+        // No webhook can be called, and an object is validated before it is converted.
+        object["spec"]["conversion"] = json!({"strategy": "None"});
+    }
     Operation::Put {
         key: kind.key(Some(&reference.namespace), &reference.name),
         value: codec::encode(&object),

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Display, Formatter};
+use std::rc::Rc;
 
 use kagero_resource::request::names::path_segment_error;
 use kagero_trust::ClusterSecret;
 use serde_json::Value;
 
 use crate::api::{items, take, text};
-use crate::inventory;
+use crate::inventory::is_page;
 use crate::report::{Error, Problem, Reference};
 
 /// Names the set that wrote an object last. No other set deletes the object.
@@ -34,11 +35,12 @@ pub struct SetId {
 }
 
 /// Objects that are applied together. Invariant: there is at least one, and they are in the order of their stages.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Set {
     pub(crate) id: SetId,
     objects: Vec<Object>,
     pub(crate) secret: Option<ClusterSecret>,
+    pub(crate) is_spared: Rc<dyn Fn(&Reference) -> bool>,
 }
 
 /// The UID of a ServiceAccount in every cluster with this secret. Tokens contain the UID, so they survive a rebuild.
@@ -143,7 +145,7 @@ impl Set {
         );
         let mut port_users = BTreeMap::new();
         for object in &objects {
-            if inventory::is_page(&id, &object.reference) {
+            if is_page(&id, &object.reference) {
                 problems.push(object.problem(
                     "this name is reserved for the list of applied objects; choose another",
                 ));
@@ -164,6 +166,7 @@ impl Set {
             id,
             objects,
             secret: None,
+            is_spared: Rc::new(|_| false),
         })
     }
 
@@ -171,6 +174,13 @@ impl Set {
     #[must_use]
     pub fn with_account_uids(mut self, secret: &ClusterSecret) -> Self {
         self.secret = Some(secret.clone());
+        self
+    }
+
+    /// Leaves these objects alone if they are not in the set. They stay in the inventory, and are not reported.
+    #[must_use]
+    pub fn sparing(mut self, is_spared: impl Fn(&Reference) -> bool + 'static) -> Self {
+        self.is_spared = Rc::new(is_spared);
         self
     }
 
@@ -256,6 +266,12 @@ pub(crate) fn reference_of(document: &Value) -> Result<Reference, String> {
 impl Display for SetId {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+impl Debug for Set {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "Set({}, {:?})", self.id, self.objects)
     }
 }
 

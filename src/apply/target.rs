@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kagero_resource::apply::BEFORE_FIRST_APPLY;
 use kagero_resource::kinds::registry::{self, KindInfo};
 use kagero_resource::request::MANIFESTS_USER;
 use kagero_resource::{PatchType, Request, ResourceName, Status, Verb};
@@ -10,9 +11,6 @@ use serde_json::{Value, json};
 use crate::api::{self, Resource, items, take, text};
 use crate::report::{Problem, Reference};
 use crate::set::{ADOPTED_ANNOTATION, Object, SET_ANNOTATION, Set, account_uid};
-
-/// The field manager that owns what an object had before its first server-side apply.
-const EARLIER_MANAGER: &str = "before-first-apply";
 
 pub(crate) struct Target<'a> {
     set: &'a Set,
@@ -106,13 +104,13 @@ impl<'a> Target<'a> {
         Some(request)
     }
 
-    /// The write that takes the fields of an adopted object from [`EARLIER_MANAGER`]. While that shares a field, the
+    /// The write that takes the fields of an adopted object from [`BEFORE_FIRST_APPLY`]. While that shares a field, the
     /// field would stay when the set drops it.
     pub(crate) fn takeover(&self, applied: &Value) -> Option<Request> {
         let managers = items(&applied["metadata"]["managedFields"]);
         let others: Vec<_> = managers
             .iter()
-            .filter(|entry| entry["manager"] != EARLIER_MANAGER)
+            .filter(|entry| entry["manager"] != BEFORE_FIRST_APPLY)
             .collect();
         let patch = || {
             Verb::Patch(
