@@ -67,7 +67,7 @@ impl Member for State {
         let mut answers = Answers::new(inputs.now, sequence);
         request.options.webhook_answers = Some(Arc::new(answers.clone()));
         for question in plan::questions(&view, &request, &mut inputs)? {
-            answers.insert(question.id, Err("connection refused".to_owned()));
+            answers.add(question.id, Err("connection refused".to_owned()));
         }
         request.options.webhook_answers = Some(Arc::new(answers));
         let planned = plan(&view, &request, &mut inputs)?;

@@ -22,5 +22,6 @@ mod owners;
 mod rights;
 mod server;
 mod services;
+mod sets;
 mod transitions;
 mod webhooks;
