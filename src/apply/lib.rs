@@ -22,8 +22,6 @@ mod report;
 pub mod sealed;
 mod set;
 mod target;
-#[cfg(test)]
-mod tests;
 
 pub use api::{Api, Resource, Written};
 pub use in_process::{InProcess, Member};

@@ -231,3 +231,6 @@ async fn write_patiently(api: &dyn Api, request: Request) -> Result<Written, Sta
     }
     api.write(request).await
 }
+
+#[cfg(test)]
+mod tests;

@@ -421,8 +421,28 @@ fn assert_secret_can_be_rotated(
         is_accepted(old_kubeconfig) && is_accepted(kubeconfig),
         "both secrets must work"
     );
+    let both = kagero_trust::ClusterSecret::parse(&fs::read_to_string(secret).unwrap()).unwrap();
+    for (name, sealer) in ["new", "old"].into_iter().zip(both.split()) {
+        let label = format!(
+            "{}={}",
+            kagero_apply::sealed::SEALED_WITH_LABEL,
+            sealer.fingerprint()
+        );
+        for arguments in [
+            ["create", "secret", "generic", name],
+            ["label", "secret", name, &label],
+        ] {
+            let output = vms.run_as_operator(kubeconfig, "kubectl", &arguments);
+            assert!(output.status.success(), "{output:?}");
+        }
+    }
     let finished = vms.run_as_operator(kubeconfig, KAGERO, &[&rotate[..], &["--finish"]].concat());
     assert!(finished.status.success(), "{finished:?}");
+    let warnings = String::from_utf8_lossy(&finished.stderr);
+    assert!(
+        warnings.contains("sealed with the old secret: default/old."),
+        "{warnings}"
+    );
     assert!(
         is_accepted(kubeconfig) && !is_accepted(old_kubeconfig),
         "only the new secret may work"
