@@ -194,7 +194,15 @@ seeds:
 
 # Folder of manifests (*.yaml, *.yml, *.json; not its subfolders), in order of name, applied once when the cluster has
 # formed: created, or merged into what the snapshot had. The same on every node. Default: none.
+# Or a URL that the cluster follows, with subfolders and pruning (docs/guides/git.md): a repository's archive, such as
+# https://github.com/me/infra/archive/main.tar.gz#clusters/home, or file:///FOLDER.
 #manifests: /etc/kagero/manifests
+
+# File or vault with the token for a private repository. Default: none.
+#manifests-token: /etc/kagero/git-token
+
+# How often the leader fetches the repository.
+#manifests-interval: 60s
 
 # Cloud provider to query for this machine's termination notices and for the state of other machines: azure, aws, gcp, none,
 # or auto (detected from the firmware). On other machines, a scheduled or starting shutdown serves as the notice.

@@ -69,6 +69,8 @@ pub struct ClusterSettings {
     pub trusted_proxies: Vec<String>,
     /// Whether containers log to `/var/log/pods`, for log shippers. If false, the logs stay in the cluster's directory.
     pub has_pod_log_files: bool,
+    /// More flags for each node.
+    pub node_flags: Vec<String>,
 }
 
 impl ClusterSettings {
@@ -230,6 +232,7 @@ impl LocalCluster {
         }
         command
             .args(self.arguments(node))
+            .args(&self.settings.node_flags)
             .args(extra_flags)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

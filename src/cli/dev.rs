@@ -20,7 +20,7 @@ use super::cluster::{
 use super::helper::{Runner, RuntimeArgs};
 use super::progress::Progress;
 use super::real_env::NODES_MAX;
-use super::{leftovers, real_env, signals};
+use super::{leftovers, manifests, real_env, signals};
 
 pub(super) const EXAMPLES: &str = "Examples:
   kagero dev                                 three nodes; prints how to use them
@@ -63,6 +63,17 @@ pub struct DevArgs {
     /// Load balancers or tunnels in front of the Ingresses, as for `kagero run`
     #[arg(long, env = "KAGERO_INGRESS_TRUSTED_PROXIES", value_name = "RANGE,…", value_delimiter = ',', value_parser = super::run::ingress::parse_proxy_range)]
     pub ingress_trusted_proxies: Vec<String>,
+    /// Directory of manifests to apply once, or a URL to follow, as for `kagero run`
+    #[arg(
+        long,
+        env = "KAGERO_MANIFESTS",
+        value_name = "SOURCE",
+        hide_env_values = true
+    )]
+    pub manifests: Option<PathBuf>,
+    /// How a repository is followed
+    #[command(flatten)]
+    pub following: manifests::FollowArgs,
     /// Log filter for the nodes. Logs are written to the directory printed at startup
     #[arg(
         long,
@@ -76,6 +87,7 @@ pub struct DevArgs {
 impl DevArgs {
     /// Runs the cluster until a signal arrives.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
+        let node_flags = self.following.to_flags(self.manifests.as_deref())?;
         let mut stop_signals = signals::StopSignals::listen()?;
         let on_signal = |signal| {
             print_stderr(format_args!("{signal}: stopping"));
@@ -97,6 +109,7 @@ impl DevArgs {
                 has_ingress_ports_per_node: false,
                 trusted_proxies: self.ingress_trusted_proxies,
                 has_pod_log_files: true,
+                node_flags,
             };
             LocalCluster::start(settings, &mut Entropy::from_system()).await
         };

@@ -14,6 +14,7 @@ use anyhow::Context;
 use clap::Args;
 use kagero_actors::dns_command::DnsCommand;
 use kagero_actors::leader::manifests::Manifest;
+use kagero_actors::leader::manifests::follow::Repository;
 use kagero_actors::raft::state_quota::{QUOTA_BYTES_MIN, default_quota};
 use kagero_client::addresses::ip;
 use kagero_env::hook::HookFile;
@@ -160,9 +161,18 @@ pub struct RunArgs {
     /// Interval between backups, if the state has changed: 1s to 24h
     #[arg(long, env = "KAGERO_SNAPSHOT_INTERVAL", value_name = "TIME", default_value = "60s", value_parser = parse_time)]
     pub snapshot_interval: Duration,
-    /// Directory of YAML and JSON manifests to apply once the cluster has formed
-    #[arg(long, env = "KAGERO_MANIFESTS", value_name = "DIR")]
+    /// Directory of manifests to apply once the cluster has formed; or a URL to follow: a repository's .tar.gz archive,
+    /// with #FOLDER if needed, or `file:///DIR`
+    #[arg(
+        long,
+        env = "KAGERO_MANIFESTS",
+        value_name = "SOURCE",
+        hide_env_values = true
+    )]
     pub manifests: Option<PathBuf>,
+    /// How a repository is followed
+    #[command(flatten)]
+    pub following: manifests::FollowArgs,
     /// Ingresses
     #[command(flatten)]
     pub ingress: ingress::IngressArgs,
@@ -196,6 +206,7 @@ pub struct RunArgs {
 struct StartupInput {
     object_store: Option<Rc<dyn Objects>>,
     manifests: Vec<Manifest>,
+    repository: Option<Repository>,
     secret: Option<ClusterSecret>,
     token: Option<JoinToken>,
     dns_hook: Option<HookFile>,
@@ -289,7 +300,8 @@ impl RunArgs {
         let bucket = snapshots.map(|url| Bucket::open(url).map_err(|error| (url, error)));
         let bucket = bucket.transpose();
         let bucket = bucket.map_err(|(url, error)| format!("--snapshots {url}: {error}"))?;
-        let manifests = self.manifests.as_deref().map(manifests::read).transpose();
+        let manifests = self.following.open(self.manifests.as_deref());
+        let (manifests, repository) = manifests.map_err(|error| format!("{error:#}"))?;
         let dns_hook = self.dns_command.as_deref().map(|path| {
             HookFile::open(path)
                 .map_err(|error| format!("--dns-command {}: {error}", path.display()))
@@ -303,9 +315,8 @@ impl RunArgs {
                 .token_file()
                 .map(|file| worker::read_token(&file))
                 .transpose()?,
-            manifests: manifests
-                .map_err(|error| format!("{error:#}"))?
-                .unwrap_or_default(),
+            manifests,
+            repository,
         })
     }
 
@@ -379,6 +390,7 @@ impl RunArgs {
             lanes: Box::new(Threads::from_here()),
             addresses: self.open_moving_addresses()?,
             disk,
+            repository: input.repository,
             keeps_history: true,
             trusted_proxies: self.ingress.trusted_proxies(),
             public_addresses: self.network.public_addresses(),
@@ -559,7 +571,7 @@ fn parse_store_url(text: &str) -> Result<String, String> {
 }
 
 /// Parses a time from a second to a day.
-fn parse_time(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_time(text: &str) -> Result<Duration, String> {
     const SECONDS_PER_DAY: u64 = 24 * 3_600;
     let invalid = || format!("`{text}` is not a time from 1s to 24h: a number with s, m or h");
     let unit = text.chars().next_back().ok_or_else(invalid)?;

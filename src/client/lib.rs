@@ -11,6 +11,7 @@ pub mod cost;
 mod credentials;
 pub mod evict;
 pub mod kubeconfig;
+pub mod manifests;
 pub mod output;
 pub mod recover;
 pub mod revoke;

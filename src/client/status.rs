@@ -2,6 +2,7 @@
 //!
 //! *Members* are the nodes that take part in Raft. The command uses only the public API.
 
+mod manifests;
 mod transports;
 
 use std::collections::BTreeMap;
@@ -10,6 +11,7 @@ use anyhow::Context;
 use clap::{ArgMatches, Args};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
+use kagero_actors::leader::manifests::record::Record;
 use kagero_actors::protocol::errors::NO_CLUSTER;
 use kagero_actors::protocol::former_names;
 use kagero_actors::protocol::messages::{
@@ -55,6 +57,8 @@ pub struct StatusArgs {
 struct Overview {
     #[serde(flatten)]
     cluster: ClusterStatus,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    manifests: Option<Record>,
     nodes: Vec<NodeSummary>,
     /// The number of pods in each phase.
     pods: BTreeMap<String, u64>,
@@ -137,7 +141,10 @@ async fn fetch_overview(client: &Client) -> anyhow::Result<Overview> {
     let cluster = serde_json::from_value(client.get(PATH).await?).context("not a kagero API")?;
     let nodes = client.get("/api/v1/nodes").await?;
     let pods = client.get("/api/v1/pods").await?;
-    Ok(summarise(cluster, items(&nodes), items(&pods)))
+    Ok(Overview {
+        manifests: manifests::fetch(client).await?,
+        ..summarise(cluster, items(&nodes), items(&pods))
+    })
 }
 
 /// The `items` of a Kubernetes list.
@@ -178,6 +185,7 @@ fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overvie
     Overview {
         transport_lines: transports::describe(nodes),
         cluster,
+        manifests: None,
         nodes: nodes.iter().map(summarise_node).collect(),
         pods: phases,
     }
@@ -210,6 +218,7 @@ fn render(overview: &Overview) -> String {
             .as_ref()
             .map(|loss| format!("lost if all machines stopped now: {loss}\n\n")),
         cluster.quota.as_deref().map(quota_line),
+        overview.manifests.as_ref().map(manifests::describe),
     ];
     for line in lines.iter().flatten() {
         // `text` ends with a blank line. Remove it, because `line` ends with a blank line too.

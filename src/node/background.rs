@@ -17,7 +17,7 @@ use kagero_actors::archive::snapshots::{self, SaveNow, SnapshotMetrics, Snapshot
 use kagero_actors::certificates::CertificateSigner;
 use kagero_actors::follow::Follower;
 use kagero_actors::leader::machines::{self, MachineKeeper};
-use kagero_actors::leader::manifests::{self, Manifests};
+use kagero_actors::leader::manifests::{self, Manifests, follow};
 use kagero_actors::leader::state_alarm::StateAlarm;
 use kagero_actors::membership::joiner::Joiner;
 use kagero_actors::metrics::{MachineMetrics, QuotaMetrics};
@@ -40,6 +40,7 @@ use kagero_raft::{ClusterId, PeerId};
 use kagero_store::View;
 use tokio::sync::watch;
 
+use super::wiring::Wiring;
 use super::{NodeActors, Options};
 
 /// Builds this node's handle to the archive. Returns `None` if no object store is configured.
@@ -76,18 +77,25 @@ pub(super) fn follow_public_addresses(
 pub(super) fn start_manifests(
     env: &Env,
     options: &Options,
-    submit: &Recipient<Submit>,
-    peer: &Addr<RaftPeer>,
+    wiring: &Wiring,
+    store: &Addr<StoreService>,
+    repository: Option<follow::Repository>,
 ) -> LeaderListener {
+    let follower = repository.map(|repository| follow::Follower {
+        repository,
+        reader: store.clone().recipient(),
+        admission: wiring.start_outbound(&env.into(), store).1,
+        workers: env.workers.clone(),
+    });
     let manifests = Manifests::new(manifests::Dependencies {
         manifests: options.manifests.clone(),
-        peer: peer.clone(),
-        submit: submit.clone(),
+        peer: wiring.peer.clone(),
+        submit: store.clone().recipient(),
         network: env.network.clone(),
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     });
-    LeaderListener::of(&manifests.start())
+    LeaderListener::of(&manifests.with_follower(follower).start())
 }
 
 /// Starts the actor that warns when the cluster's state reaches its size quota.

@@ -22,6 +22,7 @@ use kagero_actors::disk::keeper::Keeper;
 use kagero_actors::history::History;
 use kagero_actors::ingress::{self, IngressOptions};
 use kagero_actors::leader::manifests::Manifest;
+use kagero_actors::leader::manifests::follow::Repository;
 use kagero_actors::membership::joiner::Joiner;
 use kagero_actors::membership::joiner::apis::FindReplicas;
 use kagero_actors::membership::leadership_transfer::{Leaving, SetLeaving};
@@ -310,6 +311,8 @@ pub struct Setup {
     pub addresses: Option<AddressOptions>,
     /// Where the node keeps copies of the cluster's state and its members. It belongs to this node alone.
     pub disk: Option<Rc<dyn Objects>>,
+    /// The repository of manifests that the cluster follows while this node leads.
+    pub repository: Option<Repository>,
     /// Whether the node keeps the history for the charts of `kagero ui`.
     pub keeps_history: bool,
     /// The proxies in front of the Ingresses, which may speak for their visitors.
@@ -324,6 +327,7 @@ impl Default for Setup {
             lanes: Box::new(OneThread),
             addresses: None,
             disk: None,
+            repository: None,
             keeps_history: false,
             trusted_proxies: ingress::AddressRanges::default(),
             public_addresses: None,
@@ -371,6 +375,7 @@ async fn start_parts(env: Env, options: Options, setup: Setup) -> Result<Node, S
         disk,
         api_address.port(),
         setup.keeps_history,
+        setup.repository,
     )?;
     let router = actors.peer_router(&env, registry::start(&env, &options, &actors).await?);
     let (replica, submit) = actors.volume_access(&env, &options, id);

@@ -13,6 +13,7 @@ use kagero_actors::disk::Disk;
 use kagero_actors::disk::keeper::Keeper;
 use kagero_actors::history::{self, History};
 use kagero_actors::leader::machines::MachineKeeper;
+use kagero_actors::leader::manifests::follow::Repository;
 use kagero_actors::mailbox::Mailbox;
 use kagero_actors::membership::joiner::restore::RestoreState;
 use kagero_actors::membership::joiner::{Joiner, JoinerConfig};
@@ -135,6 +136,7 @@ impl NodeActors {
         disk: Option<Disk>,
         api_port: u16,
         keeps_history: bool,
+        repository: Option<Repository>,
     ) -> Result<Self, StartError> {
         let (id, contact) = (wiring.id, &wiring.contact);
         let (peer, rpc_client) = (wiring.peer.clone(), wiring.rpc_client.clone());
@@ -149,7 +151,7 @@ impl NodeActors {
             submit,
             membership,
             save_now,
-        } = Duties::start(env, options, &wiring, archive_owner.clone())?;
+        } = Duties::start(env, options, &wiring, archive_owner.clone(), repository)?;
         let writers = (&submit, store_service.clone().recipient());
         let inputs = (wiring.machine_metrics.clone(), cluster_view.clone());
         let machines = background::machine_keeper(env, options, writers, inputs).start();
@@ -257,10 +259,11 @@ impl Duties {
         options: &Options,
         wiring: &Wiring,
         archive_owner: Option<ArchiveOwner>,
+        repository: Option<Repository>,
     ) -> Result<Self, StartError> {
         let (store, mailbox) = Mailbox::<StoreService>::open();
         let (submit, peer, rpc_client) = (
-            store.recipient(),
+            store.clone().recipient(),
             wiring.peer.clone(),
             wiring.rpc_client.clone(),
         );
@@ -275,7 +278,7 @@ impl Duties {
         .start();
         let mut listeners = vec![
             LeaderListener::of(&membership),
-            background::start_manifests(env, options, &submit, &wiring.peer),
+            background::start_manifests(env, options, wiring, &store, repository),
             background::start_quota_alarm(env, &submit, wiring.raft_metrics.quota_metrics()),
         ];
         let reporting = (

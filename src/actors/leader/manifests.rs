@@ -7,22 +7,32 @@
 //!
 //! A ConfigMap, the *marker*, records that the manifests were applied. If the leader fails before it writes the marker,
 //! the next leader applies the manifests again.
+//!
+//! A repository is applied all the time instead: see [`follow`].
+
+pub mod file;
+pub mod follow;
+pub mod record;
+pub mod tree;
 
 use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_apply::{account_uid, sealed};
 use kagero_control::{EventSource, Level, event};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::network::Network;
-use kagero_resource::kinds::registry::{self, Kind};
+use kagero_resource::kinds::registry;
 use kagero_resource::request::{MANIFESTS_USER, time};
-use kagero_resource::{PatchType, Reply, Request, Status, Verb, Writer};
+use kagero_resource::{PatchType, Reply, Request, ResourceName, Status, Verb, Writer};
 use kagero_store::View;
 use kagero_trust::ClusterSecret;
 use serde_json::{Value, json};
 
+use self::follow::Follower;
+use self::record::Record;
 use crate::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
 use crate::raft::peer::{GetStatus, RaftPeer};
 
@@ -46,7 +56,8 @@ const RETRY_DELAY_MS: u64 = 500;
 pub struct Manifest {
     /// The file and document from which the object was read, for use in messages. For example: `web.yaml, document 2`.
     pub origin: String,
-    kind: &'static Kind,
+    resource: ResourceName,
+    is_custom: bool,
     namespace: String,
     name: String,
     object: Value,
@@ -59,7 +70,9 @@ pub enum ManifestError {
     #[error("expected an object with apiVersion, kind and metadata.name; {0} is missing")]
     Missing(&'static str),
     /// The API server does not serve the document's kind.
-    #[error("{kind} of {api_version} is not served")]
+    #[error(
+        "{kind} of {api_version} is not served; a custom resource needs its CustomResourceDefinition in the same folder"
+    )]
     NotServed {
         /// Its `apiVersion`.
         api_version: String,
@@ -71,6 +84,15 @@ pub enum ManifestError {
 impl Manifest {
     /// Reads a manifest from a document.
     pub fn new(origin: String, object: Value) -> Result<Self, ManifestError> {
+        Self::with_definitions(origin, object, &[])
+    }
+
+    /// Like [`Self::new`], but the kind may also be that of one of these CustomResourceDefinitions.
+    pub fn with_definitions(
+        origin: String,
+        object: Value,
+        definitions: &[Value],
+    ) -> Result<Self, ManifestError> {
         let text_at = |pointer: &str, field| {
             let text = object.pointer(pointer).and_then(Value::as_str);
             let text = text.filter(|text| !text.is_empty());
@@ -80,15 +102,23 @@ impl Manifest {
         let kind = text_at("/kind", "kind")?;
         let name = text_at("/metadata/name", "metadata.name")?;
         let mut kinds = registry::kinds().iter();
-        let served_kind = kinds.find(|info| info.kind == kind && info.api_version() == api_version);
-        let kind = served_kind.ok_or(ManifestError::NotServed { api_version, kind })?;
+        let built_in = if sealed::is_sealed(&object) {
+            registry::find("", "v1", "secrets")
+        } else {
+            kinds.find(|info| info.kind == kind && info.api_version() == api_version)
+        };
+        let (resource, is_namespaced) = built_in
+            .map(|info| (info.resource_name(), info.namespaced))
+            .or_else(|| custom_resource(definitions, &api_version, &kind))
+            .ok_or(ManifestError::NotServed { api_version, kind })?;
         let namespace = match text_at("/metadata/namespace", "metadata.namespace") {
-            _ if !kind.namespaced => String::new(),
+            _ if !is_namespaced => String::new(),
             specified => specified.unwrap_or_else(|_| NAMESPACE_DEFAULT.to_owned()),
         };
         Ok(Self {
             origin,
-            kind,
+            resource,
+            is_custom: built_in.is_none(),
             namespace,
             name,
             object,
@@ -97,23 +127,25 @@ impl Manifest {
 
     /// Whether the object is a Namespace. Namespaces are applied first, because other objects need them.
     pub fn is_namespace(&self) -> bool {
-        self.kind.kind == "Namespace"
+        !self.is_custom && self.object["kind"] == "Namespace"
+    }
+
+    /// The object as it was read. A sealed Secret is still sealed.
+    pub fn object(&self) -> &Value {
+        &self.object
     }
 
     /// Builds the create request. A ServiceAccount's UID is derived from `secret`, the cluster's secret. The account's
     /// tokens contain the UID, so a fixed UID keeps them valid in every cluster with the same secret.
     fn create_request(&self, secret: Option<&ClusterSecret>) -> Request {
-        let (resource, mut object) = (self.kind.resource_name(), self.object.clone());
+        let (resource, mut object) = (self.resource.clone(), self.object.clone());
         if let Some(metadata) = object["metadata"].as_object_mut() {
             metadata.remove("uid");
-            if let Some(secret) = secret.filter(|_| self.kind.kind == "ServiceAccount") {
-                let label = format!("uid of {}/{}", self.namespace, self.name);
-                let bytes = *secret
-                    .derive(&label)
-                    .first_chunk()
-                    .expect("a derived key has 32 bytes");
-                let uid = uuid::Builder::from_random_bytes(bytes).into_uuid();
-                metadata.insert("uid".to_owned(), uid.to_string().into());
+            if let Some(secret) =
+                secret.filter(|_| !self.is_custom && self.object["kind"] == "ServiceAccount")
+            {
+                let uid = account_uid(secret, &self.namespace, &self.name);
+                metadata.insert("uid".to_owned(), uid.into());
             }
         }
         WRITER.create(resource, &self.namespace, object)
@@ -121,9 +153,26 @@ impl Manifest {
 
     fn merge_request(&self) -> Request {
         let verb = Verb::Patch(PatchType::Merge, self.object.clone());
-        let resource = self.kind.resource_name();
+        let resource = self.resource.clone();
         WRITER.request(resource, &self.namespace, Some(&self.name), verb)
     }
+}
+
+/// The resource that one of the definitions declares for a kind, and whether it is namespaced.
+fn custom_resource(
+    definitions: &[Value],
+    api_version: &str,
+    kind: &str,
+) -> Option<(ResourceName, bool)> {
+    let (group, version) = api_version.split_once('/')?;
+    let mut specs = definitions.iter().map(|definition| &definition["spec"]);
+    let spec = specs.rfind(|spec| spec["group"] == group && spec["names"]["kind"] == kind)?;
+    let is_served = spec["versions"]
+        .as_array()?
+        .iter()
+        .any(|one| one["name"] == version && one["served"] == true);
+    let resource = ResourceName::new(group, version, spec["names"]["plural"].as_str()?);
+    is_served.then_some((resource, spec["scope"] == "Namespaced"))
 }
 
 /// The dependencies of [`Manifests`].
@@ -146,16 +195,27 @@ pub struct Dependencies {
 /// The actor that applies the manifests. Invariant: `task` runs only while this node leads.
 pub struct Manifests {
     deps: Dependencies,
+    follower: Option<Follower>,
     task: Option<SpawnHandle>,
 }
 
 impl Manifests {
     /// Creates an actor that is idle until this node leads. The actor applies the manifests in the given order, except
-    /// that namespaces come first.
+    /// that namespaces come first, and custom resources last.
     pub fn new(mut deps: Dependencies) -> Self {
         deps.manifests
-            .sort_by_key(|manifest| !manifest.is_namespace());
-        Self { deps, task: None }
+            .sort_by_key(|manifest| (!manifest.is_namespace(), manifest.is_custom));
+        Self {
+            deps,
+            follower: None,
+            task: None,
+        }
+    }
+
+    /// Also follows a repository, if there is one.
+    #[must_use]
+    pub fn with_follower(self, follower: Option<Follower>) -> Self {
+        Self { follower, ..self }
     }
 }
 
@@ -169,7 +229,16 @@ impl Handler<BecameLeader> for Manifests {
     fn handle(&mut self, BecameLeader { view, .. }: BecameLeader, ctx: &mut Self::Context) {
         // The marker is written even if this leader has no manifests. Otherwise a later leader could apply its own
         // manifests to a cluster that is already in use.
-        let applying = self.deps.clone().apply_all(view);
+        let (deps, follower) = (self.deps.clone(), self.follower.clone());
+        let applying = async move {
+            let record = Record::find(&view);
+            deps.clone().apply_all(view).await;
+            match (follower, record) {
+                (Some(follower), _) => Box::pin(follower.run(deps)).await,
+                (None, Some(record)) => deps.report_unfollowed(record).await,
+                (None, None) => {}
+            }
+        };
         self.task = Some(ctx.spawn(applying.into_actor(self)));
     }
 }
@@ -243,9 +312,11 @@ impl Dependencies {
 
     /// Creates an object, or merges it into the existing object. Retries after temporary errors.
     async fn apply(&self, manifest: &Manifest) -> Result<(), Status> {
+        let (secret, mut manifest) = (self.network.secret(), manifest.clone());
+        manifest.object =
+            tree::opened(manifest.object, secret.as_ref()).map_err(Status::bad_request)?;
         let mut last_error = None;
         for _ in 0..ATTEMPTS_MAX {
-            let secret = self.network.secret();
             let result = match self.submit(manifest.create_request(secret.as_ref())).await {
                 Err(status) if status.reason == "AlreadyExists" => {
                     self.submit(manifest.merge_request()).await
@@ -277,29 +348,26 @@ impl Dependencies {
 
     fn report_failure(&mut self, manifest: &Manifest, status: &Status) {
         tracing::error!(place = manifest.origin, %status, "a manifest is refused");
+        let message = format!("{}: {}", manifest.origin, status.message);
+        self.write_event(manifest, Level::Warning, "ManifestRefused", &message);
+    }
+
+    fn write_event(&mut self, manifest: &Manifest, level: Level, reason: &str, message: &str) {
         let namespace = (!manifest.namespace.is_empty()).then(|| manifest.namespace.clone());
         let meta = ObjectMeta {
             name: Some(manifest.name.clone()),
             namespace,
             ..ObjectMeta::default()
         };
-        let api_version = manifest.kind.api_version();
+        let text = |key: &str| manifest.object[key].as_str().unwrap_or_default();
         let source = EventSource {
             component: "kagero-manifests",
-            api_version: &api_version,
-            kind: manifest.kind.kind,
+            api_version: text("apiVersion"),
+            kind: text("kind"),
             meta: &meta,
         };
-        let message = format!("{}: {}", manifest.origin, status.message);
-        let (level, now) = (Level::Warning, self.clock.wall_time());
-        let event = event(
-            source,
-            level,
-            "ManifestRefused",
-            &message,
-            now,
-            &mut self.entropy,
-        );
+        let now = self.clock.wall_time();
+        let event = event(source, level, reason, message, now, &mut self.entropy);
         self.submit.do_send(Submit(vec![event]));
     }
 }

@@ -155,6 +155,7 @@ impl DemoArgs {
                 has_ingress_ports_per_node: true,
                 trusted_proxies: Vec::new(),
                 has_pod_log_files: false,
+                node_flags: Vec::new(),
             };
             let cluster = LocalCluster::start(settings, &mut entropy).await?;
             anyhow::Ok((cluster, container))

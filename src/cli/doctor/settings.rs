@@ -28,8 +28,9 @@ pub(super) async fn check(node: &anyhow::Result<Preview>) -> Vec<Finding> {
         }
         Ok(())
     };
-    let (input, docker) = tokio::join!(
+    let (input, manifests, docker) = tokio::join!(
         timeout(ANSWER_TIMEOUT, node.read_input()),
+        timeout(ANSWER_TIMEOUT, node.read_manifests()),
         timeout(ANSWER_TIMEOUT, docker)
     );
     let silent = |what| {
@@ -39,6 +40,7 @@ pub(super) async fn check(node: &anyhow::Result<Preview>) -> Vec<Finding> {
     };
     let results = [
         input.unwrap_or_else(|_| silent("the vault of --secret")),
+        manifests.unwrap_or_else(|_| silent("the server of --manifests")),
         docker.unwrap_or_else(|_| silent("Docker")),
         real_env::check_ranges(options.runtime, &node.network, &node.runtime.run_dir),
     ];

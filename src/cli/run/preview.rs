@@ -2,13 +2,14 @@
 
 use std::net::IpAddr;
 
+use anyhow::Context;
 use kagero_client::addresses::ip;
 use kagero_env::cloud::detect::Provider;
 use kagero_env::runtime::RuntimeOptions;
 
 use super::{RunArgs, local_snapshots, worker};
+use crate::cli::RuntimeChoice;
 use crate::cli::real_env::NetworkOptions;
-use crate::cli::{RuntimeChoice, manifests};
 
 /// A node's options, and what follows from them on this machine.
 pub(in crate::cli) struct Preview {
@@ -49,10 +50,22 @@ impl Preview {
         if let Some(file) = self.options.secret.token_file() {
             worker::read_token(&file).map_err(anyhow::Error::msg)?;
         }
-        if let Some(folder) = &self.options.manifests {
-            manifests::read(folder)?;
-        }
         self.options.node_options(self.name.clone(), None).map(drop)
+    }
+
+    /// Reads the folder of `--manifests`, or fetches and parses its repository.
+    pub async fn read_manifests(&self) -> anyhow::Result<()> {
+        let options = &self.options;
+        let (_, Some(repository)) = options.following.open(options.manifests.as_deref())? else {
+            return Ok(());
+        };
+        let tree = repository.source.fetch().await.context("--manifests")?;
+        let secret = match options.secret.source() {
+            Some(source) => Some(source.open()?.read().await?),
+            None => None,
+        };
+        let contents = tree.parse(secret.as_ref()).map_err(anyhow::Error::msg);
+        contents.map(drop).context("--manifests")
     }
 
     pub fn is_worker(&self) -> bool {

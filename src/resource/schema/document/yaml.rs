@@ -20,6 +20,9 @@ use crate::limits::{
 
 /// How many events the aliases of an operator's file may repeat.
 const FILE_ALIAS_EVENTS_MAX: usize = 1_000_000;
+/// About the memory of a key or a value without its text, and what a list or a mapping needs on top.
+const VALUE_BYTES: usize = 48;
+const COLLECTION_BYTES: usize = 256;
 
 /// What a value without quotes means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,14 +71,26 @@ pub fn file(text: &str, scalars: Scalars) -> Result<Document, DocumentError> {
 /// Reads each document of an operator's file, also the empty ones, so that a caller can number them as a person would.
 /// The list ends with the first error.
 pub fn documents(text: &str, scalars: Scalars) -> Vec<Result<Document, DocumentError>> {
+    let mut no_limit = usize::MAX;
+    documents_within(text, scalars, &mut no_limit)
+}
+
+/// Like [`documents`], but takes their estimated memory from `bytes_left`, and fails when that is used up.
+pub fn documents_within(
+    text: &str,
+    scalars: Scalars,
+    bytes_left: &mut usize,
+) -> Vec<Result<Document, DocumentError>> {
     let text = without_marks(text);
     let mut reader = Reader::for_file(&text, scalars);
+    reader.bytes_left = *bytes_left;
     let mut documents = Vec::new();
     while !matches!(documents.last(), Some(Err(_)))
         && let Some(document) = reader.next_document().transpose()
     {
         documents.push(document);
     }
+    *bytes_left = reader.bytes_left;
     documents
 }
 
@@ -93,6 +108,7 @@ struct Reader<'a> {
     scalars: Scalars,
     /// `None` for an operator's file.
     counter: Option<SizeCounter>,
+    bytes_left: usize,
     /// The path and the line of each repeated key in the current document.
     duplicates: Vec<(String, String)>,
 }
@@ -103,6 +119,7 @@ impl<'a> Reader<'a> {
             events,
             scalars,
             counter,
+            bytes_left: usize::MAX,
             duplicates: Vec::new(),
         }
     }
@@ -146,6 +163,15 @@ impl<'a> Reader<'a> {
         Ok(counted.map_err(|limit| path.exceeded_error(limit))?)
     }
 
+    fn take_memory(&mut self, bytes: usize) -> Result<(), DocumentError> {
+        let left = self.bytes_left.checked_sub(VALUE_BYTES + bytes);
+        self.bytes_left = left.ok_or_else(|| {
+            self.events
+                .error("the values up to here need too much memory")
+        })?;
+        Ok(())
+    }
+
     /// Reads the value that begins with `first`. `depth` is the number of lists and objects around it.
     fn value(
         &mut self,
@@ -157,6 +183,10 @@ impl<'a> Reader<'a> {
         if depth > LIST_DEPTH_MAX {
             return Err(path.exceeded_error(Limit::Depth).into());
         }
+        self.take_memory(match &first {
+            Item::Scalar(scalar) => scalar.text.len(),
+            Item::Sequence | Item::Mapping => COLLECTION_BYTES,
+        })?;
         match first {
             Item::Scalar(scalar) => {
                 self.count(path, |counter| counter.count_text(&scalar.text))?;
@@ -188,6 +218,7 @@ impl<'a> Reader<'a> {
             };
             let (path, line) = (Path::Field(path, &key.text), self.events.line());
             self.count(&path, |counter| counter.count_key(&key.text))?;
+            self.take_memory(key.text.len())?;
             let first = self.events.next_in_collection()?;
             let first = first.ok_or_else(|| self.events.error("a key has no value"))?;
             let value = self.value(first, &path, depth + 1)?;

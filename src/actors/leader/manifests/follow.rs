@@ -1,0 +1,307 @@
+//! [`Follower`] keeps the cluster like a repository: the leader fetches it, and applies each new commit as one set.
+//!
+//! The repository is a setting of the node, so it outlives all state. Epochs do not matter: after a restore or a
+//! recovery the newest commit is applied, as by any new leader.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::Recipient;
+use async_trait::async_trait;
+use kagero_apply::{Action, InProcess, Member};
+use kagero_control::Level;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_resource::limits::without_middle;
+use kagero_resource::rbac::MASTERS;
+use kagero_resource::request::time;
+use kagero_resource::{Reply, Request, Status, Verb};
+use kagero_store::{Revision, View};
+use tokio::time::{Instant, sleep};
+
+use super::record::{Record, path_hash, version_name};
+use super::tree::Tree;
+use super::{Dependencies, MARKER_NAMESPACE, NAMESPACE_DEFAULT, RETRY_DELAY_MS};
+use crate::api::admission::Admission;
+use crate::protocol::errors::stopping;
+use crate::protocol::messages::{Consistency, GetView};
+
+/// An ordinary administrator. Kagero's own users may store invalid updates, and skip webhooks.
+const USER: &str = "kagero-manifests";
+/// How often an unchanged commit is applied again, to undo changes by hand.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
+/// The pause after a failure, which doubles up to the interval. GitLab allows five archives a minute.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(5);
+/// The record is for people to read, so its lists and texts are cut.
+const LISTED_MAX: usize = 20;
+const TEXT_BYTES_MAX: usize = 1_000;
+
+/// Where the files come from.
+#[async_trait(?Send)]
+pub trait Source {
+    /// The URL, without credentials.
+    fn name(&self) -> String;
+    /// Gets the newest files, within a limit of time and of size.
+    async fn fetch(&self) -> Result<Arc<Tree>, FetchError>;
+}
+
+/// Why a [`Source`] has no files.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct FetchError {
+    /// The cause and the remedy, without credentials.
+    pub message: String,
+    /// For how long the server wants no request.
+    pub retry_after: Duration,
+}
+
+impl From<String> for FetchError {
+    fn from(message: String) -> Self {
+        Self {
+            message,
+            retry_after: Duration::ZERO,
+        }
+    }
+}
+
+/// What the cluster follows.
+#[derive(Clone)]
+pub struct Repository {
+    /// Its files.
+    pub source: Rc<dyn Source>,
+    /// The time between two fetches.
+    pub interval: Duration,
+}
+
+/// The task that follows a repository.
+#[derive(Clone)]
+pub struct Follower {
+    /// What it follows.
+    pub repository: Repository,
+    /// Reads the state.
+    pub reader: Recipient<GetView>,
+    /// Takes writes only while this node leads, so that a former leader cannot bring an old commit back.
+    pub admission: Admission,
+    /// Parses the files.
+    pub workers: WorkerThreads,
+}
+
+impl Follower {
+    /// Runs until it is cancelled.
+    pub(super) async fn run(self, mut deps: Dependencies) {
+        let Repository { source, interval } = &self.repository;
+        let mut applied: Option<(Arc<Tree>, Instant)> = None;
+        let mut retry_delay = RETRY_DELAY_MIN;
+        loop {
+            let fetched = source.fetch().await;
+            let pause_min = fetched
+                .as_ref()
+                .err()
+                .map(|error| error.retry_after)
+                .unwrap_or_default();
+            let before = self.read_record().await;
+            let is_fresh = |tree: &Arc<Tree>| {
+                let applied = applied
+                    .as_ref()
+                    .filter(|_| before.problem.is_empty() && !before.time.is_empty());
+                applied.is_some_and(|(old, at)| old == tree && at.elapsed() < REPAIR_INTERVAL)
+            };
+            let result = match fetched {
+                _ if before.paused => {
+                    applied = None;
+                    Ok(before.clone())
+                }
+                Ok(tree) if is_fresh(&tree) => Ok(before.clone()),
+                Ok(tree) => {
+                    applied = Some((tree.clone(), Instant::now()));
+                    self.apply(tree, &before, &deps).await
+                }
+                Err(error) => Err(format!("cannot fetch: {error}")),
+            };
+            let mut pause = *interval;
+            if result.is_ok() {
+                retry_delay = RETRY_DELAY_MIN;
+            } else {
+                pause = pause.min(retry_delay);
+                retry_delay = 2 * pause;
+            }
+            let mut record = result.unwrap_or_else(|problem| Record {
+                problem: without_middle(problem, TEXT_BYTES_MAX),
+                ..before.clone()
+            });
+            record.source = source.name();
+            if record != before && !deps.save(&record).await {
+                applied = None;
+            }
+            sleep(pause.max(pause_min)).await;
+        }
+    }
+
+    async fn view(&self, consistency: Consistency) -> Result<View, Status> {
+        self.reader
+            .send(GetView(consistency))
+            .await
+            .map_err(|_| stopping())?
+    }
+
+    /// Waits until a new cluster has its first namespaces.
+    async fn read_record(&self) -> Record {
+        let keys = [MARKER_NAMESPACE, NAMESPACE_DEFAULT].map(|name| format!("namespaces//{name}"));
+        loop {
+            if let Ok(view) = self.view(Consistency::AtLeast(0)).await
+                && keys.iter().all(|key| view.get(key).is_some())
+            {
+                return Record::find(&view).unwrap_or_default();
+            }
+            sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
+        }
+    }
+
+    async fn apply(
+        &self,
+        tree: Arc<Tree>,
+        before: &Record,
+        deps: &Dependencies,
+    ) -> Result<Record, String> {
+        let (commit, secret) = (tree.commit.clone(), deps.network.secret());
+        let version = version_name(&commit);
+        let refused = |reason: String| format!("{version} is not applied: {reason}");
+        let parsed = self
+            .workers
+            .for_flow(USER)
+            .compute(move || tree.parse(secret.as_ref()))
+            .await;
+        let contents = parsed
+            .map_err(|panic| refused(panic.to_string()))?
+            .map_err(refused)?;
+        // For example, `curl -o` has saved "404: Not Found", which is valid YAML.
+        let former: BTreeSet<_> = before.path_hashes.split(' ').collect();
+        if let Some(path) = contents
+            .skipped
+            .iter()
+            .find(|path| former.contains(&*path_hash(path)))
+        {
+            return Err(refused(format!(
+                "{path} is no longer a manifest. Repair it, or delete it to prune its objects"
+            )));
+        }
+        let api = InProcess(Administrator {
+            follower: self,
+            revision: Cell::new(0),
+        });
+        let report = kagero_apply::apply(&api, &contents.set)
+            .await
+            .map_err(|error| {
+                let reasons = listed(error.problems()).join("; ");
+                match error {
+                    kagero_apply::Error::Refused(_) => refused(reasons),
+                    kagero_apply::Error::Incomplete(_) => {
+                        format!("{version} is applied in part: {reasons}")
+                    }
+                }
+            })?;
+        let mut is_new = commit != before.commit || before.time.is_empty();
+        let mut kept = Vec::new();
+        for change in &report.changes {
+            match change.action {
+                Action::Unchanged => {}
+                Action::Kept => kept.push(&change.object),
+                _ => {
+                    is_new = true;
+                    tracing::info!(%change, version, "applied a manifest");
+                }
+            }
+        }
+        let hashes: Vec<_> = contents
+            .manifests
+            .iter()
+            .map(|path| path_hash(path))
+            .collect();
+        let mut record = Record {
+            commit,
+            objects: contents.set.objects().len(),
+            skipped: listed(&contents.skipped),
+            kept: listed(&kept),
+            problem: String::new(),
+            path_hashes: hashes.join(" "),
+            ..before.clone()
+        };
+        if is_new {
+            record.time = time::text(deps.clock.wall_time());
+            record.warnings = listed(&report.warnings);
+        }
+        Ok(record)
+    }
+}
+
+fn listed(items: &[impl ToString]) -> Vec<String> {
+    let first = items
+        .iter()
+        .take(LISTED_MAX)
+        .map(|item| without_middle(item.to_string(), TEXT_BYTES_MAX));
+    let rest = (items.len() > LISTED_MAX).then(|| format!("and {} more", items.len() - LISTED_MAX));
+    first.chain(rest).collect()
+}
+
+impl Dependencies {
+    /// Tells the operator that this leader cannot go on with what an earlier one followed.
+    pub(super) async fn report_unfollowed(mut self, mut record: Record) {
+        const PROBLEM: &str = "not followed, because the leader has no URL in --manifests. Set it on each node that may vote; \
+            or, to stop for good, `kubectl -n kube-system delete configmap kagero-manifests`";
+        if record.problem != PROBLEM {
+            PROBLEM.clone_into(&mut record.problem);
+            self.save(&record).await;
+        }
+    }
+
+    /// Stores a changed record, with an Event. Returns whether that has worked.
+    async fn save(&mut self, record: &Record) -> bool {
+        let (level, reason, message) = if record.problem.is_empty() {
+            tracing::info!(skipped = ?record.skipped, kept = ?record.kept, warnings = ?record.warnings, "--manifests: {}", record.summary());
+            (Level::Normal, "ManifestsApplied", record.summary())
+        } else {
+            tracing::warn!("--manifests: {}", record.problem);
+            (Level::Warning, "ManifestsFailed", record.problem.clone())
+        };
+        let manifest = record.to_manifest();
+        if let Err(status) = self.apply(&manifest).await {
+            tracing::warn!(%status, "cannot record the state of the manifests");
+            return false;
+        }
+        self.write_event(&manifest, level, reason, &message);
+        true
+    }
+}
+
+/// Writes as [`USER`], and reads its own writes.
+struct Administrator<'a> {
+    follower: &'a Follower,
+    revision: Cell<Revision>,
+}
+
+#[async_trait(?Send)]
+impl Member for Administrator<'_> {
+    async fn view(&self) -> Result<View, Status> {
+        self.follower
+            .view(Consistency::AtLeast(self.revision.get()))
+            .await
+    }
+
+    async fn submit(&self, mut request: Request) -> Result<Reply, Status> {
+        // Only the user that the request comes with may choose a UID.
+        let chooses_uid = matches!(&request.verb, Verb::Create(object) | Verb::Patch(_, object)
+            if object["kind"] == "ServiceAccount" && object["metadata"]["uid"].is_string());
+        if !chooses_uid {
+            (request.user, request.groups) = (USER.to_owned(), vec![MASTERS.to_owned()]);
+        }
+        let reply = self
+            .follower
+            .admission
+            .write(request, async || Ok(()))
+            .await?;
+        self.revision.set(self.revision.get().max(reply.revision));
+        Ok(reply)
+    }
+}

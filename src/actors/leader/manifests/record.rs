@@ -1,0 +1,90 @@
+//! [`Record`]: what the cluster has made of its repository. It is a ConfigMap, so every leader and client can read it.
+
+use kagero_resource::fnv;
+use kagero_store::View;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{MARKER_NAMESPACE, Manifest, marker_key};
+
+/// The ConfigMap's path in the API.
+pub const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kagero-manifests";
+const NAME: &str = "kagero-manifests";
+/// With this annotation on the ConfigMap nothing is applied, so that a repair by hand stays.
+pub const PAUSED: &str = "kagero.dev/paused";
+
+/// The last commit that was applied in full, and what has gone wrong since.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    /// The URL, without credentials.
+    pub source: String,
+    /// The commit; "" if the source has none.
+    pub commit: String,
+    /// When it was applied; "" if nothing was.
+    pub time: String,
+    /// The number of its objects.
+    pub objects: usize,
+    /// Files that are not manifests.
+    pub skipped: Vec<String>,
+    /// Objects that have left the repository, but hold data.
+    pub kept: Vec<String>,
+    /// The API's warnings.
+    pub warnings: Vec<String>,
+    /// Why the cluster does not have the newest commit; "" if it has.
+    pub problem: String,
+    /// Whether the ConfigMap has [`PAUSED`].
+    pub paused: bool,
+    /// A hash of each manifest's path.
+    #[serde(skip)]
+    pub(super) path_hashes: String,
+}
+
+impl Record {
+    /// Reads the ConfigMap. Data that somebody has damaged counts as absent, so the leader writes it anew.
+    pub fn of(config_map: &Value) -> Self {
+        let text = |key: &str| config_map["data"][key].as_str().unwrap_or_default();
+        let paused = config_map["metadata"]["annotations"][PAUSED].as_str();
+        Self {
+            paused: paused.is_some_and(|value| value != "false"),
+            path_hashes: text("paths").to_owned(),
+            ..serde_json::from_str(text("status")).unwrap_or_default()
+        }
+    }
+
+    pub(super) fn find(view: &View) -> Option<Self> {
+        let stored = view.get(&marker_key(NAME))?;
+        Some(Self::of(&serde_json::from_slice(&stored.value).ok()?))
+    }
+
+    pub(super) fn to_manifest(&self) -> Manifest {
+        let object = json!({
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": { "name": NAME, "namespace": MARKER_NAMESPACE },
+            "data": { "status": json!(self).to_string(), "paths": self.path_hashes },
+        });
+        Manifest::new(String::new(), object).expect("a ConfigMap is served")
+    }
+
+    /// For example `commit 51897ac, 42 objects`.
+    pub fn summary(&self) -> String {
+        let plural = if self.objects == 1 { "" } else { "s" };
+        format!(
+            "{}, {} object{plural}",
+            version_name(&self.commit),
+            self.objects
+        )
+    }
+}
+
+pub(super) fn path_hash(path: &str) -> String {
+    format!("{:x}", fnv::hash(fnv::INITIAL_STATE, path.as_bytes()))
+}
+
+pub(super) fn version_name(commit: &str) -> String {
+    if commit.is_empty() {
+        return "a version without a commit".to_owned();
+    }
+    format!("commit {commit:.7}")
+}
