@@ -15,9 +15,8 @@ use kagero_apply::{Action, InProcess, Member};
 use kagero_control::Level;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_resource::limits::without_middle;
-use kagero_resource::rbac::MASTERS;
-use kagero_resource::request::time;
-use kagero_resource::{Reply, Request, Status, Verb};
+use kagero_resource::request::{MANIFESTS_USER, time};
+use kagero_resource::{Reply, Request, Status};
 use kagero_store::{Revision, View};
 use tokio::time::{Instant, sleep};
 
@@ -28,8 +27,6 @@ use crate::api::admission::Admission;
 use crate::protocol::errors::stopping;
 use crate::protocol::messages::{Consistency, GetView};
 
-/// An ordinary administrator. Kagero's own users may store invalid updates, and skip webhooks.
-const USER: &str = "kagero-manifests";
 /// How often an unchanged commit is applied again, to undo changes by hand.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
 /// The pause after a failure, which doubles up to the interval. GitLab allows five archives a minute.
@@ -170,7 +167,7 @@ impl Follower {
         let refused = |reason: String| format!("{version} is not applied: {reason}");
         let parsed = self
             .workers
-            .for_flow(USER)
+            .for_flow(MANIFESTS_USER)
             .compute(move || tree.parse(secret.as_ref()))
             .await;
         let contents = parsed
@@ -275,7 +272,7 @@ impl Dependencies {
     }
 }
 
-/// Writes as [`USER`], and reads its own writes.
+/// Writes through admission, and reads its own writes.
 struct Administrator<'a> {
     follower: &'a Follower,
     revision: Cell<Revision>,
@@ -289,13 +286,7 @@ impl Member for Administrator<'_> {
             .await
     }
 
-    async fn submit(&self, mut request: Request) -> Result<Reply, Status> {
-        // Only the user that the request comes with may choose a UID.
-        let chooses_uid = matches!(&request.verb, Verb::Create(object) | Verb::Patch(_, object)
-            if object["kind"] == "ServiceAccount" && object["metadata"]["uid"].is_string());
-        if !chooses_uid {
-            (request.user, request.groups) = (USER.to_owned(), vec![MASTERS.to_owned()]);
-        }
+    async fn submit(&self, request: Request) -> Result<Reply, Status> {
         let reply = self
             .follower
             .admission
