@@ -363,11 +363,15 @@ impl Dependencies {
         let source = EventSource {
             component: "kagero-manifests",
             api_version: text("apiVersion"),
-            kind: text("kind"),
+            kind: "",
             meta: &meta,
         };
         let now = self.clock.wall_time();
-        let event = event(source, level, reason, message, now, &mut self.entropy);
+        let mut event = event(source, level, reason, message, now, &mut self.entropy);
+        // An `EventSource` can name only built-in kinds.
+        if let Verb::Create(object) = &mut event.verb {
+            object["involvedObject"]["kind"] = text("kind").into();
+        }
         self.submit.do_send(Submit(vec![event]));
     }
 }
