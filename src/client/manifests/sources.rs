@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use kagero_actors::leader::manifests::follow::{FetchError, Source};
 use kagero_actors::leader::manifests::tree::Tree;
+use kagero_env::clock::{Clock, SystemClock};
 use reqwest::header::{AUTHORIZATION, ETAG, HeaderValue, IF_NONE_MATCH};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Response, StatusCode};
@@ -142,7 +143,7 @@ impl Forge {
         let number = |name| header(response, name)?.parse::<u64>().ok();
         let reset =
             number("x-ratelimit-reset").filter(|_| number("x-ratelimit-remaining") == Some(0));
-        let now = jiff::Timestamp::now().as_second().unsigned_abs();
+        let now = SystemClock::new().wall_time().as_second().unsigned_abs();
         let seconds = number("retry-after").or(reset.map(|reset| reset.saturating_sub(now)));
         let remedy = match status.as_u16() {
             500.. => "It is asked again".to_owned(),
@@ -189,6 +190,10 @@ fn cause(error: reqwest::Error) -> String {
         .to_string()
 }
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "only real nodes read files and archives"
+)]
 async fn read_aside(
     read: impl FnOnce() -> anyhow::Result<Tree> + Send + 'static,
 ) -> Result<Arc<Tree>, FetchError> {

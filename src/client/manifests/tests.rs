@@ -1,4 +1,5 @@
 //! Tests of URLs, archives and followed folders, with a server on loopback.
+#![expect(clippy::disallowed_types, reason = "the download needs a real socket")]
 
 use std::fs;
 use std::os::unix::fs::symlink;
