@@ -239,7 +239,7 @@ fn render_with_budget(
             pod_level_resources(context.spec()),
         )?,
         oom_score: oom_score::oom_score(context, container),
-        user: user(context, &security)?,
+        user: user(context, &security)?.or_else(|| named_user(context, container)),
         non_root: must_run_as_non_root(context, &security),
         groups: pod_security.map_or_else(Vec::new, |s| {
             let groups = s.supplemental_groups.iter().flatten().copied();
@@ -345,6 +345,13 @@ fn user(
         (None, Some(group)) => Some(format!(":{group}")),
         (None, None) => None,
     })
+}
+
+/// The `user[:group]` of the pod's annotation, which replaces the image's `USER`. `runAsUser` takes only numbers.
+fn named_user(context: &Context<'_>, container: &Container) -> Option<String> {
+    let annotations = context.assignment.pod.metadata.annotations.as_ref()?;
+    let user = annotations.get(&format!("user.kagero.dev/{}", container.name))?;
+    Some(user.trim().to_owned()).filter(|user| !user.is_empty())
 }
 
 fn must_run_as_non_root(context: &Context<'_>, container_security: &SecurityContext) -> bool {

@@ -71,6 +71,31 @@ fn render_env(env: Value) -> Result<Vec<(String, String)>, ConfigError> {
 }
 
 #[test]
+fn an_annotation_names_the_user_unless_the_spec_does() {
+    let user = |name: &str, security: Value| {
+        let containers = json!([{"name": name, "image": "i"}]);
+        let mut assignment =
+            assignment(json!({"containers": containers, "securityContext": security}));
+        let mut pod = json!(assignment.pod);
+        pod["metadata"]["annotations"] = json!({"user.kagero.dev/db": "postgres:staff"});
+        assignment.pod = serde_json::from_value(pod).unwrap();
+        let context = Context {
+            assignment: &assignment,
+            node: &node(),
+            ips: &[],
+        };
+        let first = main_containers(&assignment).next().unwrap();
+        container(&context, &pod_ref(), "s1", first, 0)
+            .0
+            .unwrap()
+            .user
+    };
+    assert_eq!(user("db", json!({})).as_deref(), Some("postgres:staff"));
+    assert_eq!(user("db", json!({"runAsUser": 7})).as_deref(), Some("7"));
+    assert_eq!(user("other", json!({})), None);
+}
+
+#[test]
 fn environment_is_rendered_from_all_sources() {
     let spec = render(json!({"containers": [{
         "name": "c", "image": "i",
