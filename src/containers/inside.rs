@@ -7,7 +7,7 @@
 
 mod cgroups;
 mod confine;
-mod copy;
+pub(crate) mod copy;
 mod dev;
 mod enter;
 mod mounts;

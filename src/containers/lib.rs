@@ -66,6 +66,7 @@ pub use description::{
 };
 pub use error::{Error, StartError};
 pub use helper_main::run_helper;
+pub use inside::copy::from_image as copy_from_image;
 pub use loopback::connect;
 pub use plain::{PlainCommand, PlainProcesses};
 pub use pod_log::{PodLog, rotated_log};

@@ -24,7 +24,7 @@ const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 /// Copies `path` of the image at `root` to the new path `target`. If the image has no such path, `target` becomes an
 /// empty directory of the container's root user.
-pub(super) fn from_image(root: &OwnedFd, path: &Path, target: &Path) -> io::Result<()> {
+pub fn from_image(root: &OwnedFd, path: &Path, target: &Path) -> io::Result<()> {
     let source = match open_within(root, path, within_root()) {
         Err(Errno::NOENT) => {
             let owner = rustix::fs::fstat(root)?;

@@ -1,0 +1,197 @@
+//! The pod template of a service, while its keys are translated.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use kagero_resource::image;
+use serde_json::{Value, json};
+
+use super::output::{push, remove_blanks};
+use super::{Field, Input, SERVICE_LABEL, Service};
+use crate::fill;
+
+/// A null or an empty list in these values stands for an absent field.
+pub struct Pod<'a> {
+    pub metadata: Value,
+    pub spec: Value,
+    pub container: Value,
+    /// The names that must resolve before the service starts.
+    pub waits: BTreeSet<String>,
+    volumes: Vec<Value>,
+    fill_arguments: Vec<String>,
+    fill_volumes: BTreeSet<String>,
+    helper_image: &'a str,
+}
+
+impl<'a> Pod<'a> {
+    pub fn new(input: &Input<'a>, service: &Service<'_>) -> Self {
+        let (named, policy) = (
+            image_name(service),
+            pull_policy(&service.field.get("pull_policy")),
+        );
+        let pushed = input.images.get(service.name);
+        let (image, policy) = pushed.map_or((&named, policy), |image| (image, "IfNotPresent"));
+        Self {
+            metadata: json!({"labels": {SERVICE_LABEL: service.name}}),
+            // A variable such as `DB_PORT=tcp://…` would be taken for a setting.
+            spec: json!({"enableServiceLinks": false, "automountServiceAccountToken": false}),
+            container: json!({"name": service.name, "image": image, "imagePullPolicy": policy}),
+            waits: BTreeSet::new(),
+            volumes: Vec::new(),
+            fill_arguments: Vec::new(),
+            fill_volumes: BTreeSet::new(),
+            helper_image: input.helper_image,
+        }
+    }
+
+    /// The name of a volume with this source. Only an `emptyDir` is new each time.
+    pub fn volume(&mut self, source: Value) -> String {
+        let known = self
+            .volumes
+            .iter()
+            .position(|known| *known == source && source["emptyDir"].is_null());
+        volume_name(known.unwrap_or_else(|| {
+            self.volumes.push(source);
+            self.volumes.len() - 1
+        }))
+    }
+
+    pub fn has_claim(&self) -> bool {
+        self.volumes
+            .iter()
+            .any(|volume| volume["persistentVolumeClaim"].is_object())
+    }
+
+    pub fn has_mount_at(&self, target: &str) -> bool {
+        let mut mounts = self.container["volumeMounts"]
+            .as_array()
+            .into_iter()
+            .flatten();
+        mounts.any(|mount| mount["mountPath"].as_str().map(Path::new) == Some(Path::new(target)))
+    }
+
+    pub fn mount(&mut self, at: &Target<'_>, volume: &str, sub_path: Option<&str>) {
+        let path = &at.path;
+        if !path.starts_with('/') || path == "/" || self.has_mount_at(path) {
+            at.origin.refuse(format!("cannot be mounted at {path:?}; choose an absolute path below / that has no other mount"));
+        }
+        let mount = json!({"name": volume, "mountPath": path, "subPath": sub_path, "readOnly": at.is_read_only.then_some(true)});
+        push(&mut self.container["volumeMounts"], mount);
+    }
+
+    /// Adds a step of [`fill`], which reads `path` in the volume `from` and writes the volume `to`.
+    pub fn fill(&mut self, step: &str, from: &str, path: &str, to: &str) {
+        self.fill_arguments.extend([
+            step.to_owned(),
+            format!("/{from}"),
+            literal(path),
+            format!("/{to}"),
+        ]);
+        self.fill_volumes.extend([from, to].map(str::to_owned));
+    }
+
+    pub fn into_template(mut self) -> Value {
+        let helper = |subcommand: &str, arguments: Vec<String>| {
+            let command = [
+                vec!["./kagero".to_owned(), subcommand.to_owned()],
+                arguments,
+            ]
+            .concat();
+            json!({
+                // A node that lacks the built-in image must not look for that name on the internet.
+                "name": subcommand, "image": self.helper_image, "imagePullPolicy": "Never", "command": command,
+                "terminationMessagePolicy": "FallbackToLogsOnError",
+            })
+        };
+        if !self.waits.is_empty() {
+            push(
+                &mut self.spec["initContainers"],
+                helper("compose-wait", Vec::from_iter(self.waits)),
+            );
+        }
+        if !self.fill_arguments.is_empty() {
+            let mut container = helper("compose-fill", self.fill_arguments);
+            let mount = |name| json!({"name": name, "mountPath": format!("/{name}")});
+            container["volumeMounts"] = self.fill_volumes.iter().map(mount).collect();
+            // Only root can give files their owners.
+            container["securityContext"] = json!({"runAsUser": 0});
+            push(&mut self.spec["initContainers"], container);
+        }
+        for (index, mut volume) in self.volumes.into_iter().enumerate() {
+            volume["name"] = volume_name(index).into();
+            push(&mut self.spec["volumes"], volume);
+        }
+        self.spec["containers"] = json!([self.container]);
+        let mut template = json!({"metadata": self.metadata, "spec": self.spec});
+        remove_blanks(&mut template);
+        template
+    }
+}
+
+/// Where in the container something is mounted, and the key that says so.
+pub struct Target<'a> {
+    pub origin: Field<'a>,
+    pub path: String,
+    pub is_read_only: bool,
+}
+
+impl<'a> Target<'a> {
+    /// The target of an item of `volumes`.
+    pub fn of(mount: &Field<'a>) -> Self {
+        let path = mount.get("target").text().unwrap_or_default();
+        Self::new(mount, path, mount.get("read_only").is_true())
+    }
+
+    pub fn new(origin: &Field<'a>, path: &str, is_read_only: bool) -> Self {
+        Self {
+            origin: origin.clone(),
+            path: path.to_owned(),
+            is_read_only,
+        }
+    }
+}
+
+/// Escapes an argument or a variable, in which a node would expand `$(NAME)` and `$$`.
+pub fn literal(text: &str) -> String {
+    if text.contains("$(") || text.contains("$$") {
+        text.replace('$', "$$")
+    } else {
+        text.to_owned()
+    }
+}
+
+fn volume_name(index: usize) -> String {
+    format!("volume-{index}")
+}
+
+/// The service's image, or the name under which Compose builds it.
+fn image_name(service: &Service<'_>) -> String {
+    let field = service.field.get("image");
+    let Some(name) = field.text() else {
+        return format!(
+            "{}-{}",
+            field.top("name").text().unwrap_or_default(),
+            service.name
+        );
+    };
+    if let Err(error) = image::parse(name) {
+        field.refuse(format!(
+            "{name:?} is no name of an image ({error}); check it and its variables"
+        ));
+    }
+    name.to_owned()
+}
+
+fn pull_policy(field: &Field<'_>) -> &'static str {
+    match field.text() {
+        None | Some("missing" | "if_not_present" | "build") => "IfNotPresent",
+        Some("never") => "Never",
+        Some("always") => "Always",
+        Some(_) => {
+            field.warn(
+                "a node has no schedule for pulls, and looks for a newer image at each start",
+            );
+            "Always"
+        }
+    }
+}

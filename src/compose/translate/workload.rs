@@ -1,0 +1,196 @@
+//! The object that runs a service: its kind, replicas, restarts and updates.
+
+use serde_json::{Value, json};
+
+use super::container::health_command;
+use super::order::{COMPLETED, condition};
+use super::output::{annotate, short_hash};
+use super::{Field, Output, Pod, SERVICE_LABEL};
+
+/// The label with the hash of the pod's template.
+pub const REVISION_LABEL: &str = "compose.kagero.dev/revision";
+/// The API's default `progressDeadlineSeconds`, which must exceed `minReadySeconds`.
+const PROGRESS_SECONDS: i32 = 600;
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Kind {
+    Deployment,
+    DaemonSet,
+    Job,
+}
+
+impl Kind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Deployment => "Deployment",
+            Self::DaemonSet => "DaemonSet",
+            Self::Job => "Job",
+        }
+    }
+}
+
+/// A service of the file, with what several of its objects depend on.
+pub struct Service<'a> {
+    pub name: &'a str,
+    pub field: Field<'a>,
+    pub kind: Kind,
+    pub replicas: u16,
+    pub has_health_check: bool,
+    starts_first: bool,
+    restart: Field<'a>,
+}
+
+impl<'a> Service<'a> {
+    pub fn new(name: &'a str, field: Field<'a>) -> Self {
+        let deploy = field.get("deploy");
+        let (short, long) = (
+            field.get("restart"),
+            deploy.get("restart_policy").get("condition"),
+        );
+        let restart = if long.is_set() { long } else { short };
+        let has_health_check = health_command(&field.get("healthcheck")).is_some();
+        let services = field.top("services").entries();
+        let uses = services
+            .iter()
+            .map(|(_, other)| other.get("depends_on").get(name));
+        let conditions: Vec<_> = uses
+            .filter(Field::is_set)
+            .map(|used| condition(&used))
+            .collect();
+        let serves = has_health_check
+            || !conditions.is_empty()
+            || field.get("ports").is_set()
+            || field.get("expose").is_set();
+        let runs_once = matches!(restart.text(), Some("no" | "none")) && !serves;
+        let kind = match deploy
+            .get("mode")
+            .one_of(&["replicated", "global", "replicated-job"])
+        {
+            Some("global") => Kind::DaemonSet,
+            Some("replicated-job") => Kind::Job,
+            _ if runs_once || conditions.contains(&COMPLETED) => Kind::Job,
+            _ => Kind::Deployment,
+        };
+        let replicas = deploy
+            .get("replicas")
+            .number()
+            .or(field.get("scale").number())
+            .unwrap_or(1);
+        let order = deploy
+            .get("update_config")
+            .get("order")
+            .one_of(&["stop-first", "start-first"]);
+        Self {
+            name,
+            field,
+            kind,
+            replicas,
+            has_health_check,
+            starts_first: order == Some("start-first"),
+            restart,
+        }
+    }
+
+    /// Whether no other pod can take the connections of an unhealthy one. Then it still gets them, as in Compose.
+    pub fn is_single(&self) -> bool {
+        self.replicas <= 1 && self.kind != Kind::DaemonSet && !self.starts_first
+    }
+
+    /// `publishNotReadyAddresses` for a Service that forwards connections.
+    pub fn serves_while_unhealthy(&self) -> Option<bool> {
+        (self.is_single() && self.has_health_check).then_some(true)
+    }
+
+    pub fn selector(&self) -> Value {
+        json!({"matchLabels": {SERVICE_LABEL: self.name}})
+    }
+
+    /// Adds the object, and returns its name and the revision of its pods.
+    pub fn add_workload(&self, pod: Pod<'_>, output: &mut Output) -> (String, String) {
+        let has_claim = pod.has_claim();
+        let mut template = pod.into_template();
+        let revision = short_hash(&template.to_string());
+        template["metadata"]["labels"][REVISION_LABEL] = json!(revision);
+        let (name, spec) = if self.kind == Kind::Job {
+            // A Job cannot be changed, so a change makes another.
+            let spec = self.job(template);
+            (
+                format!("{}-{}", self.name, short_hash(&spec.to_string())),
+                spec,
+            )
+        } else {
+            (self.name.to_owned(), self.server(template, has_claim))
+        };
+        let mut metadata = json!({"labels": {SERVICE_LABEL: self.name}});
+        annotate(&mut metadata, &self.field.get("deploy").get("labels"));
+        output.add(
+            &self.field,
+            self.kind.name(),
+            &name,
+            json!({"metadata": metadata, "spec": spec}),
+        );
+        (name, revision)
+    }
+
+    fn job(&self, mut template: Value) -> Value {
+        template["spec"]["restartPolicy"] = "Never".into();
+        let attempts = self
+            .field
+            .get("deploy")
+            .get("restart_policy")
+            .get("max_attempts")
+            .number::<u16>();
+        let retries = match self.restart.text() {
+            None => attempts.or(Some(0)),
+            Some("no" | "none") => Some(0),
+            Some(policy) => attempts.or_else(|| policy.strip_prefix("on-failure:")?.parse().ok()),
+        };
+        json!({"template": template, "completions": self.replicas, "parallelism": self.replicas, "backoffLimit": retries})
+    }
+
+    fn server(&self, template: Value, has_claim: bool) -> Value {
+        if !matches!(
+            self.restart.text(),
+            None | Some("always" | "unless-stopped" | "any")
+        ) {
+            self.restart.warn("the service restarts whenever it ends; to run it once, set `deploy.mode: replicated-job`");
+        }
+        let deploy = self.field.get("deploy");
+        let update = deploy.get("update_config");
+        let step = match update.get("parallelism").number::<u16>() {
+            Some(0) => json!("100%"),
+            count => json!(count.unwrap_or(1)),
+        };
+        let (surge, unavailable) = if self.starts_first {
+            (step, json!(0))
+        } else {
+            (json!(0), step)
+        };
+        let rolling = json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": surge, "maxUnavailable": unavailable}});
+        let delay = update.get("delay").seconds().filter(|seconds| *seconds > 0);
+        let mut spec =
+            json!({"selector": self.selector(), "template": template, "minReadySeconds": delay});
+        if self.kind == Kind::DaemonSet {
+            if has_claim {
+                deploy.get("mode").refuse("a volume is on one node, so it cannot serve all; mount an absolute path of the nodes, or add `:ro`");
+            }
+            spec["updateStrategy"] = rolling;
+            return spec;
+        }
+        if has_claim && self.replicas > 1 {
+            self.field
+                .get("volumes")
+                .warn("all replicas share these volumes, and run on the node that has them");
+        }
+        spec["replicas"] = self.replicas.into();
+        spec["progressDeadlineSeconds"] = delay
+            .map(|delay| delay.saturating_add(PROGRESS_SECONDS))
+            .into();
+        spec["strategy"] = if self.is_single() {
+            json!({"type": "Recreate"})
+        } else {
+            rolling
+        };
+        spec
+    }
+}
