@@ -85,7 +85,7 @@ fn from_image(image: &Path, path: &Path, volume: &Path) -> io::Result<()> {
             Err(Errno::NOENT) => return Ok(()),
             // `AGAIN` means that a rename elsewhere disturbed the lookup, which the copy repeats.
             Ok(_) | Err(Errno::AGAIN) => {
-                kagero_containers::copy_from_image(&root, path, &volume.join(PARTIAL))?
+                kagero_containers::copy_from_image(&root, path, &volume.join(PARTIAL))?;
             }
             Err(error) => return Err(error.into()),
         }

@@ -35,7 +35,8 @@ pub fn translate(service: &Field<'_>, pod: &mut Pod<'_>) {
         match &service.get(key).items()[..] {
             [] => {}
             [only] => {
-                container["lifecycle"][hook]["exec"]["command"] = only.get("command").texts().into()
+                container["lifecycle"][hook]["exec"]["command"] =
+                    only.get("command").texts().into();
             }
             _ => service
                 .get(key)

@@ -124,6 +124,11 @@ const VERDICTS: &[(&str, &str, Verdict)] = &[
         "volumes_from",
         Refused("mount a named volume in both services instead"),
     ),
+    (
+        "services.deploy.update_config",
+        "delay parallelism",
+        Ignored("a Job is replaced as a whole"),
+    ),
     ("services.deploy", "rollback_config", NO_ROLLBACK),
     (
         "services.deploy.update_config",

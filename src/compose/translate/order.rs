@@ -78,7 +78,7 @@ impl<'a> Order<'a> {
                 (COMPLETED, Kind::Job) => after.extend([other.workload.name.clone()]),
                 (STARTED, Kind::Job) => pod.waits.extend(other.waits.iter().cloned()),
                 (COMPLETED, _) => {
-                    field.refuse(format!("a global service never completes; use `{STARTED}`"))
+                    field.refuse(format!("a global service never completes; use `{STARTED}`"));
                 }
                 (_, Kind::Job) => field.refuse(format!(
                     "{name} runs once, so it does not stay healthy; use `{COMPLETED}`"

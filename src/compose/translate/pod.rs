@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::output::{push, remove_blanks};
 use super::{Field, Input, SERVICE_LABEL, Service};
-use crate::fill;
 
 /// A null or an empty list in these values stands for an absent field.
 pub struct Pod<'a> {
@@ -79,7 +78,7 @@ impl<'a> Pod<'a> {
         push(&mut self.container["volumeMounts"], mount);
     }
 
-    /// Adds a step of [`fill`], which reads `path` in the volume `from` and writes the volume `to`.
+    /// Adds a step of [`crate::fill`], which reads `path` in the volume `from` and writes the volume `to`.
     pub fn fill(&mut self, step: &str, from: &str, path: &str, to: &str) {
         self.fill_arguments.extend([
             step.to_owned(),
