@@ -38,7 +38,7 @@ use pod::Pod;
 pub use tree::{Content, Entry, Tree};
 use workload::Service;
 
-/// The label with the service's name, on its workload, its pods and its Services.
+/// The label with the service's name, on each object that belongs to one service.
 pub const SERVICE_LABEL: &str = "compose.kagero.dev/service";
 
 /// All that the objects depend on.
@@ -60,16 +60,12 @@ pub struct Input<'a> {
 /// A translated project.
 #[derive(Debug)]
 pub struct Project {
-    /// The namespace of all objects.
-    pub namespace: String,
     /// In the order in which to apply them: the Namespace first, the workloads last.
     pub objects: Vec<Value>,
     /// One for each service, after those that it depends on.
     pub workloads: Vec<Workload>,
     /// Where the cluster differs from Docker.
     pub warnings: Vec<Remark>,
-    /// The paths of the keys that the Pod Security level `baseline` forbids.
-    pub privileged: Vec<String>,
     /// What must exist in the namespace.
     pub external: Vec<External>,
 }
@@ -190,11 +186,9 @@ pub fn translate(input: &Input<'_>) -> Result<Project, Refusals> {
     }
     let (objects, external) = output.finish();
     Ok(Project {
-        namespace,
         objects,
         workloads,
         warnings,
-        privileged,
         external,
     })
 }

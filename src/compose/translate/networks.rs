@@ -47,7 +47,12 @@ pub fn translate(
         push(&mut spec["policyTypes"], "Egress".into());
         spec["egress"] = (!peers.is_empty()).then(|| json!([{"to": peers}])).into();
     }
-    output.add(field, "NetworkPolicy", service.name, json!({"spec": spec}));
+    output.add(
+        field,
+        "NetworkPolicy",
+        service.name,
+        json!({"metadata": service.metadata(), "spec": spec}),
+    );
 }
 
 pub fn can_publish(service: &Field<'_>) -> bool {

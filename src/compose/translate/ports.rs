@@ -212,7 +212,12 @@ impl Published {
             "rules": [{"host": host, "http": {"paths": [path]}}],
             "tls": [{"hosts": [host], "secretName": format!("{host}-tls")}],
         });
-        output.add(&label, "Ingress", &host, json!({"spec": spec}));
+        output.add(
+            &label,
+            "Ingress",
+            &host,
+            json!({"metadata": service.metadata(), "spec": spec}),
+        );
         Some(port)
     }
 }

@@ -317,12 +317,8 @@ fn privileges_are_named_but_not_granted() {
         "b": {"cap_add": ["NET_ADMIN"], "network_mode": "host", "volumes": [bind("/proc", "/p", true)]},
     }));
     assert_eq!(
-        project.privileged,
-        [
-            "services.b.cap_add",
-            "services.b.network_mode",
-            "services.b.volumes[0]"
-        ]
+        project.warnings.last().unwrap().path,
+        "services.b.cap_add, services.b.network_mode, services.b.volumes[0]"
     );
     assert_eq!(project.objects[0]["metadata"], json!({"name": "my-shop"}));
     assert_eq!(

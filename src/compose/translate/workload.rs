@@ -101,6 +101,10 @@ impl<'a> Service<'a> {
         (self.is_single() && self.has_health_check).then_some(true)
     }
 
+    pub fn metadata(&self) -> Value {
+        json!({"labels": {SERVICE_LABEL: self.name}})
+    }
+
     pub fn selector(&self) -> Value {
         json!({"matchLabels": {SERVICE_LABEL: self.name}})
     }
@@ -121,7 +125,7 @@ impl<'a> Service<'a> {
         } else {
             (self.name.to_owned(), self.server(template, has_claim))
         };
-        let mut metadata = json!({"labels": {SERVICE_LABEL: self.name}});
+        let mut metadata = self.metadata();
         annotate(&mut metadata, &self.field.get("deploy").get("labels"));
         output.add(
             &self.field,
