@@ -29,5 +29,7 @@ fn main() -> ExitCode {
     // turn them off, but `cargo install` does not read that file. If the kernel refuses, that costs only memory.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let arguments: Vec<_> = std::env::args_os().collect();
-    kagero_batch::runner::run_if_asked(&arguments).unwrap_or_else(|| kagero::cli::main(arguments))
+    kagero_batch::runner::run_if_asked(&arguments)
+        .or_else(|| kagero_compose::in_pod::run_if_asked(&arguments))
+        .unwrap_or_else(|| kagero::cli::main(arguments))
 }

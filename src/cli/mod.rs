@@ -114,6 +114,9 @@ pub enum Command {
     /// Save, list and show backups, and restore deleted objects and volumes from them
     #[command(after_help = backup::EXAMPLES)]
     Backup(backup::BackupArgs),
+    /// Run a Compose or Swarm stack file on the cluster
+    #[command(after_help = kagero_compose::EXAMPLES)]
+    Compose(Box<kagero_compose::ComposeArgs>),
     /// Run a local program for many cases on the cluster, and compare the scores
     #[command(after_help = kagero_batch::EXAMPLES)]
     Batch(kagero_batch::BatchArgs),
@@ -208,6 +211,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         Command::Image(arguments) => run_in_actix(arguments.execute()),
         Command::Recover(arguments) => run_if_usable(arguments.check(), arguments.execute()),
         Command::Backup(arguments) => run_in_actix(arguments.execute()),
+        Command::Compose(arguments) => run_in_actix(arguments.execute()),
         Command::Batch(arguments) => run_in_actix(async {
             arguments.execute().await.map_err(|error| match error {
                 BatchError::Failed(error) => error,

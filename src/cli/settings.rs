@@ -72,6 +72,7 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
             super::Command::Status(status) => status.choose_cluster(subcommand_matches),
             super::Command::Backup(backup) => backup.cluster.decide(subcommand_matches),
             super::Command::Batch(batch) => batch.choose_cluster(subcommand_matches),
+            super::Command::Compose(compose) => compose.cluster.decide(subcommand_matches),
             super::Command::Evict(evict) => evict.cluster.decide(subcommand_matches),
             super::Command::Recover(recover) => recover.cluster.decide(subcommand_matches),
             super::Command::Revoke(revoke) => revoke.cluster.decide(subcommand_matches),

@@ -7,6 +7,7 @@
 mod backup;
 mod batch;
 mod cli;
+mod compose;
 mod conformance;
 mod demo;
 mod doctor;

@@ -1,0 +1,62 @@
+//! The programs of a service's init containers: `kagero compose-wait NAME…` and `kagero compose-fill …`.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use kagero_client::output::print_stderr;
+use tokio::signal::unix::{SignalKind, signal};
+
+pub(crate) const WAIT_SUBCOMMAND: &str = "compose-wait";
+pub(crate) const FILL_SUBCOMMAND: &str = "compose-fill";
+/// The pod's own node answers the lookups.
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Runs one of the programs; `None` if the process was started for something else.
+pub fn run_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
+    let [_, subcommand, rest @ ..] = arguments else {
+        return None;
+    };
+    let outcome = match subcommand.to_str()? {
+        WAIT_SUBCOMMAND => wait(rest),
+        FILL_SUBCOMMAND => crate::fill::run(rest),
+        _ => return None,
+    };
+    let Err(error) = outcome else {
+        return Some(ExitCode::SUCCESS);
+    };
+    print_stderr(format_args!("error: {error:#}"));
+    Some(ExitCode::FAILURE)
+}
+
+/// Waits until each name has resolved. That of a headless Service does once it has a pod, so no token is needed.
+fn wait(names: &[OsString]) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let outcome = runtime.block_on(async {
+        // A container's first process gets only the signals that it handles.
+        let mut stop = signal(SignalKind::terminate()).context("handling SIGTERM")?;
+        for name in names.iter().map(|name| name.to_string_lossy()) {
+            tokio::select! {
+                () = resolve(&name) => {}
+                _ = stop.recv() => return Err(anyhow!("stopped while waiting for {name}")),
+            }
+        }
+        Ok(())
+    });
+    // A lookup cannot be cancelled.
+    runtime.shutdown_background();
+    outcome
+}
+
+async fn resolve(name: &str) {
+    let mut said = String::new();
+    while let Err(error) = tokio::net::lookup_host((name, 0)).await {
+        let line = format!("waiting for {name} ({error})");
+        if line != said {
+            print_stderr(&line);
+            said = line;
+        }
+        tokio::time::sleep(LOOKUP_INTERVAL).await;
+    }
+}

@@ -1,0 +1,128 @@
+//! [`Namespace`]: where a project runs. Other people's objects may be there too, and the user may have no rights
+//! outside it. So only what has the project's label is ever changed.
+
+use anyhow::{Context, bail, ensure};
+use futures::future::try_join_all;
+use kagero_apply::SetId;
+use kagero_client::client::{Client, ClientError};
+use serde_json::Value;
+
+use crate::json::{is_terminating, items, key, name};
+use crate::translate;
+
+/// On each object of a project, and on a namespace that `up` has created.
+pub const PROJECT_LABEL: &str = "compose.kagero.dev/project";
+pub const CLAIM: &str = "PersistentVolumeClaim";
+const INVENTORY: &str = "kagero-compose";
+
+/// The kinds that a project consists of: kind, API and resource.
+const KINDS: [(&str, &str, &str); 9] = [
+    ("ConfigMap", "api/v1", "configmaps"),
+    ("DaemonSet", "apis/apps/v1", "daemonsets"),
+    ("Deployment", "apis/apps/v1", "deployments"),
+    ("Ingress", "apis/networking.k8s.io/v1", "ingresses"),
+    ("Job", "apis/batch/v1", "jobs"),
+    ("NetworkPolicy", "apis/networking.k8s.io/v1", "networkpolicies"),
+    (CLAIM, "api/v1", "persistentvolumeclaims"),
+    ("Secret", "api/v1", "secrets"),
+    ("Service", "api/v1", "services"),
+];
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Standing {
+    Missing,
+    Terminating,
+    /// `up` has created it for this project.
+    Own,
+    /// Somebody else has created it, or the user may not read it.
+    Lent,
+}
+
+pub struct Namespace {
+    pub client: Client,
+    pub name: String,
+    pub project: String,
+}
+
+impl Namespace {
+    pub fn new(client: Client, project: &str) -> anyhow::Result<Self> {
+        Ok(Self { client, name: translate::namespace(project)?, project: project.to_owned() })
+    }
+
+    pub fn set_id(&self) -> SetId {
+        SetId::new(&self.name, INVENTORY)
+    }
+
+    pub fn own_path(&self) -> String {
+        format!("/api/v1/namespaces/{}", self.name)
+    }
+
+    pub fn path(&self, api: &str, resource: &str) -> String {
+        format!("/{api}/namespaces/{}/{resource}", self.name)
+    }
+
+    pub fn owns(&self, object: &Value) -> bool {
+        project_of(object) == Some(&self.project)
+    }
+
+    pub async fn standing(&self) -> anyhow::Result<Standing> {
+        Ok(match self.client.get(&self.own_path()).await {
+            Ok(object) if is_terminating(&object) => Standing::Terminating,
+            Ok(object) if self.owns(&object) => Standing::Own,
+            Ok(_) | Err(ClientError::Refused { code: 403, .. }) => Standing::Lent,
+            Err(ClientError::Refused { code: 404, .. }) => Standing::Missing,
+            Err(error) => return Err(error).context(format!("reading the namespace {}", self.name)),
+        })
+    }
+
+    /// Everybody's objects of the kinds that a project consists of. Fails if another project is here: `a_b` and `a-b`
+    /// have the same namespace, and would prune each other.
+    pub async fn contents(&self) -> anyhow::Result<Vec<Value>> {
+        let contents = self.list_kinds(|_| true).await;
+        let contents = contents.with_context(|| format!("reading the namespace {}, which -p chooses", self.name))?;
+        let is_rival = |other: &&str| *other != self.project && translate::namespace(other).is_ok_and(|name| name == self.name);
+        if let Some(other) = contents.iter().filter_map(project_of).find(is_rival) {
+            bail!("the namespace {} holds the project {other}: use `-p {other}` if you mean it, or else another name", self.name);
+        }
+        Ok(contents)
+    }
+
+    pub async fn list_kinds(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Value>, ClientError> {
+        let kinds = KINDS.into_iter().filter(|(kind, ..)| is_wanted(kind));
+        let lists = try_join_all(kinds.map(|(kind, api, resource)| self.list(kind, api, resource))).await?;
+        Ok(lists.into_iter().flatten().collect())
+    }
+
+    pub async fn pods(&self) -> Result<Vec<Value>, ClientError> {
+        let query = format!("pods?labelSelector={}", translate::SERVICE_LABEL);
+        self.list("Pod", "api/v1", &query).await
+    }
+
+    /// Lists objects, and gives them their `kind`, which the items of a list lack.
+    pub async fn list(&self, kind: &str, api: &str, resource: &str) -> Result<Vec<Value>, ClientError> {
+        let list = self.client.get(&self.path(api, resource)).await?;
+        let mut objects: Vec<_> = items(&list["items"]).cloned().collect();
+        for object in &mut objects {
+            object["kind"] = kind.into();
+        }
+        Ok(objects)
+    }
+
+    /// Fails if the project needs the name of an object that is not its own, or that is about to vanish.
+    pub fn check_names(&self, contents: &[Value], wanted: &[Value]) -> anyhow::Result<()> {
+        for existing in contents.iter().filter(|existing| wanted.iter().any(|object| key(object) == key(existing))) {
+            let shown = format!("{} {}/{}", key(existing).0, self.name, name(existing));
+            ensure!(
+                self.owns(existing),
+                "{shown} exists, and is not this project's: choose another name with -p, or hand it over with the label {PROJECT_LABEL}={}",
+                self.project
+            );
+            ensure!(!is_terminating(existing), "{shown} is being deleted: try again when it is gone");
+        }
+        Ok(())
+    }
+}
+
+fn project_of(object: &Value) -> Option<&str> {
+    object["metadata"]["labels"][PROJECT_LABEL].as_str()
+}

@@ -1,0 +1,157 @@
+//! `kagero compose`, with a script in the place of Compose. `tests/manual/compose` has the real one, and builds.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::fixtures::dev::{Dev, KAGERO};
+
+const COMPOSE: &str = r#"case "$*" in
+  version*) echo 2.29.0 ;;
+  *--services) echo debug ;;
+  *) /bin/cat config.json ;;
+esac"#;
+
+struct Project {
+    folder: TempDir,
+    kubeconfig: PathBuf,
+}
+
+impl Project {
+    fn new(kubeconfig: PathBuf) -> Self {
+        Self {
+            folder: tempfile::tempdir().unwrap(),
+            kubeconfig,
+        }
+    }
+
+    fn install_compose(&self, script: &str) {
+        let path = self.folder.path().join("docker-compose");
+        fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+
+    fn define(&self, services: Value) {
+        self.install_compose(COMPOSE);
+        let config = json!({"name": "my_shop", "services": services, "networks": {"default": {"name": "my_shop_default"}}});
+        fs::write(self.folder.path().join("config.json"), config.to_string()).unwrap();
+    }
+
+    #[track_caller]
+    fn expect(&self, line: &str, code: i32, words: &str) {
+        let output = Command::new(KAGERO)
+            .arg("compose")
+            .args(line.split(' '))
+            .env("PATH", self.folder.path())
+            .env("KAGERO_KUBECONFIG", &self.kubeconfig)
+            .env("XDG_CACHE_HOME", self.folder.path())
+            .current_dir(&self.folder)
+            .output()
+            .unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(
+            output.status.code() == Some(code) && said.contains(words),
+            "{line}: {}\n{said}",
+            output.status
+        );
+    }
+}
+
+fn service(subcommand: &str) -> Value {
+    json!({"image": "kagero.dev/self", "entrypoint": ["/kagero", subcommand], "stop_grace_period": "1s", "networks": {"default": null}})
+}
+
+fn idle() -> Value {
+    service("pause")
+}
+
+fn start() -> (Dev, Project) {
+    let dev = Dev::start(1, "kagero");
+    let project = Project::new(dev.kubeconfig());
+    (dev, project)
+}
+
+fn kubectl(dev: &Dev, line: &str) -> String {
+    let arguments: Vec<_> = line.split(' ').chain(["--namespace=my-shop"]).collect();
+    dev.kubectl_ok(&arguments).trim().to_owned()
+}
+
+fn deployments(dev: &Dev) -> String {
+    kubectl(dev, "get deployments -o jsonpath={.items[*].metadata.name}")
+}
+
+#[test]
+fn the_file_is_judged_without_a_cluster() {
+    let project = Project::new("no-such-kubeconfig".into());
+    project.expect("up", 1, "install Compose 2 or later");
+    project.expect("down", 1, "without -p NAME");
+    project.install_compose("echo 1.29.2");
+    project.expect("up", 1, "`docker-compose` is version 1.29.2");
+    project.install_compose("[ $1 = version ] || { echo 'yaml: line 3' >&2; exit 15; }");
+    project.expect("up", 1, "yaml: line 3");
+    project.define(json!({"web": {"image": "a", "devices": [{"source": "/dev/null"}]}}));
+    project.expect("up", 1, "services.web.devices");
+    project.define(json!({"web": {"build": {"context": "."}}}));
+    project.expect("up --no-build", 1, "services.web.image");
+    project.expect("up --dry-run", 0, "kind: Deployment");
+}
+
+#[test]
+fn what_is_not_the_projects_stays_as_it_is() {
+    let (dev, project) = start();
+    project.define(json!({"web": idle(), "old": idle(), "debug": idle()}));
+    project.expect("up", 0, "deployment/web");
+    kubectl(&dev, "create deployment theirs --image=none --replicas=0");
+
+    let mut privileged = idle();
+    privileged["privileged"] = true.into();
+    project.define(json!({"web": privileged}));
+    project.expect("up", 1, "violates PodSecurity");
+    project.define(json!({"theirs": idle()}));
+    project.expect("up", 1, "my-shop/theirs exists, and is not this project's");
+    project.expect("-p my-shop down", 1, "holds the project my_shop");
+    project.expect(
+        "down --dry-run",
+        0,
+        "Deployment my-shop/old would be deleted",
+    );
+    assert_eq!(deployments(&dev), "debug old theirs web");
+
+    project.define(json!({"web": idle()}));
+    project.expect("up", 0, "debug: left as it is");
+    assert_eq!(deployments(&dev), "debug theirs web");
+    project.expect("-p my_shop down -v", 0, "stays: it holds Deployment theirs");
+    assert_eq!(deployments(&dev), "theirs");
+    kubectl(&dev, "delete deployment theirs");
+    project.expect("down -v", 0, "Namespace my-shop deleted");
+
+    kubectl(&dev, "create namespace my-shop");
+    project.expect("down -v", 0, "no services or volumes");
+    assert_eq!(
+        kubectl(&dev, "get namespace my-shop -o jsonpath={.status.phase}"),
+        "Active"
+    );
+    dev.stop();
+}
+
+#[test]
+fn a_service_starts_only_after_those_that_it_depends_on() {
+    let (dev, project) = start();
+    let mut web = idle();
+    web["depends_on"] = json!({
+        "migrate": {"condition": "service_completed_successfully"},
+        "db": {"condition": "service_started"},
+    });
+    project.define(json!({"db": idle(), "web": web, "migrate": service("migrate")}));
+    project.expect("up", 1, "| error: unrecognized subcommand");
+    // A second `up` tries the same Job again.
+    project.expect("up", 1, " created");
+    assert_eq!(deployments(&dev), "db");
+    project.define(json!({"db": idle(), "web": web, "migrate": service("version")}));
+    project.expect("up", 0, "web: ready");
+    dev.stop();
+}

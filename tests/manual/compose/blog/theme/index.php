@@ -1,0 +1,3 @@
+<?php
+the_post();
+echo get_bloginfo('name'), ': ', get_the_title();
