@@ -2,7 +2,7 @@
 //! kagero`) uses on this machine.
 //!
 //! The command works directly on the files in `--image-dir`, so no node has to be running. Running nodes see the
-//! changes at once.
+//! changes at once. Only `push` talks to a cluster (`client/push.rs`).
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -10,9 +10,10 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use clap::{Args, Subcommand};
+use clap::{ArgMatches, Args, Subcommand};
 use kagero_client::output::{OutputFormat, table};
 use kagero_client::output::{print, print_stderr};
+use kagero_client::push::PushArgs;
 use kagero_host::native::DOCKER_CONFIG;
 use kagero_images::{Credentials, Image, ImageStore, Options, Progress, RemoveError};
 use serde_json::json;
@@ -22,13 +23,14 @@ use super::real_env;
 use super::run::containers::{mirrors_by_registry, parse_mirror};
 
 pub(super) const EXAMPLES: &str = "Examples:
-  docker save app:1 | kagero image import -            an image that was built here, without a registry
+  kagero image push app:1                              for all nodes; prints the name for pods
+  docker save app:1 | kagero image import -            for this machine only
   kagero image import app.tar --name app:2
   kagero image pull nginx:1.27
   kagero image ls
   kagero image rm app:1
 
-Images are stored per machine and shared by all its nodes. Requires root.
+`push` needs only a kubeconfig. The others work on this machine's images, and require root.
 
 Exit codes: 0 done, 1 failed, 2 bad usage.";
 
@@ -48,6 +50,8 @@ pub struct ImageArgs {
 
 #[derive(Debug, Subcommand)]
 enum ImageCommand {
+    /// Send an image to the cluster through its API, and print the name by which pods run it
+    Push(PushArgs),
     /// Import images from an archive of `docker save` or in OCI layout; it may be compressed
     Import {
         /// Archive to import; - for standard input
@@ -81,6 +85,14 @@ enum ImageCommand {
 }
 
 impl ImageArgs {
+    /// Decides which flags and variables select the cluster of a push.
+    pub(super) fn choose_cluster(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        match (&mut self.command, matches.subcommand()) {
+            (ImageCommand::Push(push), Some((_, matches))) => push.cluster.decide(matches),
+            _ => Ok(()),
+        }
+    }
+
     /// Runs the command.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let mirrors = match &self.command {
@@ -89,9 +101,11 @@ impl ImageArgs {
             } => mirrors_by_registry(registry_mirrors),
             _ => BTreeMap::new(),
         };
-        let store = open_store(&self.image_dir, mirrors)?;
+        let store = || open_store(&self.image_dir, mirrors);
         match self.command {
+            ImageCommand::Push(push) => push.execute().await,
             ImageCommand::Import { archive, name } => {
+                let store = store()?;
                 let content: Box<dyn Read> = if archive.as_os_str() == "-" {
                     Box::new(io::stdin().lock())
                 } else {
@@ -103,16 +117,17 @@ impl ImageArgs {
                 Ok(())
             }
             ImageCommand::Pull { image, .. } => {
+                let store = store()?;
                 let credentials = Credentials::from_docker_config(Path::new(DOCKER_CONFIG))?;
                 let progress = watch::Sender::new(Progress::default());
                 print_names(&store.pull(&image, &credentials, &progress).await?);
                 Ok(())
             }
             ImageCommand::Ls { output } => {
-                print(render_list(&store.list()?, output)?);
+                print(render_list(&store()?.list()?, output)?);
                 Ok(())
             }
-            ImageCommand::Rm { images } => remove(&store, &images),
+            ImageCommand::Rm { images } => remove(&store()?, &images),
         }
     }
 }

@@ -2,7 +2,7 @@
 //! and some small commands.
 //!
 //! `run` starts a node in this process. Most other commands start `kagero run` as child processes, or send HTTP
-//! requests to a node like any other client. `kubeconfig`, `token`, `image` and `secret` (except `secret rotate`)
+//! requests to a node like any other client. `kubeconfig`, `token`, `image` and `secret` (except `image push` and `secret rotate`)
 //! contact no node.
 
 mod change_reporter;
@@ -105,7 +105,7 @@ pub enum Command {
     /// Run a command, such as an upgrade, for one node at a time without losing quorum
     #[command(after_help = roll::EXAMPLES)]
     Roll(roll::RollArgs),
-    /// Import, pull, list and remove images of --runtime kagero on this machine
+    /// Push an image to the cluster; import, pull, list and remove images of --runtime kagero on this machine
     #[command(after_help = image::EXAMPLES)]
     Image(image::ImageArgs),
     /// Recover a cluster that has permanently lost a majority of its voters

@@ -380,6 +380,11 @@ impl RunArgs {
             addresses: self.open_moving_addresses()?,
             disk,
             keeps_history: true,
+            pushed_images: Some(
+                self.runtime_options(&options.name)?
+                    .data_dir
+                    .join(containers::REGISTRY_FOLDER),
+            ),
             trusted_proxies: self.ingress.trusted_proxies(),
             public_addresses: self.network.public_addresses(),
         };

@@ -73,6 +73,7 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
             super::Command::Backup(backup) => backup.cluster.decide(subcommand_matches),
             super::Command::Batch(batch) => batch.choose_cluster(subcommand_matches),
             super::Command::Evict(evict) => evict.cluster.decide(subcommand_matches),
+            super::Command::Image(image) => image.choose_cluster(subcommand_matches),
             super::Command::Recover(recover) => recover.cluster.decide(subcommand_matches),
             super::Command::Revoke(revoke) => revoke.cluster.decide(subcommand_matches),
             super::Command::Roll(roll) => roll.cluster.decide(subcommand_matches),

@@ -257,7 +257,17 @@ impl Client {
         path: &str,
         headers: &[(&str, &str)],
     ) -> Result<TokioIo<Upgraded>, ClientError> {
+        self.upgrade_with(Method::GET, path, headers).await
+    }
+
+    pub(crate) async fn upgrade_with(
+        &self,
+        method: Method,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<TokioIo<Upgraded>, ClientError> {
         let request = Request {
+            method,
             upgrade: Some(headers),
             ..Request::get(path)
         };

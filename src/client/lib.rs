@@ -12,6 +12,7 @@ mod credentials;
 pub mod evict;
 pub mod kubeconfig;
 pub mod output;
+pub mod push;
 pub mod recover;
 pub mod revoke;
 pub mod roll;

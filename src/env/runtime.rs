@@ -158,6 +158,16 @@ pub trait ContainerRuntime {
     /// Docker's format.
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError>;
 
+    /// Pulls `REGISTRY/IMAGE` from this node's own registry, and keeps it under the name `image`. The default is for
+    /// runtimes that ignore images.
+    async fn pull_image_from(
+        &self,
+        _registry: std::net::SocketAddr,
+        image: &str,
+    ) -> Result<String, PullError> {
+        self.pull_image(image, &[]).await
+    }
+
     /// Streams the log of a container, running or not. The pieces may end in the middle of a line.
     async fn open_log(&self, id: &str, query: &LogQuery) -> Result<LogPieces, LogError>;
 

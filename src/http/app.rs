@@ -10,6 +10,7 @@ use actix_web::http::{Method, Uri};
 use actix_web::middleware::{Next, from_fn};
 use actix_web::{App, Error, FromRequest, Handler, HttpMessage, HttpRequest, Resource, Route, web};
 use futures::FutureExt;
+use kagero_actors::protocol::push;
 use kagero_actors::protocol::streams::NodeReport;
 use kagero_resource::Status;
 
@@ -21,7 +22,7 @@ use crate::catalog::{discovery, openapi};
 use crate::limits::gate;
 use crate::objects::{paths, resources};
 use crate::operations::metrics::RequestLabels;
-use crate::operations::{backups, eviction, health, history, node_reports, recovery};
+use crate::operations::{backups, eviction, health, history, images, node_reports, recovery};
 use crate::request::route::{self, OriginalUri};
 use crate::response::answer::{self, Answer};
 
@@ -134,6 +135,7 @@ fn routes(config: &mut web::ServiceConfig) {
         .service(route_get("/kagero/v1/backups/content", backups::show))
         .service(route_post("/kagero/v1/restores", backups::restore))
         .service(route_post("/kagero/v1/evictions", eviction::evict))
+        .service(resource(push::PATH).route(to(web::post(), images::push)))
         .service(route_get(
             "/.well-known/openid-configuration",
             tokens::discovery,

@@ -54,7 +54,16 @@ type ResponseParts = (Builder, BlobStream);
 type Body = StreamBody<LocalBoxStream<'static, Result<Frame<Bytes>, Status>>>;
 
 /// Accepts connections forever.
-pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Registry>) {
+pub async fn serve_registry(listener: Box<dyn Listener>, registry: Rc<Registry>) {
+    serve(listener, registry, true).await;
+}
+
+/// Like [`serve_registry`], but refuses pushes.
+pub async fn serve_pulls(listener: Box<dyn Listener>, registry: Rc<Registry>) {
+    serve(listener, registry, false).await;
+}
+
+async fn serve(mut listener: Box<dyn Listener>, registry: Rc<Registry>, takes_pushes: bool) {
     let [allowed, this_process, untrusted] =
         [CONNECTIONS_MAX, CONNECTIONS_MAX, UNTRUSTED_CONNECTIONS_MAX]
             .map(Semaphore::new)
@@ -81,7 +90,8 @@ pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Regist
             continue;
         };
         let registry = Rc::clone(&registry);
-        let service = service_fn(move |request| respond(Rc::clone(&registry), client, request));
+        let service =
+            service_fn(move |request| respond(Rc::clone(&registry), client, takes_pushes, request));
         kagero_env::task::spawn(async move {
             let _permit = permit;
             let mut server = http1::Builder::new();
@@ -99,10 +109,12 @@ pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Regist
 async fn respond(
     registry: Rc<Registry>,
     client: LocalClient,
+    takes_pushes: bool,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
     let answer = match refusal_reason(client, registry.is_worker, &request) {
         Some(why) => Err(Status::new(403, "Forbidden", why.to_owned())),
+        None if !takes_pushes && !request.method().is_safe() => Err(Status::method_not_allowed()),
         None => route(&registry, request).await,
     };
     let (head, pieces) = answer.unwrap_or_else(|status| {

@@ -28,6 +28,8 @@ use crate::store::{Image, ImageStore};
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 /// The maximum total size of these documents in one archive.
 const TOTAL_DOCUMENT_BYTES_MAX: u64 = 64 << 20;
+/// The size of a tar header, which tells a layer from a document.
+const HEADER_BYTES: u64 = 512;
 /// The maximum nesting depth of indexes. An index lists manifests, and may also list further indexes.
 const INDEX_DEPTH_MAX: usize = 3;
 /// The annotation with an image's full name, as containerd, Docker and buildx write it in an index.
@@ -37,7 +39,7 @@ const REFERENCE_ANNOTATION: &str = "org.opencontainers.image.ref.name";
 
 /// The JSON files of an archive, by path.
 #[derive(Default)]
-struct Documents(BTreeMap<PathBuf, Vec<u8>>);
+pub(crate) struct Documents(BTreeMap<PathBuf, Vec<u8>>);
 
 /// An entry of `manifest.json`, Docker's own list of the images in an archive.
 #[derive(Deserialize)]
@@ -53,29 +55,15 @@ impl ImageStore {
     /// the archive, and also `name` if given. Garbage collection never removes imported images. This function blocks.
     pub fn import(&self, archive: impl Read, name: Option<&str>) -> Result<Vec<Image>, ImageError> {
         let given_name = name.map(full_name).transpose()?;
-        let mut archive = Archive::new(layer::decode(BufReader::new(archive)).map_err(read_error)?);
-        let mut documents = Documents::default();
         // The locks keep garbage collection from removing the unpacked layers before their images are recorded.
         let mut locks = Vec::new();
-        while let Some(entry) = archive.next().map_err(read_error)? {
-            if entry.kind != EntryKind::File {
-                continue; // links can be skipped: `docker save` uses them only to repeat an earlier layer
-            }
-            let mut content = BufReader::new(&mut archive);
-            let first_bytes = content.fill_buf().map_err(read_error)?;
-            if is_document(first_bytes) {
-                documents.add(entry.path, content)?;
-            } else if is_layer(first_bytes) {
-                let (_, lock) = self.import_layer(content)?;
-                locks.push(lock);
-            }
-        }
+        let documents = Documents::of_archive(archive, |content| {
+            locks.push(self.import_layer(content)?.1);
+            Ok(())
+        })?;
         let mut images = documents.images(&self.options.platform)?;
         if images.is_empty() {
-            return Err(ImageError::Corrupt(
-                "the archive holds no image: create it with `docker save`, not `docker export`"
-                    .to_owned(),
-            ));
+            return Err(no_image());
         }
         if let Some(given_name) = given_name {
             let [(names, _)] = &mut images[..] else {
@@ -162,6 +150,31 @@ impl ImageStore {
 }
 
 impl Documents {
+    /// Reads an archive, and passes each of its layers to `on_layer`.
+    pub(crate) fn of_archive(
+        archive: impl Read,
+        mut on_layer: impl FnMut(&mut dyn BufRead) -> Result<(), ImageError>,
+    ) -> Result<Self, ImageError> {
+        let mut archive = Archive::new(layer::decode(BufReader::new(archive)).map_err(read_error)?);
+        let mut documents = Self::default();
+        while let Some(entry) = archive.next().map_err(read_error)? {
+            if entry.kind != EntryKind::File {
+                continue; // links can be skipped: `docker save` uses them only to repeat an earlier layer
+            }
+            // One read of a pipe or a decoder may return less than a header.
+            let mut first_bytes = Vec::new();
+            let mut header = archive.by_ref().take(HEADER_BYTES);
+            header.read_to_end(&mut first_bytes).map_err(read_error)?;
+            let mut content = BufReader::new(first_bytes.as_slice().chain(&mut archive));
+            if is_document(&first_bytes) {
+                documents.add(entry.path, content)?;
+            } else if is_layer(&first_bytes) {
+                on_layer(&mut content)?;
+            }
+        }
+        Ok(documents)
+    }
+
     fn add(&mut self, path: PathBuf, content: impl Read) -> Result<(), ImageError> {
         let mut text = Vec::new();
         content
@@ -182,7 +195,7 @@ impl Documents {
     }
 
     /// The images for a platform, with their names.
-    fn images(
+    pub(crate) fn images(
         &self,
         platform: &Platform,
     ) -> Result<Vec<(Vec<String>, ImageDescription)>, ImageError> {
@@ -350,6 +363,11 @@ fn is_tar(first_bytes: &[u8]) -> bool {
     first_bytes.get(257..262) == Some(b"ustar")
 }
 
-fn read_error(error: io::Error) -> ImageError {
+pub(crate) fn no_image() -> ImageError {
+    let text = "the archive holds no image: create it with `docker save`, not `docker export`";
+    ImageError::Corrupt(text.to_owned())
+}
+
+pub(crate) fn read_error(error: io::Error) -> ImageError {
     ImageError::Corrupt(format!("the archive cannot be read: {error}"))
 }

@@ -13,9 +13,10 @@
 //! | `lock`, `layers`, `correction`, `catalog` | the files on the disk, and their locks |
 //! | `store`, `pull`, `pull_thread`, `import`, `garbage` | the API of this crate |
 //! | `blobs` | the files of images that users pushed to this node's own registry |
+//! | `package` | turns an archive into blobs, for a push |
 //! | `folder` | packs the directory of a pod's volume into an archive, and unpacks it |
 //!
-//! By design, this crate does not build images, push images or check signatures.
+//! By design, this crate does not build images, send them or check signatures.
 
 mod blobs;
 mod catalog;
@@ -30,6 +31,7 @@ mod layers;
 mod lock;
 mod manifest;
 mod name;
+mod package;
 mod platform;
 mod pull;
 mod pull_thread;
@@ -59,6 +61,7 @@ pub use folder::{pack_folder, unpack_folder};
 pub use garbage::{CollectionReport, Limits, RemoveError};
 pub use layer::list_layer;
 pub use name::{NameError, Reference, Version};
+pub use package::Package;
 pub use platform::Platform;
 pub use pull::Progress;
 pub use pull_thread::run_on_pull_thread;

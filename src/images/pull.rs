@@ -1,6 +1,8 @@
 //! Pulls an image: fetches its manifest from a registry, then downloads the layers that the store does not have. Three
 //! layers are downloaded at a time, and each is unpacked as it arrives.
 
+use std::net::SocketAddr;
+
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::watch;
 use tokio::time::{Duration, sleep};
@@ -45,9 +47,7 @@ impl ImageStore {
         credentials: &Credentials,
         progress: &watch::Sender<Progress>,
     ) -> Result<Image, ImageError> {
-        let reference: Reference = name.parse().map_err(|error| {
-            ImageError::Name(format!("couldn't parse image name {name:?}: {error}"))
-        })?;
+        let reference = parse_name(name)?;
         let mirrors = self.options.mirrors.get(&reference.registry);
         for mirror in mirrors.into_iter().flatten() {
             let source = Source::mirror(mirror, &reference.registry)?;
@@ -69,6 +69,16 @@ impl ImageStore {
             progress,
         )
         .await
+    }
+
+    /// Like [`Self::pull`], but asks only the registry at `address`, in which the image's whole name is its path.
+    pub async fn pull_through(&self, address: SocketAddr, name: &str) -> Result<Image, ImageError> {
+        let reference = parse_name(name)?;
+        let registry = &reference.registry;
+        let source = Source::mirror(&format!("http://{address}/{registry}"), registry)?;
+        let progress = watch::Sender::new(Progress::default());
+        self.pull_from(source, &reference, &Credentials::default(), &progress)
+            .await
     }
 
     async fn pull_from(
@@ -305,6 +315,11 @@ impl ImageStore {
             tokio::join!(registry.download(blob_download, on_received), unpacking);
         download_result.and(unpack_result)
     }
+}
+
+fn parse_name(name: &str) -> Result<Reference, ImageError> {
+    name.parse()
+        .map_err(|error| ImageError::Name(format!("couldn't parse image name {name:?}: {error}")))
 }
 
 /// Runs CPU-heavy or disk-blocking work on a separate thread.

@@ -12,6 +12,7 @@ use kagero_actors::api::proxy::ApiProxy;
 use kagero_actors::backup::Backups;
 use kagero_actors::membership::readiness;
 use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_actors::registry::Registry;
 use kagero_env::Env;
 use kagero_env::gateway_listener::GatewayListener;
 use kagero_env::lanes::OnLane;
@@ -31,6 +32,7 @@ pub(super) async fn start(
     options: &Options,
     actors: &NodeActors,
     backups: Option<Backups>,
+    registry: Option<Rc<Registry>>,
     moving_addresses: BTreeSet<IpAddr>,
 ) -> Result<(), StartError> {
     let (wiring, address) = (actors.wiring.clone(), port.address);
@@ -50,6 +52,7 @@ pub(super) async fn start(
         name: options.name.clone(),
         agent: actors.agent.clone().recipient(),
         history: actors.history.clone().map(OnLane::new),
+        registry: registry.map(OnLane::new),
     };
     let backups = backups.map(|backups| OnLane::new(Rc::new(backups)));
     let login = options

@@ -134,7 +134,7 @@ pub struct Options {
     pub login: Option<Rc<Login>>,
     /// The settings of this node's Ingress server; `None` if it has none, as in the simulation.
     pub ingress: Option<IngressOptions>,
-    /// The settings of this node's image registry; `None` if it has none, as in the simulation.
+    /// The port and the folder for `docker push`; `None` without `--registry-port`.
     pub registry: Option<RegistryOptions>,
 }
 
@@ -312,6 +312,8 @@ pub struct Setup {
     pub disk: Option<Rc<dyn Objects>>,
     /// Whether the node keeps the history for the charts of `kagero ui`.
     pub keeps_history: bool,
+    /// The folder for pushed images, unless [`Options::registry`] names one. The first push creates it.
+    pub pushed_images: Option<std::path::PathBuf>,
     /// The proxies in front of the Ingresses, which may speak for their visitors.
     pub trusted_proxies: ingress::AddressRanges,
     /// The machine's public addresses. With `None`, the node asks its cloud.
@@ -325,6 +327,7 @@ impl Default for Setup {
             addresses: None,
             disk: None,
             keeps_history: false,
+            pushed_images: None,
             trusted_proxies: ingress::AddressRanges::default(),
             public_addresses: None,
         }
@@ -372,7 +375,8 @@ async fn start_parts(env: Env, options: Options, setup: Setup) -> Result<Node, S
         api_address.port(),
         setup.keeps_history,
     )?;
-    let router = actors.peer_router(&env, registry::start(&env, &options, &actors).await?);
+    let (images, registry) = registry::start(&env, &options, &actors, setup.pushed_images).await?;
+    let router = actors.peer_router(&env, images);
     let (replica, submit) = actors.volume_access(&env, &options, id);
     let warnings = NodeWarnings {
         node: options.name.clone(),
@@ -409,7 +413,7 @@ async fn start_parts(env: Env, options: Options, setup: Setup) -> Result<Node, S
     leader_lanes::start(lanes, &env, &options, &actors).await?;
     let moving = setup.addresses.as_ref().map(|it| it.settings.api.clone());
     let moving = moving.unwrap_or_default();
-    api_lane::start(api_port, &env, &options, &actors, backups, moving).await?;
+    api_lane::start(api_port, &env, &options, &actors, backups, registry, moving).await?;
     let address_keeper = setup.addresses.map(|addresses| {
         let port = api_address.port();
         actors.keep_addresses(&env, &options, addresses, warnings.clone(), port)

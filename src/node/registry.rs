@@ -10,8 +10,10 @@ use actix::Actor;
 use kagero_actors::protocol::client::RpcClient;
 use kagero_actors::registry::Registry;
 use kagero_actors::registry::image_service::ImageService;
+use kagero_actors::worker::agent::pushed_images::{PullPort, UsePullPort};
 use kagero_env::Env;
-use kagero_http::serve_registry;
+use kagero_env::lanes::OnLane;
+use kagero_http::{serve_pulls, serve_registry};
 use kagero_images::Blobs;
 
 use super::contact::listen_error_mapper;
@@ -26,32 +28,50 @@ pub struct RegistryOptions {
     pub directory: PathBuf,
 }
 
-/// Starts the registry, if the options enable it. Returns the [`ImageService`], which answers other nodes' requests about
-/// images. Every node has an `ImageService`, even without a registry.
+/// Starts the registry, if `options` or `directory` name its folder. Also returns the [`ImageService`], which answers other
+/// nodes' requests about images. Every node has an `ImageService`, even without a registry.
 pub(super) async fn start(
     env: &Env,
     options: &Options,
     actors: &NodeActors,
-) -> Result<ImageService, StartError> {
+    directory: Option<PathBuf>,
+) -> Result<(ImageService, Option<Rc<Registry>>), StartError> {
     let mut service = ImageService {
         blobs: None,
         cluster_view: actors.cluster_view.clone(),
         store_reader: actors.store_service.clone().recipient(),
         submit: actors.store_service.clone().recipient(),
     };
-    let Some(RegistryOptions { port, directory }) = &options.registry else {
-        return Ok(service);
+    let configured = options.registry.as_ref();
+    let Some(directory) = configured.map(|it| it.directory.clone()).or(directory) else {
+        return Ok((service, None));
     };
     let registry = Rc::new(Registry {
         node: options.name.clone(),
         is_worker: env.network.is_worker(),
-        blobs: service.blobs.insert(Blobs(directory.clone())).clone(),
+        blobs: service.blobs.insert(Blobs(directory)).clone(),
         service: service.clone(),
         rpc_client: RpcClient::new(env.network.clone()).start(),
         replicas: actors.joiner.clone().recipient(),
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     });
+    if let Some(RegistryOptions { port, .. }) = configured {
+        listen(env, *port, &registry).await?;
+    }
+    let served = Rc::clone(&registry);
+    let port = PullPort::new(env.network.clone(), move |listener| {
+        kagero_env::task::spawn(serve_pulls(listener, Rc::clone(&served)));
+    });
+    actors
+        .agent
+        .do_send(UsePullPort(OnLane::new(Rc::new(port))));
+    kagero_env::task::spawn(Rc::clone(&registry).run_replication());
+    kagero_env::task::spawn(Rc::clone(&registry).run_garbage_collection());
+    Ok((service, Some(registry)))
+}
+
+async fn listen(env: &Env, port: u16, registry: &Rc<Registry>) -> Result<(), StartError> {
     // `localhost` resolves to both `127.0.0.1` and `::1`. If the registry left one of them free, any local user could
     // serve forged images at that address. A machine without IPv6 has no `::1`. So errors for `::1` are ignored, unless
     // the port is already taken.
@@ -60,13 +80,11 @@ pub(super) async fn start(
         match env.network.listen_for_clients(&address).await {
             Ok(listener) => drop(kagero_env::task::spawn(serve_registry(
                 listener,
-                Rc::clone(&registry),
+                Rc::clone(registry),
             ))),
             Err(error) if may_be_absent && error.kind() != io::ErrorKind::AddrInUse => {}
             Err(error) => return Err(listen_error_mapper("--registry-port", &address)(error)),
         }
     }
-    kagero_env::task::spawn(Rc::clone(&registry).run_replication());
-    kagero_env::task::spawn(registry.run_garbage_collection());
-    Ok(service)
+    Ok(())
 }

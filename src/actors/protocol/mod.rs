@@ -12,6 +12,7 @@ pub(crate) mod machine;
 pub mod messages;
 pub mod node_messages;
 pub(crate) mod parts;
+pub mod push;
 pub mod recovery;
 pub mod registration;
 pub mod roles;

@@ -5,15 +5,16 @@
 
 use actix::Recipient;
 use k8s_openapi::api::core::v1::Node;
+use kagero_env::volumes::run_blocking;
 use kagero_images::{Blobs, Digest};
-use kagero_resource::{ResourceName, Status, Verb, Writer};
+use kagero_resource::{Deletion, ResourceName, Status, Verb, Writer};
 use kagero_store::{Record, View};
 use memchr::memmem;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::{not_found, with_blobs};
+use super::{not_found, retention, with_blobs};
 use crate::protocol::errors::stopping;
 use crate::protocol::images::{BLOB_CHUNK_BYTES, ImageAnswer, ImageCall, PushedImage};
 use crate::protocol::messages::{Consistency, GetView, Submit};
@@ -26,6 +27,8 @@ const WRITER: Writer = Writer {
 /// The key prefix of the ConfigMaps that store image names. The rest of the key is the hash of the image's name.
 pub(super) const IMAGE_KEY_PREFIX: &str = "configmaps/kube-system/kagero-image-";
 const IMAGE_LABEL: &str = "kagero.dev/pushed-image";
+/// Makes each push a change. Then the image counts as new, and the voters look for missing blobs at once.
+const REVISION_ANNOTATION: &str = "kagero.dev/pushed-after";
 /// The maximum number of image names in a cluster. Each blob lookup scans all names.
 const IMAGE_NAMES_MAX: usize = 2_000;
 /// The maximum number of attempts to store an image name. An attempt fails if another push writes the same name at the
@@ -38,7 +41,7 @@ const HOLDERS_MAX: usize = 12;
 /// Serves the image names and the blobs that this node has.
 #[derive(Clone)]
 pub struct ImageService {
-    /// This node's blobs; `None` without `--registry-port`.
+    /// This node's blobs; `None` if it has no folder for them.
     pub blobs: Option<Blobs>,
     /// The cluster view, which lists the voters.
     pub cluster_view: watch::Receiver<Option<ClusterView>>,
@@ -63,7 +66,7 @@ impl ImageService {
                     .get(&image_key(&name))
                     .and_then(decode_image);
                 let image = image
-                    .ok_or_else(|| not_found(format!("{name} was not pushed to this cluster")))?;
+                    .ok_or_else(|| not_found(format!("{name} was not pushed to this cluster, or was removed: push it, and use the name that is printed")))?;
                 Ok(ImageAnswer::ManifestDigest(image.digest))
             }
             ImageCall::Locate(digest) => Ok(ImageAnswer::Holders(
@@ -71,8 +74,8 @@ impl ImageService {
             )),
             ImageCall::ReadBlob(digest, offset) => {
                 let blobs = self.blobs.as_ref();
-                let blobs = blobs
-                    .ok_or_else(|| not_found("this node has no --registry-port".to_owned()))?;
+                let blobs =
+                    blobs.ok_or_else(|| not_found("this node stores no images".to_owned()))?;
                 let read = with_blobs(blobs, move |blobs| {
                     blobs.read(&digest, offset, BLOB_CHUNK_BYTES)
                 });
@@ -83,7 +86,7 @@ impl ImageService {
     }
 
     /// A view that includes every completed push, because a pod may be created right after a push.
-    async fn view(&self) -> Result<View, Status> {
+    pub(super) async fn view(&self) -> Result<View, Status> {
         let view = self
             .store_reader
             .send(GetView(Consistency::Linearizable))
@@ -106,7 +109,9 @@ impl ImageService {
     async fn try_store_name(&self, image: &PushedImage) -> Result<Digest, Status> {
         let (view, key) = (self.view().await?, image_key(&image.image));
         let name = key.rsplit('/').next();
-        let metadata = json!({"name": name, "labels": {IMAGE_LABEL: "true"}});
+        let owners = Vec::from_iter(retention::owner(&view, &image.image)?);
+        let metadata = json!({"name": name, "labels": {IMAGE_LABEL: "true"}, "ownerReferences": owners,
+            "annotations": {REVISION_ANNOTATION: view.revision().to_string()}});
         let object =
             json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": image});
         let (name, verb) = if view.get(&key).is_some() {
@@ -114,19 +119,38 @@ impl ImageService {
         } else if view.range(IMAGE_KEY_PREFIX).count() < IMAGE_NAMES_MAX {
             (None, Verb::Create(object))
         } else {
-            let text = format!(
-                "the cluster has {IMAGE_NAMES_MAX} pushed images: delete some of `kubectl -n kube-system get configmaps -l {IMAGE_LABEL}`"
-            );
-            return Err(Status::new(403, "Forbidden", text));
+            return Err(too_many("the cluster", IMAGE_NAMES_MAX));
         };
+        self.write(name, verb).await?;
+        Ok(image.digest.clone())
+    }
+
+    /// Removes the images that the push of `image` has made outdated.
+    pub(super) async fn remove_older_than(&self, image: &str) -> Result<(), Status> {
+        let (view, image) = (self.view().await?, image.to_owned());
+        for (revision, old) in run_blocking(move || retention::outdated(&view, &image)).await {
+            let (key, mut deletion) = (image_key(&old), Deletion::default());
+            deletion.precondition.resource_version = Some(revision.to_string());
+            match self
+                .write(key.rsplit('/').next(), Verb::Delete(deletion))
+                .await
+            {
+                // It was removed, or pushed again, meanwhile.
+                Err(status) if matches!(status.code, 404 | 409) => {}
+                result => result?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn write(&self, name: Option<&str>, verb: Verb) -> Result<(), Status> {
         let request = WRITER.request(
             ResourceName::new("", "v1", "configmaps"),
             "kube-system",
             name,
             verb,
         );
-        Submit::one(&self.submit, request).await?;
-        Ok(image.digest.clone())
+        Submit::one(&self.submit, request).await.map(drop)
     }
 
     /// The addresses of the nodes that may have a blob. The voters come first, because they copy all blobs. Next are the
@@ -162,6 +186,13 @@ impl ImageService {
         }
         Ok(holders)
     }
+}
+
+pub(super) fn too_many(holder: &str, count: usize) -> Status {
+    let text = format!(
+        "{holder} has {count} pushed images: delete some of `kubectl -n kube-system get configmaps -l {IMAGE_LABEL}`"
+    );
+    Status::new(403, "Forbidden", text)
 }
 
 /// The store key of the ConfigMap for an image name.

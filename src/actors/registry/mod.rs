@@ -1,5 +1,5 @@
-//! [`Registry`] stores images that are pushed to one node, so that all nodes can pull them (`--registry-port`).
-//! `http/registry.rs` serves the HTTP API for Docker.
+//! [`Registry`] stores images that are pushed to one node, so that all nodes can pull them. Module `receive` takes
+//! `kagero image push`. `http/registry.rs` serves container runtimes and `docker push` (`--registry-port`).
 //!
 //! Image names are in the cluster's state (module `image_service`). Blobs are on the disk of the node that received the
 //! push, and the voters copy the blobs (module `upkeep`). A push completes when a second node has a copy. Other nodes
@@ -7,6 +7,8 @@
 //! is never asked for blobs, because an attacker may control it.
 
 pub mod image_service;
+mod receive;
+mod retention;
 mod upkeep;
 
 use std::collections::BTreeSet;
@@ -144,7 +146,7 @@ impl Registry {
     pub async fn append(
         &self,
         upload: u64,
-        mut chunks: BlobStream,
+        mut chunks: LocalBoxStream<'_, Result<Bytes, Status>>,
         digest: Option<Digest>,
     ) -> Result<u64, Status> {
         let append =
@@ -174,7 +176,11 @@ impl Registry {
     }
 
     /// Writes a whole blob.
-    pub async fn write(&self, digest: &Digest, chunks: BlobStream) -> Result<(), Status> {
+    pub async fn write(
+        &self,
+        digest: &Digest,
+        chunks: LocalBoxStream<'_, Result<Bytes, Status>>,
+    ) -> Result<(), Status> {
         let upload = self.begin_upload().await?;
         self.append(upload, chunks, Some(digest.clone()))
             .await

@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::select_ok;
-use kagero_env::timers;
 use kagero_images::Digest;
 use kagero_resource::Status;
 use kagero_store::View;
@@ -16,9 +15,10 @@ use super::image_service::{IMAGE_KEY_PREFIX, decode_image};
 use super::{COPY_POLL_INTERVAL, Registry, with_blobs};
 use crate::membership::joiner::apis::FindReplicas;
 use crate::protocol::images::ImageCall;
+use crate::raft::cluster_view::ClusterView;
 
-/// Time between two checks for new images.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest time between two checks for new images. A push waits for the next one.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay before a failed copy is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The time between two garbage collections. A blob that no image name refers to is kept at least this long, because the
@@ -50,7 +50,7 @@ impl Registry {
         all_copied.unwrap_or_else(|_| {
             let text = format!(
                 "{image} can be pulled, but it would be lost with this node: no other voter has copied it within {} s ({last_error}). See \
-                 whether the voters have --registry-port and free space, then push again",
+                 whether the voters run this version and have free space, then push again",
                 COPY_TIMEOUT.as_secs()
             );
             // With a 5xx status, Docker would retry and not show the reason.
@@ -90,11 +90,17 @@ impl Registry {
         found.map(drop).map_err(|status| status.message)
     }
 
-    /// Copies the blobs of all images to this node, while this node is a voter. Never returns.
+    /// Copies the blobs of all images to this node, while this node is a voter. Sleeps while the cluster has no images.
     pub async fn run_replication(self: Rc<Self>) {
         let (mut last_revision, mut retry_at) = (None, None);
-        loop {
-            timers::sleep(CHECK_INTERVAL).await;
+        let mut states = self.service.cluster_view.clone();
+        let has_images = |cluster: &Option<ClusterView>| {
+            let first = cluster
+                .as_ref()
+                .and_then(|it| it.view.range(IMAGE_KEY_PREFIX).next());
+            first.is_some()
+        };
+        while states.wait_for(has_images).await.is_ok() {
             let view_if_voter = self
                 .service
                 .cluster_view
@@ -108,18 +114,24 @@ impl Registry {
                         .contains(&soft_state.id)
                         .then(|| cluster.view.clone())
                 });
-            let Some(view) = view_if_voter else { continue };
-            let newest_revision = view
-                .range(IMAGE_KEY_PREFIX)
-                .map(|(_, record)| record.mod_revision)
-                .max();
-            if newest_revision == last_revision && retry_at.is_none_or(|at| Instant::now() < at) {
-                continue;
+            if let Some(view) = view_if_voter {
+                let records = view.range(IMAGE_KEY_PREFIX);
+                let newest_revision = records.map(|(_, record)| record.mod_revision).max();
+                if newest_revision != last_revision
+                    || retry_at.is_some_and(|at| Instant::now() >= at)
+                {
+                    (last_revision, retry_at) = (newest_revision, None);
+                    if let Err(error) = self.copy_missing(view).await {
+                        tracing::warn!(%error, "this voter has no copy of a pushed image; trying again later");
+                        retry_at = Some(Instant::now() + RETRY_DELAY);
+                    }
+                }
             }
-            (last_revision, retry_at) = (newest_revision, None);
-            if let Err(error) = self.copy_missing(view).await {
-                tracing::warn!(%error, "this voter has no copy of a pushed image; trying again later");
-                retry_at = Some(Instant::now() + RETRY_DELAY);
+            sleep(CHECK_INTERVAL).await;
+            let pause = retry_at.and_then(|at: Instant| at.checked_duration_since(Instant::now()));
+            if let Ok(Err(_stopped)) = timeout(pause.unwrap_or(RETRY_DELAY), states.changed()).await
+            {
+                return;
             }
         }
     }

@@ -12,6 +12,7 @@ use kagero_agent::{
 use kagero_env::clock::Clock;
 use kagero_env::cloud::{Cloud, NoCloud};
 use kagero_env::entropy::Entropy;
+use kagero_env::lanes::OnLane;
 use kagero_env::machine::Machine;
 use kagero_env::probe::{NetworkProber, Prober};
 use kagero_env::runtime::{ContainerRuntime, ListError};
@@ -64,6 +65,7 @@ mod machine_resources;
 mod policies;
 mod probes;
 pub mod public_addresses;
+pub mod pushed_images;
 mod services;
 mod slow_queue;
 mod streams;
@@ -132,6 +134,8 @@ pub struct NodeAgent {
     runtime: Rc<dyn ContainerRuntime>,
     prober: Rc<dyn Prober>,
     cloud: Rc<dyn Cloud>,
+    /// `None` on a node without a registry, as in the simulation.
+    pull_port: Option<OnLane<pushed_images::PullPort>>,
     probe_limits: Rc<probes::ProbeLimits>,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
@@ -176,6 +180,7 @@ impl NodeAgent {
             runtime,
             prober: Rc::new(NetworkProber::new(Rc::new(Tcp))),
             cloud: Rc::new(NoCloud),
+            pull_port: None,
             probe_limits: Rc::default(),
             clock,
             entropy,
@@ -423,14 +428,16 @@ impl NodeAgent {
         let (ticket, uid, operation) = queued;
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
         let (cloud, me) = (Rc::clone(&self.cloud), ctx.address());
+        let pull_port = self.pull_port.clone();
         // The operation may have waited in the queue for minutes.
         let deadline = self.agent.begin_deadline(&uid, &operation);
         let clock = Rc::clone(&self.clock);
         let work = async move {
             let name = operation.name();
             let mut limit = limit;
-            let operation_future =
-                Box::pin(perform_with_timeout(runtime, prober, cloud, operation));
+            let operation_future = Box::pin(perform_with_timeout(
+                runtime, prober, cloud, pull_port, operation,
+            ));
             let operation_future = begin_before(deadline, clock, operation_future);
             let mut running_operation = std::pin::pin!(operation_future);
             let in_time = tokio::time::timeout(OVERDUE_TIMEOUT, &mut running_operation).await;

@@ -9,12 +9,15 @@ use kagero_agent::bounds::MESSAGE_BYTES_MAX;
 use kagero_agent::{Check, Data, Failure, Operation, Outcome, PullPolicy, Verdict};
 use kagero_env::clock::Clock;
 use kagero_env::cloud::{Cloud, registries};
+use kagero_env::lanes::OnLane;
 use kagero_env::probe::Prober;
 use kagero_env::runtime::{ContainerRuntime, ListError, PullError, StartError};
 use kagero_resource::limits::without_middle;
 
+use super::agent::pushed_images::PullPort;
 use super::checks::check;
 use super::folders::catalog::check_before_start;
+use crate::protocol::push::NAME_PREFIX;
 
 /// The time limit for starting or removing a container or a sandbox, and for other short operations. Even a busy
 /// container runtime needs only seconds.
@@ -62,6 +65,7 @@ pub(super) async fn perform_with_timeout(
     runtime: Rc<dyn ContainerRuntime>,
     prober: Rc<dyn Prober>,
     cloud: Rc<dyn Cloud>,
+    pull_port: Option<OnLane<PullPort>>,
     operation: Operation,
 ) -> Outcome {
     let time_limit = match &operation {
@@ -71,8 +75,11 @@ pub(super) async fn perform_with_timeout(
         _ => DEFAULT_TIMEOUT,
     };
     let name = operation.name();
-    let result =
-        tokio::time::timeout(time_limit, perform(&*runtime, &*prober, &*cloud, operation)).await;
+    let result = tokio::time::timeout(
+        time_limit,
+        perform(&*runtime, &*prober, &*cloud, pull_port, operation),
+    )
+    .await;
     result.unwrap_or_else(|_| {
         let seconds = time_limit.as_secs();
         failed_outcome(
@@ -99,6 +106,7 @@ async fn perform(
     runtime: &dyn ContainerRuntime,
     prober: &dyn Prober,
     cloud: &dyn Cloud,
+    pull_port: Option<OnLane<PullPort>>,
     operation: Operation,
 ) -> Outcome {
     match operation {
@@ -121,7 +129,7 @@ async fn perform(
             policy,
             secrets,
             ..
-        } => ensure_image(runtime, cloud, &image, policy, &secrets).await,
+        } => ensure_image(runtime, cloud, pull_port, &image, policy, &secrets).await,
         Operation::StartContainer(spec) => match runtime.start_container(&spec).await {
             Ok(container) => Outcome::ContainerStarted {
                 id: container.id,
@@ -183,6 +191,7 @@ fn failure_of_start(error: &StartError) -> Failure {
 async fn ensure_image(
     runtime: &dyn ContainerRuntime,
     cloud: &dyn Cloud,
+    pull_port: Option<OnLane<PullPort>>,
     image: &str,
     policy: PullPolicy,
     secrets: &[Arc<Data>],
@@ -211,12 +220,30 @@ async fn ensure_image(
         // Try the pull anyway, because the image may be public.
         Err(error) => login_error = format!("; and this machine's identity gave no login: {error}"),
     }
-    match runtime.pull_image(image, &secrets).await {
+    let pulled = match pull_port.filter(|_| image.starts_with(NAME_PREFIX)) {
+        Some(port) => pull_pushed_image(runtime, &port, image).await,
+        None => runtime.pull_image(image, &secrets).await,
+    };
+    match pulled {
         Ok(image_id) => Outcome::ImageReady { image_id },
         Err(error @ PullError::Name(_)) => failed_outcome(Failure::ImageName, &error),
         Err(error @ (PullError::NotFound(_) | PullError::Unavailable(_))) => {
             failed_outcome(Failure::Pull, &format!("{error}{login_error}"))
         }
+    }
+}
+
+async fn pull_pushed_image(
+    runtime: &dyn ContainerRuntime,
+    port: &OnLane<PullPort>,
+    image: &str,
+) -> Result<String, PullError> {
+    let opened = port.call(PullPort::open).await;
+    match opened.unwrap_or_else(|ended| Err(std::io::Error::other(ended))) {
+        Ok(registry) => runtime.pull_image_from(registry, image).await,
+        Err(error) => Err(PullError::Unavailable(format!(
+            "cannot open a port on 127.0.0.1 for pushed images: {error}"
+        ))),
     }
 }
 

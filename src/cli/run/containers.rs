@@ -34,6 +34,9 @@ pub struct ContainersArgs {
     pub user_namespaces: UserNamespaces,
 }
 
+/// The folder of pushed images, in `--data-dir`.
+pub(super) const REGISTRY_FOLDER: &str = "registry";
+
 /// Values of `--user-namespaces`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum UserNamespaces {
@@ -59,7 +62,7 @@ impl ContainersArgs {
     pub(super) fn registry(&self, data_dir: &Path) -> Option<RegistryOptions> {
         Some(RegistryOptions {
             port: self.registry_port?,
-            directory: data_dir.join("registry"),
+            directory: data_dir.join(REGISTRY_FOLDER),
         })
     }
 

@@ -11,6 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use kagero_agent::render::fingerprint;
+use kagero_images::{ImageError, Package};
 
 use super::tar_stream::TarStream;
 
@@ -64,6 +65,12 @@ impl Program {
     pub fn path_in_image(&self) -> String {
         let name = self.executable.file_name().unwrap_or_default();
         format!("/{}", self.name.unwrap_or(&name.to_string_lossy()))
+    }
+
+    /// An image with the files of the built-in one, for a push to a cluster. Blocks.
+    pub fn package(self) -> Result<Package, ImageError> {
+        let program = self.named(crate::self_image::PROGRAM);
+        Package::of_files(&program.files(), &program.path_in_image())
     }
 
     /// An image tag that changes whenever the executable file changes.

@@ -16,6 +16,7 @@ mod image;
 mod labels;
 mod log;
 mod network;
+mod pushed_image;
 mod self_image;
 mod start;
 mod states;
@@ -590,6 +591,15 @@ impl ContainerRuntime for DockerRuntime {
         let image_id = image_id.map_err(|error| PullError::Unavailable(error.to_string()))?;
         let message = || format!("{image} was pulled, but the engine does not have it");
         image_id.ok_or_else(|| PullError::NotFound(message()))
+    }
+
+    async fn pull_image_from(
+        &self,
+        registry: std::net::SocketAddr,
+        image: &str,
+    ) -> Result<String, PullError> {
+        self.pull_and_rename(&format!("{registry}/{image}"), image)
+            .await
     }
 
     async fn open_log(&self, id: &str, query: &LogQuery) -> Result<LogPieces, LogError> {

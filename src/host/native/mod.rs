@@ -566,6 +566,18 @@ impl ContainerRuntime for NativeRuntime {
         Ok(pulled.id.to_string())
     }
 
+    async fn pull_image_from(
+        &self,
+        registry: std::net::SocketAddr,
+        image: &str,
+    ) -> Result<String, PullError> {
+        let (images, image) = (self.inner.images.clone(), image.to_owned());
+        let pull = async move { images.pull_through(registry, &image).await };
+        let pulled = kagero_images::run_on_pull_thread(pull).await;
+        let pulled = pulled.map_err(|error| PullError::Unavailable(error.to_string()))?;
+        Ok(pulled.map_err(pull_error)?.id.to_string())
+    }
+
     async fn open_log(&self, id: &str, query: &LogQuery) -> Result<LogPieces, LogError> {
         let (inner, id_copy, query) = (Arc::clone(&self.inner), id.to_owned(), query.clone());
         let reader = log_files::run_on_log_thread(move || inner.open_log(&id_copy, &query)).await;

@@ -2,7 +2,7 @@
 //!
 //! Non-resource paths are checked here, before their handlers run. Requests below `/api/` and `/apis/` are checked in
 //! `resources.rs` after they are parsed, so that the check matches what the handler will do. So are a node's reports,
-//! in `node_reports.rs`. Kagero's own components write through actors and are never checked here.
+//! in `node_reports.rs`, and pushes, in `images.rs`. Kagero's own components write through actors and are never checked here.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -16,6 +16,7 @@ use actix_web::{HttpMessage, HttpRequest, web};
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use kagero_actors::protocol::messages::Consistency;
+use kagero_actors::protocol::push;
 use kagero_env::network::Certificate;
 use kagero_resource::rbac::{Access, Policy, Target};
 use kagero_resource::{ObjectKey, Status};
@@ -173,7 +174,10 @@ pub(crate) async fn admit(
     }
     let controls = connection.map(|connection| connection.controls.clone());
     let context = server.for_request(identity.flow_name(), controls.unwrap_or_default());
-    if !route::is_below_api(path) && !node_reports::is_report(request.method(), path) {
+    if !route::is_below_api(path)
+        && !node_reports::is_report(request.method(), path)
+        && path != push::PATH
+    {
         context
             .authorize_path(&identity, request.request(), path)
             .await?;

@@ -4,6 +4,7 @@ pub(crate) mod backups;
 pub(crate) mod eviction;
 pub(crate) mod health;
 pub(crate) mod history;
+pub(crate) mod images;
 pub(crate) mod metrics;
 pub(crate) mod node_reports;
 pub(crate) mod recovery;

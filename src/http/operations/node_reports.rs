@@ -41,6 +41,8 @@ pub struct LocalNode {
     pub agent: Recipient<ConnectStream>,
     /// Its copy of the charts' history, if it keeps one.
     pub history: Option<OnLane<History>>,
+    /// Takes pushed images, if the node has a folder for them.
+    pub registry: Option<OnLane<kagero_actors::registry::Registry>>,
 }
 
 /// Whether [`at_node_port`] answers this request, and so authorizes it.

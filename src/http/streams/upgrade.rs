@@ -141,6 +141,20 @@ impl Upgrade {
         response.finish()
     }
 
+    /// Like [`Self::accept`], for a protocol of Kagero's own.
+    pub(crate) fn switch_to<F: Future<Output = ()> + 'static>(
+        &self,
+        protocol: &'static str,
+        on_upgrade: impl FnOnce(BoxStream) -> F + 'static,
+    ) -> HttpResponse {
+        self.0
+            .replace(Some(Box::new(move |stream| Box::pin(on_upgrade(stream)))));
+        HttpResponse::build(StatusCode::SWITCHING_PROTOCOLS)
+            .insert_header((header::CONNECTION, "Upgrade"))
+            .insert_header((header::UPGRADE, protocol))
+            .finish()
+    }
+
     /// Makes the upgraded connection close when `close_signal` completes, and returns `None`. If no handler has
     /// accepted an upgrade, gives `close_signal` back to the caller.
     pub(crate) fn close_when(

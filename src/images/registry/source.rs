@@ -128,7 +128,12 @@ impl Source {
     }
 
     pub fn client(&self, connect_timeout: Duration) -> Result<reqwest::Client, ImageError> {
-        let tls_config = tls::client_config().map_err(|error| {
+        let tls_config = match tls::client_config() {
+            // A machine without certificate authorities can still pull from its own node.
+            Err(_) if self.base_url.starts_with("http://") => tls::trusting_nobody(),
+            config => config,
+        };
+        let tls_config = tls_config.map_err(|error| {
             ImageError::Unavailable(format!(
                 "no TLS: {error}; is the package ca-certificates installed?"
             ))

@@ -22,6 +22,15 @@ pub(super) fn client_config() -> io::Result<ClientConfig> {
     Ok(config)
 }
 
+/// Settings with which every handshake fails.
+pub(super) fn trusting_nobody() -> io::Result<ClientConfig> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(io::Error::other)?;
+    let builder = builder.with_root_certificates(RootCertStore::empty());
+    Ok(builder.with_no_client_auth())
+}
+
 /// Pulls that overlap share a verifier, because reading the certificate authorities takes longer than a small pull.
 /// It is freed after the last of them, so the next pull also trusts a newly installed authority.
 struct SharedVerifier(Mutex<Weak<TrustedOrSigned>>);

@@ -1,0 +1,71 @@
+//! `/kagero/v1/images`: the route behind `kagero image push`. It authorizes the client, and passes its connection to
+//! `actors/registry`.
+//!
+//! Whoever may create pods in a namespace already chooses what runs there, and so may push images for it.
+
+use std::rc::Rc;
+
+use actix_web::http::header::UPGRADE;
+use actix_web::{HttpMessage, HttpRequest, web};
+use kagero_actors::protocol::push::PROTOCOL;
+use kagero_env::memory::Class;
+use kagero_resource::Status;
+use kagero_resource::rbac::Access;
+use tokio::io::{copy_bidirectional_with_sizes, duplex};
+
+use crate::auth::access_control::until_permission_lost;
+use crate::auth::identity::Identity;
+use crate::context::Context;
+use crate::request::query::Query;
+use crate::response::answer::Answer;
+use crate::transport::connections::Activity;
+
+/// The size of each buffer between the client and the registry.
+const BUFFER_BYTES: usize = 64 << 10;
+/// About what a push takes, whatever the size of its image: these buffers, the offer, and a few chunks.
+const PUSH_BYTES: usize = 1 << 20;
+
+pub(crate) async fn push(request: HttpRequest, context: web::Data<Context>) -> Answer {
+    let query = Query::parse(request.query_string())?;
+    let [namespace, name] = ["namespace", "name"].map(|key| query.text(key).to_owned());
+    let (identity, access) = (Identity::of(&request)?, permission(&namespace));
+    let _seat = context
+        .authorize_and_take_seat(&identity, &request, &access)
+        .await?;
+    let connection = request.extensions().get::<Rc<Activity>>().cloned();
+    let protocol = request.headers().get(UPGRADE);
+    let Some(connection) = connection.filter(|_| protocol.is_some_and(|it| it == PROTOCOL)) else {
+        return Err(Status::bad_request(format!(
+            "the header `Upgrade: {PROTOCOL}` is missing: use `kagero image push`, and let any proxy pass that header on"
+        )));
+    };
+    let node = context.local_node.as_ref();
+    let registry = node.and_then(|node| node.registry.clone());
+    let registry = registry.ok_or_else(|| Status::unknown_path(request.path()))?;
+    let memory = context.budget.memory.reserve(Class::Streams, PUSH_BYTES)?;
+    let relay = async move |mut client| {
+        let (mut near_end, far_end) = duplex(BUFFER_BYTES);
+        let owner = namespace.clone();
+        // The registry's task outlives the connection, so that it removes an unfinished blob.
+        let started = registry.call(async move |registry| {
+            kagero_env::task::spawn(async move {
+                registry.receive(owner, name, far_end).await;
+                drop(memory);
+            });
+        });
+        if started.await.is_err() {
+            return; // the node is stopping
+        }
+        let access = permission(&namespace);
+        tokio::select! {
+            // Both ends notice a broken connection.
+            _ = copy_bidirectional_with_sizes(&mut client, &mut near_end, BUFFER_BYTES, BUFFER_BYTES) => {}
+            () = until_permission_lost(&context, &identity, &access) => {}
+        }
+    };
+    Ok(connection.upgrade.switch_to(PROTOCOL, relay))
+}
+
+fn permission(namespace: &str) -> Access<'_> {
+    Access::to("create", "", "pods", namespace)
+}
