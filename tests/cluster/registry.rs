@@ -1,5 +1,6 @@
-//! Tests pushes to one node, and pulls on other nodes (`--registry-port`). Needs root.
+//! Tests pushes to one node, and pulls on other nodes (`--registry-port`, `kagero image push`). Needs root.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Command};
@@ -225,4 +226,116 @@ fn concurrent_first_pushes_of_one_name_all_succeed() {
     );
     let printed = shell(dir, &script).unwrap();
     assert_eq!(printed, "201 ".repeat(TAGS * PARALLEL_PUSHES));
+}
+
+/// One node, the namespaces `shop` and `bank`, and the user `ann`, who may edit `shop`.
+struct Shop {
+    node: Node,
+    dir: tempfile::TempDir,
+}
+
+impl Shop {
+    fn open() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        shell(dir.path(), &format!("umask 077; {KAGERO} secret > secret")).unwrap();
+        let node = Node::start(dir.path(), "n1", "--secret secret --init");
+        let shop = Self { node, dir };
+        let issue = format!(
+            "{KAGERO} kubeconfig --secret secret --server {}",
+            shop.node.api_address
+        );
+        shop.run(&format!("{issue} > admin; {issue} ann > ann"))
+            .unwrap();
+        until("the node has registered", FORMATION_TIMEOUT, || {
+            shop.run("k get node/n1 clusterrole/edit")
+        });
+        let set_up = "k create namespace shop; k create namespace bank
+            k -n shop create rolebinding ann --clusterrole edit --user ann
+            mkdir root; head -c 4000000 /dev/urandom > root/large";
+        shop.run(set_up).unwrap();
+        shop
+    }
+
+    /// Runs a script. `image N` prints a version of `app:1`. All versions have the same layer.
+    fn run(&self, script: &str) -> Result<String, String> {
+        let repository = env!("CARGO_MANIFEST_DIR");
+        let script = format!(
+            r#"k() {{ kubectl --kubeconfig admin "$@"; }}
+            push() {{ {KAGERO} image push --kubeconfig ann "$@"; }}
+            image() {{ {repository}/tests/tools/image-of root app:1 "{{\"User\": \"$1\"}}"; }}
+            {script}"#
+        );
+        shell(self.dir.path(), &script).map(|printed| printed.trim().to_owned())
+    }
+
+    fn images(&self) -> BTreeSet<String> {
+        let list =
+            "k -n kube-system get configmaps -l kagero.dev/pushed-image -o jsonpath={..data.image}";
+        self.run(list)
+            .unwrap()
+            .split_whitespace()
+            .map(str::to_owned)
+            .collect()
+    }
+}
+
+#[test]
+fn a_refused_push_says_why_and_stores_nothing() {
+    let shop = Shop::open();
+    shop.run("image 1 > app.tar; sed 's/amd64/arm64/; t; s/arm64/amd64/' app.tar > other.tar")
+        .unwrap();
+    let as_admin = format!("{KAGERO} image push --kubeconfig admin app.tar -n none");
+    for (script, reason) in [
+        ("push app.tar -n bank", "the right to create pods"),
+        (&as_admin, "kubectl create namespace none"),
+        ("push app.tar -n shop --name ../bank/app", "like app:1"),
+        ("push other.tar -n shop", "--any-architecture"),
+        ("push none.tar -n shop", "none.tar: No such file"),
+        ("head -c 99999 app.tar | push - -n shop", "cannot be read"),
+        ("push kagero-test-absent -n shop", "Build it first"),
+        ("k create --raw /kagero/v1/images -f /dev/null", "Upgrade"),
+    ] {
+        assert_contains(&shop.run(script).unwrap_err(), reason);
+    }
+    assert_eq!(shop.images(), BTreeSet::new());
+    assert!(!shop.dir.path().join("n1/registry").exists());
+    let forced = shop.run("push other.tar -n shop --any-architecture 2>&1");
+    assert_contains(&forced.unwrap(), "nodeSelector");
+}
+
+#[test]
+fn a_push_sends_only_what_is_new_and_old_images_go_unless_they_are_used() {
+    let shop = Shop::open();
+    let push = |version: usize, progress: &str| {
+        let image = shop.run(&format!("image {version} | push - -n shop 2> said"));
+        assert_contains(&shop.run("cat said").unwrap(), progress);
+        image.unwrap()
+    };
+    let used = push(0, "sending 4.0 of 4.0 MB");
+    assert_eq!(shop.run("image 0 | push - -n shop 2>&1").unwrap(), used);
+    shop.run(&format!(
+        "k -n bank create deployment app --replicas 0 --image {used}"
+    ))
+    .unwrap();
+    let newer = [1, 2, 3, 4, 5, 6].map(|version| push(version, "sending 0.0 of 4.0 MB"));
+    assert_eq!(
+        shop.images(),
+        newer.into_iter().skip(1).chain([used]).collect()
+    );
+
+    shop.run("k delete namespace shop --wait=false").unwrap();
+    until("the images are gone", FORMATION_TIMEOUT, || {
+        shop.images().pop_first().map_or(Ok(()), Err)
+    });
+}
+
+#[test]
+fn docker_can_pull_what_was_pushed_from_docker() {
+    import_busybox_image();
+    let shop = Shop::open();
+    let image = shop.run("push busybox:1.36 -n shop").unwrap();
+    assert_contains(&image, "kagero.internal/shop/busybox:1.36-");
+    let source = format!("{}/{image}", shop.node.registry_address);
+    shop.run(&format!("docker pull {source}; docker rmi {source}"))
+        .unwrap();
 }

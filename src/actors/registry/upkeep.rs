@@ -90,7 +90,8 @@ impl Registry {
         found.map(drop).map_err(|status| status.message)
     }
 
-    /// Copies the blobs of all images to this node, while this node is a voter. Sleeps while the cluster has no images.
+    /// Copies the blobs of all images to this node, while it is a voter, or a standby of the only voter.
+    /// Sleeps while the cluster has no images.
     pub async fn run_replication(self: Rc<Self>) {
         let (mut last_revision, mut retry_at) = (None, None);
         let mut states = self.service.cluster_view.clone();
@@ -101,20 +102,18 @@ impl Registry {
             first.is_some()
         };
         while states.wait_for(has_images).await.is_ok() {
-            let view_if_voter = self
+            let view_if_keeper = self
                 .service
                 .cluster_view
                 .borrow()
                 .as_ref()
                 .and_then(|cluster| {
                     let soft_state = &cluster.soft_state;
-                    soft_state
-                        .configuration
-                        .voters
-                        .contains(&soft_state.id)
+                    let voters = &soft_state.configuration.voters;
+                    (voters.contains(&soft_state.id) || voters.len() == 1)
                         .then(|| cluster.view.clone())
                 });
-            if let Some(view) = view_if_voter {
+            if let Some(view) = view_if_keeper {
                 let records = view.range(IMAGE_KEY_PREFIX);
                 let newest_revision = records.map(|(_, record)| record.mod_revision).max();
                 if newest_revision != last_revision
@@ -122,7 +121,7 @@ impl Registry {
                 {
                     (last_revision, retry_at) = (newest_revision, None);
                     if let Err(error) = self.copy_missing(view).await {
-                        tracing::warn!(%error, "this voter has no copy of a pushed image; trying again later");
+                        tracing::warn!(%error, "this node has no copy of a pushed image; trying again later");
                         retry_at = Some(Instant::now() + RETRY_DELAY);
                     }
                 }

@@ -4,12 +4,14 @@
 //! Whoever may create pods in a namespace already chooses what runs there, and so may push images for it.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use actix_web::http::header::UPGRADE;
 use actix_web::{HttpMessage, HttpRequest, web};
 use kagero_actors::protocol::push::PROTOCOL;
 use kagero_env::memory::Class;
 use kagero_resource::Status;
+use kagero_resource::limits::truncated;
 use kagero_resource::rbac::Access;
 use tokio::io::{copy_bidirectional_with_sizes, duplex};
 
@@ -17,7 +19,7 @@ use crate::auth::access_control::until_permission_lost;
 use crate::auth::identity::Identity;
 use crate::context::Context;
 use crate::request::query::Query;
-use crate::response::answer::Answer;
+use crate::response::answer::{Answer, AuditAnnotations};
 use crate::transport::connections::Activity;
 
 /// The size of each buffer between the client and the registry.
@@ -42,15 +44,19 @@ pub(crate) async fn push(request: HttpRequest, context: web::Data<Context>) -> A
     let node = context.local_node.as_ref();
     let registry = node.and_then(|node| node.registry.clone());
     let registry = registry.ok_or_else(|| Status::unknown_path(request.path()))?;
-    let memory = context.budget.memory.reserve(Class::Streams, PUSH_BYTES)?;
+    let memory = Arc::new(context.budget.memory.reserve(Class::Streams, PUSH_BYTES)?);
+    let audited = (
+        "kagero.dev/image".to_owned(),
+        truncated(&format!("{namespace}/{name}")),
+    );
     let relay = async move |mut client| {
         let (mut near_end, far_end) = duplex(BUFFER_BYTES);
-        let owner = namespace.clone();
+        let (owner, registrys_share) = (namespace.clone(), Arc::clone(&memory));
         // The registry's task outlives the connection, so that it removes an unfinished blob.
         let started = registry.call(async move |registry| {
             kagero_env::task::spawn(async move {
                 registry.receive(owner, name, far_end).await;
-                drop(memory);
+                drop(registrys_share);
             });
         });
         if started.await.is_err() {
@@ -63,7 +69,11 @@ pub(crate) async fn push(request: HttpRequest, context: web::Data<Context>) -> A
             () = until_permission_lost(&context, &identity, &access) => {}
         }
     };
-    Ok(connection.upgrade.switch_to(PROTOCOL, relay))
+    let mut response = connection.upgrade.switch_to(PROTOCOL, relay);
+    response
+        .extensions_mut()
+        .insert(AuditAnnotations([audited].into()));
+    Ok(response)
 }
 
 fn permission(namespace: &str) -> Access<'_> {

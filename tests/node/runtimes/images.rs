@@ -16,6 +16,7 @@ with_each_runtime! {
     an_image_that_does_not_exist_is_reported
     the_command_of_the_image_is_the_default
     a_private_image_needs_credentials
+    a_pushed_image_is_pulled_from_the_node_under_its_own_name
     the_files_of_an_image_can_be_mounted
 }
 
@@ -77,6 +78,27 @@ async fn the_command_of_the_image_is_the_default(runtime: &dyn ContainerRuntime,
     }
 }
 
+async fn a_pushed_image_is_pulled_from_the_node_under_its_own_name(
+    runtime: &dyn ContainerRuntime,
+    node: &Node,
+) {
+    let registry = DockerRegistry::start();
+    let address: std::net::SocketAddr = registry.address.parse().unwrap();
+    let repository = format!("kagero.internal/shop/app-{}", address.port());
+    push_image(&registry, node, &repository);
+    let image = format!("{repository}:1");
+    let source = format!("{address}/{image}");
+    let pull = || runtime.pull_image_from(address, &image);
+    let (first, second) = tokio::join!(pull(), pull());
+    let found = runtime.find_image(&image).await;
+    if node.kind.is_docker() {
+        docker(&["rmi", &image]);
+        assert_eq!(runtime.find_image(&source).await, Ok(None));
+    }
+    assert_eq!(first, second);
+    assert_eq!(found, Ok(Some(first.unwrap())));
+}
+
 async fn a_private_image_needs_credentials(runtime: &dyn ContainerRuntime, node: &Node) {
     // The user `ann` with the password `secret`.
     const HTPASSWD: &str = "ann:$2b$05$kagerokagerokagerokagel/yCWJY3H9E3phd8udqMAMHBeMBvlju\n";
@@ -92,7 +114,7 @@ async fn a_private_image_needs_credentials(runtime: &dyn ContainerRuntime, node:
     let (right_secret, wrong_secret) =
         (pull_secret("YW5uOnNlY3JldA=="), pull_secret("YW5uOndyb25n"));
     let image = format!("{}/private:1", registry.address);
-    push_private_image(&registry, node);
+    push_image(&registry, node, "private");
 
     for secrets in [Vec::new(), vec![wrong_secret.clone().into_bytes()]] {
         let pulled = runtime.pull_image(&image, &secrets).await;
@@ -119,8 +141,8 @@ async fn a_private_image_needs_credentials(runtime: &dyn ContainerRuntime, node:
     }
 }
 
-/// Pushes the files of the test image as `private:1`, with the login of `ann`. This needs no Docker engine.
-fn push_private_image(registry: &DockerRegistry, node: &Node) {
+/// Pushes the files of the test image as `NAME:1`, with the login of `ann`. This needs no Docker engine.
+fn push_image(registry: &DockerRegistry, node: &Node, name: &str) {
     const BYTES: &str = "application/octet-stream";
     const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
     let send = |method: &str, url: &str, content_type: &str, body: &[u8]| {
@@ -135,7 +157,7 @@ fn push_private_image(registry: &DockerRegistry, node: &Node) {
         assert!(pushed.status.success(), "{pushed:?}");
         String::from_utf8(pushed.stdout).unwrap()
     };
-    let repository = format!("http://{}/v2/private", registry.address);
+    let repository = format!("http://{}/v2/{name}", registry.address);
     let push_blob = |media_type: &str, blob: &[u8]| {
         let head = send("POST", &format!("{repository}/blobs/uploads/"), BYTES, b"");
         let location = head
