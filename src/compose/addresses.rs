@@ -12,7 +12,9 @@ const HOSTS_SHOWN_MAX: usize = 3;
 pub fn summary(workloads: &[Workload], objects: &[Value]) -> String {
     let mut rows = table(&["SERVICE", "RUNS AS", "ADDRESSES"]);
     for workload in workloads {
-        let own = objects.iter().filter(|object| service(object) == workload.service);
+        let own = objects
+            .iter()
+            .filter(|object| service(object) == workload.service);
         rows.add_row([
             workload.service.clone(),
             format!("{}/{}", workload.kind.to_lowercase(), workload.name),
@@ -26,7 +28,9 @@ pub fn summary(workloads: &[Workload], objects: &[Value]) -> String {
 fn addresses(object: &Value) -> Vec<String> {
     let spec = &object["spec"];
     let rules = items(&spec["rules"]);
-    let mut found: Vec<_> = rules.map(|rule| format!("https://{}", text(&rule["host"]))).collect();
+    let mut found: Vec<_> = rules
+        .map(|rule| format!("https://{}", text(&rule["host"])))
+        .collect();
     for host in items(&object["status"]["loadBalancer"]["ingress"]).take(HOSTS_SHOWN_MAX) {
         let host = host["ip"].as_str().unwrap_or(text(&host["hostname"]));
         found.extend(with_ports(host, &spec["ports"], "port"));
@@ -34,12 +38,15 @@ fn addresses(object: &Value) -> Vec<String> {
     if spec["type"] == "NodePort" {
         found.extend(with_ports("NODE", &spec["ports"], "nodePort"));
     }
-    found.extend(with_ports("NODE", &spec["template"]["spec"]["containers"][0]["ports"], "hostPort"));
     found
 }
 
 fn with_ports(host: &str, ports: &Value, field: &str) -> Vec<String> {
-    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+    let host = if host.contains(':') {
+        format!("[{host}]")
+    } else {
+        host.to_owned()
+    };
     let open = items(ports).filter(|port| number(&port[field]) > 0);
     open.map(|port| match text(&port["protocol"]) {
         "" | "TCP" => format!("{host}:{}", port[field]),
@@ -58,13 +65,20 @@ mod tests {
     fn only_published_ports_have_an_address() {
         let ports = json!([{"port": 53, "nodePort": 30053, "protocol": "UDP"}]);
         let status = json!({"loadBalancer": {"ingress": [{"ip": "10.0.0.1"}, {"ip": "fd00::1"}]}});
-        let container = json!({"ports": [{"containerPort": 1}, {"containerPort": 2, "hostPort": 82}]});
         for (object, expected) in [
             (json!({"spec": {"ports": ports}}), ""),
-            (json!({"spec": {"ports": ports}, "status": status}), "10.0.0.1:53/udp [fd00::1]:53/udp"),
-            (json!({"spec": {"type": "NodePort", "ports": ports}}), "NODE:30053/udp"),
-            (json!({"spec": {"rules": [{"host": "a.test"}]}, "status": status}), "https://a.test"),
-            (json!({"spec": {"template": {"spec": {"containers": [container]}}}}), "NODE:82"),
+            (
+                json!({"spec": {"ports": ports}, "status": status}),
+                "10.0.0.1:53/udp [fd00::1]:53/udp",
+            ),
+            (
+                json!({"spec": {"type": "NodePort", "ports": ports}}),
+                "NODE:30053/udp",
+            ),
+            (
+                json!({"spec": {"rules": [{"host": "a.test"}]}, "status": status}),
+                "https://a.test",
+            ),
         ] {
             assert_eq!(addresses(&object).join(" "), expected);
         }

@@ -2,33 +2,100 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use kagero_client::client::Patch;
+use kagero_client::output::print_stderr;
+use serde_json::{Value, json};
 
-use crate::json::{is_workload, key, service};
+use crate::json::{is_workload, key, name, service};
+use crate::namespace::Namespace;
+use crate::program::Compose;
+use crate::translate::{Project, REVISION_LABEL};
 
 /// The kinds and names of objects.
 pub type Keys = BTreeSet<(String, String)>;
 
+/// The dormant services that are in the cluster.
+pub fn services(
+    compose: &Compose,
+    project: &Project,
+    contents: &[Value],
+) -> anyhow::Result<BTreeSet<String>> {
+    let is_enabled = |name: &str| {
+        project
+            .workloads
+            .iter()
+            .any(|workload| workload.service == name)
+    };
+    let others = contents
+        .iter()
+        .map(service)
+        .filter(|name| !name.is_empty() && !is_enabled(name));
+    let mut services: BTreeSet<_> = others.map(str::to_owned).collect();
+    if !services.is_empty() {
+        services = &services & &compose.all_services()?;
+    }
+    for name in &services {
+        print_stderr(format_args!(
+            "{name}: left as it is, because its profile is off"
+        ));
+    }
+    Ok(services)
+}
+
+/// A Service of `depends_on` selects one revision of its pods. If only dormant services use it, nothing updates it, so
+/// it must accept any revision.
+pub async fn unpin_dependencies(
+    namespace: &Namespace,
+    project: &Project,
+    services: &BTreeSet<String>,
+    contents: &[Value],
+) -> anyhow::Result<()> {
+    let is_pinned = |object: &&Value| {
+        namespace.owns(object) && object["spec"]["selector"][REVISION_LABEL].is_string()
+    };
+    for pinned in contents.iter().filter(is_pinned) {
+        if !services.is_empty()
+            && !project
+                .objects
+                .iter()
+                .any(|object| key(object) == key(pinned))
+        {
+            let path = namespace.path("api/v1", &format!("services/{}", name(pinned)));
+            let patch = json!({"spec": {"selector": {REVISION_LABEL: null}}});
+            namespace.client.patch(&path, Patch::Merge, &patch).await?;
+        }
+    }
+    Ok(())
+}
+
 /// The objects that the workloads of these services need in order to run, and to start again.
 pub fn objects_of(services: &BTreeSet<String>, contents: &[Value]) -> Keys {
     let is_theirs = |object: &Value| services.contains(service(object));
-    let workloads = contents.iter().filter(|object| is_workload(object) && is_theirs(object));
-    let pods: String = workloads.map(|workload| workload["spec"]["template"]["spec"].to_string()).collect();
+    let workloads = contents
+        .iter()
+        .filter(|object| is_workload(object) && is_theirs(object));
+    let pods: String = workloads
+        .map(|workload| workload["spec"]["template"]["spec"].to_string())
+        .collect();
     let is_shared = |object: &Value| match key(object) {
-        ("NetworkPolicy", _) => !pods.is_empty() && service(object).is_empty(),
         // `depends_on` waits for its full name.
         ("Service", name) => pods.contains(&format!("\"{name}.")),
-        ("ConfigMap" | "Secret" | "PersistentVolumeClaim", name) => pods.contains(&format!("\"{name}\"")),
+        ("ConfigMap" | "Secret" | "PersistentVolumeClaim", name) => {
+            pods.contains(&format!("\"{name}\""))
+        }
         _ => false,
     };
-    let needed = contents.iter().filter(|object| is_theirs(object) || is_shared(object));
-    needed.map(key).map(|(kind, name)| (kind.to_owned(), name.to_owned())).collect()
+    let needed = contents
+        .iter()
+        .filter(|object| is_theirs(object) || is_shared(object));
+    needed
+        .map(key)
+        .map(|(kind, name)| (kind.to_owned(), name.to_owned()))
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::translate::SERVICE_LABEL;
 
@@ -37,7 +104,7 @@ mod tests {
         let mut contents = [
             ("Deployment", "debug", "debug"),
             ("Deployment", "db", "db"),
-            ("NetworkPolicy", "back", ""),
+            ("NetworkPolicy", "debug", "debug"),
             ("Secret", "key-1", ""),
             ("Secret", "key-2", ""),
             ("Service", "db-ports", "db"),
@@ -50,9 +117,12 @@ mod tests {
             "volumes": [{"secret": {"secretName": "key-1"}}],
         });
         let names = |service: &str| -> Vec<_> {
-            objects_of(&[service.to_owned()].into(), &contents).into_iter().map(|(_, name)| name).collect()
+            objects_of(&[service.to_owned()].into(), &contents)
+                .into_iter()
+                .map(|(_, name)| name)
+                .collect()
         };
-        assert_eq!(names("debug"), ["debug", "back", "key-1", "db-ready"]);
+        assert_eq!(names("debug"), ["debug", "debug", "key-1", "db-ready"]);
         assert!(names("never-started").is_empty());
     }
 }

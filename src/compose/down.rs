@@ -1,28 +1,23 @@
 //! `kagero compose down`: removes what `up` has applied, whatever the file says today.
 
-use std::time::Duration;
-
 use anyhow::{Context, ensure};
 use kagero_apply::Data;
 use kagero_client::client::ClientError;
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::{print, print_stderr};
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
 
-use crate::Options;
-use crate::json::{is_terminating, items, key, kind, name, text};
+use crate::json::{is_terminating, items, key, kind, shown, text};
 use crate::namespace::{CLAIM, Namespace, Standing};
 use crate::program::Compose;
-use crate::rollout::{POLL_INTERVAL, patiently};
 use crate::up::{print_changes, print_remarks};
+use crate::{Options, removal};
 
-/// Far more than the usual `stop_grace_period`.
-const WAIT_MAX: Duration = Duration::from_secs(300);
-/// A shorter wait needs no explanation.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
-
-pub async fn execute(options: &Options, with_volumes: bool, cluster: &ClusterChoice) -> anyhow::Result<()> {
+pub async fn execute(
+    options: &Options,
+    with_volumes: bool,
+    cluster: &ClusterChoice,
+) -> anyhow::Result<()> {
     let project = if let Some(name) = &options.project_name {
         name.clone()
     } else {
@@ -36,27 +31,41 @@ pub async fn execute(options: &Options, with_volumes: bool, cluster: &ClusterCho
     let inventory = kagero_apply::inventory(client, &id).await?;
     if inventory.is_empty() {
         ensure!(
-            !contents.iter().any(|object| namespace.owns(object) && !is_terminating(object)),
+            !contents
+                .iter()
+                .any(|object| namespace.owns(object) && !is_terminating(object)),
             "the objects of {project} were not applied by `kagero compose up`: run that first, or delete them with kubectl"
         );
-        print_stderr(format_args!("warning: the cluster has no services or volumes of a project {project}"));
+        print_stderr(format_args!(
+            "warning: the cluster has no services or volumes of a project {project}"
+        ));
     }
     if options.dry_run {
-        for object in inventory.iter().filter(|object| with_volumes || object.kind != CLAIM) {
+        for object in inventory
+            .iter()
+            .filter(|object| with_volumes || object.kind != CLAIM)
+        {
             print(format_args!("{object} would be deleted\n"));
         }
         if takes_namespace {
-            print(format_args!("Namespace {} would be deleted, unless it holds other objects\n", namespace.name));
+            print(format_args!(
+                "Namespace {} would be deleted, unless it holds other objects\n",
+                namespace.name
+            ));
         }
         return Ok(());
     }
 
-    let data = if with_volumes { Data::Delete } else { Data::Keep };
+    let data = if with_volumes {
+        Data::Delete
+    } else {
+        Data::Keep
+    };
     let report = kagero_apply::remove(client, &id, data).await?;
     print_changes(&report);
     print_remarks(&report);
     // Otherwise the next `up` could start a second database on the files of the first.
-    await_gone(async || {
+    removal::await_all(async || {
         let mut left = namespace.list_kinds(|kind| kind == CLAIM).await?;
         left.retain(|claim| namespace.owns(claim) && is_terminating(claim));
         Ok([namespace.pods().await?, left].concat())
@@ -68,27 +77,13 @@ pub async fn execute(options: &Options, with_volumes: bool, cluster: &ClusterCho
     Ok(())
 }
 
-async fn await_gone(list: impl AsyncFn() -> Result<Vec<Value>, ClientError>) -> anyhow::Result<()> {
-    let (began, mut has_spoken) = (Instant::now(), false);
-    loop {
-        let left: Vec<_> = patiently(&list).await?.iter().map(shown).collect();
-        if left.is_empty() {
-            return Ok(());
-        }
-        let left = left.join(", ");
-        ensure!(began.elapsed() < WAIT_MAX, "not gone after {WAIT_MAX:?}: {left}; `kubectl describe` says why");
-        if !has_spoken && began.elapsed() > SILENCE_MAX {
-            print_stderr(format_args!("waiting for the end of {left}"));
-            has_spoken = true;
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-}
-
 async fn delete_if_empty(namespace: &Namespace) -> anyhow::Result<()> {
     let (client, path) = (&namespace.client, namespace.own_path());
     let deleted = match foreign_object(namespace).await {
-        Ok(None) => client.delete(&path).await.map_err(|error| error.to_string()),
+        Ok(None) => client
+            .delete(&path)
+            .await
+            .map_err(|error| error.to_string()),
         Ok(Some(object)) => Err(format!("it holds {}", shown(&object))),
         Err(error) => Err(format!("it may hold other objects: {error}")),
     };
@@ -97,11 +92,7 @@ async fn delete_if_empty(namespace: &Namespace) -> anyhow::Result<()> {
         return Ok(());
     }
     print_stderr(format_args!("Namespace {} deleted", namespace.name));
-    await_gone(async || match client.get(&path).await {
-        Err(error) if error.code() == Some(404) => Ok(Vec::new()),
-        object => Ok(vec![object?]),
-    })
-    .await
+    removal::await_object(client, &path).await
 }
 
 /// An object of any kind that somebody would miss.
@@ -114,7 +105,9 @@ async fn foreign_object(namespace: &Namespace) -> Result<Option<Value>, ClientEr
         for resource in items(&resources["resources"]) {
             let allows = |verb: &str| items(&resource["verbs"]).any(|allowed| allowed == verb);
             if resource["namespaced"] == true && allows("list") && allows("delete") {
-                let objects = namespace.list(kind(resource), &api, text(&resource["name"])).await?;
+                let objects = namespace
+                    .list(kind(resource), &api, text(&resource["name"]))
+                    .await?;
                 if let Some(object) = objects.into_iter().find(|object| !is_incidental(object)) {
                     return Ok(Some(object));
                 }
@@ -128,10 +121,11 @@ async fn foreign_object(namespace: &Namespace) -> Result<Option<Value>, ClientEr
 fn is_incidental(object: &Value) -> bool {
     matches!(
         key(object),
-        ("Event" | "Endpoints" | "EndpointSlice" | "ControllerRevision", _) | ("ServiceAccount", "default") | ("ConfigMap", "kube-root-ca.crt")
-    ) || kind(object) == "ReplicaSet" && object["metadata"]["ownerReferences"][0]["kind"] == "Deployment"
-}
-
-fn shown(object: &Value) -> String {
-    format!("{} {}", kind(object), name(object))
+        (
+            "Event" | "Endpoints" | "EndpointSlice" | "ControllerRevision",
+            _
+        ) | ("ServiceAccount", "default")
+            | ("ConfigMap", "kube-root-ca.crt")
+    ) || kind(object) == "ReplicaSet"
+        && object["metadata"]["ownerReferences"][0]["kind"] == "Deployment"
 }

@@ -18,10 +18,15 @@ pub fn built(config: &Value) -> BTreeMap<String, Vec<&str>> {
         let default = format!("{}-{name}", text(&config["name"]));
         let image = service["image"].as_str().unwrap_or(&default);
         // Without a tag, `docker save` would take all tags.
-        let has_tag = image.rsplit('/').next().is_some_and(|last| last.contains(':'));
+        let has_tag = image
+            .rsplit('/')
+            .next()
+            .is_some_and(|last| last.contains(':'));
         format!("{image}{}", if has_tag { "" } else { ":latest" })
     };
-    let mut images: BTreeMap<_, _> = with_build(config).map(|(name, service)| (image(name, service), Vec::new())).collect();
+    let mut images: BTreeMap<_, _> = with_build(config)
+        .map(|(name, service)| (image(name, service), Vec::new()))
+        .collect();
     for (name, service) in entries(&config["services"]) {
         if let Some(services) = images.get_mut(&image(name, service)) {
             services.push(name.as_str());
@@ -33,13 +38,16 @@ pub fn built(config: &Value) -> BTreeMap<String, Vec<&str>> {
 /// Fails if a service has no image that nodes could pull.
 pub fn check_named(config: &Value) -> anyhow::Result<()> {
     match with_build(config).find(|(_, service)| service["image"].is_null()) {
-        Some((name, _)) => bail!("services.{name}.image: with --no-build, name an image that the nodes can pull"),
+        Some((name, _)) => {
+            bail!("services.{name}.image: with --no-build, name an image that the nodes can pull")
+        }
         None => Ok(()),
     }
 }
 
 pub async fn build(compose: &Compose<'_>, config: &Value, client: &Client) -> anyhow::Result<()> {
-    let Some((service, _)) = with_build(config).find(|(_, service)| service["platform"].is_null()) else {
+    let Some((service, _)) = with_build(config).find(|(_, service)| service["platform"].is_null())
+    else {
         return compose.build(None);
     };
     let platform = match client.get("/api/v1/nodes").await {
@@ -55,13 +63,20 @@ pub async fn build(compose: &Compose<'_>, config: &Value, client: &Client) -> an
 }
 
 /// Returns each service's image in the cluster. Its name changes exactly when its content does.
-pub async fn push(config: &Value, namespace: &Namespace) -> anyhow::Result<BTreeMap<String, String>> {
+pub async fn push(
+    config: &Value,
+    namespace: &Namespace,
+) -> anyhow::Result<BTreeMap<String, String>> {
     let mut pushed = BTreeMap::new();
     for (image, services) in built(config) {
         let package = push::from_engine(None, &image).await?;
         let name = push::push(&namespace.client, &namespace.name, services[0], &package).await;
         let name = name.with_context(|| format!("pushing {image}"))?;
-        pushed.extend(services.into_iter().map(|service| (service.to_owned(), name.clone())));
+        pushed.extend(
+            services
+                .into_iter()
+                .map(|service| (service.to_owned(), name.clone())),
+        );
     }
     Ok(pushed)
 }
@@ -97,18 +112,28 @@ mod tests {
             "web": {"build": {}},
             "worker": {"image": "host:5000/app:latest"},
         }});
-        let expected = json!({"host:5000/app:latest": ["api", "worker"], "shop-web:latest": ["web"]});
+        let expected =
+            json!({"host:5000/app:latest": ["api", "worker"], "shop-web:latest": ["web"]});
         assert_eq!(json!(built(&config)), expected);
-        assert!(check_named(&config).unwrap_err().to_string().starts_with("services.web.image"));
+        assert!(
+            check_named(&config)
+                .unwrap_err()
+                .to_string()
+                .starts_with("services.web.image")
+        );
     }
 
     #[test]
     fn the_nodes_must_agree_on_a_platform() {
         let platform = |architectures: [&str; 2]| {
-            let nodes = architectures.map(|name| json!({"metadata": {"labels": {"kubernetes.io/arch": name}}}));
+            let nodes = architectures
+                .map(|name| json!({"metadata": {"labels": {"kubernetes.io/arch": name}}}));
             platform_of(&json!({"items": nodes}), "web")
         };
-        assert_eq!(platform(["arm64", "arm64"]).unwrap().unwrap(), "linux/arm64");
+        assert_eq!(
+            platform(["arm64", "arm64"]).unwrap().unwrap(),
+            "linux/arm64"
+        );
         let error = platform(["arm64", "amd64"]).unwrap_err();
         assert!(error.to_string().starts_with("services.web.platform"));
     }

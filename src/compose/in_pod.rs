@@ -9,7 +9,7 @@ use kagero_client::output::print_stderr;
 use tokio::signal::unix::{SignalKind, signal};
 
 pub(crate) const WAIT_SUBCOMMAND: &str = "compose-wait";
-pub(crate) const FILL_SUBCOMMAND: &str = "compose-fill";
+const FILL_SUBCOMMAND: &str = "compose-fill";
 /// The pod's own node answers the lookups.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -32,7 +32,9 @@ pub fn run_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
 
 /// Waits until each name has resolved. That of a headless Service does once it has a pod, so no token is needed.
 fn wait(names: &[OsString]) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     let outcome = runtime.block_on(async {
         // A container's first process gets only the signals that it handles.
         let mut stop = signal(SignalKind::terminate()).context("handling SIGTERM")?;

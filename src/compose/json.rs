@@ -13,7 +13,10 @@ pub fn number(value: &Value) -> i64 {
 }
 
 pub fn items(value: &Value) -> std::slice::Iter<'_, Value> {
-    value.as_array().map(|items| items.iter()).unwrap_or_default()
+    value
+        .as_array()
+        .map(|items| items.iter())
+        .unwrap_or_default()
 }
 
 pub fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
@@ -31,6 +34,10 @@ pub fn name(object: &Value) -> &str {
 /// Identifies an object within its namespace.
 pub fn key(object: &Value) -> (&str, &str) {
     (kind(object), name(object))
+}
+
+pub fn shown(object: &Value) -> String {
+    format!("{} {}", kind(object), name(object))
 }
 
 /// The service that the object belongs to, or "".

@@ -14,6 +14,7 @@ mod json;
 mod namespace;
 mod program;
 mod readiness;
+mod removal;
 mod rollout;
 pub mod translate;
 mod up;
@@ -108,7 +109,12 @@ impl ComposeArgs {
     pub async fn execute(self) -> anyhow::Result<()> {
         match self.command {
             ComposeCommand::Up { options, arguments } => {
-                up::execute(&self.options.followed_by(options), &arguments, &self.cluster).await
+                up::execute(
+                    &self.options.followed_by(options),
+                    &arguments,
+                    &self.cluster,
+                )
+                .await
             }
             ComposeCommand::Down { options, volumes } => {
                 down::execute(&self.options.followed_by(options), volumes, &self.cluster).await
@@ -127,7 +133,8 @@ mod tests {
         let command = ComposeArgs::augment_args(clap::Command::new("compose").no_binary_name(true));
         let matches = command.try_get_matches_from(line.split(' ')).unwrap();
         let parsed = ComposeArgs::from_arg_matches(&matches).unwrap();
-        let (ComposeCommand::Up { options, .. } | ComposeCommand::Down { options, .. }) = parsed.command;
+        let (ComposeCommand::Up { options, .. } | ComposeCommand::Down { options, .. }) =
+            parsed.command;
         parsed.options.followed_by(options)
     }
 

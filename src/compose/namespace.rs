@@ -22,7 +22,11 @@ const KINDS: [(&str, &str, &str); 9] = [
     ("Deployment", "apis/apps/v1", "deployments"),
     ("Ingress", "apis/networking.k8s.io/v1", "ingresses"),
     ("Job", "apis/batch/v1", "jobs"),
-    ("NetworkPolicy", "apis/networking.k8s.io/v1", "networkpolicies"),
+    (
+        "NetworkPolicy",
+        "apis/networking.k8s.io/v1",
+        "networkpolicies",
+    ),
     (CLAIM, "api/v1", "persistentvolumeclaims"),
     ("Secret", "api/v1", "secrets"),
     ("Service", "api/v1", "services"),
@@ -46,7 +50,11 @@ pub struct Namespace {
 
 impl Namespace {
     pub fn new(client: Client, project: &str) -> anyhow::Result<Self> {
-        Ok(Self { client, name: translate::namespace(project)?, project: project.to_owned() })
+        Ok(Self {
+            client,
+            name: translate::namespace(project)?,
+            project: project.to_owned(),
+        })
     }
 
     pub fn set_id(&self) -> SetId {
@@ -71,7 +79,9 @@ impl Namespace {
             Ok(object) if self.owns(&object) => Standing::Own,
             Ok(_) | Err(ClientError::Refused { code: 403, .. }) => Standing::Lent,
             Err(ClientError::Refused { code: 404, .. }) => Standing::Missing,
-            Err(error) => return Err(error).context(format!("reading the namespace {}", self.name)),
+            Err(error) => {
+                return Err(error).context(format!("reading the namespace {}", self.name));
+            }
         })
     }
 
@@ -79,17 +89,28 @@ impl Namespace {
     /// have the same namespace, and would prune each other.
     pub async fn contents(&self) -> anyhow::Result<Vec<Value>> {
         let contents = self.list_kinds(|_| true).await;
-        let contents = contents.with_context(|| format!("reading the namespace {}, which -p chooses", self.name))?;
-        let is_rival = |other: &&str| *other != self.project && translate::namespace(other).is_ok_and(|name| name == self.name);
+        let contents = contents
+            .with_context(|| format!("reading the namespace {}, which -p chooses", self.name))?;
+        let is_rival = |other: &&str| {
+            *other != self.project
+                && translate::namespace(other).is_ok_and(|name| name == self.name)
+        };
         if let Some(other) = contents.iter().filter_map(project_of).find(is_rival) {
-            bail!("the namespace {} holds the project {other}: use `-p {other}` if you mean it, or else another name", self.name);
+            bail!(
+                "the namespace {} holds the project {other}: use `-p {other}` if you mean it, or else another name",
+                self.name
+            );
         }
         Ok(contents)
     }
 
-    pub async fn list_kinds(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Value>, ClientError> {
+    pub async fn list_kinds(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<Value>, ClientError> {
         let kinds = KINDS.into_iter().filter(|(kind, ..)| is_wanted(kind));
-        let lists = try_join_all(kinds.map(|(kind, api, resource)| self.list(kind, api, resource))).await?;
+        let lists =
+            try_join_all(kinds.map(|(kind, api, resource)| self.list(kind, api, resource))).await?;
         Ok(lists.into_iter().flatten().collect())
     }
 
@@ -99,7 +120,12 @@ impl Namespace {
     }
 
     /// Lists objects, and gives them their `kind`, which the items of a list lack.
-    pub async fn list(&self, kind: &str, api: &str, resource: &str) -> Result<Vec<Value>, ClientError> {
+    pub async fn list(
+        &self,
+        kind: &str,
+        api: &str,
+        resource: &str,
+    ) -> Result<Vec<Value>, ClientError> {
         let list = self.client.get(&self.path(api, resource)).await?;
         let mut objects: Vec<_> = items(&list["items"]).cloned().collect();
         for object in &mut objects {
@@ -110,14 +136,20 @@ impl Namespace {
 
     /// Fails if the project needs the name of an object that is not its own, or that is about to vanish.
     pub fn check_names(&self, contents: &[Value], wanted: &[Value]) -> anyhow::Result<()> {
-        for existing in contents.iter().filter(|existing| wanted.iter().any(|object| key(object) == key(existing))) {
+        for existing in contents
+            .iter()
+            .filter(|existing| wanted.iter().any(|object| key(object) == key(existing)))
+        {
             let shown = format!("{} {}/{}", key(existing).0, self.name, name(existing));
             ensure!(
                 self.owns(existing),
                 "{shown} exists, and is not this project's: choose another name with -p, or hand it over with the label {PROJECT_LABEL}={}",
                 self.project
             );
-            ensure!(!is_terminating(existing), "{shown} is being deleted: try again when it is gone");
+            ensure!(
+                !is_terminating(existing),
+                "{shown} is being deleted: try again when it is gone"
+            );
         }
         Ok(())
     }

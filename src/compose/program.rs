@@ -16,7 +16,12 @@ const PROGRAMS: [&[&str]; 2] = [&["docker", "compose"], &["docker-compose"]];
 const REMEDY: &str = "install Compose 2 or later (https://docs.docker.com/compose/install/). \
     Its single file `docker-compose` on the PATH is enough; only `build` needs Docker";
 /// What Compose looks for, in the working folder and then in those above it.
-const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+const FILE_NAMES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yml",
+    "docker-compose.yaml",
+];
 const STANDARD_INPUT: &str = "-";
 
 pub struct Compose<'a> {
@@ -29,12 +34,20 @@ pub struct Compose<'a> {
 impl<'a> Compose<'a> {
     pub fn find(options: &'a Options) -> anyhow::Result<Self> {
         let program = find_program()?;
-        let input = if options.files.iter().any(|file| file == Path::new(STANDARD_INPUT)) {
+        let input = if options
+            .files
+            .iter()
+            .any(|file| file == Path::new(STANDARD_INPUT))
+        {
             io::read_to_string(io::stdin()).context("reading standard input")?
         } else {
             String::new()
         };
-        Ok(Self { program, options, input })
+        Ok(Self {
+            program,
+            options,
+            input,
+        })
     }
 
     /// The project with the enabled services, in the long form of each key.
@@ -54,7 +67,9 @@ impl<'a> Compose<'a> {
     /// So Compose resolves a second file, in which a service inherits them.
     pub fn variables(&self, config: &Value) -> anyhow::Result<BTreeMap<String, String>> {
         let sources = entries(&config["secrets"]).chain(entries(&config["configs"]));
-        let names: BTreeSet<_> = sources.filter_map(|(_, source)| source["environment"].as_str()).collect();
+        let names: BTreeSet<_> = sources
+            .filter_map(|(_, source)| source["environment"].as_str())
+            .collect();
         if names.is_empty() {
             return Ok(BTreeMap::new());
         }
@@ -88,7 +103,9 @@ impl<'a> Compose<'a> {
             (None, None) => here.ancestors().find(has_file),
         };
         let folder = here.join(folder.unwrap_or(&here));
-        folder.canonicalize().with_context(|| format!("the project's folder {}", folder.display()))
+        folder
+            .canonicalize()
+            .with_context(|| format!("the project's folder {}", folder.display()))
     }
 
     fn command(&self, files: &[PathBuf]) -> Command {
@@ -99,7 +116,10 @@ impl<'a> Compose<'a> {
         for (flag, paths) in [
             ("--file", files),
             ("--env-file", &self.options.env_files),
-            ("--project-directory", self.options.project_directory.as_slice()),
+            (
+                "--project-directory",
+                self.options.project_directory.as_slice(),
+            ),
         ] {
             for path in paths {
                 command.arg(flag).arg(path);
@@ -116,17 +136,32 @@ impl<'a> Compose<'a> {
 
     fn resolve(&self, mut command: Command, input: &str) -> anyhow::Result<Value> {
         command.args(["config", "--format", "json"]);
-        serde_json::from_str(&self.run("config", command, input)?)
-            .with_context(|| format!("`{} config` printed no JSON: {REMEDY}", self.program.join(" ")))
+        serde_json::from_str(&self.run("config", command, input)?).with_context(|| {
+            format!(
+                "`{} config` printed no JSON: {REMEDY}",
+                self.program.join(" ")
+            )
+        })
     }
 
     /// Returns the standard output. Compose's own errors and warnings go straight to the user.
     fn run(&self, verb: &str, mut command: Command, input: &str) -> anyhow::Result<String> {
         let shown = format!("`{} {verb}`", self.program.join(" "));
-        let mut child = command.stdin(Stdio::piped()).spawn().context(shown.clone())?;
-        let written = child.stdin.take().expect("it is piped").write_all(input.as_bytes());
+        let mut child = command
+            .stdin(Stdio::piped())
+            .spawn()
+            .context(shown.clone())?;
+        let written = child
+            .stdin
+            .take()
+            .expect("it is piped")
+            .write_all(input.as_bytes());
         let output = child.wait_with_output().context(shown.clone())?;
-        ensure!(output.status.success(), "{shown} failed ({}): see its message above", output.status);
+        ensure!(
+            output.status.success(),
+            "{shown} failed ({}): see its message above",
+            output.status
+        );
         written.context(shown.clone())?;
         String::from_utf8(output.stdout).context(shown)
     }
@@ -135,7 +170,10 @@ impl<'a> Compose<'a> {
 fn find_program() -> anyhow::Result<&'static [&'static str]> {
     let mut problem = "neither `docker compose` nor `docker-compose` runs here".to_owned();
     for program in PROGRAMS {
-        let answer = Command::new(program[0]).args(&program[1..]).args(["version", "--short"]).output();
+        let answer = Command::new(program[0])
+            .args(&program[1..])
+            .args(["version", "--short"])
+            .output();
         let Some(answer) = answer.ok().filter(|answer| answer.status.success()) else {
             continue;
         };

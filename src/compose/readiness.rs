@@ -6,7 +6,10 @@ use kagero_resource::cache::ports::PORTS_ASSIGNED;
 use serde_json::Value;
 
 use crate::in_pod::WAIT_SUBCOMMAND;
-use crate::json::{condition, is_terminating, is_workload, items, key, kind, name, number, service, text};
+use crate::json::{
+    condition, is_terminating, is_workload, items, key, kind, name, number, service, text,
+};
+use crate::translate::REVISION_LABEL;
 
 /// Many programs exit until their database answers. With the nodes' back-off, these restarts take over a minute.
 const RESTARTS_MAX: i64 = 4;
@@ -54,14 +57,19 @@ impl Snapshot {
 
     /// The pod, and the name of its container, whose log may say why the workload is not ready.
     pub fn failed_container(&self, wanted: &Value) -> Option<(&Value, &str)> {
-        let workload = self.find(wanted).filter(|object| is_workload(object) && condition(object, "Complete", "True").is_none())?;
+        let workload = self.find(wanted).filter(|object| {
+            is_workload(object) && condition(object, "Complete", "True").is_none()
+        })?;
         let pod = self.unready_pod(workload)?;
-        let container = unready_container(pod).filter(|container| last_exit(container).is_some())?;
+        let container =
+            unready_container(pod).filter(|container| last_exit(container).is_some())?;
         Some((pod, text(&container["name"])))
     }
 
     fn find(&self, wanted: &Value) -> Option<&Value> {
-        self.objects.iter().find(|object| key(object) == key(wanted))
+        self.objects
+            .iter()
+            .find(|object| key(object) == key(wanted))
     }
 
     fn of_load_balancer(&self, balancer: &Value) -> State {
@@ -78,12 +86,20 @@ impl Snapshot {
         let status = &workload["status"];
         let all_are = |wanted: &Value, counts: &[&str]| {
             number(&status["observedGeneration"]) >= number(&workload["metadata"]["generation"])
-                && counts.iter().all(|count| number(&status[count]) == number(wanted))
+                && counts
+                    .iter()
+                    .all(|count| number(&status[count]) == number(wanted))
         };
         let is_ready = match kind(workload) {
             "Job" => number(&status["ready"]) > 0,
-            "DaemonSet" => all_are(&status["desiredNumberScheduled"], &["updatedNumberScheduled", "numberAvailable"]),
-            _ => all_are(&workload["spec"]["replicas"], &["replicas", "updatedReplicas", "availableReplicas"]),
+            "DaemonSet" => all_are(
+                &status["desiredNumberScheduled"],
+                &["updatedNumberScheduled", "numberAvailable"],
+            ),
+            _ => all_are(
+                &workload["spec"]["replicas"],
+                &["replicas", "updatedReplicas", "availableReplicas"],
+            ),
         };
         let of_pod = self.unready_pod(workload).map(|pod| self.of_pod(pod));
         if condition(workload, "Complete", "True").is_some() {
@@ -110,9 +126,11 @@ impl Snapshot {
         })
     }
 
-    /// The newest one, because an older one may have the fault that this `up` mends.
+    /// The newest one of this revision. Those of another may have the fault that this `up` mends.
     fn unready_pod<'a>(&'a self, workload: &'a Value) -> Option<&'a Value> {
+        let revision = &workload["spec"]["template"]["metadata"]["labels"][REVISION_LABEL];
         self.pods_of(workload)
+            .filter(|pod| pod["metadata"]["labels"][REVISION_LABEL] == *revision)
             .filter(|pod| !is_terminating(pod) && condition(pod, "Ready", "True").is_none())
             .max_by_key(|pod| text(&pod["metadata"]["creationTimestamp"]))
     }
@@ -126,19 +144,29 @@ impl Snapshot {
         };
         let waiting = &container["state"]["waiting"];
         let reason = text(&waiting["reason"]);
-        if !matches!(reason, "" | "ContainerCreating" | "PodInitializing" | "CrashLoopBackOff") {
+        if !matches!(
+            reason,
+            "" | "ContainerCreating" | "PodInitializing" | "CrashLoopBackOff"
+        ) {
             return State::Stuck(format!("{reason}: {}", text(&waiting["message"])));
         }
         if let Some(exit) = last_exit(container) {
             let cause = format!("{} {}", text(&exit["reason"]), text(&exit["message"]));
             let words = format!("exited with code {} ({})", exit["exitCode"], cause.trim());
-            return if number(&container["restartCount"]) < RESTARTS_MAX { State::Waiting(words) } else { State::Stuck(words) };
+            return if number(&container["restartCount"]) < RESTARTS_MAX {
+                State::Waiting(words)
+            } else {
+                State::Stuck(words)
+            };
         }
         if container["state"]["running"].is_null() {
             return self.waiting("pulling its image, or starting", pod);
         }
         match items(&pod["spec"]["initContainers"]).find(|init| init["name"] == container["name"]) {
-            Some(init) if init["command"][1] == WAIT_SUBCOMMAND => State::Waiting(format!("waiting for {} (depends_on)", self.awaited_by(init))),
+            Some(init) if init["command"][1] == WAIT_SUBCOMMAND => State::Waiting(format!(
+                "waiting for {} (depends_on)",
+                self.awaited_by(init)
+            )),
             Some(_) => State::Waiting("filling its volumes".to_owned()),
             None => self.waiting("waiting for its health check", pod),
         }
@@ -146,15 +174,29 @@ impl Snapshot {
 
     /// The services behind the names on the container's command line.
     fn awaited_by(&self, container: &Value) -> String {
-        let hosts = items(&container["command"]).skip(2).filter_map(|host| text(host).split('.').next());
-        let service_of = |host| self.objects.iter().find(|object| name(object) == host).map_or(host, service);
+        let hosts = items(&container["command"])
+            .skip(2)
+            .filter_map(|host| text(host).split('.').next());
+        let service_of = |host| {
+            self.objects
+                .iter()
+                .find(|object| name(object) == host)
+                .map_or(host, service)
+        };
         hosts.map(service_of).collect::<Vec<_>>().join(", ")
     }
 
     /// Adds the newest warning about the object. The scheduler's are outdated once a pod has a node.
     fn waiting(&self, words: &str, object: &Value) -> State {
-        let is_relevant = |event: &&Value| event["involvedObject"]["uid"] == object["metadata"]["uid"] && event["reason"] != "FailedScheduling";
-        let newest = self.warnings.iter().filter(is_relevant).max_by_key(|event| text(&event["lastTimestamp"]));
+        let is_relevant = |event: &&Value| {
+            event["involvedObject"]["uid"] == object["metadata"]["uid"]
+                && event["reason"] != "FailedScheduling"
+        };
+        let newest = self
+            .warnings
+            .iter()
+            .filter(is_relevant)
+            .max_by_key(|event| text(&event["lastTimestamp"]));
         State::Waiting(match newest {
             Some(event) => format!("{words}: {}", text(&event["message"]).trim()),
             None => words.to_owned(),
@@ -165,14 +207,19 @@ impl Snapshot {
 /// The status of the first container that holds the pod up.
 fn unready_container(pod: &Value) -> Option<&Value> {
     let status = &pod["status"];
-    let init = items(&status["initContainerStatuses"]).find(|container| container["state"]["terminated"]["exitCode"] != 0);
-    init.or_else(|| items(&status["containerStatuses"]).find(|container| container["ready"] != true))
+    let init = items(&status["initContainerStatuses"])
+        .find(|container| container["state"]["terminated"]["exitCode"] != 0);
+    init.or_else(|| {
+        items(&status["containerStatuses"]).find(|container| container["ready"] != true)
+    })
 }
 
 /// How the container ended, unless it runs again.
 fn last_exit(container: &Value) -> Option<&Value> {
     let exits = ["state", "lastState"].map(|state| &container[state]["terminated"]);
-    exits.into_iter().find(|exit| exit.is_object() && container["state"]["running"].is_null())
+    exits
+        .into_iter()
+        .find(|exit| exit.is_object() && container["state"]["running"].is_null())
 }
 
 #[cfg(test)]
@@ -184,7 +231,13 @@ mod tests {
     fn state(status: Value, pods: Vec<Value>) -> State {
         let web = json!({"kind": "Deployment", "metadata": {"name": "web", "generation": 2}, "spec": {"replicas": 1, "template": {}}, "status": status});
         let warnings = vec![json!({"involvedObject": {"uid": "pod"}, "message": "probe failed\n"})];
-        Snapshot { objects: vec![web.clone()], pods, warnings }.state_of(&web).unwrap()
+        Snapshot {
+            objects: vec![web.clone()],
+            pods,
+            warnings,
+        }
+        .state_of(&web)
+        .unwrap()
     }
 
     #[test]
@@ -193,26 +246,50 @@ mod tests {
             let status = json!({"observedGeneration": generation, "replicas": pods, "updatedReplicas": 1, "availableReplicas": 1});
             state(status, Vec::new()) == State::Ready
         };
-        assert_eq!([is_ready(1, 1), is_ready(2, 2), is_ready(2, 1)], [false, false, true]);
+        assert_eq!(
+            [is_ready(1, 1), is_ready(2, 2), is_ready(2, 1)],
+            [false, false, true]
+        );
     }
 
     #[test]
     fn a_pod_says_why_it_is_not_ready() {
         let main = |container| json!({"containerStatuses": [container]});
-        let crashed = |restarts: i64| main(json!({
-            "restartCount": restarts,
-            "state": {"waiting": {"reason": "CrashLoopBackOff"}},
-            "lastState": {"terminated": {"exitCode": 137, "reason": "OOMKilled"}},
-        }));
+        let crashed = |restarts: i64| {
+            main(json!({
+                "restartCount": restarts,
+                "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+                "lastState": {"terminated": {"exitCode": 137, "reason": "OOMKilled"}},
+            }))
+        };
         for (status, expected) in [
-            (crashed(1), State::Waiting("exited with code 137 (OOMKilled)".into())),
-            (crashed(RESTARTS_MAX), State::Stuck("exited with code 137 (OOMKilled)".into())),
-            (main(json!({"state": {"waiting": {"reason": "ErrImagePull", "message": "404"}}})), State::Stuck("ErrImagePull: 404".into())),
-            (main(json!({"state": {"running": {}}})), State::Waiting("waiting for its health check: probe failed".into())),
-            (json!({"initContainerStatuses": [{"name": "wait", "state": {"running": {}}}]}), State::Waiting("waiting for db (depends_on)".into())),
-            (json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "full"}]}), State::Waiting("waiting for a node: full".into())),
+            (
+                crashed(1),
+                State::Waiting("exited with code 137 (OOMKilled)".into()),
+            ),
+            (
+                crashed(RESTARTS_MAX),
+                State::Stuck("exited with code 137 (OOMKilled)".into()),
+            ),
+            (
+                main(json!({"state": {"waiting": {"reason": "ErrImagePull", "message": "404"}}})),
+                State::Stuck("ErrImagePull: 404".into()),
+            ),
+            (
+                main(json!({"state": {"running": {}}})),
+                State::Waiting("waiting for its health check: probe failed".into()),
+            ),
+            (
+                json!({"initContainerStatuses": [{"name": "wait", "state": {"running": {}}}]}),
+                State::Waiting("waiting for db (depends_on)".into()),
+            ),
+            (
+                json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "full"}]}),
+                State::Waiting("waiting for a node: full".into()),
+            ),
         ] {
-            let init = json!({"name": "wait", "command": ["./kagero", WAIT_SUBCOMMAND, "db.shop.svc."]});
+            let init =
+                json!({"name": "wait", "command": ["./kagero", WAIT_SUBCOMMAND, "db.shop.svc."]});
             let pod = json!({"metadata": {"uid": "pod"}, "spec": {"initContainers": [init]}, "status": status});
             assert_eq!(state(Value::Null, vec![pod]), expected);
         }

@@ -33,35 +33,67 @@ pub struct Rollout<'a> {
 
 impl<'a> Rollout<'a> {
     pub fn new(namespace: &'a Namespace, timeout: Option<Duration>) -> Self {
-        Self { namespace, began: Instant::now(), timeout, states: BTreeMap::new(), said: BTreeSet::new() }
+        Self {
+            namespace,
+            began: Instant::now(),
+            timeout,
+            states: BTreeMap::new(),
+            said: BTreeSet::new(),
+        }
     }
 
     /// Returns the workloads, Services and Ingresses with their status.
     pub async fn await_all(&mut self, objects: &[&'a Value]) -> anyhow::Result<Vec<Value>> {
-        let is_done = |_: &Value, state: &State, is_settled| *state == State::Complete || *state == State::Ready && is_settled;
+        let is_done = |_: &Value, state: &State, is_settled| {
+            *state == State::Complete || *state == State::Ready && is_settled
+        };
         self.follow(objects, &is_done).await
     }
 
     /// Reports on all `objects`, since a Job may wait for them.
-    pub async fn await_jobs(&mut self, objects: &[&'a Value], jobs: &[&String]) -> anyhow::Result<()> {
+    pub async fn await_jobs(
+        &mut self,
+        objects: &[&'a Value],
+        jobs: &[&String],
+    ) -> anyhow::Result<()> {
         let is_awaited = |object: &Value| jobs.iter().any(|job| key(object) == ("Job", job));
-        self.follow(objects, &|object, state, _| !is_awaited(object) || *state == State::Complete).await.map(drop)
+        self.follow(objects, &|object, state, _| {
+            !is_awaited(object) || *state == State::Complete
+        })
+        .await
+        .map(drop)
     }
 
-    async fn follow(&mut self, objects: &[&'a Value], is_done: &dyn Fn(&Value, &State, bool) -> bool) -> anyhow::Result<Vec<Value>> {
+    async fn follow(
+        &mut self,
+        objects: &[&'a Value],
+        is_done: &dyn Fn(&Value, &State, bool) -> bool,
+    ) -> anyhow::Result<Vec<Value>> {
         loop {
             let snapshot = patiently(async || self.look(objects).await).await?;
-            let is_late = self.timeout.is_some_and(|timeout| self.began.elapsed() > timeout + SETTLING_TIME);
+            let is_late = self
+                .timeout
+                .is_some_and(|timeout| self.began.elapsed() > timeout + SETTLING_TIME);
             let mut unfinished = Vec::new();
             for &object in objects {
-                let Some(state) = snapshot.state_of(object) else { continue };
+                let Some(state) = snapshot.state_of(object) else {
+                    continue;
+                };
                 let age = self.note(object, &state);
-                let (is_settled, mut line) = (age >= SETTLING_TIME, format!("{}: {state}", service(object)));
+                let (is_settled, mut line) = (
+                    age >= SETTLING_TIME,
+                    format!("{}: {state}", service(object)),
+                );
                 if kind(object) == "Job" && state == State::Ready {
                     line = format!("{}: running", service(object));
                 }
-                if matches!(state, State::Failed(_)) || matches!(state, State::Stuck(_)) && age >= STUCK_TIME_MAX {
-                    bail!("{line}{}\nThe objects stay in the cluster. Mend the cause, and run `up` again", self.log(&snapshot, object).await);
+                if matches!(state, State::Failed(_))
+                    || matches!(state, State::Stuck(_)) && age >= STUCK_TIME_MAX
+                {
+                    bail!(
+                        "{line}{}\nThe objects stay in the cluster. Mend the cause, and run `up` again",
+                        self.log(&snapshot, object).await
+                    );
                 }
                 let is_dull = kind(object) == "Service" && state == State::Ready;
                 if is_settled && !is_dull && self.said.insert(line.clone()) {
@@ -75,7 +107,10 @@ impl<'a> Rollout<'a> {
                 return Ok(snapshot.objects);
             }
             if is_late {
-                bail!("--wait-timeout is over; the cluster keeps trying\n{}", unfinished.join("\n"));
+                bail!(
+                    "--wait-timeout is over; the cluster keeps trying\n{}",
+                    unfinished.join("\n")
+                );
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -94,14 +129,22 @@ impl<'a> Rollout<'a> {
 
     async fn look(&self, objects: &[&Value]) -> Result<Snapshot, ClientError> {
         let is_wanted = |wanted: &str| {
-            matches!(wanted, "Deployment" | "DaemonSet" | "Job" | "Service" | "Ingress") && objects.iter().any(|object| kind(object) == wanted)
+            matches!(
+                wanted,
+                "Deployment" | "DaemonSet" | "Job" | "Service" | "Ingress"
+            ) && objects.iter().any(|object| kind(object) == wanted)
         };
         let (objects, pods, warnings) = futures::try_join!(
             self.namespace.list_kinds(is_wanted),
             self.namespace.pods(),
-            self.namespace.list("Event", "api/v1", "events?fieldSelector=type%3DWarning"),
+            self.namespace
+                .list("Event", "api/v1", "events?fieldSelector=type%3DWarning"),
         )?;
-        Ok(Snapshot { objects, pods, warnings })
+        Ok(Snapshot {
+            objects,
+            pods,
+            warnings,
+        })
     }
 
     /// The last lines of the workload's container that has failed, if there is one, each after a line break.
@@ -109,8 +152,15 @@ impl<'a> Rollout<'a> {
         let Some((pod, container)) = snapshot.failed_container(workload) else {
             return String::new();
         };
-        let query = format!("pods/{}/log?container={container}&tailLines={LOG_LINES}", name(pod));
-        let log = self.namespace.client.text(&self.namespace.path("api/v1", &query)).await;
+        let query = format!(
+            "pods/{}/log?container={container}&tailLines={LOG_LINES}",
+            name(pod)
+        );
+        let log = self
+            .namespace
+            .client
+            .text(&self.namespace.path("api/v1", &query))
+            .await;
         let log = log.unwrap_or_else(|error| format!("(no log: {error})"));
         log.lines().flat_map(|line| ["\n  | ", line]).collect()
     }
@@ -121,8 +171,15 @@ pub async fn patiently<T>(read: impl AsyncFn() -> Result<T, ClientError>) -> any
     let began = Instant::now();
     loop {
         match read().await {
-            Err(error) if matches!(error.code(), None | Some(429 | 500..)) && began.elapsed() < OUTAGE_MAX => sleep(POLL_INTERVAL).await,
-            result => return result.context("the changes are made, but their progress cannot be read"),
+            Err(error)
+                if matches!(error.code(), None | Some(429 | 500..))
+                    && began.elapsed() < OUTAGE_MAX =>
+            {
+                sleep(POLL_INTERVAL).await
+            }
+            result => {
+                return result.context("the changes are made, but their progress cannot be read");
+            }
         }
     }
 }

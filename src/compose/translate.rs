@@ -36,6 +36,7 @@ pub use machine::{Machine, ThisMachine};
 use output::Output;
 use pod::Pod;
 pub use tree::{Content, Entry, Tree};
+pub use workload::REVISION_LABEL;
 use workload::Service;
 
 /// The label with the service's name, on its workload, its pods and its Services.

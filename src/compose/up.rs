@@ -19,7 +19,7 @@ use crate::namespace::{Namespace, PROJECT_LABEL, Standing};
 use crate::program::Compose;
 use crate::rollout::Rollout;
 use crate::translate::{self, Project, Workload};
-use crate::{Options, addresses, images};
+use crate::{Options, addresses, images, removal};
 
 #[derive(Args, Debug)]
 pub struct UpArgs {
@@ -37,7 +37,11 @@ pub struct UpArgs {
     wait_timeout: u64,
 }
 
-pub async fn execute(options: &Options, arguments: &UpArgs, cluster: &ClusterChoice) -> anyhow::Result<()> {
+pub async fn execute(
+    options: &Options,
+    arguments: &UpArgs,
+    cluster: &ClusterChoice,
+) -> anyhow::Result<()> {
     let compose = Compose::find(options)?;
     let file = File::read(&compose)?;
     let mut project = file.translate(&BTreeMap::new())?;
@@ -52,7 +56,9 @@ pub async fn execute(options: &Options, arguments: &UpArgs, cluster: &ClusterCho
     };
     if options.dry_run {
         for image in to_build.keys() {
-            print_stderr(format_args!("warning: --dry-run neither builds nor pushes {image}"));
+            print_stderr(format_args!(
+                "warning: --dry-run neither builds nor pushes {image}"
+            ));
         }
         for object in &project.objects {
             print(format_args!("---\n{}", yaml::to_text(object)));
@@ -64,23 +70,30 @@ pub async fn execute(options: &Options, arguments: &UpArgs, cluster: &ClusterCho
     let standing = namespace.standing().await?;
     let contents = namespace.contents().await?;
     check(&namespace, standing, &contents, &project).await?;
-    let spared = dormant::objects_of(&dormant_services(&compose, &project, &contents)?, &contents);
+    let dormant = dormant::services(&compose, &project, &contents)?;
     if !to_build.is_empty() {
         images::build(&compose, &file.config, &namespace.client).await?;
     }
     if standing == Standing::Missing {
-        let created = namespace.client.post("/api/v1/namespaces", &project.objects[0]).await;
+        let created = namespace
+            .client
+            .post("/api/v1/namespaces", &project.objects[0])
+            .await;
         created.with_context(|| format!("creating the namespace {}", namespace.name))?;
     }
     check_pod_security(&namespace, &project).await?;
     if !to_build.is_empty() {
         project = file.translate(&images::push(&file.config, &namespace).await?)?;
     }
-    delete_failed_jobs(&namespace, &contents, &project).await?;
+    clear_jobs(&namespace, &project).await?;
+    dormant::unpin_dependencies(&namespace, &project, &dormant, &contents).await?;
     let timeout = (arguments.wait_timeout > 0).then(|| Duration::from_secs(arguments.wait_timeout));
-    let objects = roll_out(&namespace, &project, &spared, timeout).await?;
+    let objects = roll_out(&namespace, &project, &contents, &dormant, timeout).await?;
     print(addresses::summary(&project.workloads, &objects));
-    print_stderr(format_args!("{} is up; see `kubectl -n {} get pods`", namespace.project, namespace.name));
+    print_stderr(format_args!(
+        "{} is up; see `kubectl -n {} get pods`",
+        namespace.project, namespace.name
+    ));
     Ok(())
 }
 
@@ -94,7 +107,13 @@ struct File {
 impl File {
     fn read(compose: &Compose) -> anyhow::Result<Self> {
         let config = compose.config()?;
-        Ok(Self { folder: compose.folder()?, variables: compose.variables(&config)?, config })
+        let mut variables = compose.variables(&config)?;
+        variables.extend(std::env::var("HOME").map(|home| ("HOME".to_owned(), home)));
+        Ok(Self {
+            config,
+            folder: compose.folder()?,
+            variables,
+        })
     }
 
     fn translate(&self, images: &BTreeMap<String, String>) -> anyhow::Result<Project> {
@@ -102,7 +121,8 @@ impl File {
             config: &self.config,
             folder: &self.folder,
             images,
-            helper_image: translate::SELF_IMAGE,
+            helper_image: "kagero.dev/self",
+            variables: &self.variables,
             machine: &translate::ThisMachine,
         })?;
         for object in &mut project.objects {
@@ -113,8 +133,17 @@ impl File {
 }
 
 /// Finds what the cluster would refuse, without a write.
-async fn check(namespace: &Namespace, standing: Standing, contents: &[Value], project: &Project) -> anyhow::Result<()> {
-    ensure!(standing != Standing::Terminating, "the namespace {} is being deleted: try again when it is gone", namespace.name);
+async fn check(
+    namespace: &Namespace,
+    standing: Standing,
+    contents: &[Value],
+    project: &Project,
+) -> anyhow::Result<()> {
+    ensure!(
+        standing != Standing::Terminating,
+        "the namespace {} is being deleted: try again when it is gone",
+        namespace.name
+    );
     namespace.check_names(contents, &project.objects)?;
     for translate::External { path, kind, name } in &project.external {
         ensure!(
@@ -135,7 +164,9 @@ async fn check_pod_security(namespace: &Namespace, project: &Project) -> anyhow:
         let spec = &workload["spec"]["template"]["spec"];
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name(workload)}, "spec": spec});
         match namespace.client.post(&path, &pod).await {
-            Err(ClientError::Refused { message, .. }) if message.contains("violates PodSecurity") => {
+            Err(ClientError::Refused { message, .. })
+                if message.contains("violates PodSecurity") =>
+            {
                 bail!("services.{}: {message}", service(workload));
             }
             // Other refusals, such as a full quota's, may concern only this extra pod. The rollout reports the rest.
@@ -146,86 +177,116 @@ async fn check_pod_security(namespace: &Namespace, project: &Project) -> anyhow:
     Ok(())
 }
 
-fn dormant_services(compose: &Compose, project: &Project, contents: &[Value]) -> anyhow::Result<BTreeSet<String>> {
-    let is_enabled = |name: &str| project.workloads.iter().any(|workload| workload.service == name);
-    let others = contents.iter().map(service).filter(|name| !name.is_empty() && !is_enabled(name));
-    let mut services: BTreeSet<_> = others.map(str::to_owned).collect();
-    if !services.is_empty() {
-        services = &services & &compose.all_services()?;
-    }
-    for name in &services {
-        print_stderr(format_args!("{name}: left as it is, because its profile is off"));
-    }
-    Ok(services)
-}
-
-/// A Job that has failed runs again only as a new object.
-async fn delete_failed_jobs(namespace: &Namespace, contents: &[Value], project: &Project) -> anyhow::Result<()> {
-    let has_failed = |job: &&Value| kind(job) == "Job" && condition(job, "Failed", "True").is_some();
-    for job in contents.iter().filter(has_failed) {
-        if project.objects.iter().any(|object| key(object) == key(job)) {
-            let path = namespace.path("apis/batch/v1", &format!("jobs/{}?propagationPolicy=Background", name(job)));
-            namespace.client.delete(&path).await.with_context(|| format!("deleting the failed Job {}", name(job)))?;
+/// Deletes the Jobs that are in the way: a failed one runs again only as a new object, and an outdated one must not
+/// write beside its successor.
+async fn clear_jobs(namespace: &Namespace, project: &Project) -> anyhow::Result<()> {
+    for job in namespace.list_kinds(|kind| kind == "Job").await? {
+        let has = |name| condition(&job, name, "True").is_some();
+        let replaces_it = |workload: &Workload| {
+            workload.service == service(&job) && (workload.name != name(&job) || has("Failed"))
+        };
+        if namespace.owns(&job) && !has("Complete") && project.workloads.iter().any(replaces_it) {
+            let path = namespace.path("apis/batch/v1", &format!("jobs/{}", name(&job)));
+            let deleted = namespace
+                .client
+                .delete(&format!("{path}?propagationPolicy=Foreground"))
+                .await;
+            deleted.with_context(|| format!("deleting the Job {}", name(&job)))?;
+            removal::await_object(&namespace.client, &path).await?;
         }
     }
     Ok(())
 }
 
-/// Applies each workload once the Jobs that it depends on are complete. Returns the objects when all are ready.
-async fn roll_out(namespace: &Namespace, project: &Project, spared: &Keys, timeout: Option<Duration>) -> anyhow::Result<Vec<Value>> {
+/// Applies each service once the Jobs that it depends on are complete. Returns the objects when all are ready.
+async fn roll_out(
+    namespace: &Namespace,
+    project: &Project,
+    contents: &[Value],
+    dormant: &BTreeSet<String>,
+    timeout: Option<Duration>,
+) -> anyhow::Result<Vec<Value>> {
     let mut rollout = Rollout::new(namespace, timeout);
     let mut complete = BTreeSet::new();
-    let awaited: BTreeSet<_> = project.workloads.iter().flat_map(|workload| &workload.after).collect();
+    let awaited: BTreeSet<_> = project
+        .workloads
+        .iter()
+        .flat_map(|workload| &workload.after)
+        .collect();
     loop {
-        let (due, held): (Vec<_>, Vec<_>) =
-            project.workloads.iter().partition(|workload| workload.after.iter().all(|job| complete.contains(job)));
-        let is_due = |object: &Value| kind(object) != "Namespace" && !held.iter().any(|workload| is_of(workload, object));
-        let mut left_alone = spared.clone();
-        left_alone.extend(held.iter().map(|workload| (workload.kind.to_owned(), workload.name.clone())));
+        let (due, held): (Vec<_>, Vec<_>) = project
+            .workloads
+            .iter()
+            .partition(|workload| workload.after.iter().all(|job| complete.contains(job)));
+        let mut untouched = dormant.clone();
+        untouched.extend(held.iter().map(|workload| workload.service.clone()));
+        let is_due =
+            |object: &Value| kind(object) != "Namespace" && !untouched.contains(service(object));
+        let spared = dormant::objects_of(&untouched, contents);
         // Until the new pods are ready, an old one may have to start again with its old files.
-        let stage = set(namespace, project, is_due)?
-            .sparing(move |object| is_among(&left_alone, object) || matches!(&*object.kind, "ConfigMap" | "Secret"));
+        let stage = set(namespace, project, is_due)?.sparing(move |object| {
+            is_among(&spared, object) || matches!(&*object.kind, "ConfigMap" | "Secret")
+        });
         print_changes(&kagero_apply::apply(&namespace.client, &stage).await?);
 
-        let objects: Vec<_> = project.objects.iter().filter(|object| is_due(object)).collect();
+        let objects: Vec<_> = project
+            .objects
+            .iter()
+            .filter(|object| is_due(object))
+            .collect();
         if held.is_empty() {
             let ready = rollout.await_all(&objects).await?;
-            let spared = spared.clone();
-            let last = set(namespace, project, is_due)?.sparing(move |object| is_among(&spared, object));
+            let spared = dormant::objects_of(dormant, contents);
+            let last =
+                set(namespace, project, is_due)?.sparing(move |object| is_among(&spared, object));
             let report = kagero_apply::apply(&namespace.client, &last).await?;
             print_changes(&report);
             print_remarks(&report);
             return Ok(ready);
         }
-        let jobs: Vec<_> = due.iter().map(|workload| &workload.name).filter(|name| awaited.contains(name) && !complete.contains(name)).collect();
+        let jobs: Vec<_> = due
+            .iter()
+            .map(|workload| &workload.name)
+            .filter(|name| awaited.contains(name) && !complete.contains(name))
+            .collect();
         assert!(!jobs.is_empty(), "the translation refuses cycles");
         rollout.await_jobs(&objects, &jobs).await?;
         complete.extend(jobs);
     }
 }
 
-fn is_of(workload: &Workload, object: &Value) -> bool {
-    key(object) == (workload.kind, &workload.name)
-}
-
 fn is_among(keys: &Keys, object: &Reference) -> bool {
     keys.contains(&(object.kind.clone(), object.name.clone()))
 }
 
-fn set(namespace: &Namespace, project: &Project, is_included: impl Fn(&Value) -> bool) -> anyhow::Result<Set> {
-    let objects = project.objects.iter().filter(|object| is_included(object)).map(|object| {
-        let origin = match service(object) {
-            "" => namespace.project.clone(),
-            name => format!("services.{name}"),
-        };
-        Ok(Object::new(origin, object.clone())?)
-    });
-    Ok(Set::new(namespace.set_id(), &namespace.name, objects.collect::<anyhow::Result<_>>()?)?)
+fn set(
+    namespace: &Namespace,
+    project: &Project,
+    is_included: impl Fn(&Value) -> bool,
+) -> anyhow::Result<Set> {
+    let objects = project
+        .objects
+        .iter()
+        .filter(|object| is_included(object))
+        .map(|object| {
+            let origin = match service(object) {
+                "" => namespace.project.clone(),
+                name => format!("services.{name}"),
+            };
+            Ok(Object::new(origin, object.clone())?)
+        });
+    Ok(Set::new(
+        namespace.set_id(),
+        &namespace.name,
+        objects.collect::<anyhow::Result<_>>()?,
+    )?)
 }
 
 pub fn print_changes(report: &Report) {
     let changes = report.changes.iter();
-    changes.filter(|change| !matches!(change.action, Action::Unchanged | Action::Kept)).for_each(print_stderr);
+    changes
+        .filter(|change| !matches!(change.action, Action::Unchanged | Action::Kept))
+        .for_each(print_stderr);
 }
 
 /// Prints what each report of the same set repeats.
@@ -233,7 +294,14 @@ pub fn print_remarks(report: &Report) {
     for warning in &report.warnings {
         print_stderr(format_args!("warning: {warning}"));
     }
-    for change in report.changes.iter().filter(|change| change.action == Action::Kept) {
-        print_stderr(format_args!("{} keeps its data until `down --volumes`", change.object));
+    for change in report
+        .changes
+        .iter()
+        .filter(|change| change.action == Action::Kept)
+    {
+        print_stderr(format_args!(
+            "{} keeps its data until `down --volumes`",
+            change.object
+        ));
     }
 }

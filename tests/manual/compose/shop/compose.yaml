@@ -28,6 +28,7 @@ services:
   visitor:
     <<: *service
     command: sleep 1d
+    depends_on: [web]
     networks: [front]
     profiles: [debug]
 
