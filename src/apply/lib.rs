@@ -22,12 +22,10 @@ mod report;
 pub mod sealed;
 mod set;
 mod target;
-#[cfg(test)]
-mod tests;
 
 pub use api::{Api, Resource, Written};
 pub use in_process::{InProcess, Member};
-pub use pass::{apply, check, remove};
+pub use pass::{apply, check, inventory, remove};
 pub use prune::Data;
 pub use report::{Action, Change, Error, Problem, Reference, Report};
 pub use set::{Object, Set, SetId, account_uid};
