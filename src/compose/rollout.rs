@@ -175,7 +175,7 @@ pub async fn patiently<T>(read: impl AsyncFn() -> Result<T, ClientError>) -> any
                 if matches!(error.code(), None | Some(429 | 500..))
                     && began.elapsed() < OUTAGE_MAX =>
             {
-                sleep(POLL_INTERVAL).await
+                sleep(POLL_INTERVAL).await;
             }
             result => {
                 return result.context("the changes are made, but their progress cannot be read");
