@@ -2,7 +2,7 @@
 //! and some small commands.
 //!
 //! `run` starts a node in this process. Most other commands start `kagero run` as child processes, or send HTTP
-//! requests to a node like any other client. `kubeconfig`, `token`, `image` and `secret` (except `secret rotate`)
+//! requests to a node like any other client. `kubeconfig`, `token`, `image` and `secret` (except `image push` and `secret rotate`)
 //! contact no node.
 
 mod change_reporter;
@@ -108,7 +108,7 @@ pub enum Command {
     /// Run a command, such as an upgrade, for one node at a time without losing quorum
     #[command(after_help = roll::EXAMPLES)]
     Roll(roll::RollArgs),
-    /// Import, pull, list and remove images of --runtime kagero on this machine
+    /// Push an image to the cluster; import, pull, list and remove images of --runtime kagero on this machine
     #[command(after_help = image::EXAMPLES)]
     Image(image::ImageArgs),
     /// Recover a cluster that has permanently lost a majority of its voters
@@ -117,6 +117,9 @@ pub enum Command {
     /// Save, list and show backups, and restore deleted objects and volumes from them
     #[command(after_help = backup::EXAMPLES)]
     Backup(backup::BackupArgs),
+    /// Run a Compose or Swarm stack file on the cluster
+    #[command(after_help = kagero_compose::EXAMPLES)]
+    Compose(Box<kagero_compose::ComposeArgs>),
     /// Run a local program for many cases on the cluster, and compare the scores
     #[command(after_help = kagero_batch::EXAMPLES)]
     Batch(kagero_batch::BatchArgs),
@@ -212,6 +215,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         Command::Image(arguments) => run_in_actix(arguments.execute()),
         Command::Recover(arguments) => run_if_usable(arguments.check(), arguments.execute()),
         Command::Backup(arguments) => run_in_actix(arguments.execute()),
+        Command::Compose(arguments) => run_in_actix(arguments.execute()),
         Command::Batch(arguments) => run_in_actix(async {
             arguments.execute().await.map_err(|error| match error {
                 BatchError::Failed(error) => error,
