@@ -24,6 +24,7 @@ mod reset;
 pub mod run;
 mod settings;
 mod signals;
+mod tenant;
 mod uninstall;
 pub mod web;
 
@@ -99,6 +100,9 @@ pub enum Command {
     /// Show a cluster live in the browser
     #[command(after_help = kagero_ui::EXAMPLES)]
     Ui(kagero_ui::UiArgs),
+    /// Give each tenant a cluster of its own, whose control plane runs in pods of this one
+    #[command(after_help = kagero_tenant::EXAMPLES)]
+    Tenant(kagero_tenant::TenantArgs),
     /// Announce that a node's machine will be removed
     #[command(after_help = evict::EXAMPLES)]
     Evict(evict::EvictArgs),
@@ -203,6 +207,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         Command::Revoke(arguments) => run_in_actix(arguments.execute()),
         Command::Status(arguments) => run_in_actix(arguments.execute()),
         Command::Ui(arguments) => run_in_actix(arguments.execute()),
+        Command::Tenant(arguments) => run_in_actix(arguments.execute(&tenant::ThisProgram)),
         Command::Evict(arguments) => run_in_actix(arguments.execute()),
         Command::Roll(arguments) => run_in_actix(arguments.execute()),
         Command::Image(arguments) => run_in_actix(arguments.execute()),

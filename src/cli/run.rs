@@ -249,7 +249,7 @@ impl RunArgs {
     }
 
     /// Checks that the options fit together.
-    fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), String> {
         if self.seeds.is_empty() && !self.init {
             return Err(
                 "--seeds is empty: set the addresses of the cluster's nodes, or use --init to form a cluster"

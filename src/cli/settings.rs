@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
+use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches};
 use kagero_client::output::print_stderr;
 use kagero_client::text_file;
 use kagero_resource::schema::document::DocumentError;
@@ -18,6 +18,7 @@ use kagero_resource::schema::document::yaml::{self, Scalars};
 use serde_json::{Map, Value};
 
 use super::Cli;
+use super::run::RunArgs;
 
 /// Why the settings are invalid.
 #[derive(Debug, thiserror::Error)]
@@ -76,6 +77,7 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
             super::Command::Recover(recover) => recover.cluster.decide(subcommand_matches),
             super::Command::Revoke(revoke) => revoke.cluster.decide(subcommand_matches),
             super::Command::Roll(roll) => roll.cluster.decide(subcommand_matches),
+            super::Command::Tenant(tenant) => tenant.cluster.decide(subcommand_matches),
             _ => Ok(()),
         };
         choice.map_err(|error| error.format(&mut Cli::command()))?;
@@ -93,6 +95,25 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
         Cli::command().try_get_matches_from(arguments.into_iter().chain(file_arguments));
     let merged_matches = merged_matches.map_err(|error| SettingsError::Value { path, error })?;
     Ok(Cli::from_arg_matches(&merged_matches)?)
+}
+
+/// Parses the flags and the file's content of a node that runs elsewhere, so without this process's variables.
+pub(super) fn parse_node(flags: &[&str], file: &Map<String, Value>) -> Result<RunArgs, String> {
+    let command = RunArgs::augment_args(Command::new("run").no_binary_name(true));
+    let command = command.mut_args(|flag| flag.env(None));
+    let mut arguments: Vec<String> = flags.iter().map(ToString::to_string).collect();
+    for (key, value) in file {
+        let unknown = || format!("unknown setting `{key}`: see `kagero run --help`");
+        let flag = find_flag(&command, key).ok_or_else(unknown)?;
+        arguments.extend(to_argument(key, value, flag)?);
+    }
+    let matches = command.try_get_matches_from(arguments);
+    let parsed = matches.and_then(|matches| RunArgs::from_arg_matches(&matches));
+    parsed.map_err(|error| {
+        let text = error.to_string();
+        let cause = text.split("\n\n").next().unwrap_or_default();
+        cause.trim_start_matches("error: ").to_owned()
+    })
 }
 
 /// Converts the file's settings to arguments. Skips the settings that the command line or the environment already sets.

@@ -1,1 +1,105 @@
-//! Gives each tenant a cluster whose control plane runs in pods.
+//! `kagero tenant`: gives each tenant a cluster whose control plane runs in pods of another cluster, the *host*.
+//!
+//! There is no controller. A command reads the tenant's `record` and the `host`, merges its `options` into the `plan`,
+//! and applies the `template` and the `network`. `rollout` replaces the members one at a time, and watches their `pods`.
+
+mod address;
+mod create;
+mod delete;
+mod host;
+mod list;
+mod network;
+mod options;
+mod plan;
+mod pods;
+mod record;
+mod rollout;
+mod template;
+#[cfg(test)]
+mod tests;
+mod token;
+
+use clap::{Args, Subcommand};
+use kagero_client::cluster_choice::ClusterChoice;
+use kagero_client::push::Package;
+use serde_json::{Map, Value};
+
+/// The end of `--help`.
+pub const EXAMPLES: &str = "Examples:
+  kagero tenant create shop > shop.kubeconfig
+  kagero tenant token shop                       prints the line that joins a machine
+  kagero tenant create ci --nested 2 --manifests add-ons > ci.kubeconfig
+  kagero tenant upgrade shop                     to this program's version
+  kagero tenant delete ci";
+
+/// What the commands need of the program that runs them.
+pub trait Program {
+    /// The program as an image.
+    fn package(&self) -> anyhow::Result<Package>;
+    /// Checks the content of a member's configuration file.
+    fn check_settings(&self, settings: &Map<String, Value>) -> Result<(), String>;
+}
+
+/// The arguments of `kagero tenant`.
+#[derive(Args, Debug)]
+pub struct TenantArgs {
+    #[command(subcommand)]
+    command: TenantCommand,
+    /// The host.
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
+}
+
+#[derive(Debug, Subcommand)]
+enum TenantCommand {
+    /// Create a tenant, or change the given options of one, and print its administrator's kubeconfig
+    Create(Box<create::CreateArgs>),
+    /// Print the line that makes a machine a worker of a tenant
+    Token(token::TokenArgs),
+    /// List the tenants
+    List(list::ListArgs),
+    /// Give a tenant this program's version, one member at a time
+    Upgrade(create::UpgradeArgs),
+    /// Delete a tenant with its state and its secret
+    Delete(delete::DeleteArgs),
+}
+
+impl TenantArgs {
+    /// Carries out the command.
+    pub async fn execute(self, program: &dyn Program) -> anyhow::Result<()> {
+        let client = self.cluster.client().await?;
+        match self.command {
+            TenantCommand::Create(create) => Box::pin(create.execute(&client, program)).await,
+            TenantCommand::Token(token) => token.execute(&client).await,
+            TenantCommand::List(list) => list.execute(&client).await,
+            TenantCommand::Upgrade(upgrade) => Box::pin(upgrade.execute(&client, program)).await,
+            TenantCommand::Delete(delete) => delete.execute(&client).await,
+        }
+    }
+}
+
+/// A string of an object, or "".
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// A list of an object, or none.
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Whether a pod or a Node has the condition `Ready`.
+fn is_ready(object: &Value) -> bool {
+    let mut conditions = items(&object["status"]["conditions"]).iter();
+    conditions.any(|it| it["type"] == "Ready" && it["status"] == "True")
+}
+
+/// A short name for this content.
+fn digest(value: &Value) -> String {
+    let hash = ring::digest::digest(&ring::digest::SHA256, value.to_string().as_bytes());
+    let start = hash.as_ref().iter().take(8);
+    format!(
+        "{:016x}",
+        start.fold(0, |all, byte| all << 8 | u64::from(*byte))
+    )
+}

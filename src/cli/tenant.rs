@@ -1,0 +1,50 @@
+//! What `kagero tenant` needs to know about this program.
+
+use kagero_client::push::Package;
+use kagero_host::docker::Program;
+use serde_json::{Map, Value};
+
+/// Stand in for the flags that each member gets in its pod.
+const MEMBER_FLAGS: [&str; 5] = [
+    "--runtime=none",
+    "--secret=/etc/kagero/secret",
+    "--listen=127.0.0.1:7443",
+    "--api=127.0.0.1:6443",
+    "--seeds=127.0.0.1:7443",
+];
+
+pub(super) struct ThisProgram;
+
+impl kagero_tenant::Program for ThisProgram {
+    fn package(&self) -> anyhow::Result<Package> {
+        Ok(Program::current()?.package()?)
+    }
+
+    fn check_settings(&self, settings: &Map<String, Value>) -> Result<(), String> {
+        super::settings::parse_node(&MEMBER_FLAGS, settings)?.check()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kagero_tenant::Program;
+    use serde_json::json;
+
+    use super::ThisProgram;
+
+    #[test]
+    fn a_members_settings_are_checked_as_a_node_would() {
+        let check = |key: &str, value: &str| {
+            ThisProgram.check_settings(json!({"cloud": "none", key: value}).as_object().unwrap())
+        };
+        assert_eq!(check("load-balancer-range", "192.0.2.16/28"), Ok(()));
+        for (key, value, cause) in [
+            ("audti", "all", "unknown setting `audti`"),
+            ("audit", "some", "invalid value 'some'"),
+            ("pod-cidr", "10.43.0.0/16", "overlaps"),
+        ] {
+            let error = check(key, value).unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+}

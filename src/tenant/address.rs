@@ -1,0 +1,124 @@
+//! The address at which users reach a tenant.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use kagero_client::access::Credentials;
+use kagero_client::client::Client;
+use kagero_client::output::print_stderr;
+use kagero_trust::ClusterSecret;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::host::Host;
+use crate::network::{API, Port, Ports};
+use crate::pods::POLL_INTERVAL;
+use crate::record::{Name, Record};
+use crate::text;
+
+/// A LoadBalancer gets its address within about a second, and a Service its rules sooner.
+const ADDRESS_WAIT: Duration = Duration::from_secs(10);
+/// A firewall may drop the packets to one of the addresses.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What the host offers a tenant for an address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Door {
+    /// A node port of any machine.
+    #[default]
+    Machines,
+    /// A port of the host's `api-address`.
+    Shared(IpAddr),
+    /// An address of its `load-balancer-range`; `None` until it is assigned.
+    Own(Option<IpAddr>),
+}
+
+impl Door {
+    /// Keeps a door as long as the host has it, because kubeconfigs name it. A shared one uses up no address.
+    pub fn on(self, host: &Host) -> Self {
+        match (self, host.moving.api.first()) {
+            (Self::Shared(address), _) if host.moving.api.contains(&address) => self,
+            (Self::Own(Some(address)), _) if host.moving.has_in_range(address) => self,
+            (_, Some(address)) => Self::Shared(*address),
+            _ if host.moving.ranges.is_empty() => Self::Machines,
+            _ => Self::Own(None),
+        }
+    }
+
+    /// Waits for the LoadBalancer's address. A tenant that gets none uses the machines' addresses.
+    pub async fn settle(self, client: &Client, name: &Name) -> anyhow::Result<Self> {
+        let Self::Own(former) = self else {
+            return Ok(self);
+        };
+        let deadline = Instant::now() + ADDRESS_WAIT;
+        loop {
+            let service = client.get(&name.path("services/address")).await?;
+            let address = text(&service["status"]["loadBalancer"]["ingress"][0]["ip"]);
+            if let Some(address) = address.parse().ok().or(former) {
+                return Ok(Self::Own(Some(address)));
+            }
+            let problem = service["metadata"]["annotations"]["kagero.dev/address-problem"].as_str();
+            if problem.is_some() || Instant::now() >= deadline {
+                let problem = problem.unwrap_or("no node took one in time");
+                print_stderr(format_args!(
+                    "warning: {name} gets no address of its own: {problem}"
+                ));
+                return Ok(Self::Machines);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// The tenant's address, if that is not just some machine's.
+pub fn lasting(record: &Record, ports: &Ports, port: Port) -> Option<SocketAddr> {
+    match (record.address, record.door) {
+        (Some(address), _) | (None, Door::Shared(address)) => {
+            Some((address, ports.shared(port)).into())
+        }
+        (None, Door::Own(address)) => Some((address?, port.number).into()),
+        (None, Door::Machines) => None,
+    }
+}
+
+/// The servers that a kubeconfig could name, the best first; at least one. `host_server` is the host's API.
+pub fn candidates(record: &Record, host: &Host, ports: &Ports, host_server: &str) -> Vec<String> {
+    if let Some(address) = lasting(record, ports, API) {
+        return vec![address.to_string()];
+    }
+    let port = ports.shared(API);
+    let known = host_server.rsplit_once(':').map_or(host_server, |it| it.0);
+    let machines = ["ExternalIP", "InternalIP"]
+        .into_iter()
+        .filter_map(|kind| host.addresses(kind).next());
+    let mut servers = vec![format!("{known}:{port}")];
+    servers.extend(machines.map(|address| SocketAddr::new(address, port).to_string()));
+    servers.dedup();
+    servers
+}
+
+/// A client of the tenant, with all rights.
+pub fn client(secret: &ClusterSecret, server: &str) -> anyhow::Result<Client> {
+    let network = Credentials::administrator(secret)?.network(server)?;
+    Ok(Client::new(network, server).with_timeout(ANSWER_TIMEOUT))
+}
+
+/// The first of `servers` at which the tenant answers.
+pub async fn find_server(secret: &ClusterSecret, servers: &[String]) -> anyhow::Result<String> {
+    let deadline = Instant::now() + ADDRESS_WAIT;
+    loop {
+        let mut errors = Vec::new();
+        for server in servers {
+            match client(secret, server)?
+                .get("/api/v1/namespaces/default")
+                .await
+            {
+                Ok(_) => return Ok(server.clone()),
+                Err(error) => errors.push(error.to_string()),
+            }
+        }
+        anyhow::ensure!(Instant::now() < deadline, errors.join("; "));
+        sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,97 @@
+//! `kagero tenant delete`.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use kagero_client::client::Client;
+use kagero_client::output::{print, print_stderr};
+use kagero_client::recover::ask_confirmation;
+use tokio::time::{Instant, sleep};
+
+use crate::pods::POLL_INTERVAL;
+use crate::record::{Name, Tenant, found};
+use crate::{address, items, text};
+
+/// Twice the pods' grace period.
+const REMOVAL_WAIT: Duration = Duration::from_secs(90);
+
+#[derive(Args, Debug)]
+pub struct DeleteArgs {
+    /// The tenant
+    name: Name,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl DeleteArgs {
+    pub async fn execute(self, client: &Client) -> anyhow::Result<()> {
+        let name = &self.name;
+        let namespace = name.find(client).await?.with_context(|| name.unknown())?;
+        if namespace["metadata"]["deletionTimestamp"].is_null() {
+            if let Err(error) = say_what_stays(client, name).await {
+                print_stderr(format_args!(
+                    "warning: cannot list the machines that have joined {name}: {error:#}"
+                ));
+            }
+            if !self.yes {
+                ensure!(
+                    std::io::stdin().is_terminal(),
+                    "cannot ask for confirmation without a terminal: use --yes to delete {name}"
+                );
+                let question = format!("Delete {name}, with all its objects and its secret");
+                ensure!(
+                    ask_confirmation(&question)?,
+                    "not confirmed; nothing was changed"
+                );
+            }
+        }
+        remove(client, name).await?;
+        print(format_args!("deleted {name}\n"));
+        Ok(())
+    }
+}
+
+async fn say_what_stays(client: &Client, name: &Name) -> anyhow::Result<()> {
+    let Tenant { secret, record, .. } = Tenant::load(client, name).await?;
+    if let Some(url) = &record.snapshots {
+        print_stderr(format_args!(
+            "The backups in {url} stay, but only a copy of the tenant's secret opens them."
+        ));
+    }
+    let nodes = address::client(&secret, &record.server)?
+        .get("/api/v1/nodes")
+        .await?;
+    let nodes = items(&nodes["items"]).iter();
+    let joined = nodes.filter(|it| {
+        !text(&it["status"]["nodeInfo"]["machineID"]).starts_with(&format!("{name}."))
+    });
+    let joined: Vec<_> = joined.map(|it| text(&it["metadata"]["name"])).collect();
+    if !joined.is_empty() {
+        print_stderr(format_args!(
+            "These machines have joined {name}, and keep running until you stop them or run `kagero uninstall` there: {}",
+            joined.join(", ")
+        ));
+    }
+    Ok(())
+}
+
+/// Deletes the tenant's namespace, and waits until its name is free.
+pub async fn remove(client: &Client, name: &Name) -> anyhow::Result<()> {
+    let path = name.namespace_path();
+    let deadline = Instant::now() + REMOVAL_WAIT;
+    while let Some(namespace) = found(client.get(&path).await)? {
+        if namespace["metadata"]["deletionTimestamp"].is_null() {
+            found(client.delete(&path).await)?;
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "{name} is still being deleted: see `kubectl get pods -o wide -n {}`. Pods of a lost machine go when you delete its Node",
+            name.namespace()
+        );
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,321 @@
+//! [`Rollout`]: brings a tenant's members to another state, or back to the old one.
+//!
+//! Every step is in the record before it is made, so an interrupted command can be repeated.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use kagero_apply::{Object, Set, SetId};
+use kagero_client::client::Client;
+use kagero_client::output::print_stderr;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::host::Host;
+use crate::network::Ports;
+use crate::pods::{POLL_INTERVAL, Pods, Progress};
+use crate::record::{Member, Name, ROLE_LABEL, Tenant, found};
+use crate::template::{self, MEMBER, MEMBER_LABEL, PLAN, TRIAL, claim_name, member_name};
+use crate::{items, text};
+
+/// About the time of an election on the host.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+pub struct Rollout<'a> {
+    pub client: &'a Client,
+    pub host: &'a Host,
+    pub name: &'a Name,
+    /// For each step.
+    pub timeout: Duration,
+}
+
+impl Rollout<'_> {
+    /// Makes the members what `wanted` describes, and notes them there. Those in `replaced` get new disks. The caller
+    /// ends the rollout with [`Self::commit`].
+    pub async fn run(
+        &self,
+        mut current: Tenant,
+        wanted: &mut Tenant,
+        replaced: &[usize],
+    ) -> anyhow::Result<Ports> {
+        let pods = Pods::read(self.client, self.name).await?;
+        let old = current.record.members.clone();
+        let ready: Vec<_> = old.iter().map(|it| pods.is_ready(&it.pod)).collect();
+        check_replacement(&ready, replaced, wanted.record.snapshots.is_some())?;
+        if current.record.image != wanted.record.image {
+            let trial = self.try_image(wanted).await;
+            trial.with_context(|| {
+                format!(
+                    "nothing was changed, because {} does not run",
+                    wanted.record.image
+                )
+            })?;
+        }
+        self.store_plan(wanted).await?;
+        let ports = self.open_ports(&mut current).await?;
+        wanted.record.door = current.record.door;
+        // An interrupted command may have added members.
+        wanted.record.size = wanted.record.size.max(old.len());
+        let member = |index: usize| {
+            let disk = old
+                .get(index)
+                .map_or(1, |it| it.disk + u32::from(replaced.contains(&index)));
+            template::member(wanted, self.host, &ports, index, disk)
+        };
+        let new: Vec<_> = (0..wanted.record.size).map(member).collect();
+
+        let mut taken = Vec::new();
+        for step in steps(&old, &new, &ready) {
+            let result = async {
+                if step.iter().any(|index| ready.get(*index) == Some(&true)) {
+                    let all: Vec<_> = current.record.members.iter().map(|it| &it.pod).collect();
+                    let waited = self.wait(&all, all.len()).await;
+                    waited.context("a member restarts only while all are ready; for a lost machine, use `create --replace`")?;
+                }
+                taken.push(step.clone());
+                self.change(&mut current, &ports, &step, &new).await?;
+                let changed: Vec<_> = step.iter().map(|index| &new[*index].pod).collect();
+                self.wait(&changed, changed.len()).await
+            };
+            let Err(error) = result.await else { continue };
+            if !ready.contains(&true) {
+                return Err(error);
+            }
+            for step in taken.iter().rev() {
+                let served = step
+                    .iter()
+                    .filter(|index| ready.get(**index) == Some(&true));
+                let served: Vec<_> = served.map(|index| &old[*index].pod).collect();
+                let failure = || format!("{error:#}; going back failed too");
+                self.change(&mut current, &ports, step, &old)
+                    .await
+                    .with_context(failure)?;
+                self.wait(&served, served.len())
+                    .await
+                    .with_context(failure)?;
+            }
+            self.remove_unused_claims(&current).await?;
+            return Err(error.context(format!("{} runs as before", self.name)));
+        }
+        if !wanted.record.is_founded {
+            let all: Vec<_> = new.iter().map(|it| &it.pod).collect();
+            self.wait(&all, all.len()).await?;
+        }
+        wanted.record.members = new;
+        wanted.record.is_founded = true;
+        Ok(ports)
+    }
+
+    /// Stores the new options, and removes what only the old ones needed.
+    pub async fn commit(&self, tenant: &Tenant, ports: &Ports) -> anyhow::Result<()> {
+        self.apply(tenant, Some(ports)).await?;
+        self.remove_others("secrets", PLAN, std::slice::from_ref(&tenant.record.plan))
+            .await?;
+        self.remove_unused_claims(tenant).await
+    }
+
+    pub async fn wait_for_nested(&self, tenant: &Tenant, ports: &Ports) -> anyhow::Result<()> {
+        let pod = template::nested_pod(tenant, ports);
+        let waited = self.wait(&[&pod], tenant.record.nested.into()).await;
+        waited.with_context(|| format!("{} serves, but not all its nested nodes do", self.name))
+    }
+
+    async fn try_image(&self, tenant: &Tenant) -> anyhow::Result<()> {
+        let pod = template::trial(tenant);
+        self.remove_pod(TRIAL).await?;
+        self.client.post(&self.name.path("pods"), &pod).await?;
+        let result = self.wait(&[&pod], 1).await;
+        result.and(self.remove_pod(TRIAL).await)
+    }
+
+    async fn store_plan(&self, tenant: &Tenant) -> anyhow::Result<()> {
+        let mut secret =
+            template::secret(self.name, &tenant.record.plan, json!(tenant.plan.to_data()));
+        secret["immutable"] = json!(true);
+        match self
+            .client
+            .post(
+                &self.name.path("secrets"),
+                &template::with_role(PLAN, secret),
+            )
+            .await
+        {
+            Err(error) if error.code() != Some(409) => Err(error).context("storing the settings"),
+            _ => Ok(()),
+        }
+    }
+
+    /// Applies the tenant as it is, with the Services whose ports and address the members must know.
+    async fn open_ports(&self, tenant: &mut Tenant) -> anyhow::Result<Ports> {
+        let mut ports = Ports::read(self.client, self.name).await?;
+        if ports.is_none() {
+            self.apply(tenant, None).await?;
+            ports = Ports::read(self.client, self.name).await?;
+        }
+        let ports = ports.context("the host gave the tenant's Services no node ports")?;
+        tenant.record.door = tenant.record.door.on(self.host);
+        self.apply(tenant, Some(&ports)).await?;
+        tenant.record.door = tenant.record.door.settle(self.client, self.name).await?;
+        Ok(ports)
+    }
+
+    /// Makes the members of `step` those of `target`.
+    async fn change(
+        &self,
+        tenant: &mut Tenant,
+        ports: &Ports,
+        step: &[usize],
+        target: &[Member],
+    ) -> anyhow::Result<()> {
+        let members = &mut tenant.record.members;
+        let mut moved = Vec::new();
+        for &index in step {
+            match (members.get_mut(index), target.get(index)) {
+                (Some(member), Some(next)) => {
+                    print_stderr(format_args!("restarting {}", member_name(index)));
+                    moved.extend((member.disk != next.disk).then(|| json!(member_name(index))));
+                    member.clone_from(next);
+                }
+                (None, Some(next)) => members.push(next.clone()),
+                (_, None) => members.truncate(index),
+            }
+        }
+        let before = Pods::read(self.client, self.name).await?;
+        self.apply(tenant, Some(ports)).await?;
+        // A Deployment would wait for a lost machine to confirm the end of its pod.
+        for pod in before.0.iter().map(|pod| &pod["metadata"]) {
+            if moved.contains(&pod["labels"][MEMBER_LABEL]) {
+                self.remove_pod(text(&pod["name"])).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn apply(&self, tenant: &Tenant, ports: Option<&Ports>) -> anyhow::Result<()> {
+        let namespace = self.name.namespace();
+        let objects = template::objects(tenant, self.host, ports).into_iter();
+        let objects = objects.map(|it| Object::new(format!("tenant {}", self.name), it));
+        let set = Set::new(
+            SetId::new(&namespace, "kagero-tenant"),
+            &namespace,
+            objects.collect::<Result<_, _>>()?,
+        )?;
+        let deadline = Instant::now() + self.timeout;
+        let report = loop {
+            match kagero_apply::apply(self.client, &set).await {
+                Err(error) if error.is_temporary() && Instant::now() < deadline => {
+                    sleep(RETRY_INTERVAL).await
+                }
+                result => break result?,
+            }
+        };
+        for warning in report.warnings {
+            print_stderr(format_args!("warning: {warning}"));
+        }
+        Ok(())
+    }
+
+    async fn wait(&self, templates: &[&Value], count: usize) -> anyhow::Result<()> {
+        let deadline = Instant::now() + self.timeout;
+        loop {
+            let progress = match Pods::read(self.client, self.name).await {
+                Ok(pods) => pods.progress(templates, count),
+                Err(error) => Progress::Waiting(error.to_string()),
+            };
+            match progress {
+                Progress::Done => return Ok(()),
+                Progress::Failed(cause) => bail!(cause),
+                Progress::Waiting(cause) if Instant::now() >= deadline => {
+                    bail!(
+                        "after {} s (--timeout): {cause}{}",
+                        self.timeout.as_secs(),
+                        self.last_words(templates).await
+                    )
+                }
+                Progress::Waiting(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// The end of the log of a pod that runs but is not ready, if there is one. It says what the node waits for.
+    async fn last_words(&self, templates: &[&Value]) -> String {
+        let log = async {
+            let pods = Pods::read(self.client, self.name).await.ok()?;
+            let mut all = templates.iter().flat_map(|it| pods.of(it));
+            let pod = all.find(|it| !crate::is_ready(it) && it["status"]["phase"] == "Running")?;
+            let name = text(&pod["metadata"]["name"]);
+            let log = self
+                .client
+                .text(&self.name.path(&format!("pods/{name}/log?tailLines=5")))
+                .await
+                .ok()?;
+            Some(format!(
+                "; the log of {name} ends with:\n{}",
+                log.trim_end()
+            ))
+        };
+        log.await.unwrap_or_default()
+    }
+
+    async fn remove_pod(&self, pod: &str) -> anyhow::Result<()> {
+        let path = self.name.path(&format!("pods/{pod}?gracePeriodSeconds=0"));
+        found(self.client.delete(&path).await)?;
+        Ok(())
+    }
+
+    async fn remove_unused_claims(&self, tenant: &Tenant) -> anyhow::Result<()> {
+        let members = tenant.record.members.iter().enumerate();
+        let used: Vec<_> = members
+            .map(|(index, it)| claim_name(index, it.disk))
+            .collect();
+        self.remove_others("persistentvolumeclaims", MEMBER, &used)
+            .await
+    }
+
+    async fn remove_others(
+        &self,
+        resource: &str,
+        role: &str,
+        used: &[String],
+    ) -> anyhow::Result<()> {
+        let path = self.name.path(resource);
+        let list = self
+            .client
+            .get(&format!("{path}?labelSelector={ROLE_LABEL}%3D{role}"))
+            .await?;
+        for name in items(&list["items"])
+            .iter()
+            .map(|it| text(&it["metadata"]["name"]))
+        {
+            if !used.iter().any(|it| it == name) {
+                found(self.client.delete(&format!("{path}/{name}")).await)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The members that change together, in order: all that do not serve anyway, each of the others, all new ones.
+pub fn steps(old: &[Member], new: &[Member], ready: &[bool]) -> Vec<Vec<usize>> {
+    let changed = (0..old.len()).filter(|index| old[*index] != new[*index]);
+    let (serving, idle): (Vec<_>, Vec<_>) = changed.partition(|index| ready[*index]);
+    let mut steps = vec![idle];
+    steps.extend(serving.into_iter().map(|index| vec![index]));
+    steps.push((old.len()..new.len()).collect());
+    steps.retain(|step| !step.is_empty());
+    steps
+}
+
+/// Refuses to give up disks unless the state is somewhere else.
+pub fn check_replacement(
+    ready: &[bool],
+    replaced: &[usize],
+    has_snapshots: bool,
+) -> anyhow::Result<()> {
+    let has_survivor = (0..ready.len()).any(|index| ready[index] && !replaced.contains(&index));
+    ensure!(
+        replaced.is_empty() || has_survivor || has_snapshots,
+        "--replace would lose the tenant's state: no other member is ready, and it has no --snapshots. Start its machines, or delete the tenant"
+    );
+    Ok(())
+}

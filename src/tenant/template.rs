@@ -1,0 +1,349 @@
+//! A tenant's objects on the host.
+//!
+//! Each member is a Deployment with a claim. The pods of a StatefulSet are killed when the host has no leader for 10 s,
+//! which would stop all tenants with it; and they cannot have ports of their own.
+
+use serde_json::{Value, json};
+
+use crate::host::Host;
+use crate::network::{self, API, PEER, Ports, with_port};
+use crate::plan::{CONFIG, FILE_PREFIX, MANIFESTS, VARIABLE_PREFIX};
+use crate::record::{Member, Name, RECORD, ROLE_LABEL, SECRET, TENANT_LABEL, Tenant};
+use crate::{address, digest, token};
+
+pub const MEMBERS_MAX: usize = 3;
+/// The roles of objects.
+pub const MEMBER: &str = "member";
+pub const NESTED: &str = "nested";
+pub const PLAN: &str = "plan";
+pub const TRIAL: &str = "trial";
+/// The label with a member's name.
+pub const MEMBER_LABEL: &str = "kagero.dev/tenant-member";
+/// The label that tells which template a pod was made from.
+pub const REVISION_LABEL: &str = "kagero.dev/tenant-revision";
+pub const MANIFESTS_FOLDER: &str = "/manifests";
+const SETTINGS_FOLDER: &str = "/etc/kagero";
+const USER: u32 = 65_532;
+
+/// All objects but the secret and the plans. Until the host has assigned the ports, there are no pods.
+pub fn objects(tenant: &Tenant, host: &Host, ports: Option<&Ports>) -> Vec<Value> {
+    let Tenant { name, record, .. } = tenant;
+    let mut namespace = namespace(name);
+    let level = if record.nested > 0 {
+        "privileged"
+    } else {
+        "restricted"
+    };
+    namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"] = json!(level);
+    let data = json!({RECORD: json!(record).to_string(), "init": (!record.is_founded).to_string()});
+    let stored = with_role(
+        RECORD,
+        object(name, "v1/ConfigMap", RECORD, json!({"data": data})),
+    );
+    let mut objects = vec![namespace, stored];
+    objects.extend(network::services(name));
+    let Some(ports) = ports else {
+        return objects;
+    };
+    objects.extend(network::door_service(name, record.door, ports));
+    objects.push(network::policy(name, host, ports));
+    for (index, member) in record.members.iter().enumerate() {
+        let claim = object(
+            name,
+            "v1/PersistentVolumeClaim",
+            &claim_name(index, member.disk),
+            json!({"spec": claim("1Gi")}),
+        );
+        objects.push(with_role(MEMBER, claim));
+        let spec = json!({
+            "replicas": 1,
+            "revisionHistoryLimit": 0,
+            "strategy": {"type": "Recreate"},
+            "selector": {"matchLabels": {MEMBER_LABEL: member_name(index)}},
+            "template": member.pod,
+        });
+        objects.push(object(
+            name,
+            "apps/v1/Deployment",
+            &member_name(index),
+            json!({"spec": spec}),
+        ));
+    }
+    // A budget for members that share a machine would block its drain for ever.
+    if record.size > 1 && record.is_spread {
+        let spec = json!({"minAvailable": record.size - 1, "selector": {"matchLabels": {ROLE_LABEL: MEMBER}}});
+        objects.push(object(
+            name,
+            "policy/v1/PodDisruptionBudget",
+            "members",
+            json!({"spec": spec}),
+        ));
+    }
+    if record.nested > 0 && record.is_founded {
+        let token = token::sign(&tenant.secret, NESTED, "nested-*");
+        objects.push(secret(
+            name,
+            NESTED,
+            json!({"token": token, CONFIG: nested_settings(tenant)}),
+        ));
+        let spec = json!({
+            "replicas": record.nested,
+            "serviceName": NESTED,
+            "podManagementPolicy": "Parallel",
+            "selector": {"matchLabels": {ROLE_LABEL: NESTED}},
+            "template": nested_pod(tenant, ports),
+            "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim("20Gi")}],
+        });
+        objects.push(object(
+            name,
+            "apps/v1/StatefulSet",
+            NESTED,
+            json!({"spec": spec}),
+        ));
+    }
+    objects
+}
+
+pub fn member_name(index: usize) -> String {
+    format!("member-{}", index + 1)
+}
+
+pub fn claim_name(index: usize, disk: u32) -> String {
+    format!("{}-disk-{disk}", member_name(index))
+}
+
+pub fn namespace(name: &Name) -> Value {
+    let metadata = json!({"name": name.namespace(), "labels": {TENANT_LABEL: name.to_string()}});
+    json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
+}
+
+pub fn secret(tenant: &Name, name: &str, data: Value) -> Value {
+    object(tenant, "v1/Secret", name, json!({"stringData": data}))
+}
+
+/// `kind` begins with its API version, as in `apps/v1/Deployment`.
+pub fn object(tenant: &Name, kind: &str, name: &str, mut body: Value) -> Value {
+    let (version, kind) = kind.rsplit_once('/').expect("each caller names a version");
+    body["apiVersion"] = json!(version);
+    body["kind"] = json!(kind);
+    body["metadata"]["name"] = json!(name);
+    body["metadata"]["labels"][TENANT_LABEL] = json!(tenant.to_string());
+    body
+}
+
+pub fn with_role(role: &str, mut object: Value) -> Value {
+    object["metadata"]["labels"][ROLE_LABEL] = json!(role);
+    object
+}
+
+pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u32) -> Member {
+    let Tenant {
+        name, record, plan, ..
+    } = tenant;
+    let claim = claim_name(index, disk);
+    let has_ipv6 = host.ranges.iter().any(|range| range.contains(':'));
+    let any = if has_ipv6 { "[::]" } else { "0.0.0.0" };
+    let advertised = |port| ports.advertised(record, host, port, index, "$(HOST_IP)");
+
+    let mut variables = Vec::new();
+    for key in plan.variables.keys() {
+        let source = json!({"name": record.plan, "key": format!("{VARIABLE_PREFIX}{key}")});
+        variables.push(json!({"name": key, "valueFrom": {"secretKeyRef": source}}));
+    }
+    variables.push(field("HOST_IP", "status.hostIP"));
+    if index == 0 {
+        // Not in the template, so that taking it back restarts nothing.
+        let source = json!({"name": RECORD, "key": "init"});
+        variables.push(json!({"name": "KAGERO_INIT", "valueFrom": {"configMapKeyRef": source}}));
+    }
+
+    let mut files = vec![json!({"key": CONFIG, "path": CONFIG})];
+    files.extend(
+        plan.files
+            .keys()
+            .map(|it| json!({"key": format!("{FILE_PREFIX}{it}"), "path": it})),
+    );
+    let sources =
+        json!([{"secret": {"name": SECRET}}, {"secret": {"name": record.plan, "items": files}}]);
+    let mut volumes = vec![
+        (
+            SETTINGS_FOLDER,
+            json!({"name": "settings", "projected": {"defaultMode": 0o440, "sources": sources}}),
+        ),
+        (
+            "/data",
+            json!({"name": "data", "persistentVolumeClaim": {"claimName": claim}}),
+        ),
+        ("/tmp", json!({"name": "tmp", "emptyDir": {}})),
+    ];
+    if plan.manifests.is_some() {
+        let source =
+            json!({"secretName": record.plan, "items": [{"key": MANIFESTS, "path": MANIFESTS}]});
+        volumes.push((
+            MANIFESTS_FOLDER,
+            json!({"name": "manifests", "secret": source}),
+        ));
+    }
+
+    let named_ports =
+        [API, PEER].map(|port| json!({"name": port.name_for(index), "containerPort": port.number}));
+    let container = json!({
+        "args": [
+            "run",
+            "--runtime=none",
+            "--require-init",
+            format!("--config={SETTINGS_FOLDER}/{CONFIG}"),
+            format!("--secret={SETTINGS_FOLDER}/{SECRET}"),
+            format!("--name={}", member_name(index)),
+            format!("--machine-id={name}.{claim}"),
+            format!("--listen={any}:{}", PEER.number),
+            format!("--api={any}:{}", API.number),
+            format!("--advertise={}", advertised(PEER)),
+            format!("--advertise-api={}", advertised(API)),
+            format!("--seeds={}", ports.seeds(record.size)),
+            format!("--voters={}", record.size),
+            "--data-dir=/data",
+            "--run-dir=/tmp/run",
+        ],
+        "env": variables,
+        "ports": named_ports,
+        "resources": {"requests": {"cpu": "10m", "memory": "16Mi"}, "limits": {"memory": record.memory}},
+        "startupProbe": startup_probe(),
+    });
+    let mut pod = confine(pod(tenant, MEMBER, container, &volumes));
+    let others = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {ROLE_LABEL: MEMBER}}});
+    pod["spec"]["affinity"]["podAntiAffinity"] = if record.is_spread {
+        json!({"requiredDuringSchedulingIgnoredDuringExecution": [others]})
+    } else {
+        json!({"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "podAffinityTerm": others}]})
+    };
+    let address = address::lasting(record, ports, API);
+    pod["metadata"]["labels"][MEMBER_LABEL] = json!(member_name(index));
+    pod["metadata"]["annotations"] = json!({
+        "kagero.dev/tenant-address": address.map_or(format!("*:{}", ports.shared(API)), |it| it.to_string()),
+        "kagero.dev/tenant-members": record.size.to_string(),
+        "kagero.dev/tenant-version": record.version(),
+    });
+    Member {
+        disk,
+        pod: with_revision(pod),
+    }
+}
+
+/// A pod that succeeds if the image can be pulled, runs here, and knows the flags of a member.
+pub fn trial(tenant: &Tenant) -> Value {
+    let container = json!({"args": ["run", "--runtime=none", "--require-init", "--help"]});
+    let mut pod = confine(pod(tenant, TRIAL, container, &[]));
+    pod["spec"]["restartPolicy"] = json!("Never");
+    object(&tenant.name, "v1/Pod", TRIAL, with_revision(pod))
+}
+
+pub fn nested_pod(tenant: &Tenant, ports: &Ports) -> Value {
+    let own = |port| with_port("$(POD_IP)", ports.cluster_ip, port);
+    let container = json!({
+        "args": [
+            "run",
+            "--runtime=kagero",
+            "--cloud=none",
+            format!("--config={SETTINGS_FOLDER}/{CONFIG}"),
+            format!("--token={SETTINGS_FOLDER}/token"),
+            "--name=$(POD_NAME)",
+            format!("--machine-id={}.$(POD_NAME)", tenant.name),
+            format!("--listen={}", own(PEER.number)),
+            format!("--api={}", own(API.number)),
+            format!("--seeds={}", ports.seeds(tenant.record.size)),
+        ],
+        "env": [field("POD_NAME", "metadata.name"), field("POD_IP", "status.podIP")],
+        "resources": {"requests": {"cpu": "100m", "memory": "128Mi"}, "limits": {"memory": tenant.record.nested_memory}},
+        "securityContext": {"privileged": true},
+        "startupProbe": startup_probe(),
+    });
+    let volumes = [
+        (
+            SETTINGS_FOLDER,
+            json!({"name": "settings", "secret": {"secretName": NESTED, "defaultMode": 0o400}}),
+        ),
+        // The StatefulSet puts each pod's claim in the place of this volume.
+        (
+            "/var/lib/kagero",
+            json!({"name": "data", "persistentVolumeClaim": {"claimName": "data"}}),
+        ),
+        (
+            "/run",
+            json!({"name": "run", "emptyDir": {"medium": "Memory"}}),
+        ),
+        ("/tmp", json!({"name": "tmp", "emptyDir": {}})),
+    ];
+    let mut pod = pod(tenant, NESTED, container, &volumes);
+    // A node reads these only at its start.
+    let input = json!([nested_settings(tenant), tenant.secret.fingerprint()]);
+    pod["metadata"]["annotations"]["kagero.dev/tenant-settings"] = json!(digest(&input));
+    with_revision(pod)
+}
+
+fn nested_settings(tenant: &Tenant) -> String {
+    let mut settings = tenant.plan.worker_settings();
+    // A pod is not in the machines' Ethernet.
+    settings.remove("load-balancer-range");
+    json!(settings).to_string()
+}
+
+/// `volumes` has each volume after its mount point.
+fn pod(tenant: &Tenant, role: &str, mut container: Value, volumes: &[(&str, Value)]) -> Value {
+    container["name"] = json!("kagero");
+    container["image"] = json!(tenant.record.image);
+    container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
+    container["volumeMounts"] = volumes
+        .iter()
+        .map(|(path, it)| json!({"name": it["name"], "mountPath": path}))
+        .collect();
+    let volumes: Vec<_> = volumes.iter().map(|it| &it.1).collect();
+    json!({
+        "metadata": {"labels": {TENANT_LABEL: tenant.name.to_string(), ROLE_LABEL: role}},
+        "spec": {
+            "automountServiceAccountToken": false,
+            "enableServiceLinks": false,
+            "terminationGracePeriodSeconds": 45,
+            "nodeSelector": tenant.record.node_selector,
+            "containers": [container],
+            "volumes": volumes,
+        },
+    })
+}
+
+/// Makes a pod meet the Pod Security level `restricted`.
+fn confine(mut pod: Value) -> Value {
+    pod["spec"]["securityContext"] = json!({
+        "runAsNonRoot": true,
+        "runAsUser": USER,
+        "runAsGroup": USER,
+        "fsGroup": USER,
+        "seccompProfile": {"type": "RuntimeDefault"},
+    });
+    pod["spec"]["containers"][0]["securityContext"] = json!({
+        "allowPrivilegeEscalation": false,
+        "readOnlyRootFilesystem": true,
+        "capabilities": {"drop": ["ALL"]},
+    });
+    pod
+}
+
+/// The only probe: an idle tenant costs the host nothing, and `kagero recover` reaches members without a leader. A member
+/// may wait for the others for a day before it is restarted.
+fn startup_probe() -> Value {
+    let request = json!({"scheme": "HTTPS", "port": API.number, "path": "/readyz"});
+    json!({"httpGet": request, "periodSeconds": 1, "timeoutSeconds": 5, "failureThreshold": 86_400})
+}
+
+fn with_revision(mut pod: Value) -> Value {
+    pod["metadata"]["labels"][REVISION_LABEL] = json!(digest(&pod));
+    pod
+}
+
+fn claim(size: &str) -> Value {
+    json!({"storageClassName": "local-path", "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}})
+}
+
+fn field(name: &str, path: &str) -> Value {
+    json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}})
+}
