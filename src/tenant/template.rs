@@ -268,10 +268,6 @@ pub fn nested_pod(tenant: &Tenant, ports: &Ports) -> Value {
             "/var/lib/kagero",
             json!({"name": "data", "persistentVolumeClaim": {"claimName": "data"}}),
         ),
-        (
-            "/run",
-            json!({"name": "run", "emptyDir": {"medium": "Memory"}}),
-        ),
         ("/tmp", json!({"name": "tmp", "emptyDir": {}})),
     ];
     let mut pod = pod(tenant, NESTED, container, &volumes);
