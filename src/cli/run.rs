@@ -392,6 +392,11 @@ impl RunArgs {
             disk,
             repository: input.repository,
             keeps_history: true,
+            pushed_images: Some(
+                self.runtime_options(&options.name)?
+                    .data_dir
+                    .join(containers::REGISTRY_FOLDER),
+            ),
             trusted_proxies: self.ingress.trusted_proxies(),
             public_addresses: self.network.public_addresses(),
         };

@@ -13,6 +13,7 @@ pub mod evict;
 pub mod kubeconfig;
 pub mod manifests;
 pub mod output;
+pub mod push;
 pub mod recover;
 pub mod revoke;
 pub mod roll;
