@@ -97,7 +97,7 @@ impl Rollout<'_> {
             self.remove_unused_claims(&current).await?;
             return Err(error.context(format!("{} runs as before", self.name)));
         }
-        if !wanted.record.is_founded {
+        if !wanted.record.is_founded || !ready.contains(&true) {
             let all: Vec<_> = new.iter().map(|it| &it.pod).collect();
             self.wait(&all, all.len()).await?;
         }
