@@ -194,17 +194,17 @@ impl Rollout<'_> {
     async fn apply(&self, tenant: &Tenant, ports: Option<&Ports>) -> anyhow::Result<()> {
         let namespace = self.name.namespace();
         let objects = template::objects(tenant, self.host, ports).into_iter();
-        let objects = objects.map(|it| Object::new(format!("tenant {}", self.name), it));
+        let objects = objects.map(|it| Ok(Object::new(format!("tenant {}", self.name), it)?));
         let set = Set::new(
             SetId::new(&namespace, "kagero-tenant"),
             &namespace,
-            objects.collect::<Result<_, _>>()?,
+            objects.collect::<anyhow::Result<_>>()?,
         )?;
         let deadline = Instant::now() + self.timeout;
         let report = loop {
             match kagero_apply::apply(self.client, &set).await {
                 Err(error) if error.is_temporary() && Instant::now() < deadline => {
-                    sleep(RETRY_INTERVAL).await
+                    sleep(RETRY_INTERVAL).await;
                 }
                 result => break result?,
             }
