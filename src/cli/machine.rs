@@ -1,6 +1,4 @@
 //! Reads this machine's capacity and a process's resource usage from /proc and from cgroups.
-//!
-//! Limits of cgroup v1 are not read. On a machine that has only cgroup v1, the capacity is that of the whole machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,14 +26,16 @@ pub struct Capacity {
 impl Capacity {
     /// Reads the machine's capacity. If a cgroup that contains this process has a lower limit, that limit is used.
     pub fn read() -> anyhow::Result<Self> {
-        let processors = std::thread::available_parallelism().context("counting processors")?;
+        // The standard library's count would round a cgroup's limit of 1.5 processors down.
+        let processors = rustix::thread::sched_getaffinity(None).context("counting processors")?;
         let total_memory_bytes =
             machine::memory_total_bytes().context("reading the machine's memory")?;
         let mut capacity = Self {
-            cpu_millis: processors.get() as u64 * 1_000,
+            cpu_millis: u64::from(processors.count()) * 1_000,
             memory_bytes: total_memory_bytes,
         };
-        for directory in own_cgroup_and_ancestors(Path::new("/sys/fs/cgroup")) {
+        let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        for directory in cgroups_and_ancestors(Path::new("/sys/fs/cgroup"), &membership) {
             capacity.apply_cgroup_limits(&directory);
         }
         Ok(capacity)
@@ -43,11 +43,22 @@ impl Capacity {
 
     fn apply_cgroup_limits(&mut self, cgroup: &Path) {
         let read = |file: &str| fs::read_to_string(cgroup.join(file)).unwrap_or_default();
-        if let Some(millis) = parse_cpu_limit(&read("cpu.max")) {
+        let cpu_v1 = || {
+            format!(
+                "{} {}",
+                read("cpu.cfs_quota_us").trim(),
+                read("cpu.cfs_period_us")
+            )
+        };
+        if let Some(millis) =
+            parse_cpu_limit(&read("cpu.max")).or_else(|| parse_cpu_limit(&cpu_v1()))
+        {
             self.cpu_millis = self.cpu_millis.min(millis);
         }
-        if let Ok(bytes) = read("memory.max").trim().parse() {
-            self.memory_bytes = self.memory_bytes.min(bytes);
+        for file in ["memory.max", "memory.limit_in_bytes"] {
+            if let Ok(bytes) = read(file).trim().parse() {
+                self.memory_bytes = self.memory_bytes.min(bytes);
+            }
         }
     }
 }
@@ -78,18 +89,18 @@ pub fn raise_open_files_limit() {
     }
 }
 
-/// The directories of this process's cgroup (v2) and of all its ancestors.
-fn own_cgroup_and_ancestors(root: &Path) -> Vec<PathBuf> {
-    let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    // The line for cgroup v2 has the form `0::/path`.
-    let own_cgroup = membership
-        .lines()
-        .find_map(|line| line.strip_prefix("0::/"));
-    let own_cgroup = own_cgroup.map(|path| root.join(path)).unwrap_or_default();
-    let cgroups = own_cgroup
-        .ancestors()
-        .take_while(|ancestor| ancestor.starts_with(root));
-    cgroups.map(Path::to_owned).collect()
+/// The directories of a process's cgroups and of all their ancestors. Each line of `membership` is
+/// `NUMBER:CONTROLLERS:/PATH`; that of cgroup v2 names no controllers.
+fn cgroups_and_ancestors(root: &Path, membership: &str) -> Vec<PathBuf> {
+    let lines = membership.lines();
+    lines
+        .filter_map(|line| line.split_once(':')?.1.split_once(":/"))
+        .flat_map(|(tree, path)| {
+            Path::new(path)
+                .ancestors()
+                .map(move |path| root.join(tree).join(path))
+        })
+        .collect()
 }
 
 /// Parses `cpu.max` into millicores. The file has a quota and a period in microseconds. Returns `None` if the quota is
@@ -229,6 +240,29 @@ mod tests {
         fs::write(directory.path().join("memory.max"), "max\n").unwrap();
         capacity.apply_cgroup_limits(directory.path());
         assert_eq!(capacity, lowered_capacity);
+    }
+
+    #[test]
+    fn the_limits_of_cgroup_v1_and_of_its_ancestors_count() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, text) in [
+            ("cpu,cpuacct/cpu.cfs_quota_us", "150000\n"),
+            ("cpu,cpuacct/cpu.cfs_period_us", "100000\n"),
+            ("cpu,cpuacct/a/cpu.cfs_quota_us", "-1\n"),
+            ("memory/b/memory.limit_in_bytes", "4096\n"),
+        ] {
+            let file = root.path().join(file);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, text).unwrap();
+        }
+        let mut capacity = Capacity {
+            cpu_millis: 2_000,
+            memory_bytes: 1 << 30,
+        };
+        for cgroup in cgroups_and_ancestors(root.path(), "2:memory:/b\n1:cpu,cpuacct:/a\n0::/\n") {
+            capacity.apply_cgroup_limits(&cgroup);
+        }
+        assert_eq!((capacity.cpu_millis, capacity.memory_bytes), (1_500, 4_096));
     }
 
     #[test]

@@ -10,6 +10,7 @@
 //! ([`KEEPER_CGROUP`]).
 
 pub(crate) mod controllers;
+pub(crate) mod nested;
 
 use std::fs;
 use std::io;
@@ -280,7 +281,11 @@ impl Cgroup {
                 }
                 write_if_present(io_dir.join("cgroup.procs"), "0")
             }
-            Self::V2(cgroup_dir) => write(cgroup_dir.join("cgroup.procs"), "0"),
+            Self::V2(cgroup_dir) => match write(cgroup_dir.join("cgroup.procs"), "0") {
+                // The container has made cgroups of its own.
+                Err(error) if error.kind() == io::ErrorKind::ResourceBusy => enter_leaf(cgroup_dir),
+                entered => entered,
+            },
         }
     }
 
@@ -304,6 +309,14 @@ impl Cgroup {
         })
     }
 
+    /// The cgroup's own memory limit in bytes. Without one, v1 has a huge number.
+    pub fn memory_limit(&self) -> Option<u64> {
+        read_number(&match self {
+            Self::V1([_, _, memory, ..]) => memory.join("memory.limit_in_bytes"),
+            Self::V2(cgroup_dir) => cgroup_dir.join("memory.max"),
+        })
+    }
+
     /// Whether the kernel's OOM killer has killed a process in the cgroup.
     pub fn had_oom_kill(&self) -> bool {
         let events = match self {
@@ -316,26 +329,20 @@ impl Cgroup {
 
     /// The processes in the cgroup and in the cgroups below it, which a privileged container may create.
     pub fn pids(&self) -> io::Result<Vec<i32>> {
-        let (mut pids, mut pending) = (Vec::new(), self.directories()[..1].to_vec());
-        while let Some(directory) = pending.pop() {
+        let mut pids = Vec::new();
+        for directory in with_descendants(&self.directories()[..1]) {
             let text = match fs::read_to_string(directory.join("cgroup.procs")) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 text => text?,
             };
             pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
-            let entries = fs::read_dir(&directory).into_iter().flatten().flatten();
-            pending.extend(
-                entries
-                    .map(|entry| entry.path())
-                    .filter(|path| path.is_dir()),
-            );
         }
         Ok(pids)
     }
 
-    /// Kills all processes in the cgroup.
+    /// Kills all processes in the cgroup and below it.
     pub fn kill(&self) {
-        for directory in self.directories() {
+        for directory in with_descendants(self.directories()) {
             // Since Linux 5.14, `cgroup.kill` kills a whole v2 cgroup at once. Otherwise kill each listed process.
             if fs::write(directory.join("cgroup.kill"), "1").is_ok() {
                 continue;
@@ -362,12 +369,34 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Removes the cgroup. Its processes must have ended.
+    /// Removes the cgroup and those below it. Their processes must have ended.
     pub(crate) fn remove(&self) -> io::Result<()> {
-        self.directories()
-            .iter()
-            .try_for_each(|cgroup_dir| remove_directory(cgroup_dir))
+        remove_trees(self.directories())
     }
+}
+
+/// These cgroups and all below them, each before its children.
+fn with_descendants(roots: &[PathBuf]) -> Vec<PathBuf> {
+    let (mut found, mut pending) = (Vec::new(), roots.to_vec());
+    while let Some(directory) = pending.pop() {
+        let entries = fs::read_dir(&directory).into_iter().flatten().flatten();
+        let children = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        pending.extend(children.map(|entry| entry.path()));
+        found.push(directory);
+    }
+    found
+}
+
+fn remove_trees(roots: &[PathBuf]) -> io::Result<()> {
+    let all = with_descendants(roots);
+    all.iter().rev().try_for_each(|one| remove_directory(one))
+}
+
+/// Moves the calling process into the [`nested::LEAF`] of a cgroup of v2.
+fn enter_leaf(cgroup_dir: &Path) -> io::Result<()> {
+    let leaf = cgroup_dir.join(nested::LEAF);
+    make_directory(&leaf)?;
+    write(leaf.join("cgroup.procs"), "0")
 }
 
 /// The name of the keeper's cgroup, a sibling of the containers' cgroups. The name cannot collide with a container's
@@ -418,7 +447,8 @@ pub(crate) fn leave_service_cgroup(parent: &str) -> io::Result<()> {
 pub(crate) fn remove_all(parent: &str) -> io::Result<()> {
     let parent = parent.trim_start_matches('/');
     for tree in trees()? {
-        remove_directory(&tree.join(parent).join(KEEPER_CGROUP))?;
+        // In systemd's trees, containers share the keeper's cgroup, and may have made cgroups below it.
+        remove_trees(&[tree.join(parent).join(KEEPER_CGROUP)])?;
         remove_directory(&tree.join(parent))?;
     }
     Ok(())

@@ -56,6 +56,7 @@ mod wire;
 pub use app_armor::load_app_armor;
 pub use capabilities::UnknownCapability;
 pub use cgroup::controllers::{MissingControllers, check_controllers};
+pub use cgroup::nested::{enclosing_cgroup, vacate_enclosing_cgroup};
 pub use cgroup::{Cgroup, Usage, limit_cgroup, parse_field};
 pub use config::ConfigError;
 pub use containers::exec::{Exec, ExecDescription, resize};

@@ -5,6 +5,7 @@ pub mod bucket;
 mod cgroup_usage;
 mod counters;
 pub mod docker;
+pub mod enclosure;
 mod freeze;
 mod image_user;
 mod log_files;

@@ -2,7 +2,7 @@
 //! no registry.
 //!
 //! An image contains the executable. For a dynamically linked executable, it also contains the libraries and the
-//! dynamic loader (`ld.so`).
+//! dynamic loader (`ld.so`). An image in which a node can run has the machine's trusted roots too.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,6 +17,14 @@ use super::tar_stream::TarStream;
 /// How many bytes of an executable are read to find its loader. The headers and the loader's name are in the first
 /// pages.
 const HEADERS_BYTES_MAX: u64 = 64 << 10;
+
+/// Where distributions keep their trusted roots. An image has them at the first path.
+const TRUSTED_ROOTS: [&str; 4] = [
+    "etc/ssl/certs/ca-certificates.crt",
+    "etc/pki/tls/certs/ca-bundle.crt",
+    "etc/ssl/ca-bundle.pem",
+    "etc/ssl/cert.pem",
+];
 
 /// The program that an image is built from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +109,11 @@ impl Program {
                     files.push((library.clone(), image_path));
                 }
             }
+        }
+        if self.name == Some(crate::self_image::PROGRAM) {
+            let mut bundles = TRUSTED_ROOTS.iter().map(|path| Path::new("/").join(path));
+            let bundle = bundles.find(|path| path.is_file());
+            files.extend(bundle.map(|path| (path, TRUSTED_ROOTS[0].into())));
         }
         files
     }
@@ -252,6 +265,16 @@ mod tests {
         if let Some(loader) = &program.loader {
             assert!(names.contains(loader.display().to_string().trim_start_matches('/')));
         }
+    }
+
+    #[test]
+    fn the_image_of_a_node_has_trusted_roots() {
+        let files = Program::current().unwrap().named("kagero").files();
+        assert!(
+            files
+                .iter()
+                .any(|(_, path)| path.ends_with(TRUSTED_ROOTS[0]))
+        );
     }
 
     #[test]

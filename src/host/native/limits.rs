@@ -1,16 +1,19 @@
 //! Limits for all pods together, so that they cannot starve the node's process or the rest of the system. The kubelet
 //! does the same with its cgroup `kubepods`.
 //!
-//! The limits of [`ROOT_CGROUP`] depend only on the machine. If several nodes run on one machine, they all write the
+//! The limits of [`root_cgroup`] depend only on the machine. If several nodes run on one machine, they all write the
 //! same values. These limits do not change a node's allocatable resources.
 
-use kagero_containers::{Resources, limit_cgroup};
-use kagero_env::machine::{memory_total_bytes, pids_max};
+use kagero_containers::{Resources, enclosing_cgroup, limit_cgroup};
+use kagero_env::machine::pids_max;
 use tracing::warn;
 
 /// The parent of the cgroups of all nodes on this machine. It is a sibling of systemd's `system.slice`, because the
 /// kernel compares CPU weights only among siblings.
-pub(super) const ROOT_CGROUP: &str = "/kagero";
+pub(super) fn root_cgroup() -> String {
+    enclosing_cgroup().unwrap_or_default() + "/kagero"
+}
+
 /// The CPU weight of all pods together. It equals the weight of a container that requests one CPU. With cgroup v2 this
 /// weight becomes 39, while `system.slice` has 100. With cgroup v1 the two weights are equal. Pods still get all CPU
 /// time that the system leaves idle.
@@ -32,7 +35,7 @@ const CONTAINER_PIDS_MAX: u64 = 32_768;
 /// Sets the limits for all pods of this machine. Also limits the memory of one node's pods, so that the node's
 /// `--reserved-memory` stays free. If the kernel refuses a limit, logs one warning; pods then run without that limit.
 pub(super) fn apply(node_cgroup: &str, reserved_memory_bytes: u64) {
-    let memory_bytes = memory_total_bytes().ok();
+    let memory_bytes = crate::enclosure::memory_bytes();
     let machine = machine_limits(memory_bytes, pids_max());
     // The node's memory limit is written even if nothing is reserved, to replace the limit from an earlier run. A limit
     // of 0 is never written, because it would kill the running pods. A node that reserves all memory refuses to start
@@ -43,7 +46,7 @@ pub(super) fn apply(node_cgroup: &str, reserved_memory_bytes: u64) {
             .filter(|bytes| *bytes > 0),
         ..Resources::default()
     };
-    let machine_result = limit_cgroup(ROOT_CGROUP, &machine);
+    let machine_result = limit_cgroup(&root_cgroup(), &machine);
     let node_result = limit_cgroup(node_cgroup, &node);
     if let Err(error) = machine_result.and(node_result) {
         warn!(%error, "a limit for all pods together is missing, so they can starve this node");

@@ -167,11 +167,12 @@ impl Inner {
                 "--runtime kagero needs root; other users can run pods with --runtime docker or --runtime process",
             ));
         }
+        kagero_containers::vacate_enclosing_cgroup()?;
         let node_id = format!("{:016x}", fingerprint(&options.run_dir));
         let settings = Settings {
             state: options.data_dir.join("c"),
             helper: vec![kagero.into(), HELPER_SUBCOMMAND.into()],
-            cgroup: format!("{}/{node_id}", limits::ROOT_CGROUP),
+            cgroup: format!("{}/{node_id}", limits::root_cgroup()),
             runtime: options.oci_runtime.clone(),
         };
         let containers = Containers::open(settings.clone()).map_err(io::Error::other)?;

@@ -113,6 +113,24 @@ fn a_container_sees_every_cgroup_hierarchy_and_cannot_swap() {
 }
 
 #[test]
+fn a_container_with_cgroups_of_its_own_can_be_entered_and_removed() {
+    let node = Node::new();
+    let script =
+        "cd /sys/fs/cgroup/memory || cd /sys/fs/cgroup$(sed -n s/^0:://p /proc/self/cgroup)
+        mkdir -p a/b && echo 0 >a/b/cgroup.procs || exit
+        [ ! -e cgroup.subtree_control ] || echo +memory >cgroup.subtree_control
+        echo nested; exec sleep 100";
+    let container = ContainerDescription {
+        privileged: true,
+        ..shell(script)
+    };
+    node.start("outer", &container);
+    node.wait_for_output("outer", "nested");
+    assert_eq!(node.exec("outer", "echo in"), "in\n");
+    node.containers().remove("outer").unwrap();
+}
+
+#[test]
 fn files_in_proc_that_only_inform_can_be_replaced() {
     let node = Node::new();
     let file = node.directory.path().join("meminfo");
