@@ -10,6 +10,7 @@ mod calls;
 pub mod detect;
 pub mod gcp;
 mod orders;
+mod outside;
 pub mod registries;
 mod scale_set;
 pub mod shutdown;
@@ -24,6 +25,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::{StreamExt, stream};
 
+pub use outside::FromOutside;
 pub use registries::RegistryLogin;
 pub use web::{RequestHandler, Web};
 

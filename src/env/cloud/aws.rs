@@ -7,6 +7,7 @@
 //! "SetDesiredCapacity".
 
 mod endpoints;
+mod key;
 mod orders;
 mod scale_sets;
 
@@ -109,7 +110,7 @@ impl RoleCredentials {
         let credential = AwsCredential {
             key_id: self.access_key_id.clone(),
             secret_key: self.secret_access_key.clone(),
-            token: Some(self.token.clone()),
+            token: Some(self.token.clone()).filter(|token| !token.is_empty()),
         };
         AwsAuthorizer::new(&credential, service, region)
             .try_authorize(&mut signed_request, None)

@@ -3,6 +3,7 @@
 //! Sources: learn.microsoft.com, "Scheduled Events for Linux VMs", "Instance Metadata Service", "Virtual Machines -
 //! Start", "Virtual Machine Scale Sets - Update".
 
+mod key;
 mod listing;
 mod orders;
 mod permissions;
@@ -123,6 +124,8 @@ pub struct Azure {
     web: Web,
     urls: Urls,
     identity: MachineMetadata,
+    /// Takes the place of the machine's identity.
+    key: Option<key::Key>,
     clock: Rc<dyn Clock>,
     /// Whether a request for Scheduled Events has succeeded at least once.
     has_read_events: Cell<bool>,
@@ -157,7 +160,12 @@ impl Azure {
             };
             api.clone_into(&mut urls.api);
         }
-        Ok(Self {
+        Ok(Self::new(web, urls, identity, clock))
+    }
+
+    fn new(web: Web, urls: Urls, identity: MachineMetadata, clock: Rc<dyn Clock>) -> Self {
+        Self {
+            key: None,
             web,
             urls,
             identity,
@@ -167,7 +175,7 @@ impl Azure {
             token: Mutex::default(),
             listed_power: RefCell::default(),
             resize_lock: Mutex::default(),
-        })
+        }
     }
 
     /// This machine's id.
@@ -193,11 +201,17 @@ impl Azure {
     /// Fetches a token that is valid for only one of Azure's services.
     async fn new_token(&self, service: &str) -> Result<Token, CloudError> {
         let url = format!("{}{TOKEN_PATH}&resource={service}", self.urls.metadata);
-        let request = with_metadata_header(self.web.get(&url));
+        let request = match &self.key {
+            Some(key) => key.token_request(&self.web, service),
+            None => with_metadata_header(self.web.get(&url)),
+        };
         let answer = self
             .web
             .send(Call::AzureToken, request, METADATA_TIMEOUT)
             .await?;
+        if self.key.is_some() {
+            return key::read_token(answer, self.clock.wall_time());
+        }
         let answer = answer.ok_or_error().map_err(|CloudError(why)| {
             CloudError(format!(
                 "this machine has no managed identity that may ask Azure: {why}"

@@ -4,6 +4,7 @@
 //! Sources: cloud.google.com, "Create and use Spot VMs", "About VM metadata", "Method: instances.start", "Method:
 //! instanceGroupManagers.resize", "Method: instanceGroupManagers.listManagedInstances".
 
+mod key;
 mod orders;
 
 use std::cell::Cell;
@@ -161,6 +162,8 @@ pub struct Gcp {
     project: String,
     zone: String,
     name: String,
+    /// Takes the place of the machine's service account.
+    key: Option<key::Key>,
     /// How long before a preemption the notice comes.
     notice_duration: Duration,
     /// When the preemption was first seen.
@@ -181,6 +184,7 @@ impl Gcp {
             zone: last_segment(&zone).to_owned(),
             name: read("instance/name").await?,
             notice_duration: notice_duration(&web, &urls).await?,
+            key: None,
             preempted_at: Cell::new(None),
             token: Mutex::default(),
             resize_lock: Mutex::default(),
@@ -202,18 +206,25 @@ impl Gcp {
         {
             return Ok(token);
         }
-        let path = "instance/service-accounts/default/token";
-        let answer = read_metadata(&self.web, &self.urls, Call::GcpToken, path).await;
-        let answer = answer.map_err(|CloudError(why)| {
-            CloudError(format!("this machine has no service account: {why}"))
-        })?;
-        let token: Token = serde_json::from_str(&answer)
-            .map_err(|error| CloudError(format!("a token cannot be read: {error}")))?;
+        let token = self.new_token().await?;
         let lifetime =
             Duration::from_secs(token.expires_in.into()).saturating_sub(TOKEN_RENEWAL_MARGIN);
         let entry = (token.access_token.clone(), Instant::now() + lifetime);
         *cached = Some(entry);
         Ok(token.access_token)
+    }
+
+    async fn new_token(&self) -> Result<Token, CloudError> {
+        if let Some(key) = &self.key {
+            return key.sign_token(&self.urls.api);
+        }
+        let path = "instance/service-accounts/default/token";
+        let answer = read_metadata(&self.web, &self.urls, Call::GcpToken, path).await;
+        let answer = answer.map_err(|CloudError(why)| {
+            CloudError(format!("this machine has no service account: {why}"))
+        })?;
+        serde_json::from_str(&answer)
+            .map_err(|error| CloudError(format!("a token cannot be read: {error}")))
     }
 
     /// Sends a request to the API, with the machine's identity.
