@@ -17,6 +17,9 @@
 # Address of the Kubernetes API, HOST:PORT. Every node serves the API, and clients can use any node.
 #api: 127.0.0.1:6443
 
+# Where other nodes and pods reach this node's API, IP:PORT, for example behind a Service. Default: the value of `api`.
+#advertise-api: 10.0.0.1:31443
+
 # File with the cluster's secret from `kagero secret`, the same on all nodes. It grants cluster membership and administrator
 # access, so make it readable by root only. Without a secret, the addresses above must be loopback. Alternatively a cloud
 # vault, read with the machine's identity: azure://VAULT/NAME, aws://REGION/NAME, gcp://PROJECT/NAME.
@@ -64,6 +67,9 @@ seeds:
 # Default: false.
 #init: false
 
+# Form an empty cluster only with `init`. Seeds that have lost their state then wait, unless they can restore it. Default: false.
+#require-init: false
+
 # Number of voting nodes: 1, 3 or 5. The cluster chooses its healthiest nodes as voters; the others are standbys.
 #voters: 3
 
@@ -72,6 +78,7 @@ seeds:
 
 # Container runtime: kagero (built in, requires root), docker (through /var/run/docker.sock), process (plain host processes,
 # not isolated: pods have access to the host), or auto: kagero if supported, otherwise docker, never process.
+# With none, the node runs no pods, needs no privileges, and only serves the control plane.
 #runtime: auto
 
 # Labels of the Node object, for nodeSelector and spreading. Default: the standard ones only, with zone and region on AWS and

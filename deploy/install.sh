@@ -22,7 +22,7 @@ Usage: sh install.sh --seeds ADDRESS,… [options]
   --secret VAULT       or where the node reads it with this machine's identity, so that it is on no disk: azure://VAULT/NAME,
                        aws://REGION/NAME or gcp://PROJECT/NAME. Later runs keep this
   --token FILE         instead of the secret: a join token, from `kagero token`; such a node only runs pods; default: the one
-                       that is installed, if there is no secret
+                       that is installed, if there is no secret. With -, it is read from standard input
   --set 'KEY: VALUE'   one more line of config.yaml; may be repeated. Settings of earlier runs stay
   --no-start           only install
   --no-doctor          do not check the machine with `kagero doctor` at the end. Its findings never change the exit code
@@ -61,6 +61,10 @@ done
 
 [ "$(id -u)" = 0 ] || fail 'run it as root'
 [ -n "$seeds" ] || { usage >&2; exit 2; }
+if [ "$token" = - ]; then
+  token_text=$(cat)
+  [ -n "$token_text" ] || fail '--token -: standard input has no token'
+fi
 
 # Prints HOST:PORT, with an IPv6 address in brackets. A port that the address has stays.
 with_port() { # address, port
@@ -154,7 +158,12 @@ fi
 place=/etc/kagero/secret
 identity="secret: $place"
 if [ -n "$token" ]; then
+  if [ "$token" = - ]; then
+    token=/etc/kagero/token.input
+    (umask 077 && printf '%s\n' "$token_text" >"$token")
+  fi
   put 0600 "$token" /etc/kagero/token
+  rm -f /etc/kagero/token.input
   identity='token: /etc/kagero/token'
   [ ! -f /etc/kagero/secret ] || echo 'this machine still has the secret of the whole cluster: rm /etc/kagero/secret' >&2
 elif [ "${secret#*://}" != "$secret" ]; then

@@ -19,11 +19,10 @@ use kagero_env::data_plane::{
     DataPlane, KernelDataPlane, KernelOptions, NoDataPlane, OVERLAY_PORT, WIREGUARD_PORT,
 };
 use kagero_env::entropy::Entropy;
-use kagero_env::machine::ThisMachine;
 use kagero_env::network::Network;
 use kagero_env::probe::NetworkProber;
 pub use kagero_env::runtime::IMAGE_DIR;
-use kagero_env::runtime::{ContainerRuntime, RuntimeOptions};
+use kagero_env::runtime::{ContainerRuntime, NoRuntime, RuntimeOptions};
 use kagero_env::tcp::Tcp;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_host::docker::{DockerOptions, DockerRuntime, Program, is_engine_local};
@@ -166,13 +165,16 @@ pub async fn check_ports(addresses: [(&'static str, &String); 2]) -> Result<(), 
     Ok(())
 }
 
-/// Creates the production [`Env`] of a node.
+/// Creates the production [`Env`] of a node. Without a `choice`, it has no runtime.
 pub async fn node_env(
-    choice: RuntimeChoice,
+    choice: Option<RuntimeChoice>,
     options: &RuntimeOptions,
     network_options: &NetworkOptions,
 ) -> anyhow::Result<Env> {
-    let runtime = runtime(choice, options).await?;
+    let runtime = match choice {
+        Some(choice) => runtime(choice, options).await?,
+        None => Rc::new(NoRuntime::default()),
+    };
     Ok(Env {
         network: network(),
         clock: Rc::new(SystemClock::new()),
@@ -180,7 +182,7 @@ pub async fn node_env(
         data_plane: data_plane(&*runtime, network_options)?,
         runtime,
         prober: Rc::new(NetworkProber::new(network())),
-        machine: Rc::new(ThisMachine),
+        machine: kagero_host::enclosure::machine(),
         objects: None,
         checkpoint: Rc::new(FileCheckpoint::new(options.run_dir.join("leases"))),
         cloud: Rc::new(NoCloud),
@@ -193,7 +195,7 @@ fn data_plane(
     runtime: &dyn ContainerRuntime,
     options: &NetworkOptions,
 ) -> anyhow::Result<Rc<dyn DataPlane>> {
-    if runtime.name() == "process" {
+    if runtime.name() == "process" || !runtime.runs_pods() {
         return Ok(Rc::new(NoDataPlane));
     }
     let upstream = match &options.dns_upstream[..] {

@@ -86,6 +86,9 @@ pub struct RunArgs {
     /// Address that other nodes connect to, if it is not --listen (with address translation, for example)
     #[arg(long, env = "KAGERO_ADVERTISE", value_name = "HOST:PORT", value_parser = parse_connectable_address)]
     pub advertise: Option<String>,
+    /// Address at which other nodes and pods reach this node's API, if it is not --api (behind a Service, for example)
+    #[arg(long, env = "KAGERO_ADVERTISE_API", value_name = "IP:PORT", value_parser = parse_api_address)]
+    pub advertise_api: Option<SocketAddr>,
     /// Peer addresses (--listen) of the nodes used to discover the cluster
     #[arg(long, env = "KAGERO_SEEDS", value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_connectable_address)]
     pub seeds: Vec<String>,
@@ -93,15 +96,21 @@ pub struct RunArgs {
     /// one. When newly added, it also gives up on the voters that the nodes remember
     #[arg(long, env = "KAGERO_INIT")]
     pub init: bool,
+    /// Form an empty cluster only with --init. Seeds that have lost their state then wait, unless they can restore it
+    #[arg(long, env = "KAGERO_REQUIRE_INIT")]
+    pub require_init: bool,
     /// Number of voting nodes: 1, 3 or 5
     #[arg(long, env = "KAGERO_VOTERS", value_name = "N", default_value = "3", value_parser = parse_voters)]
     pub voters: usize,
     /// Whether this node may vote
     #[arg(long, env = "KAGERO_VOTER", value_enum, default_value = "auto")]
     pub voter: VoterChoice,
+    /// Whether `runtime` applies
+    #[command(flatten)]
+    pub runs_pods: runtime::RunsPods,
     /// Container runtime. `auto` selects `kagero` if supported, otherwise `docker`; it never selects `process`, which gives
     /// pods access to the host
-    #[arg(long, env = "KAGERO_RUNTIME", value_enum, default_value = "auto")]
+    #[arg(long, env = "KAGERO_RUNTIME", value_parser = runtime::parser(), default_value = "auto")]
     pub runtime: RuntimeChoice,
     /// Labels of the Node object
     #[arg(long, env = "KAGERO_NODE_LABELS", value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = parse_label)]
@@ -260,6 +269,7 @@ impl RunArgs {
         self.secret.check(addresses)?;
         self.cloud.check()?;
         self.check_worker()?;
+        self.check_runtime()?;
         let advertised_address = self.advertise.as_ref().unwrap_or(&self.listen);
         self.network.check(ip(advertised_address))?;
         let has_other_seeds = self.seeds.iter().any(|seed| *seed != self.listen);
@@ -341,13 +351,14 @@ impl RunArgs {
         let mut runtime_options = self.runtime_options(&name)?;
         runtime_options.over_ipv6 = network.ipv6.is_some();
         real_env::check_ranges(self.runtime, &network, &runtime_options.run_dir)?;
-        if self.runtime != RuntimeChoice::Process {
+        let runtime = self.runs_pods.0.then_some(self.runtime);
+        if runtime != Some(RuntimeChoice::Process) {
             // The process runtime creates this directory itself, with a mode that lets the pods' users enter.
             let run_dir = &runtime_options.run_dir;
             let result = std::fs::create_dir_all(run_dir);
             result.with_context(|| format!("--run-dir {}", run_dir.display()))?;
         }
-        let mut env = real_env::node_env(self.runtime, &runtime_options, &network).await?;
+        let mut env = real_env::node_env(runtime, &runtime_options, &network).await?;
         let _lock = runtime_options.lock_run_dir()?;
         let state_folder = if self.local_snapshots {
             local_snapshots::StateFolder::open(&runtime_options.data_dir)?
@@ -360,7 +371,12 @@ impl RunArgs {
         env.objects = input.object_store;
         let configured_id = self.machine_id.clone();
         let run_dir = &runtime_options.run_dir;
-        let metadata = self.cloud.connect(&mut env, configured_id, run_dir).await?;
+        let metadata = match configured_id {
+            Some(id) if !self.runs_pods.0 => {
+                self.cloud.connect_from_outside(&mut env, id, run_dir)?
+            }
+            id => self.cloud.connect(&mut env, id, run_dir).await?,
+        };
         self.enable_tls(&mut env, input.secret).await?;
         let certificate_renewer = match input.token {
             Some(token) => Some(
@@ -382,6 +398,9 @@ impl RunArgs {
             keeps_history: true,
             trusted_proxies: self.ingress.trusted_proxies(),
             public_addresses: self.network.public_addresses(),
+            advertise_api: self.advertise_api,
+            requires_init: self.require_init,
+            addresses_of_others: self.addresses_of_others(),
         };
         let mut node = node::start_with(env, options, setup).await?;
         if let Some(renewer) = certificate_renewer {
@@ -587,6 +606,17 @@ fn parse_connectable_address(text: &str) -> Result<String, String> {
     Ok(address)
 }
 
+/// Parses `--advertise-api`. It becomes an endpoint of the Service `kubernetes`, which cannot be a name.
+fn parse_api_address(text: &str) -> Result<SocketAddr, String> {
+    let address = text.trim().parse().ok();
+    address
+        .filter(|address: &SocketAddr| address.port() != 0 && !address.ip().is_unspecified())
+        .ok_or_else(|| {
+            "expected an IP address and a port that others can connect to, like 10.0.0.1:6443"
+                .into()
+        })
+}
+
 mod addresses;
 mod cloud;
 pub(super) mod containers;
@@ -596,6 +626,7 @@ mod log_lines;
 mod logging;
 mod network;
 pub(super) mod preview;
+mod runtime;
 mod secret;
 #[cfg(test)]
 mod tests;

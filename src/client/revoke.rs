@@ -13,6 +13,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use kagero_actors::ingress::named_secrets;
 use kagero_actors::protocol::registration::read_registration;
+use kagero_resource::cache::nodes::ALL_NODES_PATH;
 use kagero_resource::cache::reads::{ReadTarget, objects_read_by};
 use kagero_trust::INGRESS_LABEL;
 use serde_json::{Value, json};
@@ -87,7 +88,7 @@ impl RevokeArgs {
         let client = self.cluster.client().await?;
         let subject = &self.whose;
         let Subject { data_key, name } = subject;
-        let nodes = client.get("/api/v1/nodes").await;
+        let nodes = client.get(ALL_NODES_PATH).await;
         let nodes = nodes.with_context(|| format!("asking {}", client.current_address()))?;
         let affected_nodes = affected_nodes(items(&nodes), subject)?;
         let mut secrets = BTreeSet::new();

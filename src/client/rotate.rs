@@ -24,6 +24,7 @@ use kagero_env::entropy::Entropy;
 use kagero_env::network::Network;
 use kagero_env::tcp::Tcp;
 use kagero_env::tls::{ServerNames, TlsNetwork};
+use kagero_resource::cache::nodes::ALL_NODES_PATH;
 use kagero_resource::cache::storage::RESTORE;
 use kagero_trust::{BYTE_ORDER_MARK, ClusterSecret};
 use serde_json::Value;
@@ -186,10 +187,10 @@ impl RotateArgs {
     async fn list_nodes(
         [client, fallback]: [&Client; 2],
     ) -> anyhow::Result<BTreeMap<String, Contact>> {
-        let mut nodes = client.get("/api/v1/nodes").await;
+        let mut nodes = client.get(ALL_NODES_PATH).await;
         if nodes.is_err() {
             // The node may accept only the other secret. If this request fails too, the first error is more useful.
-            nodes = fallback.get("/api/v1/nodes").await.or(nodes);
+            nodes = fallback.get(ALL_NODES_PATH).await.or(nodes);
         }
         let nodes = nodes.with_context(|| format!("asking {}", client.current_address()))?;
         let nodes = items(&nodes).iter().cloned();

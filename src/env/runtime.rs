@@ -6,6 +6,7 @@
 //! again. A runtime makes no decisions. The module `agent` decides what to restart, pull or remove.
 
 mod freeze;
+mod none;
 mod spool;
 pub mod stats;
 
@@ -23,6 +24,7 @@ use kagero_images::Credentials;
 use tokio::sync::{mpsc, watch};
 
 pub use self::freeze::{FreezeError, Frozen, FrozenContainers};
+pub use self::none::NoRuntime;
 pub use self::spool::spool;
 use super::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use super::volumes::VolumeStore;
@@ -40,6 +42,11 @@ use kagero_resource::image::ReferenceError;
 pub trait ContainerRuntime {
     /// The runtime's name, such as `docker` or `process`. It is also the scheme of `containerID` in a pod's status.
     fn name(&self) -> &'static str;
+
+    /// False for [`NoRuntime`].
+    fn runs_pods(&self) -> bool {
+        true
+    }
 
     /// Asks the container engine for its version. An error means that the runtime cannot run pods at the moment.
     async fn version(&self) -> Result<RuntimeVersion, VersionError>;

@@ -86,7 +86,7 @@ impl NodeActors {
         };
         Ok(ingress::start_server(
             ingress,
-            trusted_proxies,
+            env.runtime.runs_pods().then_some(trusted_proxies),
             &dependencies,
             env.machine.open_files_max(),
             options.process_memory_bytes,

@@ -34,7 +34,8 @@ pub(super) async fn start(
     moving_addresses: BTreeSet<IpAddr>,
 ) -> Result<(), StartError> {
     let (wiring, address) = (actors.wiring.clone(), port.address);
-    let needs_gateway = pod_access(env, address, &wiring.contact) == PodAccess::SecondListener;
+    let needs_gateway = wiring.contact.api_at_gateway
+        && pod_access(env, address, &wiring.contact) == PodAccess::SecondListener;
     let gateway = needs_gateway.then(|| env.runtime.gateway());
     let status_reporter = StatusReporter {
         leader: actors.store_service.clone().recipient(),

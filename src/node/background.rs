@@ -68,6 +68,11 @@ pub(super) fn follow_public_addresses(
     env: &Env,
     configured: Option<Vec<IpAddr>>,
 ) {
+    let configured = if env.runtime.runs_pods() {
+        configured
+    } else {
+        Some(Vec::new())
+    };
     let (cloud, agent) = (env.cloud.clone(), actors.agent.clone());
     kagero_env::task::spawn(public_addresses::follow(configured, cloud, agent));
 }
@@ -257,6 +262,9 @@ pub(super) fn start_follower(
 
 /// Starts the tasks that set up the network of this node's pods: Services, NetworkPolicies, and routes to other nodes.
 pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, options: &Options, id: PeerId) {
+    if !env.runtime.runs_pods() {
+        return;
+    }
     let (node, threads) = (options.name.as_str(), env.workers.for_flow("pod network"));
     let new_replica = || {
         let replica = Replica::new(actors.cluster_view.clone(), threads.clone())

@@ -8,6 +8,7 @@ use kagero_actors::protocol::wire::Contact;
 use kagero_agent::NodeInfo;
 use kagero_env::Env;
 use kagero_pod_network::{IpFamily, Ranges};
+use kagero_resource::cache::nodes::NO_RUNTIME;
 
 use super::{Options, StartError};
 
@@ -18,16 +19,19 @@ pub(super) fn node_info(env: &Env, options: &Options, contact: &Contact) -> Node
         .rsplit_once(':')
         .map_or("", |(host, _)| host);
     let address = host.trim_start_matches('[').trim_end_matches(']').parse();
+    // Without an address, a node gets no routes, and is in no LoadBalancer's status or DNS name.
+    let runs_pods = env.runtime.runs_pods();
     NodeInfo {
         name: options.name.clone(),
         // Only IP addresses are passed on to pods. If `contact.address` has a host name, that name is left out.
         addresses: address
             .into_iter()
             .chain(options.node_ips.iter().copied())
+            .filter(|_| runs_pods)
             .collect(),
         cpu_millis: options.cpu_millis,
         memory_bytes: options.memory_bytes,
-        pods_max: options.pods_max,
+        pods_max: if runs_pods { options.pods_max } else { 0 },
         runtime: env.runtime.name(),
         services: kagero_agent::ServiceLinks::default(),
     }
@@ -47,7 +51,13 @@ pub(super) fn listen_error_mapper(
 
 /// Builds what this node tells other nodes about itself. The addresses consist of the configured hosts and the ports
 /// that were actually bound.
-pub(super) fn build_contact(options: &Options, peer: SocketAddr, api: SocketAddr) -> Contact {
+pub(super) fn build_contact(
+    env: &Env,
+    options: &Options,
+    peer: SocketAddr,
+    api: SocketAddr,
+    advertised_api: Option<SocketAddr>,
+) -> Contact {
     let address = options
         .advertise
         .clone()
@@ -57,7 +67,7 @@ pub(super) fn build_contact(options: &Options, peer: SocketAddr, api: SocketAddr
     } else {
         &options.api
     };
-    Contact {
+    let mut contact = Contact {
         name: options.name.clone(),
         api: with_port(api_host, api.port()),
         address,
@@ -74,8 +84,18 @@ pub(super) fn build_contact(options: &Options, peer: SocketAddr, api: SocketAddr
         token: None,
         process: None,
         api_at_gateway: false,
-        pod_network: kagero_env::data_plane::mode::PodNetworkInfo::default(),
+        pod_network: env.data_plane.info(),
+    };
+    match advertised_api {
+        Some(address) => contact.api = address.to_string(),
+        None => contact.api_at_gateway = pod_access(env, api, &contact) != PodAccess::Advertised,
     }
+    if !env.runtime.runs_pods() {
+        contact
+            .labels
+            .insert(NO_RUNTIME.into(), env.runtime.name().into());
+    }
+    contact
 }
 
 /// How pods reach the API.

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::LocalBoxFuture;
-use kagero_actors::addresses::{AddressKeeper, AddressOptions};
+use kagero_actors::addresses::{AddressKeeper, AddressOptions, publish_settings};
 use kagero_actors::archive::ownership::ArchiveOwner;
 use kagero_actors::archive::snapshots::SaveNow;
 use kagero_actors::disk::Disk;
@@ -41,6 +41,7 @@ use kagero_env::objects::{Objects, ObjectsError};
 use kagero_http::Login;
 use kagero_raft::{self as raft, PeerId, Role};
 use kagero_resource::PodSecurity;
+use kagero_resource::cache::addresses::Settings;
 use kagero_store::HistoryBounds;
 use rand::RngCore;
 use tokio::sync::watch;
@@ -64,7 +65,7 @@ mod tests;
 mod volumes;
 mod wiring;
 
-use contact::{PodAccess, build_contact, pod_access};
+use contact::build_contact;
 use node_lane::NodeActors;
 use port::Port;
 pub use registry::RegistryOptions;
@@ -316,6 +317,12 @@ pub struct Setup {
     pub trusted_proxies: ingress::AddressRanges,
     /// The machine's public addresses. With `None`, the node asks its cloud.
     pub public_addresses: Option<Vec<std::net::IpAddr>>,
+    /// Where others reach the API, if not where it listens.
+    pub advertise_api: Option<SocketAddr>,
+    /// Whether only `init` may form an empty cluster.
+    pub requires_init: bool,
+    /// The addresses that a member without a runtime names for other nodes to hold.
+    pub addresses_of_others: Settings,
 }
 
 impl Default for Setup {
@@ -327,6 +334,9 @@ impl Default for Setup {
             keeps_history: false,
             trusted_proxies: ingress::AddressRanges::default(),
             public_addresses: None,
+            advertise_api: None,
+            requires_init: false,
+            addresses_of_others: Settings::default(),
         }
     }
 }
@@ -357,9 +367,14 @@ async fn start_parts(env: Env, options: Options, setup: Setup) -> Result<Node, S
     let api_port = Port::open(lanes, Lane::Api, &env, options.api.clone()).await?;
     let (peer_address, api_address) = (peer_port.address, api_port.address);
     let id = PeerId(env.entropy.clone().next_u64());
-    let mut contact = build_contact(&options, peer_address, api_address);
-    contact.api_at_gateway = pod_access(&env, api_address, &contact) != PodAccess::Advertised;
-    (contact.pod_network, contact.keeps_copy) = (env.data_plane.info(), disk.is_some());
+    let mut contact = build_contact(
+        &env,
+        &options,
+        peer_address,
+        api_address,
+        setup.advertise_api,
+    );
+    contact.keeps_copy = disk.is_some();
     tracing::info!(name = options.name, %id, address = contact.address, "incarnation starts");
 
     let (wiring, ends) = Wiring::new(&options, id, contact)?;
@@ -371,6 +386,7 @@ async fn start_parts(env: Env, options: Options, setup: Setup) -> Result<Node, S
         disk,
         api_address.port(),
         setup.keeps_history,
+        setup.requires_init,
     )?;
     let router = actors.peer_router(&env, registry::start(&env, &options, &actors).await?);
     let (replica, submit) = actors.volume_access(&env, &options, id);
@@ -410,6 +426,9 @@ async fn start_parts(env: Env, options: Options, setup: Setup) -> Result<Node, S
     let moving = setup.addresses.as_ref().map(|it| it.settings.api.clone());
     let moving = moving.unwrap_or_default();
     api_lane::start(api_port, &env, &options, &actors, backups, moving).await?;
+    if !setup.addresses_of_others.is_empty() {
+        publish_settings(setup.addresses_of_others, id, warnings.clone());
+    }
     let address_keeper = setup.addresses.map(|addresses| {
         let port = api_address.port();
         actors.keep_addresses(&env, &options, addresses, warnings.clone(), port)

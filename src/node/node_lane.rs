@@ -81,7 +81,11 @@ fn start_agent(
         let reports = ctx.address().recipient();
         let node_agent = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
         let node_agent = node_agent.with_leases(leases);
-        let node_agent = node_agent.with_machine(env.machine.clone());
+        let node_agent = if env.runtime.runs_pods() {
+            node_agent.with_machine(env.machine.clone())
+        } else {
+            node_agent
+        };
         let node_agent = node_agent.with_reporter(reporter);
         let node_agent = node_agent.with_cloud(env.cloud.clone());
         let node_agent = node_agent.with_policy_wait(env.data_plane.clone());
@@ -135,6 +139,7 @@ impl NodeActors {
         disk: Option<Disk>,
         api_port: u16,
         keeps_history: bool,
+        requires_init: bool,
     ) -> Result<Self, StartError> {
         let (id, contact) = (wiring.id, &wiring.contact);
         let (peer, rpc_client) = (wiring.peer.clone(), wiring.rpc_client.clone());
@@ -180,7 +185,7 @@ impl NodeActors {
             (archive, disk.clone()),
         );
         let (cluster_id, exit_reason) = (joiner.subscribe(), joiner.exit_reason());
-        let joiner = joiner.start();
+        let joiner = joiner.requiring_init(requires_init).start();
         let keeper = disk.map(|disk| Keeper {
             disk,
             node: options.name.clone(),

@@ -17,6 +17,9 @@ pub(super) fn start(
     options: &Options,
     (replica, submit): (Replica, Recipient<Submit>),
 ) -> Rc<dyn Fn() -> bool> {
+    if !env.runtime.runs_pods() {
+        return Rc::new(|| false);
+    }
     let dependencies = folders::Dependencies {
         node: options.name.clone(),
         runtime: env.runtime.clone(),

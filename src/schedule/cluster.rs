@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
+use kagero_resource::cache::nodes::has_runtime;
 use kagero_resource::cache::pods::{is_terminated, is_terminating, node_name};
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::{Cache, ObjectKey};
@@ -305,7 +306,8 @@ impl Cluster {
     }
 
     fn refresh_node(&mut self, cache: &Cache, name: &str) {
-        let node = cache.get::<Node>(&ObjectKey::new("", name)).cloned();
+        let node = cache.get::<Node>(&ObjectKey::new("", name));
+        let node = node.filter(|node| has_runtime(node)).cloned();
         self.update_node(&name.into(), |state| state.set_node(node));
     }
 

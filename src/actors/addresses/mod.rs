@@ -56,6 +56,16 @@ pub struct Dependencies {
     pub ingress_ports: BTreeSet<u16>,
 }
 
+/// For a member without a runtime: names the cluster's addresses, which only other nodes hold.
+pub fn publish_settings(settings: Settings, incarnation: PeerId, own_node: NodeWarnings) {
+    let (_, offers) = watch::channel(Offer {
+        incarnation: incarnation.to_string(),
+        settings,
+        ..Offer::default()
+    });
+    kagero_env::task::spawn(offer::keep_published(offers, own_node));
+}
+
 /// The running keeper.
 pub struct AddressKeeper {
     is_stopping: watch::Sender<bool>,

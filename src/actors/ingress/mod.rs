@@ -116,7 +116,7 @@ pub fn start(
 ) {
     start_server(
         options,
-        AddressRanges::default(),
+        Some(AddressRanges::default()),
         deps,
         open_files_max,
         memory_bytes,
@@ -124,9 +124,10 @@ pub fn start(
 }
 
 /// Like [`start`]. Proxies at the addresses `trusted_proxies` may say who their clients are.
+/// With `None`, the node takes no visitors: while it leads, it only reports problems and orders certificates.
 pub fn start_server(
     options: IngressOptions,
-    trusted_proxies: AddressRanges,
+    trusted_proxies: Option<AddressRanges>,
     deps: &Dependencies,
     open_files_max: Option<u64>,
     memory_bytes: u64,
@@ -153,12 +154,14 @@ pub fn start_server(
         catch_panics,
         observer: handle.observer(deps.metrics.clone()),
     };
-    let server = IngressServer::new(
+    let may_listen = trusted_proxies.is_some();
+    let mut server = IngressServer::new(
         options,
         settings,
-        Sources::new(trusted_proxies),
+        Sources::new(trusted_proxies.unwrap_or_default()),
         deps.clone(),
     );
+    server.may_listen = may_listen;
     kagero_env::task::spawn(server.run(handle.stop.subscribe()));
     handle
 }

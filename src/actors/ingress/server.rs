@@ -39,6 +39,7 @@ const EVENTS_MAX: usize = 100;
 const PORT_TAKEN: &str = "IngressPortTaken";
 
 /// Serves Ingresses on one node.
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(super) struct IngressServer {
     deps: Dependencies,
     /// The objects from which the proxies' states are built. The thread that builds them holds the lock.
@@ -65,6 +66,8 @@ pub(super) struct IngressServer {
     reported_pod: Option<Holder>,
     /// The UID of the last pod that an Event has told that this server has its port.
     refused_pod: Option<String>,
+    /// If false, the server opens no port, and only reports problems.
+    pub(super) may_listen: bool,
 }
 
 impl IngressServer {
@@ -91,6 +94,7 @@ impl IngressServer {
             reported: BTreeSet::new(),
             reported_pod: None,
             refused_pod: None,
+            may_listen: true,
         }
     }
 
@@ -222,6 +226,9 @@ impl IngressServer {
             }
         };
         self.give_way(&mut built);
+        if !self.may_listen {
+            return self.report(built.problems).await;
+        }
         let result = self.proxies.serve(built.states).await;
         self.serving = Serving {
             at_node: self.proxies.serves_at_node(),

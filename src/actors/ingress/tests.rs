@@ -74,7 +74,13 @@ impl TestNode {
             acme: None,
         };
         Self {
-            handle: start_server(options, AddressRanges::default(), &deps, None, 1 << 30),
+            handle: start_server(
+                options,
+                Some(AddressRanges::default()),
+                &deps,
+                None,
+                1 << 30,
+            ),
             store: Store::new(),
             cluster_view,
             topic_view,

@@ -49,6 +49,10 @@ const INIT_TIMEOUT_MS: u64 = 5_000;
 const INIT_RIVAL_WAIT_MS: u64 = 60_000;
 /// The pause between two rounds. In a *round*, this node asks every seed for its identity and its cluster.
 const ROUND_INTERVAL_MS: u64 = 250;
+/// With `--require-init`, the first start has no bootstrap delay, so the pauses are most of its time. They are
+/// shorter for as long as seeds that start together may be apart.
+const EAGER_ROUND_INTERVAL: Duration = Duration::from_millis(50);
+const EAGER_PERIOD: Duration = Duration::from_secs(2);
 /// How long a cluster counts as alive after its leader tried to reach an earlier process of this node. A leader retries
 /// at least every 2 s, and a new leader tries as soon as it is elected. The value is three times the silence after
 /// which a node is not ready.
@@ -116,6 +120,7 @@ pub struct JoinerConfig {
 
 /// The actor that joins or bootstraps a cluster. Invariant: once set, `cluster` changes only to later epochs of the
 /// same cluster, because an incarnation never changes its cluster.
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Joiner {
     config: JoinerConfig,
     rpc_client: Addr<RpcClient>,
@@ -150,6 +155,8 @@ pub struct Joiner {
     waits_for: String,
     /// Whether the process is about to end.
     is_stopping: bool,
+    /// Whether this node takes part in no empty cluster that `--init` has not formed.
+    requires_init: bool,
     /// What this node keeps in its data directory, if anything.
     disk: Option<Disk>,
     /// The state for restoring from the archive or the disk. `None` if there is neither.
@@ -214,6 +221,7 @@ impl Joiner {
             last_reason: String::new(),
             waits_for: "it is asking its seeds".to_owned(),
             is_stopping: false,
+            requires_init: false,
             disk: None,
             restore_state: None,
             gateway: watch::channel(None).1,
@@ -231,6 +239,15 @@ impl Joiner {
     #[must_use]
     pub fn with_disk(self, disk: Option<Disk>) -> Self {
         Self { disk, ..self }
+    }
+
+    /// `--require-init`: seeds that have lost their state wait for the operator. Needs [`Self::with_archive`].
+    #[must_use]
+    pub fn requiring_init(self, requires_init: bool) -> Self {
+        Self {
+            requires_init,
+            ..self
+        }
     }
 
     /// Returns a channel that receives this node's cluster, once the node has a cluster.
@@ -364,6 +381,8 @@ impl Joiner {
     fn round_period(&self) -> Duration {
         if self.is_admitted && self.disconnected_at.is_none() {
             timers::GRID
+        } else if self.requires_init && self.started.elapsed() < EAGER_PERIOD {
+            EAGER_ROUND_INTERVAL
         } else {
             Duration::from_millis(ROUND_INTERVAL_MS)
         }
@@ -657,6 +676,9 @@ impl Handler<Bootstrap> for Joiner {
             None if self.config.contact.may_vote && self.disk.as_ref().is_some_and(has_members) => {
                 let reason = "this node has a cluster on its disk".to_owned();
                 Err(BootstrapRefused::ClusterExists(reason))
+            }
+            None if self.requires_init => {
+                Err(BootstrapRefused::Invalid("this node has --require-init"))
             }
             None if self.contacting_leader().is_some() => {
                 let reason = "a leader called for an earlier process of this node".to_owned();

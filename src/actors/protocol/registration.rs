@@ -7,7 +7,7 @@
 use k8s_openapi::api::core::v1::Node;
 use kagero_raft::PeerId;
 use kagero_resource::cache::nodes::{
-    CONTACT, INCARNATION, REGISTRAR, TERMINATION_NOTICE, TerminationNotice,
+    CONTACT, INCARNATION, NO_RUNTIME, REGISTRAR, TERMINATION_NOTICE, TerminationNotice,
     announced_termination_of,
 };
 use kagero_resource::{Deletion, ObjectKey, Options, PatchType, Request, ResourceName, Verb};
@@ -88,6 +88,7 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
                     metadata["labels"][key.as_str()] = Value::Null;
                 }
             }
+            metadata["labels"][NO_RUNTIME] = json!(contact.labels.get(NO_RUNTIME));
             metadata["annotations"][PLANNED_STOP] = Value::Null;
             metadata["resourceVersion"] = json!(revision.to_string());
             metadata["annotations"][TERMINATION_NOTICE] =

@@ -67,7 +67,19 @@ impl RunArgs {
             }
             others.push((flag, span));
         }
-        self.locate_moving_addresses().map(drop)
+        if self.runs_pods.0 {
+            self.locate_moving_addresses()?;
+        }
+        Ok(())
+    }
+
+    /// The ranges of a member without a runtime. It need not be in their network.
+    pub(super) fn addresses_of_others(&self) -> Settings {
+        let ranges = self.network.moving.load_balancer_range.iter().copied();
+        Settings {
+            ranges: ranges.filter(|_| !self.runs_pods.0).collect(),
+            ..Settings::default()
+        }
     }
 
     /// The addresses that a machine may have, and their subnets.
@@ -95,7 +107,7 @@ impl RunArgs {
 
     /// Prepares to hold addresses; `None` if the node has none.
     pub(super) fn open_moving_addresses(&self) -> anyhow::Result<Option<AddressOptions>> {
-        let Some(&(flag, _)) = self.moving_spans().first() else {
+        let Some(&(flag, _)) = self.moving_spans().first().filter(|_| self.runs_pods.0) else {
             return Ok(None);
         };
         let (settings, subnets) = self.locate_moving_addresses().map_err(anyhow::Error::msg)?;

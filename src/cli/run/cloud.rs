@@ -11,9 +11,9 @@ use anyhow::Context;
 use clap::{Args, ValueEnum};
 use kagero_control::machines::{MachineOptions, PoolSize};
 use kagero_env::Env;
-use kagero_env::cloud::Web;
 use kagero_env::cloud::detect::{self, DMI_PATH, LateCloud, Provider};
 use kagero_env::cloud::shutdown::{SCHEDULE_PATH, WithShutdownNotices, is_shutting_down};
+use kagero_env::cloud::{FromOutside, Web};
 use kagero_node::Node;
 use kagero_resource::request::names;
 use tracing::info;
@@ -97,6 +97,27 @@ impl CloudArgs {
             CloudChoice::Aws => Some(Provider::Aws),
             CloudChoice::Gcp => Some(Provider::Gcp),
         }
+    }
+
+    /// For a member that is no machine of its cloud, as in a pod: takes a key from the environment, and asks no
+    /// metadata service.
+    pub(super) fn connect_from_outside(
+        &self,
+        env: &mut Env,
+        id: String,
+        run_dir: &Path,
+    ) -> anyhow::Result<Metadata> {
+        if let Some(provider) = self.provider(Some(&id)) {
+            let web = Web::new().context("--cloud")?;
+            let cloud = FromOutside::new(
+                web,
+                provider,
+                &|name| std::env::var(name).ok(),
+                env.clock.clone(),
+            );
+            env.cloud = Rc::new(cloud.context("--cloud with --runtime none and --machine-id")?);
+        }
+        Ok(Metadata::new(Some(id), Troubles::new(run_dir)))
     }
 
     /// Connects to the cloud, if it answers soon. `configured_id` (from `--machine-id`) overrides the cloud's id.

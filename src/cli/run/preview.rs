@@ -70,6 +70,10 @@ impl Preview {
 
     pub fn provider(&self) -> Option<Provider> {
         let configured_id = self.options.machine_id.as_deref();
-        self.options.cloud.provider(configured_id)
+        let is_machine = self.options.runs_pods.0 || configured_id.is_none();
+        self.options
+            .cloud
+            .provider(configured_id)
+            .filter(|_| is_machine)
     }
 }

@@ -211,6 +211,7 @@ impl RunArgs {
             .chain(addresses)
             .chain(self.network.node_ip.iter().copied())
             .chain(self.network.moving.api_address.iter().copied())
+            .chain(self.advertise_api.map(|address| address.ip()))
             .chain(service_ips)
             .collect();
         addresses.retain(|address| !address.is_unspecified());

@@ -26,6 +26,8 @@ fn the_error_for_an_invalid_value_names_the_flag_and_the_value() {
         ("--node-labels a=b,!=x", "'!=x'"),
         ("--node-labels /zone=x", "'/zone=x'"),
         ("--node-labels a=-", "'a=-'"),
+        ("--advertise-api n1:6443", "'n1:6443'"),
+        ("--advertise-api 0.0.0.0:6443", "'0.0.0.0:6443'"),
         ("--advertise n1:0", "'n1:0'"),
         ("--seeds a:1,b:0", "'b:0'"),
         ("--listen n_1/x:1", "'n_1/x:1'"),
@@ -69,6 +71,30 @@ fn moving_addresses_must_fit_the_other_flags() {
         let arguments = parse(&format!("--init --cloud {flags}")).unwrap();
         let error = arguments.check().unwrap_err();
         assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_node_without_a_runtime_names_ranges_and_refuses_the_flags_of_machines() {
+    let member =
+        |flags: &str| parse(&format!("--seeds a:1 --cloud none --runtime none {flags}")).unwrap();
+    let with_range = member("--load-balancer-range 240.0.0.0/28");
+    assert_eq!(
+        (with_range.runs_pods.0, with_range.check()),
+        (false, Ok(()))
+    );
+    assert_eq!(with_range.addresses_of_others().ranges.len(), 1);
+    assert!(with_range.open_moving_addresses().unwrap().is_none());
+    for flags in [
+        "--token t",
+        "--api-address 192.0.2.9",
+        "--node-labels kagero.dev/runtime=x",
+    ] {
+        let error = member(flags).check().unwrap_err();
+        assert!(error.contains("--runtime none"), "{error}");
+    }
+    for flags in ["", "--runtime process"] {
+        assert!(parse(flags).unwrap().runs_pods.0);
     }
 }
 

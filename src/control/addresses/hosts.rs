@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Node;
 use kagero_resource::Cache;
 use kagero_resource::cache::addresses::{Assignment, OFFER, Offer, Purpose, Settings, fingerprint};
 use kagero_resource::cache::ingresses::serves_own_addresses;
-use kagero_resource::cache::nodes::{is_ready, join_token, takes_visitors};
+use kagero_resource::cache::nodes::{has_runtime, is_ready, join_token, takes_visitors};
 use kagero_resource::cache::ports::{EXCLUDED_LABEL, POOL_LABEL, is_in_pool, pool};
 use kagero_resource::cache::storage::annotation;
 
@@ -94,6 +94,7 @@ impl<'a> Hosts<'a> {
         };
         let endpoint_nodes = user.endpoint_nodes.as_ref();
         endpoint_nodes.is_none_or(|nodes| nodes.contains(name))
+            && has_runtime(node)
             && offer.settings.has_in_range(address)
             && is_in_pool(&node.metadata, pool(source.meta))
             && (user.purpose != Purpose::Ingress || serves_own_addresses(&node.metadata))
@@ -119,7 +120,7 @@ impl<'a> Hosts<'a> {
             ));
         }
         let none = Settings::default();
-        let is_member = || join_token(node).is_none();
+        let is_member = || join_token(node).is_none() && has_runtime(node);
         let own = match self.by_name.get(node.metadata.name.as_deref()?) {
             Some((_, offer)) => &offer.settings,
             None if all.is_empty() || annotation(&node.metadata, OFFER).is_some() => return None,

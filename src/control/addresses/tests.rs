@@ -2,7 +2,7 @@
 
 use kagero_resource::cache::addresses::{ADDRESS, FORMER_ADDRESS, OFFER, has_range, has_range_in};
 use kagero_resource::cache::ingresses::SERVES_OWN_ADDRESSES;
-use kagero_resource::cache::nodes::{CONTACT, INCARNATION, TERMINATION_NOTICE};
+use kagero_resource::cache::nodes::{CONTACT, INCARNATION, NO_RUNTIME, TERMINATION_NOTICE};
 use kagero_resource::cache::ports::{EXCLUDED_LABEL, POOL_LABEL};
 use serde_json::Value;
 
@@ -289,4 +289,16 @@ fn settings_that_differ_or_overlap_a_node_are_reported_and_a_worker_adds_none() 
     }
     cluster.settle();
     assert_eq!(cluster.0.events.len(), event_count, "a restart is no news");
+}
+
+#[test]
+fn a_member_without_a_runtime_holds_no_address() {
+    let mut cluster = Cluster::new();
+    for key in ["nodes//n1", "nodes//n2"] {
+        cluster
+            .0
+            .merge(key, json!({"metadata": {"labels": {NO_RUNTIME: "none"}}}));
+    }
+    assert_eq!(cluster.service("a", json!({})), FIRST);
+    assert_eq!(cluster.assignment(FIRST).candidates, ["n3"]);
 }

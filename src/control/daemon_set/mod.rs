@@ -16,7 +16,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Toleration};
-use kagero_resource::cache::nodes::termination_notice_of;
+use kagero_resource::cache::nodes::{termination_notice_of, with_runtime};
 use kagero_resource::cache::pods::{is_terminated, is_terminating, node_name};
 use kagero_resource::cache::storage::selects;
 use kagero_resource::cache::taints::{taints, tolerates};
@@ -221,8 +221,7 @@ impl<'a> DaemonPods<'a> {
         let node_entry = |(key, node): (&'a ObjectKey, &'a Arc<Node>)| {
             (key.name.as_str(), check_node(&template_pod, node))
         };
-        let mut nodes: BTreeMap<&str, NodePods<'a>> =
-            cache.list::<Node>().map(node_entry).collect();
+        let mut nodes: BTreeMap<&str, NodePods<'a>> = with_runtime(cache).map(node_entry).collect();
         for (key, pod) in pods {
             // A pod whose node no longer exists gets a default entry. `may_stay` is false there, so the pod is deleted.
             let node_pods = nodes

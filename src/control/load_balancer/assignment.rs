@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Node, Pod, Service, ServiceSpec};
 use k8s_openapi::api::networking::v1::Ingress;
 use kagero_resource::cache::nodes::{
-    addresses_of, is_ready, outside_addresses, own_ports, takes_visitors,
+    addresses_of, is_ready, outside_addresses, own_ports, takes_visitors, with_runtime,
 };
 use kagero_resource::cache::ports::{
     Holder, INGRESS_PORTS, Port, assigned_ports, holder, is_in_pool, is_load_balancer, pool,
@@ -336,7 +336,7 @@ impl<'a> Cluster<'a> {
     /// Skips the ports that all nodes have, which would leave the Service no address.
     fn skip_reserved_ports(&self, claim: &mut Claim<'a>) {
         let is_reserved = |port: Port<'_>| {
-            let mut nodes = self.cache.list::<Node>().peekable();
+            let mut nodes = with_runtime(self.cache).peekable();
             nodes.peek().is_some()
                 && nodes.all(|(_, node)| own_ports(node).any(|own| own == port.number))
         };

@@ -17,7 +17,8 @@ use super::templates::{PoolTemplates, Room, Template};
 use crate::daemon_set::admits;
 
 /// If the scheduler's message contains one of these texts, an additional machine can solve the pod's problem.
-const CAPACITY_PROBLEMS: [&str; 7] = [
+const CAPACITY_PROBLEMS: [&str; 8] = [
+    "no nodes available",
     "Insufficient ",
     "Too many pods",
     "node.kubernetes.io/not-ready",
@@ -167,5 +168,18 @@ impl<'a> PendingRequests<'a> {
             }
         }
         machines.len().max(usize::from(needs_a_look))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_in_a_cluster_without_nodes_waits_for_a_machine() {
+        let message = "no nodes available to schedule pods";
+        let condition = json!({"type": "PodScheduled", "status": "False", "message": message});
+        let pod = json!({"status": {"conditions": [condition]}});
+        assert!(waits_for_capacity(&serde_json::from_value(pod).unwrap()));
     }
 }

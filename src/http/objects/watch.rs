@@ -252,7 +252,7 @@ impl EventEncoder {
     fn put_event(&mut self, out: &mut Text, event: &Event, now: Timestamp) {
         let is_selected = |record: &&Record| {
             let selectable = || self.selectables.get(self.selection.kind(), record);
-            self.selection.matches_with(&event.key, selectable)
+            self.selection.matches_with(&event.key, record, selectable)
         };
         let previous = event.previous.as_ref().filter(is_selected);
         let current = event.current.as_ref().filter(is_selected);

@@ -11,6 +11,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use jiff::Timestamp;
 use kagero_actors::protocol::messages::{Consistency, MeasureCluster};
 use kagero_resource::Status;
+use kagero_resource::cache::nodes::NO_RUNTIME;
 use kagero_resource::cache::usage::{ClusterUsage, NodeUsage, ResourceUsage};
 use kagero_resource::discovery::metrics_api::{self, API_VERSION};
 use kagero_resource::rbac::Access;
@@ -158,6 +159,10 @@ fn node_metrics(
     // A store key is `resource/namespace/name`, and a node has no namespace.
     let key = format!("nodes//{}", name.unwrap_or_default());
     let nodes = find_objects(view, &key, name.is_some(), labels);
+    let nodes = nodes.filter(|node| {
+        let labels = node.metadata.labels.as_ref();
+        labels.is_none_or(|labels| !labels.contains_key(NO_RUNTIME))
+    });
     let items = nodes.filter_map(|node| {
         let node_usage = usage.get(&node.metadata.name)?;
         let mut item = common_fields("NodeMetrics", &node.metadata, node_usage);

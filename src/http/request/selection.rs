@@ -5,6 +5,7 @@
 use std::borrow::Borrow;
 
 use kagero_resource::Status;
+use kagero_resource::cache::nodes::{NO_RUNTIME, has_runtime_in};
 use kagero_resource::kinds::registry::AnyKind;
 use kagero_resource::limits::SELECTOR_VALUES_MAX;
 use kagero_resource::selector::Selector;
@@ -44,6 +45,8 @@ pub(crate) struct Selection {
     kind: AnyKind,
     /// `None` if the key is enough to decide whether a record is selected.
     selector: Option<Selector>,
+    /// Whether Nodes without a runtime are left out. They are, unless the query names one of them or their label.
+    needs_runtime: bool,
 }
 
 impl Selection {
@@ -63,6 +66,9 @@ impl Selection {
             && query.text("labelSelector").is_empty();
         Ok(Self {
             prefix: kind.key_prefix(namespace),
+            needs_runtime: kind.built_in_kind() == "Node"
+                && single_key.is_none()
+                && !query.text("labelSelector").contains(NO_RUNTIME),
             single_key,
             kind: path.kind.clone(),
             selector: (!selector.is_everything() && !is_key_enough).then_some(selector),
@@ -125,7 +131,7 @@ impl Selection {
 
     /// Whether a record is selected.
     pub(crate) fn matches(&self, key: &str, record: &Record) -> bool {
-        self.matches_with(key, || {
+        self.matches_with(key, record, || {
             render::decode(&self.kind, &record.value, record.mod_revision)
         })
     }
@@ -134,12 +140,14 @@ impl Selection {
     pub(crate) fn matches_with<V: Borrow<Value>>(
         &self,
         key: &str,
+        record: &Record,
         object: impl FnOnce() -> V,
     ) -> bool {
         if self
             .single_key
             .as_deref()
             .is_some_and(|single_key| single_key != key)
+            || (self.needs_runtime && !has_runtime_in(&record.value))
         {
             return false;
         }

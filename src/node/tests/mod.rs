@@ -9,6 +9,7 @@ mod cluster;
 mod history;
 mod host;
 mod late_cloud;
+mod no_runtime;
 mod planned_stops;
 mod pod_certificates;
 mod pools;

@@ -4,13 +4,16 @@
 //! The scheduler, the controllers and the dispatcher (which sends pods to their nodes) use these helpers. Taints are in
 //! `taints.rs`.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use serde::{Deserialize, Serialize};
 
+use super::{Cache, ObjectKey};
 use crate::ip_range::Range;
 
 /// Annotation: the node's incarnation, 16 hex digits. An incarnation identifies one run of the node's process.
@@ -20,6 +23,11 @@ pub const CONTACT: &str = "kagero.dev/contact";
 /// The user that registers nodes. Only this user may write [`INCARNATION`] and [`CONTACT`]. A node stops when it sees
 /// that another incarnation has replaced it, so a client that could write these annotations could stop all nodes.
 pub const REGISTRAR: &str = "system:kagero:node-link";
+/// The label of a member that runs no pods, with the value `none`. Its Node is only its registration: it has no
+/// address and no pod range, and lists leave it out. Only [`REGISTRAR`] may write the label.
+pub const NO_RUNTIME: &str = "kagero.dev/runtime";
+/// Lists all registrations. A selector that names [`NO_RUNTIME`] hides none, and this one is always met.
+pub const ALL_NODES_PATH: &str = "/api/v1/nodes?labelSelector=kagero.dev/runtime!%3Dany";
 /// Annotation: the termination notice of the node's machine, a [`TerminationNotice`] as JSON. Absent if there is none.
 pub const TERMINATION_NOTICE: &str = "kagero.dev/eviction";
 
@@ -81,6 +89,32 @@ pub fn announced_termination_of(node: &Node) -> Option<TerminationNotice> {
     let is_current = annotations.get(INCARNATION) == Some(&notice.incarnation);
     let has_plausible_times = is_plausible(notice.since) && is_plausible(notice.deadline);
     (is_current && has_plausible_times).then_some(notice)
+}
+
+/// Whether the node can run pods. See [`NO_RUNTIME`].
+pub fn has_runtime(node: &Node) -> bool {
+    let labels = node.metadata.labels.as_ref();
+    labels.is_none_or(|labels| !labels.contains_key(NO_RUNTIME))
+}
+
+/// Like [`has_runtime`], for a stored Node. Decodes it only if it mentions the label.
+pub fn has_runtime_in(json: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Stored {
+        metadata: Metadata,
+    }
+    #[derive(Deserialize)]
+    struct Metadata {
+        labels: BTreeMap<String, String>,
+    }
+    let has_label = |node: Stored| node.metadata.labels.contains_key(NO_RUNTIME);
+    memchr::memmem::find(json, NO_RUNTIME.as_bytes()).is_none()
+        || !serde_json::from_slice(json).is_ok_and(has_label)
+}
+
+/// The nodes that can run pods.
+pub fn with_runtime(cache: &Cache) -> impl Iterator<Item = (&ObjectKey, &Arc<Node>)> {
+    cache.list::<Node>().filter(|(_, node)| has_runtime(node))
 }
 
 /// The condition of this type.

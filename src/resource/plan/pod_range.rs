@@ -14,7 +14,7 @@ use kagero_store::{Compare, Operation};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::super::cache::nodes::{CONTACT, REGISTRAR};
+use super::super::cache::nodes::{CONTACT, NO_RUNTIME, REGISTRAR};
 use super::super::ip_range::Range;
 use super::super::schema::json::{copy_field, non_empty_str};
 use super::Context;
@@ -48,6 +48,7 @@ struct Contact {
 pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare, Operation)> {
     if ctx.kind.built_in_kind() != "Node"
         || ctx.request.user != REGISTRAR
+        || !object["metadata"]["labels"][NO_RUNTIME].is_null()
         || non_empty_str(&object["spec"][CIDR_FIELDS[0]]).is_some()
     {
         return None;

@@ -1,11 +1,11 @@
 //! Protects the fields that only the control plane may change, in objects that users may also write:
 //!
-//! - In a Node: the pod range, and the annotations that describe the node's Kagero process.
+//! - In a Node: the pod range, and the annotations and the label that describe the node's Kagero process.
 //! - In a PersistentVolumeClaim: the annotations that track the volume's data while that data moves to another node.
 
 use serde_json::Value;
 
-use super::super::cache::nodes::{CONTACT, INCARNATION, REGISTRAR};
+use super::super::cache::nodes::{CONTACT, INCARNATION, NO_RUNTIME, REGISTRAR};
 use super::super::cache::storage::{FORMER_NODE, RECLAIM_POLICY, RESTORE};
 use super::{Context, pod_range};
 
@@ -29,22 +29,25 @@ pub(super) fn reset_protected_fields(
         _ => return Vec::new(),
     };
     let mut warnings = Vec::new();
-    for &name in protected_annotations {
-        let stored_value = stored.and_then(|stored| stored["metadata"]["annotations"].get(name));
-        if object["metadata"]["annotations"].get(name) == stored_value {
+    let annotations = protected_annotations
+        .iter()
+        .map(|name| ("annotations", *name));
+    for (map, name) in annotations.chain(is_node.then_some(("labels", NO_RUNTIME))) {
+        let stored_value = stored.and_then(|stored| stored["metadata"][map].get(name));
+        if object["metadata"][map].get(name) == stored_value {
             continue;
         }
-        let annotations = &mut object["metadata"]["annotations"];
+        let entries = &mut object["metadata"][map];
         match stored_value {
-            Some(stored_value) => annotations[name] = stored_value.clone(),
+            Some(stored_value) => entries[name] = stored_value.clone(),
             None => {
-                if let Some(annotations) = annotations.as_object_mut() {
-                    annotations.remove(name);
+                if let Some(entries) = entries.as_object_mut() {
+                    entries.remove(name);
                 }
             }
         }
         warnings.push(format!(
-            "metadata.annotations[{name}]: only the control plane writes this; it stays as it was"
+            "metadata.{map}[{name}]: only the control plane writes this; it stays as it was"
         ));
     }
     if is_node {

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Node;
 use kagero_resource::cache::PodSummary;
-use kagero_resource::cache::nodes::is_ready;
+use kagero_resource::cache::nodes::{is_ready, with_runtime};
 use kagero_resource::{Cache, ObjectKey};
 
 use super::Dispatcher;
@@ -31,7 +30,7 @@ impl Dispatcher {
         let Some(leading) = &self.leading else {
             return;
         };
-        let nodes = leading.cache.list::<Node>();
+        let nodes = with_runtime(&leading.cache);
         let (ready_nodes, unready_nodes): (Vec<_>, Vec<_>) =
             nodes.partition(|(_, node)| is_ready(node));
         let ready_names = ready_nodes

@@ -48,6 +48,9 @@ impl Joiner {
         if self.advance_restore(None, ctx) {
             return;
         }
+        if self.refuse_empty_cluster() {
+            return;
+        }
         if let Some(identities) = seeds {
             return self.form_cluster(identities, None, ctx);
         }

@@ -309,6 +309,16 @@ impl Joiner {
         self.form_cluster(seeds, Some(cluster), ctx);
     }
 
+    /// Returns true, and ends the attempt, if `--require-init` forbids an empty cluster.
+    pub(super) fn refuse_empty_cluster(&mut self) -> bool {
+        let is_refused = self.requires_init && !self.config.init;
+        if is_refused {
+            self.is_busy = false;
+            self.on_plan_error(&RestorePlanError::InitRequired);
+        }
+        is_refused
+    }
+
     fn on_plan_error(&mut self, error: &RestorePlanError) {
         let init = self.config.init;
         if let Some(restore_state) = &mut self.restore_state {
@@ -355,6 +365,9 @@ impl Handler<SurveyEnded> for Joiner {
                     _ => (false, None),
                 };
                 if is_founder && loaded.is_for(reunion.as_ref()) {
+                    if loaded.is_empty() && self.refuse_empty_cluster() {
+                        return;
+                    }
                     self.is_busy = true;
                     return self.start_claim(loaded, seeds, reunion, ctx);
                 }

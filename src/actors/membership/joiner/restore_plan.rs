@@ -55,6 +55,11 @@ pub(super) enum RestorePlanError {
     ClaimRefused(#[from] ClaimRefused),
     #[error("no cluster is formed: none of its seeds may vote")]
     NoVoter,
+    #[error(
+        "no cluster is formed: no seed has a copy of the state, and --require-init forbids an empty one. Bring back the \
+         disks or --snapshots; to begin anew, start one node with --init"
+    )]
+    InitRequired,
     #[error("no cluster is formed yet: the archive has changed meanwhile, so it is read again")]
     ArchiveChanged,
     #[error(
@@ -113,6 +118,11 @@ fn dead_epoch(reunion: &Reunion) -> ClusterId {
 }
 
 impl LoadedArchive {
+    /// Whether there is no state to restore.
+    pub(super) fn is_empty(&self) -> bool {
+        self.snapshot.is_none()
+    }
+
     /// Whether this was loaded, and checked, for the same restore.
     pub(super) fn is_for(&self, reunion: Option<&Reunion>) -> bool {
         self.remembered == reunion.map(dead_epoch)

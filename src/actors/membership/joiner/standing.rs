@@ -72,6 +72,8 @@ impl Joiner {
                 } else if self.is_leader_calling(identities) {
                     "a leader has called lately, so the cluster may still run on other nodes"
                         .to_owned()
+                } else if silent.is_empty() && self.requires_init {
+                    "no seed has a copy of the state; with --require-init, it waits for a restore or a node with --init".to_owned()
                 } else if silent.is_empty() {
                     "the seed with the lowest address forms the cluster; if this lasts, ask that node".to_owned()
                 } else {
