@@ -10,6 +10,7 @@ mod history;
 mod host;
 mod late_cloud;
 mod manifests;
+mod no_runtime;
 mod planned_stops;
 mod pod_certificates;
 mod pools;
