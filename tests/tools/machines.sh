@@ -34,6 +34,9 @@ images="$files/images"
 story="$(basename "$0")"
 # The machine that the commands below ask.
 asked=1
+# For another cluster than the machines' own: the URL that `k` and `api` ask instead, and a folder from `split_kubeconfig`.
+api_url=""
+api_keys="$files"
 
 # Checks
 
@@ -72,7 +75,7 @@ answers() {
 # The cluster
 
 name() { echo "m$1-$tag"; }
-k() { kubectl --server "https://10.0.0.$asked:6443" --request-timeout=20s "$@"; }
+k() { kubectl --server "${api_url:-https://10.0.0.$asked:6443}" --request-timeout=20s "$@"; }
 apply() { k apply --validate=false -f - >/dev/null; }
 # Some commands of the program take --api, and others --server.
 admin() { "$KAGERO" "$@" --secret "$files/secret" --api "10.0.0.$asked:6443"; }
@@ -80,8 +83,16 @@ ask() { timeout "$WAIT_SECONDS" "$KAGERO" "$@" --secret "$files/secret" --server
 
 # api N PATH [CURL_ARGUMENT…]: costs much less processor time than kubectl.
 api() {
-  curl --silent --show-error --fail --max-time 5 --cacert "$files/ca.crt" --cert "$files/admin.crt" --key "$files/admin.key" \
-    "https://10.0.0.$1:6443$2" "${@:3}"
+  curl --silent --show-error --fail --max-time 5 --cacert "$api_keys/ca.crt" --cert "$api_keys/admin.crt" --key "$api_keys/admin.key" \
+    "${api_url:-https://10.0.0.$1:6443}$2" "${@:3}"
+}
+
+# split_kubeconfig FOLDER: writes the keys of FOLDER/kubeconfig beside it, for curl.
+split_kubeconfig() {
+  local part
+  for part in certificate-authority:ca.crt client-certificate:admin.crt client-key:admin.key; do
+    sed -n "s/.*${part%:*}-data\"\?: \"\?\([A-Za-z0-9+/=]*\).*/\1/p" "$1/kubeconfig" | base64 -d >"$1/${part#*:}"
+  done
 }
 
 # query PATH [JQ_ARGUMENT…] FILTER: fails if the result is false or null.
@@ -135,6 +146,22 @@ set_up() {
   done
 }
 
+# install_with N LINE: boots a new machine without a node, and runs the line in the folder of an unpacked release.
+install_with() {
+  local machine="$files/$1"
+  set_up "$1"
+  mkdir "$machine"/{etc,etc-work,local-bin,release}
+  # An overlay does not show the mounts below it.
+  cp /etc/{hosts,resolv.conf} "$machine/etc/"
+  cp "$tools"/../../deploy/{install.sh,kagero.service} "$machine/release/"
+  mv "$machine/kagero" "$machine/release/"
+  ln -sf /usr/local/bin/kagero /etc/kagero/config.yaml "$machine/"
+  touch "$machine/disabled"
+  boot "$1"
+  on "$1" env -i -C "$machine/release" machine="$machine" PATH="$files/bin:$PATH" KAGERO_CLOUD="$cloud" sh -c "$2" >>"$machine/log" 2>&1 ||
+    fail "the installation on machine $1: $(tail "$machine/log")"
+}
+
 # first_process NAME ADDRESS [IPV6_ADDRESS]: like the systemd unit, it starts the node again 1 s after it has ended.
 first_process() {
   hostname "$1"
@@ -145,6 +172,10 @@ first_process() {
   mount --bind "$machine/disk" /var/lib/kagero
   mount --bind "$machine/var-log" /var/log
   mount --bind "$machine/boot" /proc/sys/kernel/random/boot_id
+  if [[ -d "$machine/etc" ]]; then
+    mount -t overlay -o "lowerdir=/etc,upperdir=$machine/etc,workdir=$machine/etc-work,index=off" etc /etc
+    mount --bind "$machine/local-bin" /usr/local/bin
+  fi
   [[ ! -f /etc/machine-id ]] || mount --bind "$machine/id" /etc/machine-id
   mount --make-rshared /
   until [[ -f "$machine/wired" ]]; do sleep 0.1; done
@@ -153,6 +184,10 @@ first_process() {
   [[ -z "${3:-}" ]] || ip address add "$3/64" dev eth0 nodad
   ip link set eth0 up
   ip route add default via 10.0.0.254
+  while [[ -f "$machine/disabled" ]]; do
+    echo none >"$machine/pid"
+    sleep 0.1
+  done
   until [[ -f "$machine/off" ]]; do
     "$machine/kagero" run --config "$machine/config.yaml" --cloud "$cloud" &
     echo $! >"$machine/pid"
@@ -278,6 +313,7 @@ keep_logs() {
   mkdir -p "$folder"
   for log in "$files"/[0-9]*/log; do
     [[ ! -f "$log" ]] || cp "$log" "$folder/machine-$(basename "${log%/log}").log"
+    [[ ! -d "${log%/log}/var-log/pods" ]] || cp -r "${log%/log}/var-log/pods" "$folder/"
   done
   {
     ask status && k get nodes,pods,pvc,pv,events --all-namespaces -o wide
@@ -307,15 +343,18 @@ ip link set br0 up
 mkdir -p "$store" "$files"/{bin,busybox/bin,busybox/tmp}
 cat >"$files/bin/systemctl" <<'END'
 #!/bin/sh
-if [ -f "$machine/stopping" ]; then echo stopping; else echo running; fi
+case $1 in
+  daemon-reload | enable) ;;
+  start) rm "$machine/disabled" ;;
+  is-active) [ ! -f "$machine/disabled" ] ;;
+  *) if [ -f "$machine/stopping" ]; then echo stopping; else echo running; fi ;;
+esac
 END
 chmod +x "$files/bin/systemctl"
 
 (umask 077 && "$KAGERO" secret >"$files/secret" 2>/dev/null)
 "$KAGERO" kubeconfig --secret "$files/secret" --server 10.0.0.1:6443 >"$KUBECONFIG" 2>/dev/null
-for part in certificate-authority:ca.crt client-certificate:admin.crt client-key:admin.key; do
-  sed -n "s/.*${part%:*}-data\"\?: \"\?\([A-Za-z0-9+/=]*\).*/\1/p" "$KUBECONFIG" | base64 -d >"$files/${part#*:}"
-done
+split_kubeconfig "$files"
 
 cp "$(command -v busybox)" "$files/busybox/bin/"
 chroot "$files/busybox" /bin/busybox --install -s /bin
