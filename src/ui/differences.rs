@@ -44,6 +44,13 @@ impl Differences {
         }
     }
 
+    /// Whether the tab has a row of the table with a field of this name, at any depth.
+    pub fn has_field(&self, table: &str, name: &str) -> bool {
+        let (prefix, field) = (format!("{table}/"), format!("\"{name}\":"));
+        let mut rows = self.sent.iter();
+        rows.any(|(id, row)| id.starts_with(&prefix) && row.contains(&field))
+    }
+
     /// One line of JSON with each changed row by its id, and `null` for each removed one.
     pub fn take_line(&mut self) -> String {
         let mut entries = Vec::new();
@@ -78,6 +85,16 @@ mod tests {
         let line = differences.take_line();
         assert_eq!(line, "{\"p/b\":2,\"p/c\":null,\"p/d\":1}\n");
         assert_eq!(differences.take_line(), "{}\n");
+    }
+
+    #[test]
+    fn a_field_is_found_only_in_its_table_and_not_in_text() {
+        let mut differences = Differences::default();
+        differences.set("p/a".into(), r#"{"a":{"b":"c","text":"\"c\":"}}"#.into());
+        differences.take_line();
+        assert!(differences.has_field("p", "b"));
+        assert!(!differences.has_field("p", "c"));
+        assert!(!differences.has_field("n", "b"));
     }
 
     #[test]

@@ -105,7 +105,11 @@ impl Feed {
             format!("documents/{}", source.name),
             parse_shape(source.shape),
         );
+        let is_unused = |label| !self.differences.borrow().has_field("pods", label);
         loop {
+            while source.needed_label.is_some_and(is_unused) {
+                sleep(PULSE_INTERVAL).await;
+            }
             let client = self.cluster.client().clone();
             let client = client.with_timeout(PULSE_TIMEOUT + source.interval);
             match client.get(source.path).await {

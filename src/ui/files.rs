@@ -7,7 +7,7 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files!(
     "index.html" "icon.svg" "theme.css" "layout.css" "machines.css" "panels.css"
     "api.js" "controls.js" "detail.js" "dom.js" "format.js" "history.js" "lists.js" "machines.js" "main.js" "model.js"
-    "pods.js" "raft.js" "summary.js" "travel.js"
+    "pods.js" "raft.js" "summary.js" "tenants.js" "travel.js"
 );
 
 /// The content type and the text of the file at a URL's path.

@@ -29,7 +29,9 @@ pub(crate) static WATCHED: [Watched; 4] = [
         is_namespaced: true,
         group_path: "/api/v1",
         label: "",
-        shape: r#"{"metadata":{"name":1,"namespace":1,"creationTimestamp":1,"deletionTimestamp":1,"ownerReferences":{"kind":1,"name":1}},
+        shape: r#"{"metadata":{"name":1,"namespace":1,"creationTimestamp":1,"deletionTimestamp":1,"ownerReferences":{"kind":1,"name":1},
+            "labels":{"kagero.dev/tenant":1,"kagero.dev/tenant-role":1},
+            "annotations":{"kagero.dev/tenant-address":1,"kagero.dev/tenant-members":1,"kagero.dev/tenant-version":1}},
             "spec":{"nodeName":1,"containers":{"name":1},"initContainers":{"name":1}},
             "status":{"phase":1,"reason":1,"message":1,"conditions":{"type":1,"status":1,"reason":1,"message":1},
             "containerStatuses":{"restartCount":1,"state":{"waiting":1}},"initContainerStatuses":{"restartCount":1,"state":{"waiting":1}}}}"#,
@@ -69,27 +71,39 @@ pub(crate) struct Polled {
     pub name: &'static str,
     pub path: &'static str,
     pub interval: Duration,
+    /// It is fetched only while a pod has this label, which the pods' shape must keep.
+    pub needed_label: Option<&'static str>,
     pub shape: &'static str,
 }
 
-pub(crate) static POLLED: [Polled; 3] = [
+pub(crate) static POLLED: [Polled; 4] = [
     Polled {
         name: "status",
         path: kagero_client::status::PATH,
         interval: Duration::from_millis(500), // about one election
+        needed_label: None,
         shape: "1",
     },
     Polled {
         name: "usage",
         path: "/apis/metrics.k8s.io/v1beta1/nodes",
         interval: Duration::from_secs(5), // the leader asks every node for it
+        needed_label: None,
         shape: r#"{"items":{"metadata":{"name":1},"usage":1}}"#,
     },
     Polled {
         name: "cost",
         path: "/api/v1/namespaces/kube-system/configmaps/kagero-machines",
         interval: Duration::from_secs(15),
+        needed_label: None,
         shape: r#"{"data":{"month":1}}"#,
+    },
+    Polled {
+        name: "tenants",
+        path: "/apis/metrics.k8s.io/v1beta1/pods?labelSelector=kagero.dev%2Ftenant",
+        interval: Duration::from_secs(5),
+        needed_label: Some("kagero.dev/tenant"),
+        shape: r#"{"items":{"metadata":{"namespace":1},"containers":{"usage":{"memory":1}}}}"#,
     },
 ];
 

@@ -28,6 +28,8 @@ interface Pod {
   restarts: number;
   /** Like all times here, in milliseconds since 1970. */
   created: number;
+  /** Only on the pods of `kagero tenant`. */
+  tenant?: { name: string; isMember: boolean; members: number; version?: string; address?: string };
 }
 
 interface Machine {

@@ -9,6 +9,7 @@ import { machinesPanel } from "./machines.js";
 import { onLine, onOpen, scene } from "./model.js";
 import { raftPanel } from "./raft.js";
 import { contactBadge, isOld, oldBanner, summaryPanel } from "./summary.js";
+import { tenantsPanel } from "./tenants.js";
 import { planFlights } from "./travel.js";
 
 /** What fills each element of index.html. @type {Record<string, (scene: Scene) => Child>} */
@@ -18,6 +19,7 @@ const PANELS = {
   old: oldBanner,
   summary: summaryPanel,
   machines: machinesPanel,
+  tenants: tenantsPanel,
   waiting: waitingPanel,
   batch: batchPanel,
   history: historyPanel,

@@ -70,7 +70,7 @@ export const matches = (namespace, ...names) =>
   (!filter.namespace || namespace === filter.namespace) && names.some((name = "") => name.toLowerCase().includes(filter.name));
 
 /** @param {Pod} pod */
-export const isShown = (pod) => matches(pod.namespace, pod.name, pod.node);
+export const isShown = (pod) => matches(pod.namespace, pod.name, pod.node, pod.tenant?.name);
 
 /** @param {Member} member */
 export const isSilent = (member) => member.silentMs > SILENT_MS;
@@ -94,6 +94,7 @@ const condition = (status, type) => status?.conditions?.find((/** @type {Json} *
 function readPod(uid, { metadata, spec, status = {} }) {
   const { name, namespace } = metadata;
   const owner = metadata.ownerReferences?.[0];
+  const tenant = readTenant(metadata);
   const statuses = [...(status.initContainerStatuses ?? []), ...(status.containerStatuses ?? [])];
   const waits = statuses.flatMap((each) => each.state?.waiting ?? []);
   const fault = waits.find((wait) => !STARTING.includes(wait.reason));
@@ -113,7 +114,7 @@ function readPod(uid, { metadata, spec, status = {} }) {
     uid, name, namespace, state,
     node: spec.nodeName ?? "",
     family: owner && owner.kind !== "DaemonSet" ? `${namespace}/${owner.kind}/${owner.name}` : "",
-    workload: owner?.kind === "ReplicaSet" ? owner.name.replace(/-\w{6,10}$/, "") : (owner?.name ?? name).replace(/-\d+$/, ""),
+    workload: tenant?.name ?? (owner?.kind === "ReplicaSet" ? owner.name.replace(/-\w{6,10}$/, "") : (owner?.name ?? name).replace(/-\d+$/, "")),
     isDeleted: Boolean(metadata.deletionTimestamp),
     hasEnded: ["Succeeded", "Failed"].includes(status.phase),
     reason: cause?.reason ?? "",
@@ -121,7 +122,17 @@ function readPod(uid, { metadata, spec, status = {} }) {
     containers: [...spec.containers, ...(spec.initContainers ?? [])].map((each) => each.name),
     restarts: statuses.reduce((sum, each) => sum + (each.restartCount ?? 0), 0),
     created: Date.parse(metadata.creationTimestamp),
+    tenant,
   };
+}
+
+/** @type {(metadata: Json) => Pod["tenant"]} */
+function readTenant({ namespace, labels, annotations }) {
+  const name = labels?.["kagero.dev/tenant"];
+  // Whoever may create a pod in another namespace could otherwise show an address of theirs under a tenant's name.
+  if (!name || namespace !== `tenant-${name}`) return undefined;
+  const [members, version, address] = ["members", "version", "address"].map((key) => annotations?.[`kagero.dev/tenant-${key}`]);
+  return { name, version, address, members: Number(members), isMember: labels["kagero.dev/tenant-role"] === "member" };
 }
 
 /** @type {(uid: string, object: Json) => ClusterEvent} */

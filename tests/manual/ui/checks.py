@@ -228,6 +228,49 @@ def batch(visit: Visit) -> None:
     visit.sees("#batch", "no run")
 
 
+def tenants(visit: Visit) -> None:
+    """The pods are marked as `kagero tenant` marks them. tests/operations/tenants reads the feed of real ones."""
+    cluster, page = visit.cluster, visit.page
+
+    def add(tenant: str, name: str, version: str = "0.1.0-3f9c2a71", namespace: str = "") -> str:
+        labels = {"kagero.dev/tenant": tenant, "kagero.dev/tenant-role": name.split("-")[0]}
+        members, api = {"bank": ("3", "10.0.0.208:6443"), "lab": ("1", "10.0.0.209:6443")}[tenant]
+        facts = {"members": members, "address": api, "version": version}
+        metadata = {"labels": labels, "annotations": {f"kagero.dev/tenant-{key}": facts[key] for key in facts}}
+        return cluster.create("v1", "Pod", f"{namespace or f'tenant-{tenant}'}/{name}", metadata, spec=pod_spec())
+
+    visit.open()
+    visit.counts(".pod.running", PODS)
+    assert not page.evaluate("import('./model.js').then((model) => model.tables.sources.has('tenants'))")
+    stranger = add("bank", "member-1", namespace="default")
+    visit.counts(".pod.running", PODS + 1)
+    expect(page.locator("#tenants")).to_be_hidden()
+
+    namespaces = [cluster.create("v1", "Namespace", f"tenant-{name}") for name in ["bank", "lab"]]
+    for name in ["member-1", "nested-0", "nested-1"]:
+        add("lab", name)
+    visit.sees("#tenants", "1 tenant", "1 of 1 ready", "2 of 2 nested", "0.1.0-3f9c2a71", "10.0.0.209:6443")
+    expect(page.locator("#tenants td").last).to_have_text(re.compile(r"[1-9][\d.,]* .iB"))
+    add("bank", "member-1")
+    visit.sees("#tenants .bad", "1 of 3 ready")
+    add("bank", "member-2", "0.2.0-b41e07d5")
+    visit.sees("#tenants .warn", "2 of 3 ready")
+    visit.sees("#tenants", "2 tenants", "0.1.0-3f9c2a71, 0.2.0-b41e07d5")
+    visit.shoot("tenants")
+    add("bank", "member-3", MARKUP)
+    visit.sees("#tenants", "3 of 3 ready", MARKUP)
+    page.set_viewport_size({"width": 360, "height": 740})
+    assert page.evaluate("document.documentElement.scrollWidth") <= 360
+    for rows, pods in [(1, 3), (2, PODS + 7)]:
+        page.click("#tenants [data-filter=lab]")
+        visit.counts("#tenants tbody tr", rows)
+        visit.counts(".pod", pods)
+    for path in [stranger, *namespaces]:
+        cluster.request("DELETE", path)
+    visit.counts(".pod", PODS)
+    expect(page.locator("#tenants")).to_be_hidden()
+
+
 def history_with_the_pages_role(visit: Visit) -> None:
     for number, role in enumerate(["view", "kagero:ui"]):
         visit.cluster.bind(f"carol-{number}", "carol", role)
@@ -374,6 +417,7 @@ CHECKS: list[Callable[[Visit], str | None]] = [
     healthy,
     waiting_pods,
     batch,
+    tenants,
     history_with_the_pages_role,
     killed_leader,
     silent_node,

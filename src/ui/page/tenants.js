@@ -1,0 +1,49 @@
+// The clusters of `kagero tenant`, as their pods describe them.
+import { h, heading } from "./dom.js";
+import { byName, bytes, count, quantity } from "./format.js";
+import { isShown, problemOf, tables } from "./model.js";
+
+const TITLES = ["Name", "Members", "Version", "Address", "Memory"];
+
+/** @param {Pod[]} pods */
+const countReady = (pods) => pods.filter((pod) => pod.state === "running").length;
+
+/** @returns {Map<string, number>} */
+function memoryByNamespace() {
+  const sums = new Map();
+  for (const { metadata: { namespace }, containers } of tables.documents.get("tenants")?.items ?? []) {
+    for (const { usage } of containers) sums.set(namespace, (sums.get(namespace) ?? 0) + quantity(usage.memory));
+  }
+  return sums;
+}
+
+/** @type {(pods: Pod[], memory?: number) => View} */
+function row(pods, memory) {
+  const name = pods[0].tenant?.name;
+  const { members = [], nested = [] } = Object.groupBy(pods, (pod) => (pod.tenant?.isMember ? "members" : "nested"));
+  const [ready, wanted] = [countReady(members), members[0]?.tenant?.members];
+  const tone = !wanted || ready * 2 <= wanted ? "bad" : ready < wanted ? "warn" : "live";
+  const all = (/** @type {"version" | "address"} */ fact) =>
+    [...new Set(members.flatMap((pod) => pod.tenant?.[fact] ?? []))].sort(byName).join(", ") || "–";
+  return h("tr", { key: name },
+    h("th", { scope: "row", title: name }, h("button.name", { "data-filter": name }, name)),
+    h("td", {},
+      h(`span.badge.${tone}`, {}, wanted ? `${ready} of ${wanted} ready` : `${ready} ready`),
+      nested.length > 0 && h("small", {}, `${countReady(nested)} of ${nested.length} nested`)),
+    h("td", {}, all("version")),
+    h("td", {}, all("address")),
+    h("td", { title: problemOf("tenants") }, memory ? bytes(memory) : "–"));
+}
+
+/** @param {Scene} scene */
+export function tenantsPanel({ pods }) {
+  const groups = Map.groupBy(pods.filter((pod) => pod.tenant && !pod.hasEnded), (pod) => pod.namespace);
+  const shown = [...groups].filter(([, group]) => group.some(isShown)).sort(([a], [b]) => byName(a, b));
+  const memory = memoryByNamespace();
+  return shown.length > 0 && [
+    heading("Tenants", h("span", {}, count(shown.length, "tenant"))),
+    h("div.scroll", {}, h("table", {},
+      h("thead", {}, h("tr", {}, TITLES.map((title) => h("th", {}, title)))),
+      h("tbody", {}, shown.map(([namespace, group]) => row(group, memory.get(namespace)))))),
+  ];
+}
