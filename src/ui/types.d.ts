@@ -29,7 +29,7 @@ interface Pod {
   /** Like all times here, in milliseconds since 1970. */
   created: number;
   /** Only on the pods of `kagero tenant`. */
-  tenant?: { name: string; isMember: boolean; members: number; version?: string; address?: string };
+  tenant?: { name: string; role?: string; members: number; version?: string; address?: string };
 }
 
 interface Machine {

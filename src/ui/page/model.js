@@ -132,7 +132,7 @@ function readTenant({ namespace, labels, annotations }) {
   // Whoever may create a pod in another namespace could otherwise show an address of theirs under a tenant's name.
   if (!name || namespace !== `tenant-${name}`) return undefined;
   const [members, version, address] = ["members", "version", "address"].map((key) => annotations?.[`kagero.dev/tenant-${key}`]);
-  return { name, version, address, members: Number(members), isMember: labels["kagero.dev/tenant-role"] === "member" };
+  return { name, version, address, members: Number(members), role: labels["kagero.dev/tenant-role"] };
 }
 
 /** @type {(uid: string, object: Json) => ClusterEvent} */

@@ -20,7 +20,7 @@ function memoryByNamespace() {
 /** @type {(pods: Pod[], memory?: number) => View} */
 function row(pods, memory) {
   const name = pods[0].tenant?.name;
-  const { members = [], nested = [] } = Object.groupBy(pods, (pod) => (pod.tenant?.isMember ? "members" : "nested"));
+  const [members, nested] = ["member", "nested"].map((role) => pods.filter((pod) => pod.tenant?.role === role));
   const [ready, wanted] = [countReady(members), members[0]?.tenant?.members];
   const tone = !wanted || ready * 2 <= wanted ? "bad" : ready < wanted ? "warn" : "live";
   const all = (/** @type {"version" | "address"} */ fact) =>

@@ -55,12 +55,12 @@ is_whole() {
     inside "$1" query /kagero/v1/status "[.members[] | select(.role != \"learner\" and .silentMs < 2500)] | length == $2"
 }
 
-# join_machine NAME N [MORE]: with the printed line, followed by MORE.
+# join_machine NAME N: with the printed line.
 join_machine() {
   local line
   line="$(tenant token "$1")" || fail "kagero tenant token $1"
   same "lines that kagero tenant token prints" 1 "$(wc -l <<<"$line")"
-  install_with "$2" "$line ${3:-}"
+  install_with "$2" "$line"
   await "machine $2 is ready in $1" inside "$1" query "/api/v1/nodes/$(name "$2")" \
     'any(.status.conditions[]; .type == "Ready" and .status == "True")'
 }
