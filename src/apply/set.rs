@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Display, Formatter};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use kagero_resource::request::names::path_segment_error;
 use kagero_trust::ClusterSecret;
@@ -40,7 +40,7 @@ pub struct Set {
     pub(crate) id: SetId,
     objects: Vec<Object>,
     pub(crate) secret: Option<ClusterSecret>,
-    pub(crate) is_spared: Rc<dyn Fn(&Reference) -> bool>,
+    pub(crate) is_spared: Arc<dyn Fn(&Reference) -> bool + Send + Sync>,
 }
 
 /// The UID of a ServiceAccount in every cluster with this secret. Tokens contain the UID, so they survive a rebuild.
@@ -166,7 +166,7 @@ impl Set {
             id,
             objects,
             secret: None,
-            is_spared: Rc::new(|_| false),
+            is_spared: Arc::new(|_| false),
         })
     }
 
@@ -179,8 +179,11 @@ impl Set {
 
     /// Leaves these objects alone if they are not in the set. They stay in the inventory, and are not reported.
     #[must_use]
-    pub fn sparing(mut self, is_spared: impl Fn(&Reference) -> bool + 'static) -> Self {
-        self.is_spared = Rc::new(is_spared);
+    pub fn sparing(
+        mut self,
+        is_spared: impl Fn(&Reference) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.is_spared = Arc::new(is_spared);
         self
     }
 
