@@ -104,7 +104,7 @@ async fn no_object_is_lost_track_of_wherever_a_pass_stops() {
 #[tokio::test]
 async fn a_large_inventory_takes_more_pages_and_gives_them_back() {
     let maps: Vec<_> = (0..PAGE_ENTRIES_MAX)
-        .map(|number| SETTINGS.replace("settings", &format!("{number:0253}")))
+        .map(|number| SETTINGS.replace("settings", &format!("n{number:0252}")))
         .collect();
     let documents: Vec<_> = maps.iter().map(String::as_str).chain([SHOP]).collect();
     let cluster = Cluster::with(&documents).await;
