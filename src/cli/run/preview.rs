@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use anyhow::Context;
+use kagero_actors::leader::manifests::tree;
 use kagero_client::addresses::ip;
 use kagero_env::cloud::detect::Provider;
 use kagero_env::runtime::RuntimeOptions;
@@ -53,17 +54,26 @@ impl Preview {
         self.options.node_options(self.name.clone(), None).map(drop)
     }
 
-    /// Reads the folder of `--manifests`, or fetches and parses its repository.
+    /// Reads the folder of `--manifests`, or fetches and parses its repository. Opens the sealed Secrets.
     pub async fn read_manifests(&self) -> anyhow::Result<()> {
         let options = &self.options;
-        let (_, Some(repository)) = options.following.open(options.manifests.as_deref())? else {
+        let (manifests, repository) = options.following.open(options.manifests.as_deref())?;
+        if manifests.is_empty() && repository.is_none() {
             return Ok(());
-        };
-        let tree = repository.source.fetch().await.context("--manifests")?;
+        }
         let secret = match options.secret.source() {
             Some(source) => Some(source.open()?.read().await?),
             None => None,
         };
+        for manifest in manifests {
+            let opened = tree::opened(manifest.object().clone(), secret.as_ref())
+                .map_err(anyhow::Error::msg);
+            opened.with_context(|| format!("--manifests: {}", manifest.origin))?;
+        }
+        let Some(repository) = repository else {
+            return Ok(());
+        };
+        let tree = repository.source.fetch().await.context("--manifests")?;
         let contents = tree.parse(secret.as_ref()).map_err(anyhow::Error::msg);
         contents.map(drop).context("--manifests")
     }

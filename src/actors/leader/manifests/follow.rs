@@ -20,7 +20,7 @@ use kagero_resource::{Reply, Request, Status};
 use kagero_store::{Revision, View};
 use tokio::time::{Instant, sleep};
 
-use super::record::{Record, path_hash, version_name};
+use super::record::{Record, path_hash, path_hashes, version_name};
 use super::tree::Tree;
 use super::{Dependencies, MARKER_NAMESPACE, NAMESPACE_DEFAULT, RETRY_DELAY_MS};
 use crate::api::admission::Admission;
@@ -173,7 +173,7 @@ impl Follower {
         let contents = parsed
             .map_err(|panic| refused(panic.to_string()))?
             .map_err(refused)?;
-        // For example, `curl -o` has saved "404: Not Found", which is valid YAML.
+        // For example, `curl -o` has saved "404: Not Found", which is valid YAML. Or a folder has become a link.
         let former: BTreeSet<_> = before.path_hashes.split(' ').collect();
         if let Some(path) = contents
             .skipped
@@ -181,7 +181,7 @@ impl Follower {
             .find(|path| former.contains(&*path_hash(path)))
         {
             return Err(refused(format!(
-                "{path} is no longer a manifest. Repair it, or delete it to prune its objects"
+                "{path} held objects, but would be skipped. Repair it, or delete it to prune its objects"
             )));
         }
         let api = InProcess(Administrator {
@@ -211,18 +211,13 @@ impl Follower {
                 }
             }
         }
-        let hashes: Vec<_> = contents
-            .manifests
-            .iter()
-            .map(|path| path_hash(path))
-            .collect();
         let mut record = Record {
             commit,
             objects: contents.set.objects().len(),
             skipped: listed(&contents.skipped),
             kept: listed(&kept),
             problem: String::new(),
-            path_hashes: hashes.join(" "),
+            path_hashes: path_hashes(&contents.manifests),
             ..before.clone()
         };
         if is_new {

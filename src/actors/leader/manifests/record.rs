@@ -1,5 +1,7 @@
 //! [`Record`]: what the cluster has made of its repository. It is a ConfigMap, so every leader and client can read it.
 
+use std::collections::BTreeSet;
+
 use kagero_resource::fnv;
 use kagero_store::View;
 use serde::{Deserialize, Serialize};
@@ -35,7 +37,7 @@ pub struct Record {
     pub problem: String,
     /// Whether the ConfigMap has [`PAUSED`].
     pub paused: bool,
-    /// A hash of each manifest's path.
+    /// A hash of the path of each manifest, and of each folder above one.
     #[serde(skip)]
     pub(super) path_hashes: String,
 }
@@ -76,6 +78,18 @@ impl Record {
             self.objects
         )
     }
+}
+
+pub(super) fn path_hashes(manifests: &[String]) -> String {
+    let mut hashes = BTreeSet::new();
+    for path in manifests {
+        hashes.insert(path_hash(path));
+        hashes.extend(
+            path.match_indices('/')
+                .map(|(end, _)| path_hash(&path[..end])),
+        );
+    }
+    hashes.into_iter().collect::<Vec<_>>().join(" ")
 }
 
 pub(super) fn path_hash(path: &str) -> String {

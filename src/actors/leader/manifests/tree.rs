@@ -84,7 +84,7 @@ impl Tree {
 }
 
 /// The Secret in a sealed one, or any other object as it is.
-pub(super) fn opened(value: Value, secret: Option<&ClusterSecret>) -> Result<Value, String> {
+pub fn opened(value: Value, secret: Option<&ClusterSecret>) -> Result<Value, String> {
     if !sealed::is_sealed(&value) {
         return Ok(value);
     }
