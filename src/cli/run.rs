@@ -299,7 +299,10 @@ impl RunArgs {
             return Err("--init needs a node that may vote: leave out --voter never".into());
         }
         self.check_moving_addresses()?;
-        self.containers.check(self.runtime)?;
+        // A member without a runtime may share its settings with the machines.
+        if self.runs_pods.0 {
+            self.containers.check(self.runtime)?;
+        }
         logging::check_filter(&self.log)?;
         Ok(())
     }

@@ -364,14 +364,13 @@ pub fn start_with(
     Box::pin(start_parts(env, options, setup))
 }
 
-async fn start_parts(env: Env, options: Options, setup: Setup) -> Result<Node, StartError> {
-    let disk = match setup.disk {
+async fn start_parts(env: Env, options: Options, mut setup: Setup) -> Result<Node, StartError> {
+    let disk = match setup.disk.take() {
         Some(objects) => Some(Disk::open(objects, options.init).await?),
         None => None,
     };
-    let lanes = &*setup.lanes;
-    let peer_port = Port::open(lanes, Lane::Cluster, &env, options.listen.clone()).await?;
-    let api_port = Port::open(lanes, Lane::Api, &env, options.api.clone()).await?;
+    let peer_port = Port::open(&*setup.lanes, Lane::Cluster, &env, options.listen.clone()).await?;
+    let api_port = Port::open(&*setup.lanes, Lane::Api, &env, options.api.clone()).await?;
     let (peer_address, api_address) = (peer_port.address, api_port.address);
     let id = PeerId(env.entropy.clone().next_u64());
     let mut contact = build_contact(
@@ -392,10 +391,9 @@ async fn start_parts(env: Env, options: Options, setup: Setup) -> Result<Node, S
         wiring.clone(),
         disk,
         api_address.port(),
-        setup.keeps_history,
-        setup.repository,
-        setup.requires_init,
+        &mut setup,
     )?;
+    let lanes = &*setup.lanes;
     let (images, registry) = registry::start(&env, &options, &actors, setup.pushed_images).await?;
     let router = actors.peer_router(&env, images);
     let (replica, submit) = actors.volume_access(&env, &options, id);

@@ -35,7 +35,7 @@ use tokio::sync::watch;
 
 use super::contact::node_info;
 use super::wiring::{NODE_FEED_INTERVAL, Wiring};
-use super::{Options, StartError, background};
+use super::{Options, Setup, StartError, background};
 
 /// The actors of the lane.
 pub(super) struct NodeActors {
@@ -139,10 +139,9 @@ impl NodeActors {
         wiring: Wiring,
         disk: Option<Disk>,
         api_port: u16,
-        keeps_history: bool,
-        repository: Option<Repository>,
-        requires_init: bool,
+        setup: &mut Setup,
     ) -> Result<Self, StartError> {
+        let repository = setup.repository.take();
         let (id, contact) = (wiring.id, &wiring.contact);
         let (peer, rpc_client) = (wiring.peer.clone(), wiring.rpc_client.clone());
         let (view_sender, cluster_view) = watch::channel(None);
@@ -160,7 +159,7 @@ impl NodeActors {
         let writers = (&submit, store_service.clone().recipient());
         let inputs = (wiring.machine_metrics.clone(), cluster_view.clone());
         let machines = background::machine_keeper(env, options, writers, inputs).start();
-        let history = keeps_history.then(|| {
+        let history = setup.keeps_history.then(|| {
             History::start(history::Dependencies {
                 node: options.name.clone(),
                 cluster_view: cluster_view.clone(),
@@ -187,7 +186,7 @@ impl NodeActors {
             (archive, disk.clone()),
         );
         let (cluster_id, exit_reason) = (joiner.subscribe(), joiner.exit_reason());
-        let joiner = joiner.requiring_init(requires_init).start();
+        let joiner = joiner.requiring_init(setup.requires_init).start();
         let keeper = disk.map(|disk| Keeper {
             disk,
             node: options.name.clone(),

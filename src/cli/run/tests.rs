@@ -78,7 +78,7 @@ fn moving_addresses_must_fit_the_other_flags() {
 fn a_node_without_a_runtime_names_ranges_and_refuses_the_flags_of_machines() {
     let member =
         |flags: &str| parse(&format!("--seeds a:1 --cloud none --runtime none {flags}")).unwrap();
-    let with_range = member("--load-balancer-range 240.0.0.0/28");
+    let with_range = member("--load-balancer-range 240.0.0.0/28 --registry-mirrors a=https://b");
     assert_eq!(
         (with_range.runs_pods.0, with_range.check()),
         (false, Ok(()))
