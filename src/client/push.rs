@@ -44,7 +44,9 @@ impl PushArgs {
         } else {
             from_engine(None, &self.image).await?
         };
-        let name = self.name.as_ref().or(package.name.as_ref());
+        let own_name = package.name.as_deref();
+        let own_name = own_name.map(|name| name.trim_start_matches("docker.io/library/"));
+        let name = self.name.as_deref().or(own_name);
         let transfer = Transfer {
             namespace: self.namespace.as_deref().unwrap_or(client.namespace()),
             name: name.context("the image has no name: give it one with --name")?,

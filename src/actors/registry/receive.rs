@@ -1,6 +1,6 @@
 //! The member's side of `kagero image push` (`protocol/push.rs`). The API has authorized the client for the namespace.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 
@@ -8,6 +8,7 @@ use futures::stream::{self, StreamExt};
 use kagero_env::volumes::run_blocking;
 use kagero_images::Digest;
 use kagero_resource::Status;
+use kagero_resource::cache::nodes::NO_RUNTIME;
 use kagero_store::View;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, DuplexStream, copy, sink};
@@ -104,7 +105,7 @@ async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> Result<T, Stat
         .map_err(|error| invalid(&format!("the push broke off: {error}")))
 }
 
-/// The processors of all nodes.
+/// The processors of the nodes that run pods.
 fn architectures(view: &View) -> BTreeSet<String> {
     #[derive(Deserialize)]
     struct Node {
@@ -112,15 +113,11 @@ fn architectures(view: &View) -> BTreeSet<String> {
     }
     #[derive(Deserialize)]
     struct Metadata {
-        labels: Labels,
-    }
-    #[derive(Deserialize)]
-    struct Labels {
-        #[serde(rename = "kubernetes.io/arch")]
-        architecture: String,
+        labels: BTreeMap<String, String>,
     }
     view.range("nodes//")
         .filter_map(|(_, record)| serde_json::from_slice(&record.value).ok())
-        .map(|node: Node| node.metadata.labels.architecture)
+        .filter(|node: &Node| !node.metadata.labels.contains_key(NO_RUNTIME))
+        .filter_map(|mut node| node.metadata.labels.remove("kubernetes.io/arch"))
         .collect()
 }
