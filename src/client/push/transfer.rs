@@ -38,8 +38,9 @@ impl Transfer<'_> {
         })?;
         let mut pauses = RETRY_PAUSES_SECONDS.into_iter();
         loop {
+            let is_retry = pauses.len() < RETRY_PAUSES_SECONDS.len();
             match (self.attempt(client).await, pauses.next()) {
-                (Err(error), Some(seconds)) if is_temporary(&error) => {
+                (Err(error), Some(seconds)) if is_temporary(&error, is_retry) => {
                     print_stderr(format_args!("{name}: {error:#}; trying again"));
                     sleep(Duration::from_secs(seconds)).await;
                 }
@@ -158,13 +159,15 @@ fn explain(error: ClientError) -> anyhow::Error {
     }
 }
 
-fn is_temporary(error: &anyhow::Error) -> bool {
+fn is_temporary(error: &anyhow::Error, is_retry: bool) -> bool {
     let is_busy = |code| matches!(code, 429 | 502..=504);
     match (error.downcast_ref(), error.downcast_ref()) {
         (Some(ClientError::Refused { code, .. }), _) | (_, Some(Failed { code, .. })) => {
             is_busy(*code)
         }
         (Some(ClientError::Broken { .. } | ClientError::Timeout { .. }), _) => true,
+        // The only member may be restarting. A wrong address fails at once.
+        (Some(ClientError::Connect { .. }), _) => is_retry,
         _ => error.is::<io::Error>(),
     }
 }
@@ -187,12 +190,18 @@ mod tests {
                 message: message.to_owned(),
             });
             assert!(error.to_string().contains(expected), "{error}");
-            assert_eq!(is_temporary(&error), code == 429);
+            assert_eq!(is_temporary(&error, false), code == 429);
         }
     }
 
     #[actix::test]
     async fn a_closed_connection_is_tried_again() {
-        assert!(is_temporary(&next_reply(&mut &b""[..]).await.unwrap_err()));
+        assert!(is_temporary(
+            &next_reply(&mut &b""[..]).await.unwrap_err(),
+            false
+        ));
+        let (address, error) = (String::new(), io::ErrorKind::ConnectionRefused.into());
+        let refused = explain(ClientError::Connect { address, error });
+        assert!(is_temporary(&refused, true) && !is_temporary(&refused, false));
     }
 }
