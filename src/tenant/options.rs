@@ -188,6 +188,9 @@ impl Options {
             plan.settings.insert("snapshots".into(), json!(url));
             plan.settings.entry("auto-recover").or_insert(json!("true"));
         }
+        if self.settings.iter().any(|it| it.contains_key("snapshots")) && self.snapshots.is_none() {
+            plan.settings.remove("auto-recover");
+        }
         if let Some(path) = &self.env_file {
             let variables = read(path).and_then(|text| parse_variables(&text));
             plan.variables = variables.with_context(|| format!("--env-file {}", path.display()))?;

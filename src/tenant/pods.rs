@@ -11,13 +11,9 @@ use crate::{is_ready, items, text};
 
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Waiting does not mend these.
-const FAILURES: [&str; 5] = [
-    "CrashLoopBackOff",
-    "ImagePullBackOff",
-    "ErrImagePull",
-    "InvalidImageName",
-    "RunContainerError",
-];
+const FAILURES: [&str; 3] = ["CrashLoopBackOff", "InvalidImageName", "RunContainerError"];
+/// These may pass while a pushed image spreads. For other images, they mostly mean a wrong name.
+const PULL_FAILURES: [&str; 2] = ["ImagePullBackOff", "ErrImagePull"];
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Progress {
@@ -86,7 +82,10 @@ fn progress(pod: &Value) -> Progress {
         .find(|it| !text(it).is_empty())
         .map_or("it is not ready", text);
     let cause = format!("pod {name}: {}", cause.trim());
-    if status["phase"] == "Failed" || FAILURES.contains(&text(&waiting["reason"])) {
+    let reason = text(&waiting["reason"]);
+    let is_pushed = text(&pod["spec"]["containers"][0]["image"]).starts_with("kagero.internal/");
+    let has_no_image = !is_pushed && PULL_FAILURES.contains(&reason);
+    if status["phase"] == "Failed" || FAILURES.contains(&reason) || has_no_image {
         Progress::Failed(cause)
     } else {
         Progress::Waiting(cause)

@@ -39,7 +39,7 @@ impl FromStr for Name {
     fn from_str(name: &str) -> Result<Self, String> {
         if name.len() > NAME_CHARS_MAX || names::dns_label_error(name).is_some() {
             return Err(format!(
-                "expected up to {NAME_CHARS_MAX} lower-case letters and digits, with - between them"
+                "expected a name of up to {NAME_CHARS_MAX} lower-case letters and digits, with - between them"
             ));
         }
         Ok(Self(name.to_owned()))

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use kagero_apply::{Object, Set, SetId};
-use kagero_client::client::Client;
+use kagero_client::client::{Client, Patch};
 use kagero_client::output::print_stderr;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::host::Host;
-use crate::network::Ports;
+use crate::network::{API, Ports};
 use crate::pods::{POLL_INTERVAL, Pods, Progress};
 use crate::record::{Member, Name, ROLE_LABEL, Tenant, found};
 use crate::template::{self, MEMBER, MEMBER_LABEL, PLAN, TRIAL, claim_name, member_name};
-use crate::{items, text};
+use crate::{digest, items, text};
 
 /// About the time of an election on the host.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -69,7 +69,7 @@ impl Rollout<'_> {
             let result = async {
                 if step.iter().any(|index| ready.get(*index) == Some(&true)) {
                     let all: Vec<_> = current.record.members.iter().map(|it| &it.pod).collect();
-                    let waited = self.wait(&all, all.len()).await;
+                    let waited = self.wait_until_serving(&all).await;
                     waited.context("a member restarts only while all are ready; for a lost machine, use `create --replace`")?;
                 }
                 taken.push(step.clone());
@@ -111,7 +111,31 @@ impl Rollout<'_> {
         self.apply(tenant, Some(ports)).await?;
         self.remove_others("secrets", PLAN, std::slice::from_ref(&tenant.record.plan))
             .await?;
-        self.remove_unused_claims(tenant).await
+        self.remove_unused_claims(tenant).await?;
+        self.make_durable(tenant).await
+    }
+
+    /// The host writes its state to its disks at once only when a volume changes. Without this, a power cut within a
+    /// minute would take back an upgrade, or let a member found a cluster again.
+    async fn make_durable(&self, tenant: &Tenant) -> anyhow::Result<()> {
+        let claims = self
+            .client
+            .get(&self.name.path("persistentvolumeclaims"))
+            .await?;
+        let mut claims = items(&claims["items"]).iter();
+        let bound = claims.find(|it| {
+            it["status"]["phase"] == "Bound" && it["metadata"]["deletionTimestamp"].is_null()
+        });
+        if let Some(claim) = bound {
+            let path = format!(
+                "/api/v1/persistentvolumes/{}",
+                text(&claim["spec"]["volumeName"])
+            );
+            let note = json!({"kagero.dev/tenant-record": digest(&json!(tenant.record))});
+            let patch = json!({"metadata": {"annotations": note}});
+            self.client.patch(&path, Patch::Merge, &patch).await?;
+        }
+        Ok(())
     }
 
     pub async fn wait_for_nested(&self, tenant: &Tenant, ports: &Ports) -> anyhow::Result<()> {
@@ -235,6 +259,24 @@ impl Rollout<'_> {
                 Progress::Waiting(_) => sleep(POLL_INTERVAL).await,
             }
         }
+    }
+
+    /// A pod stays ready when its member loses the leader, so this asks each member too.
+    async fn wait_until_serving(&self, members: &[&Value]) -> anyhow::Result<()> {
+        self.wait(members, members.len()).await?;
+        let deadline = Instant::now() + self.timeout;
+        let pods = Pods::read(self.client, self.name).await?;
+        for pod in members.iter().flat_map(|it| pods.of(it)) {
+            let name = text(&pod["metadata"]["name"]);
+            let path = self
+                .name
+                .path(&format!("pods/https:{name}:{}/proxy/readyz", API.number));
+            while let Err(error) = self.client.text(&path).await {
+                ensure!(Instant::now() < deadline, "pod {name}: {error}");
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        Ok(())
     }
 
     /// The end of the log of a pod that runs but is not ready, if there is one. It says what the node waits for.

@@ -205,8 +205,9 @@ fn a_repeated_create_keeps_the_options_even_if_a_machine_is_down() {
 
     let second = create(&host(&THREE[..2]), Some(&first), &[]).unwrap();
     assert_eq!((&second.record, &second.plan), (&first.record, &first.plan));
-    let third = create(&host(&THREE), Some(&first), &["--set=audit:"]).unwrap();
-    assert!(!third.plan.settings.contains_key("audit"));
+    let third = create(&host(&THREE), Some(&first), &["--set=snapshots:"]).unwrap();
+    assert_eq!(third.record.snapshots, None);
+    assert!(!third.plan.settings.contains_key("auto-recover"));
     assert_ne!(third.record.members, first.record.members);
 
     fs::write(env, "A=1\nhunter2").unwrap();
