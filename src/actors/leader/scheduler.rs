@@ -19,6 +19,7 @@ use kagero_control::EventFilter;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::worker_threads::{WorkerThreads, catch_panic};
+use kagero_resource::cache::storage::claims_of;
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::{Cache, ObjectKey, Reply, Request, Status};
 use kagero_schedule::{
@@ -252,8 +253,17 @@ impl Scheduler {
         for key in &plan.postponed {
             leading.pending.postpone(key, now);
         }
+        let mut selected_nodes = plan.selected_nodes;
         for key in &plan.awaiting_volumes {
             leading.pending.await_volumes(key, now);
+            // The volume ties the pod to its node, so later plans must leave it its place there. This plan has
+            // counted only the first pod of each claim.
+            for claim_use in claims_of(by_key[key]) {
+                let claim = ObjectKey::new(&key.namespace, claim_use.claim);
+                if let Some(node) = selected_nodes.remove(&claim) {
+                    leading.cluster.nominate(key, Some(&node));
+                }
+            }
         }
         let nominated_nodes = plan.preemptions.iter();
         let nominated_nodes: BTreeMap<_, _> =

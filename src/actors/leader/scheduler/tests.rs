@@ -9,7 +9,7 @@ use actix::prelude::*;
 use k8s_openapi::api::core::v1::Pod;
 use kagero_env::clock::SystemClock;
 use kagero_env::entropy::Entropy;
-use kagero_resource::cache::storage::LOCAL_PATH;
+use kagero_resource::cache::storage::{LOCAL_PATH, SELECTED_NODE};
 use kagero_resource::{ObjectKey, Writer};
 use serde_json::{Value, json};
 
@@ -312,4 +312,27 @@ async fn no_plan_starts_while_writes_to_claims_await_their_replies() {
             .await;
     }
     assert_eq!(silent.held_writes().await, SUBMITS_IN_FLIGHT_MAX);
+}
+
+#[actix::test]
+async fn a_pod_keeps_its_place_while_its_volume_is_made() {
+    let leader = leader_with_nodes(&["n1"]).await;
+    let class = json!({"metadata": {"name": "c"}, "provisioner": LOCAL_PATH, "volumeBindingMode": "WaitForFirstConsumer"});
+    leader.create("storageclasses.storage.k8s.io", class).await;
+    let object = |spec| json!({"metadata": {"name": "a", "namespace": "default"}, "spec": spec});
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "storageClassName": "c", "resources": {"requests": {"storage": "1"}}});
+    leader.create("persistentvolumeclaims", object(claim)).await;
+    let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "a"}});
+    let container = json!({"name": "c", "image": "i", "resources": {"requests": {"cpu": "6"}}});
+    let pod = json!({"containers": [container], "volumes": [volume]});
+    leader.create("pods", object(pod)).await;
+    leader.connect(&start_scheduler(&leader)).await;
+    let has_node = |claim: &Value| claim["metadata"]["annotations"][SELECTED_NODE] == "n1";
+    leader
+        .wait_for("persistentvolumeclaims/", 1, has_node)
+        .await;
+
+    add_pod(&leader, "later", "6").await;
+    let events = leader.wait_for("events/", 1, |_| true).await;
+    assert_eq!(events[0]["reason"], "FailedScheduling");
 }
