@@ -150,7 +150,7 @@ impl Checker<'_> {
             }
             target.on_found(live);
         }
-        let tried = self.api.write(dry_run(target.application())).await;
+        let tried = self.api.write(target.trial()).await;
         let action = match (&live, &tried) {
             (None, _) => Action::Created,
             (Some(live), _) if target.needs_replacement(live, tried.as_ref().err()) => {

@@ -210,6 +210,9 @@ async fn write(api: &dyn Api, target: &Target<'_>, action: Action) -> Result<Wri
     {
         return Err(status);
     }
+    if let Some(switch) = target.strategy_switch() {
+        write_patiently(api, switch).await?;
+    }
     let written = write_patiently(api, target.application()).await?;
     if let Some(takeover) = target.takeover(&written.object) {
         write_patiently(api, takeover).await?;

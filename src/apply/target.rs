@@ -20,6 +20,8 @@ pub(crate) struct Target<'a> {
     pub(crate) value: Value,
     /// The UID of the object in the cluster, if there is one.
     pub(crate) live_uid: Option<String>,
+    /// The name and the live value of a strategy whose `rollingUpdate` has to go.
+    ended_strategy: Option<(&'static str, Value)>,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -35,6 +37,13 @@ impl<'a> Target<'a> {
         let mut warnings = Vec::new();
         match reference.built_in_kind() {
             "Secret" => encode_string_data(&mut value),
+            // A controller fills them in. The usual `rules: []` would take them away in each pass.
+            "ClusterRole"
+                if value["aggregationRule"].is_object()
+                    && value["rules"].as_array().is_none_or(Vec::is_empty) =>
+            {
+                take(&mut value, "rules");
+            }
             "Job" if take(&mut value["spec"], "ttlSecondsAfterFinished").is_some() => {
                 warnings.push("spec.ttlSecondsAfterFinished is left out: a deleted Job would be created and run again".to_owned());
             }
@@ -47,6 +56,7 @@ impl<'a> Target<'a> {
             resource: resource.name.clone(),
             value,
             live_uid: None,
+            ended_strategy: None,
             warnings,
         }
     }
@@ -54,6 +64,16 @@ impl<'a> Target<'a> {
     /// Takes note of the object that the cluster has under this name.
     pub(crate) fn on_found(&mut self, live: &Value) {
         self.live_uid = Some(api::uid(live).to_owned());
+        for (field, other_type) in [("strategy", "Recreate"), ("updateStrategy", "OnDelete")] {
+            let (old, new) = (&live["spec"][field], &self.value["spec"][field]);
+            if self.reference.group() == "apps"
+                && old["rollingUpdate"].is_object()
+                && new["type"] == other_type
+                && new["rollingUpdate"].is_null()
+            {
+                self.ended_strategy = Some((field, old.clone()));
+            }
+        }
         if self.reference.is_data() && (is_adopted(live) || !self.set.id.has_written(live)) {
             self.value["metadata"]["annotations"][ADOPTED_ANNOTATION] = "true".into();
         }
@@ -89,6 +109,30 @@ impl<'a> Target<'a> {
                 Some(_) => return self.creation(),
             };
         self.request(Verb::Patch(patch_type, self.value.clone()))
+    }
+
+    /// The write that must precede [`Self::application`] when a workload gives up rolling updates. Server-side apply
+    /// keeps their defaults, which the API then refuses. [`Self::takeover`] removes this write's manager.
+    pub(crate) fn strategy_switch(&self) -> Option<Request> {
+        let field = self.ended_strategy.as_ref()?.0;
+        let strategy = json!({"type": self.value["spec"][field]["type"], "rollingUpdate": null});
+        let mut request = self.request(Verb::Patch(
+            PatchType::Merge,
+            json!({"spec": {field: strategy}}),
+        ));
+        BEFORE_FIRST_APPLY.clone_into(&mut request.options.field_manager);
+        Some(request)
+    }
+
+    /// A dry run of all changes but [`Self::strategy_switch`].
+    pub(crate) fn trial(&self) -> Request {
+        let mut request = api::dry_run(self.application());
+        if let (Some((field, old)), Verb::Patch(_, value)) =
+            (&self.ended_strategy, &mut request.verb)
+        {
+            value["spec"][*field]["type"] = old["type"].clone();
+        }
+        request
     }
 
     /// The write that creates a ServiceAccount with its fixed UID, which server-side apply cannot do.
@@ -136,7 +180,9 @@ impl<'a> Target<'a> {
                 .find(|entry| entry["manager"] == self.set.id.name);
             (object, own.map(|entry| entry["fieldsV1"].clone()))
         };
-        essence(live) != essence(tried) || self.takeover(tried).is_some()
+        self.ended_strategy.is_some()
+            || essence(live) != essence(tried)
+            || self.takeover(tried).is_some()
     }
 
     /// Whether only a new object can match, given the API's `refusal` of an update. These kinds hold no state.

@@ -290,3 +290,53 @@ async fn an_account_gets_its_fixed_uid() {
     );
     assert_eq!(changes(&apply(&cluster, &set).await.unwrap()), [""; 0]);
 }
+
+#[tokio::test]
+async fn a_workload_gives_up_rolling_updates_and_returns_to_them() {
+    for (kind, key, field, other) in [
+        (
+            "Deployment",
+            "deployments.apps/shop/web",
+            "strategy",
+            "Recreate",
+        ),
+        (
+            "StatefulSet",
+            "statefulsets.apps/shop/web",
+            "updateStrategy",
+            "OnDelete",
+        ),
+    ] {
+        let rolling = WEB.replace("Deployment", kind);
+        let switched = rolling.replace(
+            "replicas:",
+            &format!("{field}: {{type: {other}}}, replicas:"),
+        );
+        let cluster = Cluster::with(&[SHOP, &rolling]).await;
+        cluster
+            .assert_refuses(
+                &[SHOP, &switched.replace("replicas: 1", "replicas: -1")],
+                "replicas",
+            )
+            .await;
+        cluster.apply(&[SHOP, &switched]).await;
+        assert_eq!(cluster.stored(key)["spec"][field], json!({"type": other}));
+        assert_eq!(cluster.apply(&[SHOP, &switched]).await, [""; 0]);
+        cluster.apply(&[SHOP, &rolling]).await;
+        assert_eq!(cluster.stored(key)["spec"][field]["type"], "RollingUpdate");
+    }
+}
+
+#[tokio::test]
+async fn an_aggregated_role_keeps_the_rules_of_its_controller() {
+    let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: all}, rules: [],
+        aggregationRule: {clusterRoleSelectors: [{matchLabels: {a: b}}]}}";
+    let cluster = Cluster::with(&[SHOP, role]).await;
+    cluster
+        .patch(
+            role,
+            json!({"rules": [{"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}]}),
+        )
+        .await;
+    assert_eq!(cluster.apply(&[SHOP, role]).await, [""; 0]);
+}
