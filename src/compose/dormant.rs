@@ -6,7 +6,7 @@ use kagero_client::client::Patch;
 use kagero_client::output::print_stderr;
 use serde_json::{Value, json};
 
-use crate::json::{is_workload, key, name, service};
+use crate::json::{is_workload, key, service};
 use crate::namespace::Namespace;
 use crate::program::Compose;
 use crate::translate::{Project, REVISION_LABEL};
@@ -60,7 +60,7 @@ pub async fn unpin_dependencies(
                 .iter()
                 .any(|object| key(object) == key(pinned))
         {
-            let path = namespace.path("api/v1", &format!("services/{}", name(pinned)));
+            let path = namespace.path_of(pinned);
             let patch = json!({"spec": {"selector": {REVISION_LABEL: null}}});
             namespace.client.patch(&path, Patch::Merge, &patch).await?;
         }

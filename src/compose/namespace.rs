@@ -69,6 +69,13 @@ impl Namespace {
         format!("/{api}/namespaces/{}/{resource}", self.name)
     }
 
+    /// The path of an object from [`Self::contents`].
+    pub fn path_of(&self, object: &Value) -> String {
+        let known = KINDS.into_iter().find(|(kind, ..)| object["kind"] == *kind);
+        let (_, api, resource) = known.expect("only these kinds are listed");
+        self.path(api, &format!("{resource}/{}", name(object)))
+    }
+
     pub fn owns(&self, object: &Value) -> bool {
         project_of(object) == Some(&self.project)
     }

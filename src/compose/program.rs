@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail, ensure};
@@ -102,10 +102,7 @@ impl<'a> Compose<'a> {
             (None, Some(file)) => file.parent(),
             (None, None) => here.ancestors().find(has_file),
         };
-        let folder = here.join(folder.unwrap_or(&here));
-        folder
-            .canonicalize()
-            .with_context(|| format!("the project's folder {}", folder.display()))
+        Ok(cleaned(&here.join(folder.unwrap_or(&here))))
     }
 
     fn command(&self, files: &[PathBuf]) -> Command {
@@ -185,4 +182,36 @@ fn find_program() -> anyhow::Result<&'static [&'static str]> {
         problem = format!("`{}` is version {}", program.join(" "), version.trim());
     }
     bail!("Compose reads the file, but {problem}: {REMEDY}")
+}
+
+/// Removes `.` and `..` as Compose does, which follows no links.
+fn cleaned(path: &Path) -> PathBuf {
+    let mut clean = PathBuf::new();
+    for part in path.components() {
+        if part == Component::ParentDir {
+            clean.pop();
+        } else {
+            clean.push(part);
+        }
+    }
+    clean
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_folder_keeps_its_links() {
+        let options = Options {
+            files: vec!["/proc/self/./a/../compose.yaml".into()],
+            ..Options::default()
+        };
+        let compose = Compose {
+            program: PROGRAMS[0],
+            options: &options,
+            input: String::new(),
+        };
+        assert_eq!(compose.folder().unwrap(), Path::new("/proc/self"));
+    }
 }

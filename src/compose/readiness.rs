@@ -75,7 +75,10 @@ impl Snapshot {
     fn of_load_balancer(&self, balancer: &Value) -> State {
         if let Some(message) = condition(balancer, PORTS_ASSIGNED, "False") {
             State::Stuck(message.to_owned())
-        } else if balancer["status"]["loadBalancer"]["ingress"][0].is_object() {
+        } else if balancer["status"]["loadBalancer"]["ingress"][0].is_object()
+            || balancer["spec"]["externalTrafficPolicy"] == "Local"
+        {
+            // A local one has an address only while its service has a pod.
             State::Ready
         } else {
             self.waiting("waiting for an address", balancer)

@@ -14,11 +14,11 @@ use kagero_client::yaml;
 use serde_json::{Value, json};
 
 use crate::dormant::{self, Keys};
-use crate::json::{condition, is_workload, key, kind, name, service, text};
+use crate::json::{condition, is_workload, items, key, kind, name, service, shown, text};
 use crate::namespace::{Namespace, PROJECT_LABEL, Standing};
 use crate::program::Compose;
 use crate::rollout::Rollout;
-use crate::translate::{self, Project, Workload};
+use crate::translate::{self, Project};
 use crate::{Options, addresses, images, removal};
 
 #[derive(Args, Debug)]
@@ -34,7 +34,7 @@ pub struct UpArgs {
     no_build: bool,
     /// How long to wait for the services; 0 is without a limit
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
-    wait_timeout: u64,
+    wait_timeout: u32,
 }
 
 pub async fn execute(
@@ -85,9 +85,10 @@ pub async fn execute(
     if !to_build.is_empty() {
         project = file.translate(&images::push(&file.config, &namespace).await?)?;
     }
-    clear_jobs(&namespace, &project).await?;
+    make_way(&namespace, &project, &dormant).await?;
     dormant::unpin_dependencies(&namespace, &project, &dormant, &contents).await?;
-    let timeout = (arguments.wait_timeout > 0).then(|| Duration::from_secs(arguments.wait_timeout));
+    let timeout =
+        (arguments.wait_timeout > 0).then(|| Duration::from_secs(arguments.wait_timeout.into()));
     let objects = roll_out(&namespace, &project, &contents, &dormant, timeout).await?;
     print(addresses::summary(&project.workloads, &objects));
     print_stderr(format_args!(
@@ -177,25 +178,49 @@ async fn check_pod_security(namespace: &Namespace, project: &Project) -> anyhow:
     Ok(())
 }
 
-/// Deletes the Jobs that are in the way: a failed one runs again only as a new object, and an outdated one must not
-/// write beside its successor.
-async fn clear_jobs(namespace: &Namespace, project: &Project) -> anyhow::Result<()> {
-    for job in namespace.list_kinds(|kind| kind == "Job").await? {
-        let has = |name| condition(&job, name, "True").is_some();
-        let replaces_it = |workload: &Workload| {
-            workload.service == service(&job) && (workload.name != name(&job) || has("Failed"))
-        };
-        if namespace.owns(&job) && !has("Complete") && project.workloads.iter().any(replaces_it) {
-            let path = namespace.path("apis/batch/v1", &format!("jobs/{}", name(&job)));
+/// Deletes the workloads that cannot wait for the pruning, and awaits the end of their pods.
+async fn make_way(
+    namespace: &Namespace,
+    project: &Project,
+    dormant: &BTreeSet<String>,
+) -> anyhow::Result<()> {
+    for old in namespace
+        .list_kinds(|kind| matches!(kind, "Job" | "Deployment"))
+        .await?
+    {
+        let is_wanted = project
+            .objects
+            .iter()
+            .any(|object| key(object) == key(&old));
+        if namespace.owns(&old)
+            && !dormant.contains(service(&old))
+            && is_in_the_way(&old, is_wanted)
+        {
+            let path = namespace.path_of(&old);
             let deleted = namespace
                 .client
                 .delete(&format!("{path}?propagationPolicy=Foreground"))
                 .await;
-            deleted.with_context(|| format!("deleting the Job {}", name(&job)))?;
+            deleted.with_context(|| format!("deleting the {}", shown(&old)))?;
+            print_stderr(format_args!(
+                "{} {}/{} deleted",
+                kind(&old),
+                namespace.name,
+                name(&old)
+            ));
             removal::await_object(&namespace.client, &path).await?;
         }
     }
     Ok(())
+}
+
+/// A failed Job runs again only as a new object. An outdated Job, or a database under its old name, must not write
+/// beside its successor.
+fn is_in_the_way(workload: &Value, is_wanted: bool) -> bool {
+    let mut volumes = items(&workload["spec"]["template"]["spec"]["volumes"]);
+    let may_write = kind(workload) == "Job"
+        || volumes.any(|volume| volume["persistentVolumeClaim"].is_object());
+    condition(workload, "Failed", "True").is_some() || may_write && !is_wanted
 }
 
 /// Applies each service once the Jobs that it depends on are complete. Returns the objects when all are ready.
@@ -299,9 +324,6 @@ pub fn print_remarks(report: &Report) {
         .iter()
         .filter(|change| change.action == Action::Kept)
     {
-        print_stderr(format_args!(
-            "{} keeps its data until `down --volumes`",
-            change.object
-        ));
+        print_stderr(format_args!("{} stays, with its data", change.object));
     }
 }
