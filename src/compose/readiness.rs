@@ -61,8 +61,9 @@ impl Snapshot {
             is_workload(object) && condition(object, "Complete", "True").is_none()
         })?;
         let pod = self.unready_pod(workload)?;
-        let container =
-            unready_container(pod).filter(|container| last_exit(container).is_some())?;
+        let container = unready_container(pod).filter(|container| {
+            last_exit(container).is_some_and(|exit| text(&exit["message"]).is_empty())
+        })?;
         Some((pod, text(&container["name"])))
     }
 
