@@ -61,8 +61,9 @@ impl Snapshot {
             is_workload(object) && condition(object, "Complete", "True").is_none()
         })?;
         let pod = self.unready_pod(workload)?;
-        let container =
-            unready_container(pod).filter(|container| last_exit(container).is_some())?;
+        let container = unready_container(pod).filter(|container| {
+            last_exit(container).is_some_and(|exit| text(&exit["message"]).is_empty())
+        })?;
         Some((pod, text(&container["name"])))
     }
 
@@ -75,7 +76,10 @@ impl Snapshot {
     fn of_load_balancer(&self, balancer: &Value) -> State {
         if let Some(message) = condition(balancer, PORTS_ASSIGNED, "False") {
             State::Stuck(message.to_owned())
-        } else if balancer["status"]["loadBalancer"]["ingress"][0].is_object() {
+        } else if balancer["status"]["loadBalancer"]["ingress"][0].is_object()
+            || balancer["spec"]["externalTrafficPolicy"] == "Local"
+        {
+            // A local one has an address only while its service has a pod.
             State::Ready
         } else {
             self.waiting("waiting for an address", balancer)
