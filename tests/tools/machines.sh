@@ -75,7 +75,7 @@ answers() {
 # The cluster
 
 name() { echo "m$1-$tag"; }
-k() { kubectl --server "${api_url:-https://10.0.0.$asked:6443}" --request-timeout=20s "$@"; }
+k() { kubectl --server "${api_url:-https://10.0.0.$asked:6443}" ${api_url:+--tls-server-name kagero} --request-timeout=20s "$@"; }
 apply() { k apply --validate=false -f - >/dev/null; }
 # Some commands of the program take --api, and others --server.
 admin() { "$KAGERO" "$@" --secret "$files/secret" --api "10.0.0.$asked:6443"; }
@@ -83,8 +83,11 @@ ask() { timeout "$WAIT_SECONDS" "$KAGERO" "$@" --secret "$files/secret" --server
 
 # api N PATH [CURL_ARGUMENT…]: costs much less processor time than kubectl.
 api() {
+  local target=("https://10.0.0.$1:6443$2")
+  # Kubeconfigs expect this name too, at any address.
+  [[ -z "$api_url" ]] || target=(--connect-to "::${api_url#https://}" "https://kagero$2")
   curl --silent --show-error --fail --max-time 5 --cacert "$api_keys/ca.crt" --cert "$api_keys/admin.crt" --key "$api_keys/admin.key" \
-    "${api_url:-https://10.0.0.$1:6443}$2" "${@:3}"
+    "${target[@]}" "${@:3}"
 }
 
 # split_kubeconfig FOLDER: writes the keys of FOLDER/kubeconfig beside it, for curl.
