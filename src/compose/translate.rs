@@ -163,6 +163,7 @@ pub fn translate(input: &Input<'_>) -> Result<Project, Refusals> {
         security::translate(service, &mut pod);
         placement::translate(service, &mut pod);
         volumes::translate(service, &binds, &mut pod, &mut output);
+        placement::keep_claims_together(&mut pod);
         files::translate(input, &service.field, &mut pod, &mut output);
         let open_ports = published.translate(service, &mut output);
         networks::translate(service, &open_ports, &mut pod, &mut output);

@@ -17,7 +17,8 @@ use super::{Content, Field, Input, Output, Pod, Service, Tree, volumes};
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 
 pub struct Binds<'a> {
-    folder: &'a Path,
+    /// The user's folders, each with the name by which a file refers to it.
+    folders: Vec<(&'static str, &'a Path)>,
     /// What is at each mounted path of the user's.
     local: BTreeMap<&'a Path, io::Result<Tree>>,
     /// Those of them that become claims.
@@ -27,10 +28,17 @@ pub struct Binds<'a> {
 impl<'a> Binds<'a> {
     pub fn read(input: &Input<'a>, services: &[Service<'a>]) -> Self {
         let home = input.variables.get("HOME").map(Path::new);
-        let folders = [Some(input.folder), input.folder.parent(), home]
+        let folders = [
+            (".", Some(input.folder)),
+            ("..", input.folder.parent()),
+            ("~", home),
+        ];
+        let folders: Vec<_> = folders
             .into_iter()
-            .flatten();
-        let mut own: Vec<_> = folders.filter(|folder| folder.parent().is_some()).collect();
+            .filter_map(|(name, folder)| Some((name, folder?)))
+            .filter(|(_, folder)| folder.parent().is_some())
+            .collect();
+        let mut own: Vec<_> = folders.iter().map(|(_, folder)| *folder).collect();
         own.extend(TIME_ZONE_FILES.map(Path::new));
         let (mut local, mut written) = (BTreeMap::new(), Vec::new());
         for mount in services.iter().flat_map(mounts) {
@@ -48,7 +56,7 @@ impl<'a> Binds<'a> {
         });
         let data = data.map(|(path, _)| *path).collect();
         Self {
-            folder: input.folder,
+            folders,
             local,
             data,
         }
@@ -130,12 +138,13 @@ impl<'a> Binds<'a> {
         dns_label(&format!("bind-{relative}-{}", short_hash(&relative)))
     }
 
-    /// The path as it names objects: relative inside the project, so that its folder can move.
+    /// The path as it names objects, which is the same in each checkout.
     fn relative(&self, path: &Path) -> String {
-        let path: PathBuf = match path.strip_prefix(self.folder) {
-            Ok(inner) => Path::new(".").join(inner).components().collect(),
-            Err(_) => path.components().collect(),
-        };
+        let relative = self
+            .folders
+            .iter()
+            .find_map(|(name, folder)| Some(Path::new(name).join(path.strip_prefix(folder).ok()?)));
+        let path: PathBuf = relative.as_deref().unwrap_or(path).components().collect();
         path.display().to_string()
     }
 }

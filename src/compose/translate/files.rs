@@ -112,8 +112,7 @@ pub struct Files<'a> {
 }
 
 impl<'a> Files<'a> {
-    pub const REMEDY: &'static str =
-        "put the files into the image, or use a named volume and fill it with `kubectl cp`";
+    pub const REMEDY: &'static str = "move a folder of data aside to start empty, put the files into the image, or use a named volume and fill it with `kubectl cp`";
 
     /// The source of a bind mount. What not all may read on the user's machine stays private in the cluster.
     pub fn mounted(name: &'a str, tree: &'a Tree) -> Self {

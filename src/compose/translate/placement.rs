@@ -8,6 +8,7 @@ use super::{Field, Pod, Service};
 
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 const ARCHITECTURE_LABEL: &str = "kubernetes.io/arch";
+const CLAIM_LABEL: &str = "compose.kagero.dev/has-claim";
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 
 pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
@@ -45,6 +46,17 @@ pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
             per_node.refuse("the scheduler can enforce only 1; use that, or the preference `spread: node.hostname`");
         }
         _ => {}
+    }
+}
+
+/// A claim stays on the node of its first pod. A service that mounts the volumes of two others, as a backup does, can
+/// run only if they chose the same.
+pub fn keep_claims_together(pod: &mut Pod<'_>) {
+    if pod.has_claim() {
+        pod.metadata["labels"][CLAIM_LABEL] = "true".into();
+        let term = json!({"topologyKey": HOSTNAME_LABEL, "labelSelector": {"matchLabels": {CLAIM_LABEL: "true"}}});
+        pod.spec["affinity"]["podAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"] =
+            json!([{"weight": 100, "podAffinityTerm": term}]);
     }
 }
 

@@ -40,10 +40,12 @@ fn attempt(mut config: Value, files: &[(&str, &str)]) -> Result<Project, Refusal
     }
     translate(&Input {
         config: &config,
-        folder: Path::new("/shop"),
+        folder: Path::new("/srv/shop"),
         images: &BTreeMap::new(),
         helper_image: "self",
-        variables: &[("PASSWORD".to_owned(), "a$$b".to_owned())].into(),
+        variables: &[("PASSWORD", "a$$b"), ("HOME", "/home/me")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into(),
         machine: &Disk(files),
     })
 }
@@ -90,7 +92,7 @@ fn all_refusals_come_at_once_with_their_paths() {
         "a": {"depends_on": {"b": {"condition": "service_started"}}, "devices": [{"source": "/dev/dri"}], "ports": [port("22")]},
         "b": {"depends_on": {"a": {"condition": "service_healthy"}}, "networks": {"n": {"ipv4_address": "10.0.0.2", "aliases": ["a"]}}},
         "c": {"ports": [port("80"), {"target": 1, "host_ip": "192.0.2.1"}], "image": "x:", "volumes": [volume("v_1"), volume("v-1")]},
-        "d": {"ports": [port("80")], "volumes": [bind("/var/run/docker.sock", "/s", true), bind("/shop/typo", "/t", true)]},
+        "d": {"ports": [port("80")], "volumes": [bind("/var/run/docker.sock", "/s", true), bind("/srv/shop/typo", "/t", true)]},
         "my_db": {"deploy": {"novel": 1}, "expose": ["1"], "secrets": [{"source": "s"}], "x-mine": 1},
     });
     let config = json!({"services": services, "secrets": {"s": {"environment": "UNSET"}, "unused": {"driver": "x"}}});
@@ -176,15 +178,15 @@ fn dependencies_hold_through_a_chain() {
 
 #[test]
 fn a_changed_file_changes_only_the_pods_that_use_it() {
-    let config = json!({"secrets": {"s": {"file": "/shop/conf/a"}}, "services": {
-        "file": {"volumes": [bind("/shop/conf/a", "/a", true)]},
-        "folder": {"volumes": [bind("/shop/conf", "/c", false)]},
+    let config = json!({"secrets": {"s": {"file": "/srv/shop/conf/a"}}, "services": {
+        "file": {"volumes": [bind("/srv/shop/conf/a", "/a", true)]},
+        "folder": {"volumes": [bind("/srv/shop/conf", "/c", false)]},
         "secret": {"secrets": [{"source": "s"}]},
         "follower": {"depends_on": {"file": {"restart": true}}},
         "other": {"depends_on": {"file": {"required": true}}},
     }});
     let [first, same, changed] =
-        ["1", "1", "2"].map(|text| attempt(config.clone(), &[("/shop/conf/a", text)]).unwrap());
+        ["1", "1", "2"].map(|text| attempt(config.clone(), &[("/srv/shop/conf/a", text)]).unwrap());
     assert_eq!(first.objects, same.objects);
     assert_eq!(
         first.all("PersistentVolumeClaim"),
@@ -207,8 +209,8 @@ fn a_changed_file_changes_only_the_pods_that_use_it() {
 fn services_share_volumes_and_folders() {
     let named = json!({"type": "volume", "source": "db_data", "target": "/v"});
     let project = project(json!({
-        "a": {"volumes": [named, bind("/shop/data/db", "/db", false)]},
-        "b": {"volumes": [named, bind("/shop/data", "/all", false)]},
+        "a": {"volumes": [named, bind("/srv/shop/data/db", "/db", false)]},
+        "b": {"volumes": [named, bind("/srv/shop/data", "/all", false)]},
     }));
     let (a, b) = (project.pod("a"), project.pod("b"));
     assert_eq!(project.all("PersistentVolumeClaim").len(), 3);
@@ -325,4 +327,19 @@ fn privileges_are_named_but_not_granted() {
         project.spec("Deployment", "a")["template"]["metadata"]["annotations"]["user.kagero.dev/a"],
         "postgres"
     );
+}
+
+#[test]
+fn a_claim_is_named_by_a_relative_path() {
+    for (path, relative) in [
+        ("/srv/shop", "."),
+        ("/srv/data/", "../data"),
+        ("/home/me/data", "~/data"),
+    ] {
+        let project = project(json!({"a": {"volumes": [bind(path, "/data", false)]}}));
+        let name = project.all("PersistentVolumeClaim")[0]["metadata"]["name"]
+            .as_str()
+            .unwrap();
+        assert!(name.ends_with(&output::short_hash(relative)), "{path}");
+    }
 }

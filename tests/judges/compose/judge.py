@@ -98,6 +98,7 @@ def meaning(folder: Path) -> Iterator[Check]:
         ("a read-only folder", "web", "ls -A /tools; stat -c %a /tools/run; touch /tools/x || echo no", "run 755 no"),
         ("a writable folder", "web", "echo kept >/site/upload; cat /site/*", "first kept"),
         ("an anonymous volume", "web", "cat /srv/data/*", "image"),
+        ("the volumes of two other services", "web", "cat /shared/index.html /other/*", "image image"),
         ("tmpfs", "web", "stat -fc %T /scratch", "tmpfs"),
         ("a common network", "guest", f"{get} web/page", "first"),
         ("another network", "guest", f"{get} db || echo no", "no"),
@@ -129,7 +130,7 @@ def main() -> int:
     checks += translation("keys", INPUTS / "keys.yaml")
     checks += meaning(Path(os.environ["TMPDIR"]) / "meaning")
     failures = [f"FAILED {title}: {seen!r}, not {right!r}\n" for title, seen, right in checks if seen != right]
-    figures = f"{levels.total()} of {len(files)} samples translate, {levels[True]} of them for a privileged namespace"
+    figures = f"of {len(files)} samples, {levels[False]} translate at the default level, {levels[True]} only privileged"
     print(f"{''.join(failures)}{len(checks) - len(failures)} passed, {len(failures)} failed; {figures}")
     return int(bool(failures))
 

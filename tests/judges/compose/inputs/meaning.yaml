@@ -25,15 +25,16 @@ services:
     links: ["db:linked"]
     expose: [80]
     networks: [back, front]
-    volumes: ["data:/shared:ro", "./site:/site", "./tools:/tools:ro", /srv/data]
+    volumes: ["data:/shared:ro", "other:/other", "./site:/site", "./tools:/tools:ro", /srv/data]
     tmpfs: /scratch:size=1m
     configs: [note]
   guest:
     <<: *base
     command: httpd -f -h /srv/data
     networks: [front]
+    volumes: ["other:/srv/data"]
     ports: ["8081:80"]
 networks: {back: {internal: true}, front: {}}
-volumes: {data: {}}
+volumes: {data: {}, other: {}}
 secrets: {token: {file: token}}
 configs: {note: {content: a$$b}}
