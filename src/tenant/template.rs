@@ -174,7 +174,6 @@ pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u
             "/data",
             json!({"name": "data", "persistentVolumeClaim": {"claimName": claim}}),
         ),
-        ("/tmp", json!({"name": "tmp", "emptyDir": {}})),
     ];
     if plan.manifests.is_some() {
         let source =
@@ -203,7 +202,8 @@ pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u
             format!("--seeds={}", ports.seeds(record.size)),
             format!("--voters={}", record.size),
             "--data-dir=/data",
-            "--run-dir=/tmp/run",
+            // `kubectl drain` refuses a pod with an emptyDir.
+            "--run-dir=/data/run",
         ],
         "env": variables,
         "ports": named_ports,
