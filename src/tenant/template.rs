@@ -144,6 +144,11 @@ pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u
     let has_ipv6 = host.ranges.iter().any(|range| range.contains(':'));
     let any = if has_ipv6 { "[::]" } else { "0.0.0.0" };
     let advertised = |port| ports.advertised(record, host, port, index, "$(HOST_IP)");
+    // A new pod's first packets are dropped until its policy is loaded, which costs a second.
+    let seeds = match record.size {
+        1 => format!("127.0.0.1:{}", PEER.number),
+        size => ports.seeds(size),
+    };
 
     let mut variables = Vec::new();
     for key in plan.variables.keys() {
@@ -199,7 +204,7 @@ pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u
             format!("--api={any}:{}", API.number),
             format!("--advertise={}", advertised(PEER)),
             format!("--advertise-api={}", advertised(API)),
-            format!("--seeds={}", ports.seeds(record.size)),
+            format!("--seeds={seeds}"),
             format!("--voters={}", record.size),
             "--data-dir=/data",
             // `kubectl drain` refuses a pod with an emptyDir.
