@@ -189,3 +189,9 @@ fn devices_are_refused_with_cgroup_v2() {
     let output = node.run("privileged", &privileged).1;
     assert_eq!(output, "made\nopened\nwritten\n");
 }
+
+#[test]
+#[ignore = "needs tests/tools/debian-kernel"]
+fn a_container_may_have_cgroups_of_its_own_with_cgroup_v2() {
+    crate::view::a_container_with_cgroups_of_its_own_can_be_entered_and_removed();
+}

@@ -113,7 +113,7 @@ fn a_container_sees_every_cgroup_hierarchy_and_cannot_swap() {
 }
 
 #[test]
-fn a_container_with_cgroups_of_its_own_can_be_entered_and_removed() {
+pub fn a_container_with_cgroups_of_its_own_can_be_entered_and_removed() {
     let node = Node::new();
     let script =
         "cd /sys/fs/cgroup/memory || cd /sys/fs/cgroup$(sed -n s/^0:://p /proc/self/cgroup)
