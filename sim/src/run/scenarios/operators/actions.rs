@@ -5,7 +5,8 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use tokio::time::sleep;
 
-use super::{MACHINES_MAX, Operator};
+use super::{MACHINES_MAX, Operator, wait_for};
+use crate::run::scenarios::steps::{leader, living_voters};
 use crate::world::DriverAction;
 
 /// The shortest notice that the clouds give.
@@ -77,6 +78,9 @@ impl Operator {
         self.world.count(&counter, 1);
         self.world
             .trace_line(&format!("{counter} ({name} of {machines:?})"));
+        if matches!(action, Action::Crash | Action::Replace) {
+            self.wait_until_all_voters_live().await?;
+        }
         match action {
             Action::Restart => self.restart(&name).await?,
             Action::Reboot => {
@@ -126,6 +130,19 @@ impl Operator {
             Action::Install => self.install(&machines).await,
         }
         Ok(())
+    }
+
+    /// A machine that has vanished keeps its vote for some seconds. To lose another in that time is to lose the majority,
+    /// which has scenarios of its own.
+    async fn wait_until_all_voters_live(&self) -> Result<(), String> {
+        wait_for(&self.world, "living voters", async || {
+            let voters = leader(&self.world).and_then(|name| living_voters(&self.world, &name));
+            match voters.ok_or("there is no leader")? {
+                (living, count) if living.len() == count => Ok(()),
+                (living, count) => Err(format!("of {count} voters, only {living:?} live")),
+            }
+        })
+        .await
     }
 
     /// Restarts or reboots one machine after the other. Waits only for `/readyz` of the last one.
