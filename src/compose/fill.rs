@@ -14,7 +14,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
+use rustix::fs::{Mode, OFlags, ResolveFlags, openat2, syncfs};
 use rustix::io::Errno;
 
 use crate::translate::tree::{self, Content, Entry, Tree, digest};
@@ -27,6 +27,8 @@ const PARTIAL: &str = ".kagero-partial";
 const WHOLE: &str = ".kagero-whole";
 /// In a volume, beside the files: the [`Record`].
 const RECORD: &str = "copied.json";
+/// The fingerprint of every folder.
+const FOLDER: u64 = 0;
 
 /// The digest and the mode of each path, as it was copied last.
 type Record = BTreeMap<String, (u64, u32)>;
@@ -89,6 +91,7 @@ fn from_image(image: &Path, path: &Path, volume: &Path) -> io::Result<()> {
             }
             Err(error) => return Err(error.into()),
         }
+        syncfs(File::open(volume)?)?;
         fs::rename(volume.join(PARTIAL), &whole)?;
     }
     let folder = whole.metadata()?;
@@ -102,24 +105,19 @@ fn from_image(image: &Path, path: &Path, volume: &Path) -> io::Result<()> {
 }
 
 /// Repeats in the volume what the user has changed since the last copy, except where a service has changed it too.
+/// Deletes nothing: another checkout may lack files of which the volume has the only copy.
 fn update(tree: &Tree, volume: &Path) -> io::Result<()> {
     let mut record: Record = match fs::read(volume.join(RECORD)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Record::new(),
         read => serde_json::from_slice(&read?)?,
     };
     let before = record.clone();
-    for (name, (copied, _)) in before
-        .iter()
-        .rev()
-        .filter(|(name, _)| !tree.contains_key(*name))
-    {
-        let path = volume.join(name);
-        let is_in_use = !path.is_symlink()
-            && fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_some());
-        if has_real_parent(&path) && !is_in_use && found(&path)? == Some(*copied) {
-            remove(&path)?;
+    for name in before.keys().filter(|name| !tree.contains_key(*name)) {
+        if volume.join(name).symlink_metadata().is_ok() {
+            println!(
+                "{name} stays, though your folder lacks it; delete it in the pod if it should go"
+            );
         }
-        record.remove(name);
     }
     for (name, entry) in tree {
         let (path, new, old) = (
@@ -130,19 +128,21 @@ fn update(tree: &Tree, volume: &Path) -> io::Result<()> {
         if old == Some(&new) {
             continue;
         }
-        let is_ours = |found| found == new.0 || old.is_some_and(|old| old.0 == found);
+        let replaceable = old.filter(|old| old.0 != FOLDER && new.0 != FOLDER);
+        let is_ours = |found| found == new.0 || replaceable.is_some_and(|old| old.0 == found);
         if has_real_parent(&path) && found(&path)?.is_none_or(is_ours) {
             write(entry, &path, &volume.join(PARTIAL), old.is_some())?;
             record.insert(name.clone(), new);
         } else {
             println!(
-                "{name} is not updated, because a service has changed it; delete it in the pod to get the new one"
+                "{name} is not updated, because a service has changed it or its type differs; delete it in the pod to get the new one"
             );
         }
     }
     if record != before {
         fs::write(volume.join(PARTIAL), serde_json::to_vec(&record)?)?;
-        File::open(volume.join(PARTIAL))?.sync_all()?;
+        // What the record lists is never copied again, so it must be on the disk first.
+        syncfs(File::open(volume)?)?;
         fs::rename(volume.join(PARTIAL), volume.join(RECORD))?;
     }
     Ok(())
@@ -156,17 +156,18 @@ fn write(entry: &Entry, path: &Path, partial: &Path, was_copied: bool) -> io::Re
     match &entry.content {
         Content::Folder if is_folder && was_copied => return fs::set_permissions(path, mode),
         Content::Folder if is_folder => return Ok(()),
-        Content::Folder => remove(path).and_then(|()| fs::create_dir(partial))?,
-        Content::File(bytes) => fs::write(partial, bytes)?,
+        Content::Folder => fs::create_dir(partial)?,
+        Content::File(bytes) => {
+            fs::write(partial, bytes)?;
+            // A file that a power cut has truncated would pass for a service's change.
+            File::open(partial)?.sync_all()?;
+        }
         Content::Link(target) => symlink(target, partial)?,
     }
     let (uid, gid) = existing.map_or((entry.uid, entry.gid), |file| (file.uid(), file.gid()));
     lchown(partial, Some(uid), Some(gid))?;
     if !partial.is_symlink() {
         fs::set_permissions(partial, mode)?;
-    }
-    if is_folder {
-        fs::remove_dir(path)?;
     }
     fs::rename(partial, path)
 }
@@ -180,7 +181,7 @@ fn has_real_parent(path: &Path) -> bool {
 
 fn fingerprint(content: &Content) -> u64 {
     match content {
-        Content::Folder => 0,
+        Content::Folder => FOLDER,
         Content::File(bytes) => digest(bytes),
         Content::Link(target) => !digest(target.as_os_str().as_bytes()),
     }

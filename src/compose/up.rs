@@ -70,6 +70,7 @@ pub async fn execute(
     let standing = namespace.standing().await?;
     let contents = namespace.contents().await?;
     check(&namespace, standing, &contents, &project).await?;
+    translate::check_claims(&file.folder, &file.variables, &contents, &project.objects)?;
     let dormant = dormant::services(&compose, &project, &contents)?;
     if !to_build.is_empty() {
         images::build(&compose, &file.config, &namespace.client).await?;

@@ -120,9 +120,22 @@ fn the_users_changes_arrive_and_the_services_stay() {
     );
     assert_eq!(
         listing(&files),
-        "both=service db=service edited=2 new=2 used/upload=service"
+        "both=service db=service edited=2 gone/a=1 new=2 used/a=1 used/upload=service"
     );
-    assert!(!files.join("gone").exists());
+}
+
+#[test]
+fn another_checkout_deletes_nothing() {
+    let volume = folder(&[]);
+    let files = volume.path().join("files");
+    copy(
+        folder(&[("a/x", "1"), ("b", "1"), ("c", "1")]).path(),
+        &volume,
+    );
+    copy(folder(&[("a", "2"), ("b/x", "2")]).path(), &volume);
+    assert_eq!(listing(&files), "a/x=1 b=1 c=1");
+    copy(folder(&[("c", "3")]).path(), &volume);
+    assert_eq!(listing(&files), "a/x=1 b=1 c=3");
 }
 
 #[test]

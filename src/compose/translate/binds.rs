@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use serde_json::json;
+use anyhow::ensure;
+use serde_json::{Value, json};
 
 use super::files::Files;
 use super::output::{dns_label, short_hash};
@@ -21,23 +22,13 @@ pub struct Binds<'a> {
     folders: Vec<(&'static str, &'a Path)>,
     /// What is at each mounted path of the user's.
     local: BTreeMap<&'a Path, io::Result<Tree>>,
-    /// Those of them that become claims.
+    /// Those of them that are in claims. Only the outermost has one, which those inside it share.
     data: BTreeSet<&'a Path>,
 }
 
 impl<'a> Binds<'a> {
     pub fn read(input: &Input<'a>, services: &[Service<'a>]) -> Self {
-        let home = input.variables.get("HOME").map(Path::new);
-        let folders = [
-            (".", Some(input.folder)),
-            ("..", input.folder.parent()),
-            ("~", home),
-        ];
-        let folders: Vec<_> = folders
-            .into_iter()
-            .filter_map(|(name, folder)| Some((name, folder?)))
-            .filter(|(_, folder)| folder.parent().is_some())
-            .collect();
+        let folders = folders(input.folder, input.variables);
         let mut own: Vec<_> = folders.iter().map(|(_, folder)| *folder).collect();
         own.extend(TIME_ZONE_FILES.map(Path::new));
         let (mut local, mut written) = (BTreeMap::new(), Vec::new());
@@ -80,9 +71,9 @@ impl<'a> Binds<'a> {
                 mount.refuse(format!("{shown} does not exist; create it, or correct the path"));
             }
             Some(Ok(tree)) if self.data.contains(path) => {
-                let name = self.claim_name(path);
-                let start = if tree.is_empty() { "does not exist, and becomes" } else { "is copied to" };
-                mount.warn(format!("{shown} {start} the claim {name} on one node; what services write stays there"));
+                let name = self.claim_name(self.outermost(path).0);
+                let start = if tree.is_empty() { "does not exist, and starts empty in" } else { "is copied to" };
+                mount.warn(format!("{shown} {start} the claim {name} on one node; what services write, or you delete here, stays there"));
                 self.mount_data(path, tree, target, pod, output);
             }
             Some(Ok(tree)) => {
@@ -94,7 +85,7 @@ impl<'a> Binds<'a> {
         }
     }
 
-    /// A service that mounts a folder must see what others write to the claims of folders inside it.
+    /// A service that mounts the copy of a folder must see what others write to the claims of folders inside it.
     pub fn mount_inner_folders(
         &self,
         service: &Service<'_>,
@@ -110,7 +101,7 @@ impl<'a> Binds<'a> {
                 };
                 let place = Path::new(&outer.path).join(inner);
                 let target = Target::new(&mount, &place.to_string_lossy(), outer.is_read_only);
-                if !pod.has_mount_at(&target.path) {
+                if self.outermost(path).0 == *path && !pod.has_mount_at(&target.path) {
                     self.mount_data(path, tree, &target, pod, output);
                 }
             }
@@ -125,12 +116,33 @@ impl<'a> Binds<'a> {
         pod: &mut Pod<'_>,
         output: &mut Output,
     ) {
-        let (relative, metadata) = (self.relative(path), json!({"name": self.claim_name(path)}));
-        let volume = pod.volume(volumes::claim(&target.origin, &relative, metadata, output));
-        if !tree.is_empty() {
-            Files::mounted(&relative, tree).unpack_into(&volume, &target.origin, pod, output);
+        let (outer, whole) = self.outermost(path);
+        let inner = path.iter().skip(outer.iter().count());
+        let sub_path: PathBuf = Path::new(ROOT).iter().chain(inner).collect();
+        let sub_path = sub_path.display().to_string();
+        if whole.get(&sub_path) != tree.get(ROOT) {
+            target.origin.refuse(format!(
+                "is part of the claim for {}, whose copy follows no link and lacks .git; mount the real path, or remove the mount",
+                outer.display()
+            ));
         }
-        pod.mount(target, &volume, Some(ROOT));
+        let (relative, metadata) = (
+            self.relative(outer),
+            json!({"name": self.claim_name(outer)}),
+        );
+        let volume = pod.volume(volumes::claim(&target.origin, &relative, metadata, output));
+        if !whole.is_empty() {
+            Files::mounted(&relative, whole).unpack_into(&volume, &target.origin, pod, output);
+        }
+        pod.mount(target, &volume, Some(sub_path.as_str()));
+    }
+
+    /// The path whose claim holds this path of `data`, and its files. A folder sorts before what is in it.
+    fn outermost(&self, path: &Path) -> (&'a Path, &Tree) {
+        let outer = self.data.iter().find(|outer| path.starts_with(outer));
+        let outer = outer.expect("a path starts with itself");
+        let tree = self.local[outer].as_ref();
+        (*outer, tree.expect("only what was read is data"))
     }
 
     fn claim_name(&self, path: &Path) -> String {
@@ -147,6 +159,49 @@ impl<'a> Binds<'a> {
         let path: PathBuf = relative.as_deref().unwrap_or(path).components().collect();
         path.display().to_string()
     }
+}
+
+/// Fails if a path would move from an existing claim to that of a folder inside or around it, which lacks its data.
+pub fn check_claims(
+    folder: &Path,
+    variables: &BTreeMap<String, String>,
+    existing: &[Value],
+    wanted: &[Value],
+) -> anyhow::Result<()> {
+    let folders = folders(folder, variables);
+    let claim = |object: &Value| {
+        let metadata = &object["metadata"];
+        let source = Path::new(metadata["annotations"][volumes::SOURCE_ANNOTATION].as_str()?);
+        let path = folders
+            .iter()
+            .find_map(|(name, folder)| Some(folder.join(source.strip_prefix(name).ok()?)))?;
+        Some((metadata["name"].as_str()?.to_owned(), path))
+    };
+    let wanted: BTreeMap<_, _> = wanted.iter().filter_map(claim).collect();
+    for (name, old) in existing.iter().filter_map(claim) {
+        for new in wanted.values() {
+            ensure!(
+                wanted.contains_key(&name) || !(new.starts_with(&old) || old.starts_with(new)),
+                "{} would get a claim without the data of {}, which is in the claim {name}: keep the latter as the \
+                 outermost writable mount, or save the data with `kubectl cp`, run `down` and delete that claim",
+                new.display(),
+                old.display()
+            );
+        }
+    }
+    Ok(())
+}
+
+fn folders<'a>(
+    project: &'a Path,
+    variables: &'a BTreeMap<String, String>,
+) -> Vec<(&'static str, &'a Path)> {
+    let home = variables.get("HOME").map(Path::new);
+    [(".", Some(project)), ("..", project.parent()), ("~", home)]
+        .into_iter()
+        .filter_map(|(name, folder)| Some((name, folder?)))
+        .filter(|(_, folder)| folder.parent().is_some())
+        .collect()
 }
 
 fn mounts<'a>(service: &Service<'a>) -> impl Iterator<Item = Field<'a>> {

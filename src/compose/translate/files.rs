@@ -114,14 +114,13 @@ pub struct Files<'a> {
 impl<'a> Files<'a> {
     pub const REMEDY: &'static str = "move a folder of data aside to start empty, put the files into the image, or use a named volume and fill it with `kubectl cp`";
 
-    /// The source of a bind mount. What not all may read on the user's machine stays private in the cluster.
+    /// The source of a bind mount. Any file may hold a password, whatever its mode, as `.env` does.
     pub fn mounted(name: &'a str, tree: &'a Tree) -> Self {
-        let is_secret = tree.values().any(|entry| entry.mode & 0o004 == 0);
         Self {
             name,
             tree,
-            is_secret,
-            needs_owners: is_secret,
+            is_secret: true,
+            needs_owners: tree.values().any(|entry| entry.mode & 0o004 == 0),
         }
     }
 

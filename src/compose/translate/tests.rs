@@ -200,9 +200,10 @@ fn a_changed_file_changes_only_the_pods_that_use_it() {
         );
     }
     assert_eq!(
-        first.pod("file")["volumes"][0]["configMap"]["items"][0]["mode"],
+        first.pod("file")["volumes"][0]["secret"]["items"][0]["mode"],
         0o755
     );
+    assert!(first.all("ConfigMap").is_empty());
 }
 
 #[test]
@@ -213,7 +214,7 @@ fn services_share_volumes_and_folders() {
         "b": {"volumes": [named, bind("/srv/shop/data", "/all", false)]},
     }));
     let (a, b) = (project.pod("a"), project.pod("b"));
-    assert_eq!(project.all("PersistentVolumeClaim").len(), 3);
+    assert_eq!(project.all("PersistentVolumeClaim").len(), 2);
     assert_eq!(
         b["volumes"][0]["persistentVolumeClaim"]["claimName"],
         "db-data"
@@ -229,21 +230,64 @@ fn services_share_volumes_and_folders() {
             "/volume-0"
         ])
     );
+    assert_eq!(a["volumes"][2], b["volumes"][2]);
     assert_eq!(
-        b["containers"][0]["volumeMounts"][2]["mountPath"],
+        project.spec("Deployment", "a")["strategy"]["type"],
+        "Recreate"
+    );
+}
+
+#[test]
+fn an_inner_path_is_part_of_the_outer_claim() {
+    let app = json!({"volumes": [bind("/srv/shop/data", "/data", false)]});
+    let before = project(json!({"app": app}));
+    let after = project(
+        json!({"app": app, "backup": {"volumes": [bind("/srv/shop/data/db", "/src", true)]}}),
+    );
+    assert_eq!(before.pod("app"), after.pod("app"));
+    assert_eq!(after.pod("backup")["volumes"], after.pod("app")["volumes"]);
+    assert_eq!(
+        after.pod("backup")["containers"][0]["volumeMounts"][0]["subPath"],
+        "files/db"
+    );
+}
+
+#[test]
+fn a_copy_shows_the_claims_inside_it() {
+    let config = json!({"services": {
+        "a": {"volumes": [bind("/srv/shop/data/db", "/db", false)]},
+        "b": {"volumes": [bind("/srv/shop/data", "/all", true)]},
+    }});
+    let project = attempt(config, &[("/srv/shop/data/x", "1")]).unwrap();
+    let (a, b) = (project.pod("a"), project.pod("b"));
+    assert_eq!(
+        b["containers"][0]["volumeMounts"][1]["mountPath"],
         "/all/db"
     );
     // Users' data is found by this name.
-    for volume in [&a["volumes"][2], &b["volumes"][3]] {
+    for volume in [&a["volumes"][0], &b["volumes"][1]] {
         assert_eq!(
             volume["persistentVolumeClaim"]["claimName"],
             "bind-data-db-65bf8f49"
         );
     }
-    assert_eq!(
-        project.spec("Deployment", "a")["strategy"]["type"],
-        "Recreate"
-    );
+}
+
+#[test]
+fn a_path_cannot_leave_the_claim_with_its_data() {
+    let objects =
+        |path: &str| project(json!({"a": {"volumes": [bind(path, "/data", false)]}})).objects;
+    let (folder, existing) = (Path::new("/srv/shop"), objects("/srv/shop/data"));
+    for (path, is_accepted) in [
+        ("/srv/shop/data", true),
+        ("/srv/shop/database", true),
+        ("/srv/shop/data/db", false),
+        ("/srv/shop", false),
+        ("/srv", false),
+    ] {
+        let checked = check_claims(folder, &BTreeMap::new(), &existing, &objects(path));
+        assert_eq!(checked.is_ok(), is_accepted, "{path}");
+    }
 }
 
 #[test]

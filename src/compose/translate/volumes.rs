@@ -12,7 +12,7 @@ const CLAIM: &str = "PersistentVolumeClaim";
 /// A claim must name a size. The default StorageClass does not enforce it.
 const CLAIM_SIZE: &str = "10Gi";
 /// Names what a claim stands for, so that two volumes with similar names never become one.
-const SOURCE_ANNOTATION: &str = "compose.kagero.dev/source";
+pub const SOURCE_ANNOTATION: &str = "compose.kagero.dev/source";
 
 pub fn translate(service: &Service<'_>, binds: &Binds<'_>, pod: &mut Pod<'_>, output: &mut Output) {
     for mount in service.field.get("volumes").items() {
