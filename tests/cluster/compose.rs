@@ -107,6 +107,10 @@ fn what_is_not_the_projects_stays_as_it_is() {
     project.expect("up", 0, "deployment/web");
     kubectl(&dev, "create deployment theirs --image=none --replicas=0");
 
+    kubectl(
+        &dev,
+        "label namespace my-shop pod-security.kubernetes.io/enforce=baseline",
+    );
     let mut privileged = idle();
     privileged["privileged"] = true.into();
     project.define(json!({"web": privileged}));
