@@ -6,11 +6,13 @@ use kagero_resource::Status;
 use kagero_store::Operation;
 use serde_json::Value;
 
-use crate::api::{Api, Written, dry_run, is_outage, is_webhook_down, items, text};
+use crate::api::{
+    Api, Written, delete, deletion_by_uid, dry_run, is_outage, is_webhook_down, items, text, uid,
+};
 use crate::kinds::{DEFINITION, Kinds, Stage, is_custom_group};
 use crate::rehearsal::{self, prerequisites};
 use crate::report::{Action, Error, Identity, Problem, Reference};
-use crate::set::{Set, duplicates};
+use crate::set::{Set, SetId, duplicates};
 use crate::target::Target;
 
 /// A set of which the API refuses nothing.
@@ -116,9 +118,16 @@ async fn resolve<'a>(
         } else if may_kinds_appear {
             waiting.push(unserved("it waits for its CustomResourceDefinition").temporary());
         } else {
-            refusals.push(unserved(
-                "add its CustomResourceDefinition, or first install the operator that creates it",
-            ));
+            let remedy =
+                "add its CustomResourceDefinition, or first install the operator that creates it";
+            refusals.push(if was_complete {
+                unserved(&format!(
+                    "{remedy}. If the operator comes with it, as after a restore, let it wait: {}",
+                    waiting_command(&set.id)
+                ))
+            } else {
+                unserved(remedy)
+            });
         }
     }
     // Only here is it known which custom kinds have no namespace.
@@ -132,6 +141,13 @@ async fn resolve<'a>(
     } else {
         Err(Error::Refused(refusals))
     }
+}
+
+/// The command after which unknown kinds wait, until the next complete pass.
+fn waiting_command(SetId { namespace, name }: &SetId) -> String {
+    format!(
+        r#"kubectl -n {namespace} patch configmap {name} -p '{{"data":{{"wasComplete":"false"}}}}'"#
+    )
 }
 
 impl Checker<'_> {
@@ -154,7 +170,7 @@ impl Checker<'_> {
         let action = match (&live, &tried) {
             (None, _) => Action::Created,
             (Some(live), _) if target.needs_replacement(live, tried.as_ref().err()) => {
-                self.check_replacement(target).await?;
+                self.check_replacement(target, live).await?;
                 return Ok(Verdict::Take(Action::Replaced));
             }
             (Some(live), Ok(tried)) if !target.changes(live, &tried.object) => {
@@ -259,13 +275,31 @@ impl Checker<'_> {
         }
     }
 
-    /// The API validates a new object before it finds that the name is taken.
-    async fn check_replacement(&self, target: &Target<'_>) -> Result<(), Status> {
-        match self.api.write(dry_run(target.creation())).await {
-            Err(status) if status.reason != "AlreadyExists" => Err(status),
+    /// The API validates a new object before it finds that the name is taken, but admits only one with a free name.
+    async fn check_replacement(&self, target: &Target<'_>, live: &Value) -> Result<(), Status> {
+        let deletion = target.request(deletion_by_uid(uid(live)));
+        delete(self.api, dry_run(deletion)).await?;
+        let mut tried = self.api.write(dry_run(target.creation())).await;
+        for last in 'a'..='z' {
+            if !matches!(&tried, Err(status) if status.reason == "AlreadyExists") {
+                break;
+            }
+            tried = self.api.write(target.spare_creation(last)).await;
+        }
+        match tried {
+            Err(status) if !is_quota_just_full(&status) => Err(status),
             _ => Ok(()),
         }
     }
+}
+
+/// Whether a quota is used up but not overdrawn, so that a deletion makes room.
+fn is_quota_just_full(status: &Status) -> bool {
+    status
+        .message
+        .split_once(", used: ")
+        .and_then(|(_, amounts)| amounts.split_once(", limited: "))
+        .is_some_and(|(used, limit)| used == limit && !limit.contains("=0"))
 }
 
 /// The API stores a definition whose names are taken, but does not serve its kind.

@@ -88,7 +88,8 @@ impl Pruner<'_> {
         if self.data == Data::Keep && self.holds_data(object, &live).await? {
             return Ok(Fate::Keep);
         }
-        if is_adopted(&live) {
+        // A Node belongs to its machine, even if the set was first to write it.
+        if is_adopted(&live) || object.built_in_kind() == "Node" {
             return Ok(Fate::Release);
         }
         let deletion = request(

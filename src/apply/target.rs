@@ -74,9 +74,22 @@ impl<'a> Target<'a> {
                 self.ended_strategy = Some((field, old.clone()));
             }
         }
-        if self.reference.is_data() && (is_adopted(live) || !self.set.id.has_written(live)) {
+        let is_irreplaceable = self.reference.is_data() || self.is_only_part_of(live);
+        if is_adopted(live) || (is_irreplaceable && !self.set.id.has_written(live)) {
             self.value["metadata"]["annotations"][ADOPTED_ANNOTATION] = "true".into();
         }
+    }
+
+    /// Whether `live` has content that the set could not bring back.
+    fn is_only_part_of(&self, live: &Value) -> bool {
+        let lacks_key = |field: &str| {
+            live[field]
+                .as_object()
+                .is_some_and(|map| map.keys().any(|key| self.value[field][key].is_null()))
+        };
+        lacks_key("data")
+            || lacks_key("binaryData")
+            || (self.value["spec"].is_null() && lacks_key("spec"))
     }
 
     pub(crate) fn request(&self, verb: Verb) -> Request {
@@ -93,6 +106,22 @@ impl<'a> Target<'a> {
 
     pub(crate) fn creation(&self) -> Request {
         self.request(Verb::Create(self.value.clone()))
+    }
+
+    /// A dry run of the creation under a name with another `last` letter. Rules for its length and prefix still hold.
+    pub(crate) fn spare_creation(&self, last: char) -> Request {
+        let (mut name, mut value) = (self.reference.name.clone(), self.value.clone());
+        name.pop();
+        name.push(last);
+        value["metadata"]["name"] = name.into();
+        // They must match a Job's name, and the API fills them in.
+        if value["spec"]["manualSelector"] != true
+            && let Some(labels) = value.pointer_mut("/spec/template/metadata/labels")
+        {
+            take(labels, "job-name");
+            take(labels, "batch.kubernetes.io/job-name");
+        }
+        api::dry_run(self.request(Verb::Create(value)))
     }
 
     /// The write that makes the cluster's object match. Old versions such as `autoscaling/v1` have no server-side apply.

@@ -27,7 +27,10 @@ const TOTAL_BYTES_MAX: u64 = 16 << 20;
 /// A folder to follow. It must exist, but its files are read later.
 pub fn folder_source(path: PathBuf) -> anyhow::Result<Rc<dyn Source>> {
     std::fs::read_dir(&path).with_context(|| format!("--manifests file://{}", path.display()))?;
-    Ok(Rc::new(sources::Folder(path)))
+    Ok(Rc::new(sources::Folder {
+        path,
+        settled: RefCell::default(),
+    }))
 }
 
 /// An archive to follow. Its server is not asked yet.

@@ -19,6 +19,7 @@ use kagero_actors::protocol::client::RECONNECT_INTERVAL;
 use kagero_actors::protocol::dial::dial_any_role;
 use kagero_actors::protocol::registration::read_registration;
 use kagero_actors::protocol::wire::{Answer, Call, Contact, FromDialler, FromListener};
+use kagero_apply::sealed::SEALED_WITH_LABEL;
 use kagero_env::clock::SystemClock;
 use kagero_env::entropy::Entropy;
 use kagero_env::network::Network;
@@ -151,12 +152,14 @@ impl RotateArgs {
             }
             let sealed = crate::seal::sealed_with_older(&new_client, &secret).await?;
             if !sealed.is_empty() {
-                print_stderr(format_args!(
-                    "warning: the files of these Secrets are sealed with the old secret: {}. The cluster cannot apply its \
-                     manifests, nor be rebuilt from them, until you replace each file:\n  \
-                     kubectl get secret -n NAMESPACE NAME -o yaml | kagero seal --secret {store} > FILE",
+                bail!(
+                    "the files of these Secrets are sealed with the old secret: {}. Without it, the cluster could not apply its \
+                     manifests, nor be rebuilt from them. Seal each file again, and wait until it is applied:\n  \
+                     kagero seal --secret {store} --in-place FILE\n\
+                     If the file is gone, or you have replaced it in a folder that is applied only once:\n  \
+                     kubectl label secret -n NAMESPACE NAME {SEALED_WITH_LABEL}-",
                     format_names(&sealed)
-                ));
+                );
             }
             // All nodes have the new secret. Give them time to replace the connections that still use the old secret,
             // so that no write fails.

@@ -436,13 +436,19 @@ fn assert_secret_can_be_rotated(
             assert!(output.status.success(), "{output:?}");
         }
     }
-    let finished = vms.run_as_operator(kubeconfig, KAGERO, &[&rotate[..], &["--finish"]].concat());
-    assert!(finished.status.success(), "{finished:?}");
-    let warnings = String::from_utf8_lossy(&finished.stderr);
+    let finish = [&rotate[..], &["--finish"]].concat();
+    let refused = vms.run_as_operator(kubeconfig, KAGERO, &finish);
+    let reason = String::from_utf8_lossy(&refused.stderr);
     assert!(
-        warnings.contains("sealed with the old secret: default/old."),
-        "{warnings}"
+        !refused.status.success() && reason.contains("sealed with the old secret: default/old."),
+        "{refused:?}"
     );
+    assert_eq!(fs::read_to_string(secret).unwrap().lines().count(), 2);
+    let unlabel = ["label", "secret", "old", "kagero.dev/sealed-with-"];
+    for (program, arguments) in [("kubectl", &unlabel[..]), (KAGERO, &finish[..])] {
+        let output = vms.run_as_operator(kubeconfig, program, arguments);
+        assert!(output.status.success(), "{output:?}");
+    }
     assert!(
         is_accepted(kubeconfig) && !is_accepted(old_kubeconfig),
         "only the new secret may work"

@@ -12,7 +12,7 @@ use kagero_env::clock::{Clock, SystemClock};
 use reqwest::header::{AUTHORIZATION, ETAG, HeaderValue, IF_NONE_MATCH};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Response, StatusCode};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use url::Url;
 
 use super::files::{self, GZIP_MAGIC, MAKE_SMALLER};
@@ -28,18 +28,39 @@ const ARCHIVE_BYTES_MAX: usize = 32 << 20;
 const REQUESTS_MAX: usize = 6;
 /// GitHub's limits last an hour.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
+/// A folder that changes within this time is still being written.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
-pub(super) struct Folder(pub PathBuf);
+pub(super) struct Folder {
+    pub path: PathBuf,
+    /// The last files on which two reads agreed.
+    pub settled: RefCell<Option<Arc<Tree>>>,
+}
 
 #[async_trait(?Send)]
 impl Source for Folder {
     fn name(&self) -> String {
-        format!("file://{}", self.0.display())
+        format!("file://{}", self.path.display())
     }
 
     async fn fetch(&self) -> Result<Arc<Tree>, FetchError> {
-        let path = self.0.clone();
-        in_time(read_aside(move || files::read_folder(&path))).await
+        in_time(self.read_settled()).await
+    }
+}
+
+impl Folder {
+    async fn read_settled(&self) -> Result<Arc<Tree>, FetchError> {
+        let mut previous = self.settled.borrow().clone();
+        loop {
+            let path = self.path.clone();
+            let tree = read_aside(move || files::read_folder(&path)).await?;
+            if let Some(same) = previous.filter(|previous| *previous == tree) {
+                self.settled.replace(Some(same.clone()));
+                return Ok(same);
+            }
+            previous = Some(tree);
+            sleep(SETTLE_TIME).await;
+        }
     }
 }
 

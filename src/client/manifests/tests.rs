@@ -248,3 +248,16 @@ async fn a_wrong_answer_is_explained() {
         assert_eq!(error.retry_after.as_secs(), seconds);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_half_written_folder_is_read_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let write = |name: &str| fs::write(folder.path().join(name), "a: b").unwrap();
+    let source = folder_source(folder.path().to_owned()).unwrap();
+    write("a.yaml");
+    let (tree, ()) = futures::join!(source.fetch(), async {
+        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+        write("b.yaml");
+    });
+    assert_eq!(tree.unwrap().files.len(), 2);
+}

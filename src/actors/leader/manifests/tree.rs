@@ -55,6 +55,11 @@ impl Tree {
             for (number, value) in values {
                 let origin = format!("{path}, document {number}");
                 let value = opened(value, secret).map_err(|error| format!("{origin}: {error}"))?;
+                if !value["metadata"]["ownerReferences"][0].is_null() {
+                    return Err(format!(
+                        "{origin}: remove metadata.ownerReferences, or commit only the owner. In a rebuilt cluster the owner has another UID, so the object would be deleted"
+                    ));
+                }
                 objects.push(
                     Object::new(origin, value).map_err(|error| format!("{error}. {LEAVE_OUT}"))?,
                 );
@@ -104,13 +109,18 @@ fn refuse_templates(path: &str) -> Result<(), String> {
     ))
 }
 
-/// The documents of a file with their numbers; `None` for another tool's file, which has no `apiVersion` and no `kind`.
+/// The documents of a file with their numbers; `None` for an empty file, and for another tool's,
+/// which has no `apiVersion` and no `kind`.
 fn values_of(
     path: &str,
     bytes: &[u8],
     bytes_left: &mut usize,
 ) -> Result<Option<Vec<(usize, Value)>>, String> {
     let text = yaml::decode(bytes).map_err(|error| error.to_string())?;
+    // A failed `helm template > app.yaml` leaves such a file.
+    if text.trim().is_empty() {
+        return Ok(None);
+    }
     // Many tools allow comments in their JSON.
     if path.rsplit('.').next() == Some("json")
         && !text.contains("apiVersion")
@@ -157,12 +167,17 @@ mod tests {
         let contents = parse(&[
             ("apps/a.yaml", &from_windows),
             ("apps/off.yaml", "# kind: Pod\n"),
+            ("empty.yaml", ""),
+            ("line.yaml", "\r\n"),
             ("playbook.yml", "- hosts: all\n"),
             ("renovate.json", "// weekly\n{\"extends\": []}"),
         ])
         .unwrap();
         assert_eq!(contents.set.objects().len(), 1);
-        assert_eq!(contents.skipped, ["playbook.yml", "renovate.json"]);
+        assert_eq!(
+            contents.skipped,
+            ["empty.yaml", "line.yaml", "playbook.yml", "renovate.json"]
+        );
     }
 
     #[test]
@@ -177,6 +192,11 @@ mod tests {
             ("b.yaml", MAP, "a.yaml"),
             ("b.yaml", &MAP.repeat(2), "`---`"),
             ("b.yaml", "kind: Pod\nmetadata: {name: a}", "apiVersion"),
+            (
+                "b.yaml",
+                &MAP.replace("name: a", "name: b, ownerReferences: [{uid: u}]"),
+                "remove metadata.ownerReferences",
+            ),
             ("b.yaml", &repeated, "too much memory"),
             (
                 "b.sealed",

@@ -340,3 +340,44 @@ async fn an_aggregated_role_keeps_the_rules_of_its_controller() {
         .await;
     assert_eq!(cluster.apply(&[SHOP, role]).await, [""; 0]);
 }
+
+#[tokio::test]
+async fn a_replacement_is_admitted_before_the_old_object_goes() {
+    let quota = "{apiVersion: v1, kind: ResourceQuota, metadata: {name: q}, spec: {hard: {count/jobs.batch: '1'}}}";
+    let changed = JOB.replace("old", "new");
+    let cluster = Cluster::with(&[SHOP, JOB]).await;
+    cluster.create(quota).await;
+    let report = check(&cluster, &set(&[SHOP, &changed]).unwrap()).await;
+    assert_eq!(changes(&report.unwrap()), ["Replaced Job"]);
+    cluster
+        .patch(quota, json!({"spec": {"hard": {"count/jobs.batch": "0"}}}))
+        .await;
+    cluster
+        .assert_refuses(&[SHOP, &changed], "exceeded quota")
+        .await;
+}
+
+#[tokio::test]
+async fn the_refusal_of_an_unknown_kind_names_a_way_to_let_it_wait() {
+    let cluster = Cluster::with(&[SHOP]).await;
+    let (documents, patch) = (
+        [SHOP, WEB, GADGET],
+        json!({"data": {"wasComplete": "false"}}),
+    );
+    cluster
+        .assert_refuses(&documents, &format!("configmap inventory -p '{patch}'"))
+        .await;
+    let maps = kagero_resource::kinds::registry::find("", "v1", "configmaps")
+        .unwrap()
+        .resource_name();
+    let verb = Verb::Patch(PatchType::Merge, patch);
+    cluster
+        .write(request(&maps, "shop", "inventory", verb))
+        .await
+        .unwrap();
+    let error = apply(&cluster, &set(&documents).unwrap())
+        .await
+        .unwrap_err();
+    assert!(error.is_temporary(), "{error}");
+    assert_eq!(cluster.count("deployments.apps/"), 1);
+}

@@ -157,3 +157,20 @@ async fn removal_deletes_data_on_request_if_the_set_has_created_it() {
         assert_eq!(remove(Data::Delete).await, [""; 0]);
     }
 }
+
+#[tokio::test]
+async fn a_node_and_an_object_that_was_only_labelled_are_released() {
+    let node = "{apiVersion: v1, kind: Node, metadata: {name: n1, labels: {a: b}}}";
+    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: db, labels: {a: b}}}";
+    let cluster = Cluster::with(&[SHOP]).await;
+    cluster
+        .create("{apiVersion: v1, kind: Secret, metadata: {name: db}, data: {a: Yg==}}")
+        .await;
+    for (document, kept) in [(node, "Kept Node"), (secret, "Kept Secret")] {
+        cluster.apply(&[SHOP, document]).await;
+        cluster.apply(&[SHOP, document]).await;
+        assert_eq!(cluster.apply(&[SHOP]).await, [kept]);
+    }
+    assert_eq!(cluster.count("nodes/"), 1);
+    assert_eq!(cluster.stored("secrets/shop/db")["data"]["a"], "Yg==");
+}
