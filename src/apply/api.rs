@@ -93,12 +93,12 @@ pub(crate) fn is_temporary(status: &Status) -> bool {
 }
 
 /// A text of an object, or "".
-pub(crate) fn text(value: &Value) -> &str {
+pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
 /// A list of an object, which may be absent.
-pub(crate) fn items(value: &Value) -> &[Value] {
+pub fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 

@@ -23,7 +23,7 @@ pub mod sealed;
 mod set;
 mod target;
 
-pub use api::{Api, Resource, Written};
+pub use api::{Api, Resource, Written, items, text};
 pub use in_process::{InProcess, Member};
 pub use pass::{apply, check, inventory, remove};
 pub use prune::Data;

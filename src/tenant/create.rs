@@ -8,7 +8,7 @@ use clap::Args;
 use kagero_client::access::Credentials;
 use kagero_client::client::Client;
 use kagero_client::output::{print, print_stderr};
-use kagero_client::{backup, kubeconfig, push, status, text_file};
+use kagero_client::{kubeconfig, push, status, text_file};
 use kagero_env::entropy::Entropy;
 use kagero_trust::{ADMINS, ClusterSecret};
 use serde_json::json;
@@ -120,12 +120,9 @@ impl CreateArgs {
             result => result?,
         };
         hand_over(&rollout, &mut tenant, &ports).await?;
-        check_backups(
-            &tenant,
-            namespace.is_none() && self.tenant_secret.is_some(),
-            rollout.timeout,
-        )
-        .await?;
+        if namespace.is_none() && self.tenant_secret.is_some() {
+            warn_if_not_restored(&tenant, rollout.timeout).await?;
+        }
         rollout.wait_for_nested(&tenant, &ports).await
     }
 
@@ -233,21 +230,14 @@ pub fn warnings(record: &Record) -> impl Iterator<Item = &'static str> {
         .filter_map(|(applies, warning)| applies.then_some(warning))
 }
 
-/// A member joins a running tenant without asking the object store, and an empty store gives an empty tenant.
-async fn check_backups(
-    tenant: &Tenant,
-    may_restore: bool,
-    timeout: Duration,
-) -> anyhow::Result<()> {
+/// A mistyped path is an empty store, which gives an empty tenant.
+async fn warn_if_not_restored(tenant: &Tenant, timeout: Duration) -> anyhow::Result<()> {
     let Some(url) = &tenant.record.snapshots else {
         return Ok(());
     };
     let name = &tenant.name;
     let client = address::client(&tenant.secret, &tenant.record.server)?.with_timeout(timeout);
-    client.get(backup::LIST_PATH).await.with_context(|| {
-        format!("{name} cannot use {url}, and would wait for it after a reboot. Correct --snapshots or --env-file, or use --set 'snapshots:'")
-    })?;
-    if may_restore && client.get(status::PATH).await?["epoch"] == 0 {
+    if client.get(status::PATH).await?["epoch"] == 0 {
         print_stderr(format_args!(
             "warning: {url} had no snapshot, so {name} is empty"
         ));

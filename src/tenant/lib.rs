@@ -20,6 +20,7 @@ mod tests;
 mod token;
 
 use clap::{Args, Subcommand};
+use kagero_apply::{items, text};
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::push::Package;
 use serde_json::{Map, Value};
@@ -76,16 +77,6 @@ impl TenantArgs {
             TenantCommand::Delete(delete) => delete.execute(&client).await,
         }
     }
-}
-
-/// A string of an object, or "".
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-/// A list of an object, or none.
-fn items(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// Whether a pod or a Node has the condition `Ready`.

@@ -165,6 +165,8 @@ pub struct Record {
     /// Whether the tenant has ever served. From then on, no member may found a cluster.
     pub is_founded: bool,
     pub members: Vec<Member>,
+    /// The members at the end of the last command that succeeded.
+    pub settled: Vec<Member>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -189,6 +191,17 @@ impl Record {
         let list = client.get(&path).await?;
         let entry = |it: &Value| (text(&it["metadata"]["namespace"]).to_owned(), Self::of(it));
         Ok(items(&list["items"]).iter().map(entry).collect())
+    }
+
+    /// The members to which a failed command goes back. Disks that an interrupted command has added stay, because they
+    /// may have the newest state.
+    pub fn fallback(&self) -> &[Member] {
+        let disks = self.members.iter().map(|it| it.disk);
+        if disks.eq(self.settled.iter().map(|it| it.disk)) {
+            &self.settled
+        } else {
+            &self.members
+        }
     }
 
     /// The image's tag or digest.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use kagero_apply::{Object, Set, SetId};
+use kagero_client::backup;
 use kagero_client::client::{Client, Patch};
 use kagero_client::output::print_stderr;
 use serde_json::{Value, json};
@@ -16,7 +17,7 @@ use crate::network::{API, Ports};
 use crate::pods::{POLL_INTERVAL, Pods, Progress};
 use crate::record::{Member, Name, ROLE_LABEL, Tenant, found};
 use crate::template::{self, MEMBER, MEMBER_LABEL, PLAN, TRIAL, claim_name, member_name};
-use crate::{digest, items, text};
+use crate::{address, digest, items, text};
 
 /// About the time of an election on the host.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,7 +42,7 @@ impl Rollout<'_> {
         let pods = Pods::read(self.client, self.name).await?;
         let old = current.record.members.clone();
         let ready: Vec<_> = old.iter().map(|it| pods.is_ready(&it.pod)).collect();
-        check_replacement(&ready, replaced, wanted.record.snapshots.is_some())?;
+        check_replacement(&ready, replaced, current.record.snapshots.is_some())?;
         if current.record.image != wanted.record.image {
             let trial = self.try_image(wanted).await;
             trial.with_context(|| {
@@ -64,46 +65,104 @@ impl Rollout<'_> {
         };
         let new: Vec<_> = (0..wanted.record.size).map(member).collect();
 
-        let mut taken = Vec::new();
-        for step in steps(&old, &new, &ready) {
-            let result = async {
-                if step.iter().any(|index| ready.get(*index) == Some(&true)) {
-                    let all: Vec<_> = current.record.members.iter().map(|it| &it.pod).collect();
-                    let waited = self.wait_until_serving(&all).await;
-                    waited.context("a member restarts only while all are ready; for a lost machine, use `create --replace`")?;
-                }
-                taken.push(step.clone());
-                self.change(&mut current, &ports, &step, &new).await?;
-                let changed: Vec<_> = step.iter().map(|index| &new[*index].pod).collect();
-                self.wait(&changed, changed.len()).await
-            };
-            let Err(error) = result.await else { continue };
-            if !ready.contains(&true) {
-                return Err(error);
-            }
-            for step in taken.iter().rev() {
-                let served = step
-                    .iter()
-                    .filter(|index| ready.get(**index) == Some(&true));
-                let served: Vec<_> = served.map(|index| &old[*index].pod).collect();
-                let failure = || format!("{error:#}; going back failed too");
-                self.change(&mut current, &ports, step, &old)
-                    .await
-                    .with_context(failure)?;
-                self.wait(&served, served.len())
-                    .await
-                    .with_context(failure)?;
-            }
-            self.remove_unused_claims(&current).await?;
-            return Err(error.context(format!("{} runs as before", self.name)));
-        }
-        if !wanted.record.is_founded || !ready.contains(&true) {
-            let all: Vec<_> = new.iter().map(|it| &it.pod).collect();
-            self.wait(&all, all.len()).await?;
-        }
+        let former = current.record.fallback().to_vec();
+        wanted.record.settled.clone_from(&new);
         wanted.record.members = new;
         wanted.record.is_founded = true;
-        Ok(ports)
+
+        let Err(error) = self.advance(&mut current, wanted, &ports, &ready).await else {
+            return Ok(ports);
+        };
+        if !current.record.is_founded {
+            return Err(error);
+        }
+        // An interrupted command may be the reason why a member was not ready.
+        let served: Vec<bool> = (0..old.len())
+            .map(|index| ready[index] || old[index] != former[index])
+            .collect();
+        let result = self.go_back(&mut current, &ports, &former, &served).await;
+        result.with_context(|| format!("{error:#}; going back failed too"))?;
+        let state = if served.contains(&true) {
+            "runs as before"
+        } else {
+            "is unchanged, and still down"
+        };
+        Err(error.context(format!("{} {state}", self.name)))
+    }
+
+    async fn advance(
+        &self,
+        current: &mut Tenant,
+        wanted: &Tenant,
+        ports: &Ports,
+        ready: &[bool],
+    ) -> anyhow::Result<()> {
+        let new = &wanted.record.members;
+        for step in steps(&current.record.members, new, ready) {
+            if step.iter().any(|index| ready.get(*index) == Some(&true)) {
+                let all: Vec<_> = current.record.members.iter().map(|it| &it.pod).collect();
+                let waited = self.wait_until_serving(&all).await;
+                waited.context("a member restarts only while all are ready; for a lost machine, use `create --replace`")?;
+            }
+            self.change(current, ports, &step, new).await?;
+            let changed: Vec<_> = step.iter().map(|index| &new[*index].pod).collect();
+            self.wait(&changed, changed.len()).await?;
+        }
+        // Members that an interrupted command has changed were in no step.
+        let was_down = !ready.contains(&true);
+        let unproven = new
+            .iter()
+            .filter(|it| was_down || !current.record.settled.contains(it));
+        let unproven: Vec<_> = unproven.map(|it| &it.pod).collect();
+        self.wait(&unproven, unproven.len()).await?;
+        if current.record.plan != wanted.record.plan {
+            self.check_store(wanted, ports).await?;
+        }
+        Ok(())
+    }
+
+    /// A member joins a running tenant without asking the object store, but would wait for it after a reboot.
+    async fn check_store(&self, tenant: &Tenant, ports: &Ports) -> anyhow::Result<()> {
+        let Some(url) = &tenant.record.snapshots else {
+            return Ok(());
+        };
+        let host_server = self.client.current_address();
+        let servers = address::candidates(&tenant.record, self.host, ports, &host_server);
+        let server = address::find_server(&tenant.secret, &servers).await?;
+        let client = address::client(&tenant.secret, &server)?.with_timeout(self.timeout);
+        let list = client.get(backup::LIST_PATH).await;
+        list.with_context(|| {
+            format!("the members cannot use {url}; correct --snapshots or --env-file")
+        })?;
+        Ok(())
+    }
+
+    /// Makes the members the `former` ones, and waits for those that have `served`.
+    async fn go_back(
+        &self,
+        current: &mut Tenant,
+        ports: &Ports,
+        former: &[Member],
+        served: &[bool],
+    ) -> anyhow::Result<()> {
+        if current.record.members.len() > former.len() {
+            current.record.members.truncate(former.len());
+            self.apply(current, Some(ports)).await?;
+        }
+        let pods = Pods::read(self.client, self.name).await?;
+        let ready: Vec<_> = current
+            .record
+            .members
+            .iter()
+            .map(|it| pods.is_ready(&it.pod))
+            .collect();
+        for step in steps(&current.record.members, former, &ready) {
+            self.change(current, ports, &step, former).await?;
+            let awaited = step.iter().filter(|index| served[**index]);
+            let awaited: Vec<_> = awaited.map(|index| &former[*index].pod).collect();
+            self.wait(&awaited, awaited.len()).await?;
+        }
+        self.remove_unused_claims(current).await
     }
 
     /// Stores the new options, and removes what only the old ones needed.
@@ -194,14 +253,13 @@ impl Rollout<'_> {
         let members = &mut tenant.record.members;
         let mut moved = Vec::new();
         for &index in step {
-            match (members.get_mut(index), target.get(index)) {
-                (Some(member), Some(next)) => {
-                    print_stderr(format_args!("restarting {}", member_name(index)));
-                    moved.extend((member.disk != next.disk).then(|| json!(member_name(index))));
-                    member.clone_from(next);
-                }
-                (None, Some(next)) => members.push(next.clone()),
-                (_, None) => members.truncate(index),
+            let next = &target[index];
+            if let Some(member) = members.get_mut(index) {
+                print_stderr(format_args!("restarting {}", member_name(index)));
+                moved.extend((member.disk != next.disk).then(|| json!(member_name(index))));
+                member.clone_from(next);
+            } else {
+                members.push(next.clone());
             }
         }
         let before = Pods::read(self.client, self.name).await?;
@@ -224,6 +282,9 @@ impl Rollout<'_> {
             &namespace,
             objects.collect::<anyhow::Result<_>>()?,
         )?;
+        // A tenant that has lost a Service keeps its pods.
+        let is_partial = ports.is_none();
+        let set = set.sparing(move |_| is_partial);
         let deadline = Instant::now() + self.timeout;
         let report = loop {
             match kagero_apply::apply(self.client, &set).await {
@@ -307,6 +368,7 @@ impl Rollout<'_> {
 
     async fn remove_unused_claims(&self, tenant: &Tenant) -> anyhow::Result<()> {
         let members = tenant.record.members.iter().enumerate();
+        let members = members.chain(tenant.record.settled.iter().enumerate());
         let used: Vec<_> = members
             .map(|(index, it)| claim_name(index, it.disk))
             .collect();

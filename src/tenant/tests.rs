@@ -319,6 +319,16 @@ fn members_that_serve_restart_one_at_a_time_after_the_others() {
 }
 
 #[test]
+fn a_failure_also_takes_back_an_interrupted_upgrade_but_no_disk() {
+    let mut record = create(&host(&THREE), None, &[]).unwrap().record;
+    record.settled.clone_from(&record.members);
+    record.members[0].pod = json!("upgraded");
+    assert_eq!(record.fallback(), record.settled.as_slice());
+    record.members[1].disk += 1;
+    assert_eq!(record.fallback(), record.members.as_slice());
+}
+
+#[test]
 fn the_last_copy_of_the_state_is_not_replaced() {
     assert!(check_replacement(&[true, true, false], &[2], false).is_ok());
     assert!(check_replacement(&[true, false, false], &[0], false).is_err());
