@@ -125,7 +125,7 @@ pub fn a_container_with_cgroups_of_its_own_can_be_entered_and_removed() {
         ..shell(script)
     };
     node.start("outer", &container);
-    node.wait_for_output("outer", "nested");
+    node.wait_for_output("outer", "nested\n");
     assert_eq!(node.exec("outer", "echo in"), "in\n");
     node.containers().remove("outer").unwrap();
 }
