@@ -1,22 +1,16 @@
 //! Reads objects in which any field may be absent.
 
+pub use kagero_apply::text;
 use serde_json::Value;
 
 use crate::translate::SERVICE_LABEL;
-
-pub fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
 
 pub fn number(value: &Value) -> i64 {
     value.as_i64().unwrap_or_default()
 }
 
 pub fn items(value: &Value) -> std::slice::Iter<'_, Value> {
-    value
-        .as_array()
-        .map(|items| items.iter())
-        .unwrap_or_default()
+    kagero_apply::items(value).iter()
 }
 
 pub fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
