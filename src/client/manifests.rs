@@ -16,7 +16,8 @@ use anyhow::Context;
 use kagero_actors::leader::manifests::follow::Source;
 use url::Url;
 
-pub use self::location::Location;
+pub use self::files::read_folder;
+pub use self::location::{Location, without_secrets};
 pub use self::once::read;
 use self::token::Token;
 use crate::secret_source::SecretSource;

@@ -2,7 +2,7 @@
 //!
 //! *Members* are the nodes that take part in Raft. The command uses only the public API.
 
-mod manifests;
+pub mod manifests;
 mod transports;
 
 use std::collections::BTreeMap;

@@ -13,6 +13,7 @@ use kagero_env::entropy::Entropy;
 use kagero_trust::{ADMINS, ClusterSecret};
 use serde_json::json;
 
+use crate::add_ons;
 use crate::address::{self, Door};
 use crate::host::Host;
 use crate::network::Ports;
@@ -86,6 +87,9 @@ impl CreateArgs {
             record,
             plan,
         };
+        if self.options.manifests.is_some() {
+            add_ons::check(&tenant)?;
+        }
 
         if namespace.is_none() {
             // Of two commands at once, the second fails here.
@@ -123,7 +127,11 @@ impl CreateArgs {
         if namespace.is_none() && self.tenant_secret.is_some() {
             warn_if_not_restored(&tenant, rollout.timeout).await?;
         }
-        rollout.wait_for_nested(&tenant, &ports).await
+        rollout.wait_for_nested(&tenant, &ports).await?;
+        if self.options.manifests.is_some() {
+            add_ons::await_outcome(&tenant, rollout.timeout).await?;
+        }
+        Ok(())
     }
 
     /// The tenant's secret, and its text if it is not stored yet.

@@ -3,6 +3,7 @@
 //! There is no controller. A command reads the tenant's `record` and the `host`, merges its `options` into the `plan`,
 //! and applies the `template` and the `network`. `rollout` replaces the members one at a time, and watches their `pods`.
 
+mod add_ons;
 mod address;
 mod create;
 mod delete;

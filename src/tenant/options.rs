@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
-use kagero_client::manifests::{self, Location};
 use kagero_client::text_file;
 use kagero_resource::request::names;
 use kagero_resource::schema::document::yaml::{self, Scalars};
 use kagero_resource::schema::quantity::Quantity;
 use serde_json::{Map, Value, json};
 
+use crate::add_ons;
 use crate::host::Host;
 use crate::plan::{CONFIG, Plan};
 use crate::record::{Record, SECRET};
-use crate::template::{MANIFESTS_FOLDER, MEMBERS_MAX, member_name};
+use crate::template::{MEMBERS_MAX, member_name};
 
 /// A twelfth of it is about the smallest quota for a cluster's state.
 const MEMORY_BYTES_MIN: u64 = 256 << 20;
@@ -88,7 +88,7 @@ pub struct Options {
     files: Vec<PathBuf>,
     /// The tenant's add-ons: a folder of manifests, or the URL of a repository's archive
     #[arg(long, value_name = "DIR|URL")]
-    manifests: Option<PathBuf>,
+    pub manifests: Option<PathBuf>,
     /// A setting of `kagero run` for the members; may be repeated. `KEY:` removes it
     #[arg(long = "set", value_name = "'KEY: VALUE'", value_parser = parse_settings)]
     settings: Vec<Map<String, Value>>,
@@ -206,39 +206,15 @@ impl Options {
                 .insert(name.into_owned(), read(path).context(origin)?);
         }
         if let Some(place) = &self.manifests {
-            let (url, objects) = read_manifests(place)?;
+            let (url, files) = add_ons::read(place).context("--manifests")?;
             plan.settings.insert("manifests".into(), json!(url));
-            plan.manifests = objects;
+            plan.manifests = files;
         }
-        plan.manifests
-            .take_if(|_| !plan.settings.contains_key("manifests"));
+        if !plan.settings.contains_key("manifests") {
+            plan.manifests.clear();
+        }
         Ok(plan)
     }
-}
-
-/// The members' setting `manifests`, and a folder's objects.
-fn read_manifests(place: &Path) -> anyhow::Result<(String, Option<String>)> {
-    let location = Location::parse(place).map_err(|problem| anyhow!("--manifests: {problem}"))?;
-    let Location::Folder(folder) = location else {
-        let url = place.to_string_lossy().into_owned();
-        ensure!(
-            !url.starts_with("file:"),
-            "--manifests: members cannot follow a folder of this machine; leave out file://"
-        );
-        return Ok((url, None));
-    };
-    let manifests = manifests::read(&folder)?;
-    ensure!(
-        !manifests.is_empty(),
-        "--manifests {}: no .yaml, .yml or .json file there has an object",
-        folder.display()
-    );
-    let mut objects = Vec::new();
-    for manifest in &manifests {
-        objects.push(manifest.object());
-    }
-    let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
-    Ok((format!("file://{MANIFESTS_FOLDER}"), Some(list.to_string())))
 }
 
 fn choose_ranges(plan: &mut Plan, old: &Plan, host: &Host) -> anyhow::Result<()> {

@@ -5,10 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use serde_json::{Map, Value, json};
 
+use crate::add_ons::Files;
+
 pub const CONFIG: &str = "config.yaml";
-pub const MANIFESTS: &str = "manifests.json";
+const MANIFEST_PREFIX: &str = "manifest.";
 pub const VARIABLE_PREFIX: &str = "env.";
 pub const FILE_PREFIX: &str = "file.";
 /// The settings in which workers must agree with the members, or which only workers use.
@@ -27,8 +30,12 @@ pub struct Plan {
     pub settings: Map<String, Value>,
     pub variables: BTreeMap<String, String>,
     pub files: BTreeMap<String, String>,
-    /// The objects of a folder, as a `List`.
-    pub manifests: Option<String>,
+    pub manifests: Files,
+}
+
+/// The key of a manifest in the plan's Secret.
+pub fn manifest_key(path: &str) -> String {
+    format!("{MANIFEST_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(path))
 }
 
 impl Plan {
@@ -38,7 +45,9 @@ impl Plan {
 
     pub fn to_data(&self) -> BTreeMap<String, String> {
         let mut data = BTreeMap::from([(CONFIG.to_owned(), json!(self.settings).to_string())]);
-        data.extend(self.manifests.clone().map(|it| (MANIFESTS.to_owned(), it)));
+        for (path, text) in &self.manifests {
+            data.insert(manifest_key(path), text.clone());
+        }
         for (prefix, part) in [
             (VARIABLE_PREFIX, &self.variables),
             (FILE_PREFIX, &self.files),
@@ -52,7 +61,7 @@ impl Plan {
     }
 
     pub fn from_data(data: BTreeMap<String, String>) -> anyhow::Result<Self> {
-        let part = |prefix: &str| {
+        let part = |prefix: &str| -> BTreeMap<String, String> {
             let entries = data.iter();
             entries
                 .filter_map(|(key, value)| {
@@ -60,11 +69,18 @@ impl Plan {
                 })
                 .collect()
         };
+        let mut manifests = Files::new();
+        for (key, text) in part(MANIFEST_PREFIX) {
+            manifests.insert(
+                String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(key)?)?,
+                text,
+            );
+        }
         Ok(Self {
             settings: serde_json::from_str(data.get(CONFIG).map_or("", String::as_str))?,
             variables: part(VARIABLE_PREFIX),
             files: part(FILE_PREFIX),
-            manifests: data.get(MANIFESTS).cloned(),
+            manifests,
         })
     }
 

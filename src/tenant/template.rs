@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::host::Host;
 use crate::network::{self, API, PEER, Ports, with_port};
-use crate::plan::{CONFIG, FILE_PREFIX, MANIFESTS, VARIABLE_PREFIX};
+use crate::plan::{CONFIG, FILE_PREFIX, VARIABLE_PREFIX, manifest_key};
 use crate::record::{Member, Name, RECORD, ROLE_LABEL, SECRET, TENANT_LABEL, Tenant};
 use crate::{address, digest, token};
 
@@ -21,7 +21,6 @@ pub const TRIAL: &str = "trial";
 pub const MEMBER_LABEL: &str = "kagero.dev/tenant-member";
 /// The label that tells which template a pod was made from.
 pub const REVISION_LABEL: &str = "kagero.dev/tenant-revision";
-pub const MANIFESTS_FOLDER: &str = "/manifests";
 const SETTINGS_FOLDER: &str = "/etc/kagero";
 const USER: u32 = 65_532;
 
@@ -180,13 +179,14 @@ pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u
             json!({"name": "data", "persistentVolumeClaim": {"claimName": claim}}),
         ),
     ];
-    if plan.manifests.is_some() {
-        let source =
-            json!({"secretName": record.plan, "items": [{"key": MANIFESTS, "path": MANIFESTS}]});
-        volumes.push((
-            MANIFESTS_FOLDER,
-            json!({"name": "manifests", "secret": source}),
-        ));
+    let add_ons = crate::add_ons::folder(&plan.manifests);
+    if !plan.manifests.is_empty() {
+        let paths = plan.manifests.keys();
+        let items: Vec<_> = paths
+            .map(|it| json!({"key": manifest_key(it), "path": it}))
+            .collect();
+        let source = json!({"secretName": record.plan, "items": items});
+        volumes.push((&add_ons, json!({"name": "manifests", "secret": source})));
     }
 
     let named_ports =

@@ -65,8 +65,8 @@ impl Collector {
     }
 }
 
-/// Follows links, of which a mounted ConfigMap consists.
-pub(super) fn read_folder(root: &Path) -> anyhow::Result<Tree> {
+/// Reads a folder with its subfolders. Follows links, of which a mounted ConfigMap consists.
+pub fn read_folder(root: &Path) -> anyhow::Result<Tree> {
     let (mut collector, mut folders, mut count) = (Collector::default(), vec![root.to_owned()], 0);
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).with_context(|| folder.display().to_string())? {

@@ -91,7 +91,7 @@ pub(super) fn normal_path(path: &str) -> String {
 }
 
 /// The URL without its query, which may hold a token. GitLab's branch stays.
-pub(super) fn without_secrets(url: &Url) -> String {
+pub fn without_secrets(url: &Url) -> String {
     let mut shown = url.clone();
     shown.set_query(
         url.query()

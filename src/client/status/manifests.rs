@@ -13,12 +13,13 @@ pub(super) async fn fetch(client: &Client) -> Result<Option<Record>, ClientError
     }
 }
 
-pub(super) fn describe(record: &Record) -> String {
+/// The last applied version, which may be from an earlier source, and what is followed.
+pub fn describe(record: &Record) -> String {
     let mut text = if record.time.is_empty() {
         format!("manifests: nothing yet from {}\n", record.source)
     } else {
         format!(
-            "manifests: {}, applied {} from {}\n",
+            "manifests: {}, applied {}; follows {}\n",
             record.summary(),
             record.time,
             record.source

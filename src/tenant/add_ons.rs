@@ -1,0 +1,106 @@
+//! `--manifests`: what a tenant follows. Its members get a folder's files as they are, so messages name those files.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use kagero_actors::leader::manifests::record::{PATH, Record};
+use kagero_actors::leader::manifests::tree::Tree;
+use kagero_client::manifests::{Location, read_folder, without_secrets};
+use kagero_client::output::print_stderr;
+use kagero_resource::schema::document::yaml;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::address;
+use crate::record::Tenant;
+
+/// A file's path is a key of a Secret, in base64.
+const PATH_BYTES_MAX: usize = 180;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The text of each file, by its path.
+pub type Files = BTreeMap<String, String>;
+
+/// Where members find the files. The name follows the content, so the tenant's status tells which files it is about.
+pub fn folder(files: &Files) -> String {
+    format!("/manifests/{}", crate::digest(&json!(files)))
+}
+
+/// The members' setting `manifests`, and a folder's files.
+pub fn read(place: &Path) -> anyhow::Result<(String, Files)> {
+    match Location::parse(place).map_err(anyhow::Error::msg)? {
+        Location::Archive(url) if url.scheme() == "https" => Ok((url.into(), Files::new())),
+        Location::Archive(_) => bail!("members cannot reach this machine's loopback; use https://"),
+        Location::FollowedFolder(_) => {
+            bail!("members cannot follow a folder of this machine; leave out file://")
+        }
+        Location::Folder(root) => {
+            let (tree, mut files) = (read_folder(&root)?, Files::new());
+            for path in tree.unread {
+                print_stderr(format_args!(
+                    "warning: --manifests: the hidden {path} is skipped"
+                ));
+            }
+            for (path, bytes) in tree.files {
+                ensure!(
+                    path.len() <= PATH_BYTES_MAX,
+                    "{path}: shorten this path to {PATH_BYTES_MAX} bytes"
+                );
+                let text = yaml::decode(&bytes).map_err(|error| anyhow!("{path}: {error}"))?;
+                files.insert(path, text.into());
+            }
+            ensure!(
+                !files.is_empty(),
+                "{} has no .yaml, .yml or .json file",
+                root.display()
+            );
+            Ok((format!("file://{}", folder(&files)), files))
+        }
+    }
+}
+
+/// Parses a folder's files as the tenant's leader will.
+pub fn check(tenant: &Tenant) -> anyhow::Result<()> {
+    let files = tenant.plan.manifests.clone().into_iter();
+    let tree = Tree {
+        files: files.map(|(path, text)| (path, text.into())).collect(),
+        ..Tree::default()
+    };
+    if !tree.files.is_empty() {
+        let contents = tree.parse(Some(&tenant.secret));
+        contents.map_err(|problem| anyhow!("--manifests: {problem}"))?;
+    }
+    Ok(())
+}
+
+/// Waits until the tenant has tried its manifests, and fails if it has refused them.
+pub async fn await_outcome(tenant: &Tenant, timeout: Duration) -> anyhow::Result<()> {
+    let name = &tenant.name;
+    let source = without_secrets(&crate::text(&tenant.plan.settings["manifests"]).parse()?);
+    let client = address::client(&tenant.secret, &tenant.record.server)?;
+    let deadline = Instant::now() + timeout;
+    let record = loop {
+        let cause = match client.get(PATH).await.map(|it| Record::of(&it)) {
+            Ok(record) if record.source == source => break record,
+            Ok(record) => anyhow!("it follows {}", record.source),
+            Err(error) => error.into(),
+        };
+        if Instant::now() >= deadline {
+            return Err(cause).context(format!(
+                "{name} serves, but has not tried its --manifests within --timeout"
+            ));
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+    let lines = kagero_client::status::manifests::describe(&record);
+    // A webhook or an operator among the add-ons waits for the tenant's first machine.
+    ensure!(
+        record.problem.is_empty() || record.problem.contains(" is applied in part: "),
+        "{name} serves, but without these add-ons. Repair them, and repeat the command.\n{}",
+        lines.trim_end()
+    );
+    print_stderr(format_args!("{}", lines.trim_end()));
+    Ok(())
+}
