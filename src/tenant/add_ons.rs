@@ -56,7 +56,7 @@ pub fn read(place: &Path) -> anyhow::Result<(String, Files)> {
                 "{} has no .yaml, .yml or .json file",
                 root.display()
             );
-            Ok((format!("file://{}", folder(&files)), files))
+            Ok((format!("file://{}/", folder(&files)), files))
         }
     }
 }
