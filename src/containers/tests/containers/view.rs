@@ -116,7 +116,7 @@ fn a_container_sees_every_cgroup_hierarchy_and_cannot_swap() {
 pub fn a_container_with_cgroups_of_its_own_can_be_entered_and_removed() {
     let node = Node::new();
     let script =
-        "cd /sys/fs/cgroup/memory || cd /sys/fs/cgroup$(sed -n s/^0:://p /proc/self/cgroup)
+        "cd /sys/fs/cgroup/memory 2>/dev/null || cd /sys/fs/cgroup$(sed -n s/^0:://p /proc/self/cgroup)
         mkdir -p a/b && echo 0 >a/b/cgroup.procs || exit
         [ ! -e cgroup.subtree_control ] || echo +memory >cgroup.subtree_control
         echo nested; exec sleep 100";
