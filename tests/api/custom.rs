@@ -153,20 +153,24 @@ async fn strict_validation_refuses_only_objects_with_unknown_or_duplicate_fields
     let embedded = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "odd": 1}, "spec": {"x": 1}});
     let mut object = cron_tab("a", &json!({"unknown": 1, "template": embedded}));
     object["metadata"]["strange"] = json!(1);
-    let refused = apply(&api, &strict_uri, "m", &object.to_string()).await;
-    // Kubernetes answers 500.
-    assert!(matches!(refused.code, 400 | 500), "{}", refused.text());
-    let refused = refused.json();
-    let message = refused["message"].as_str().unwrap();
-    for field in [
-        "spec.unknown",
-        "metadata.strange",
-        "spec.template.metadata.odd",
+    // Kubernetes reads a map in random order, and stops at its first unknown field.
+    for (left_out, named) in [
+        ("template", "spec.unknown"),
+        ("unknown", "spec.template.metadata.odd"),
     ] {
-        assert!(
-            message.contains(&format!(" .{field}: field not declared in schema")),
-            "{message}"
-        );
+        let mut object = object.clone();
+        object["spec"].as_object_mut().unwrap().remove(left_out);
+        let refused = apply(&api, &strict_uri, "m", &object.to_string()).await;
+        // Kubernetes answers 500.
+        assert!(matches!(refused.code, 400 | 500), "{}", refused.text());
+        let refused = refused.json();
+        let message = refused["message"].as_str().unwrap();
+        for field in [named, "metadata.strange"] {
+            assert!(
+                message.contains(&format!(" .{field}: field not declared in schema")),
+                "{message}"
+            );
+        }
     }
     let duplicated = "apiVersion: stable.example.com/v1\nkind: CronTab\nspec: {cronSpec: '* * * * *', extra: {a: 1, a: 2}}\nmetadata: {name: a}";
     let refused = apply(&api, &strict_uri, "m", duplicated).await;

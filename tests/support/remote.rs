@@ -200,7 +200,15 @@ impl Recorder {
                 .headers_mut()
                 .insert(ACCEPT, HeaderValue::from_static("application/json"));
         }
-        let response = send(&self.proxy_address, request).await;
+        let mut response = send(&self.proxy_address, request.clone()).await;
+        // Kubernetes refuses reads of a new kind until its cache is filled. Its own clients try ten times too.
+        for _ in 0..10 {
+            if method != Method::GET || response.status() != 429 {
+                break;
+            }
+            sleep_until(Instant::now() + Duration::from_secs(1)).await;
+            response = send(&self.proxy_address, request.clone()).await;
+        }
         let has_written = method != Method::GET && response.status().is_success();
         if let Some(delay) = effect_delay(&path).filter(|_| has_written) {
             self.delayed
