@@ -78,7 +78,9 @@ impl Operator {
         self.world.count(&counter, 1);
         self.world
             .trace_line(&format!("{counter} ({name} of {machines:?})"));
-        if matches!(action, Action::Crash | Action::Replace) {
+        if matches!(action, Action::Crash | Action::Replace)
+            && machines.len() >= FAULT_TOLERANT_SIZE
+        {
             self.wait_until_all_voters_live().await?;
         }
         match action {
