@@ -289,18 +289,23 @@ fn a_plan_evicts_a_limited_number_of_pods() {
     assert_eq!(first_victims(&preemptions).count(), VICTIMS_PER_PLAN_MAX);
 }
 
-/// Regression test: each change of a claim added writes for all other claims of its pod, until the memory was full.
-#[actix::test]
-async fn no_plan_starts_while_writes_to_claims_await_their_replies() {
-    let leader = leader_with_nodes(&["n1"]).await;
+/// Adds the pod `a` with the claim `a`, whose volume is made on the pod's node.
+async fn add_pod_with_claim(leader: &LeaderHandle, container: Value) {
     let class = json!({"metadata": {"name": "c"}, "provisioner": LOCAL_PATH, "volumeBindingMode": "WaitForFirstConsumer"});
     leader.create("storageclasses.storage.k8s.io", class).await;
     let object = |spec| json!({"metadata": {"name": "a", "namespace": "default"}, "spec": spec});
     let claim = json!({"accessModes": ["ReadWriteOnce"], "storageClassName": "c", "resources": {"requests": {"storage": "1"}}});
     leader.create("persistentvolumeclaims", object(claim)).await;
     let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "a"}});
-    let pod = json!({"containers": [{"name": "c", "image": "i"}], "volumes": [volume]});
+    let pod = json!({"containers": [container], "volumes": [volume]});
     leader.create("pods", object(pod)).await;
+}
+
+/// Regression test: each change of a claim added writes for all other claims of its pod, until the memory was full.
+#[actix::test]
+async fn no_plan_starts_while_writes_to_claims_await_their_replies() {
+    let leader = leader_with_nodes(&["n1"]).await;
+    add_pod_with_claim(&leader, json!({"name": "c", "image": "i"})).await;
     // The scheduler reads from `leader`, but its writes go to a store that never answers.
     let silent = LeaderHandle::start();
     silent.hold_writes(true).await;
@@ -317,15 +322,8 @@ async fn no_plan_starts_while_writes_to_claims_await_their_replies() {
 #[actix::test]
 async fn a_pod_keeps_its_place_while_its_volume_is_made() {
     let leader = leader_with_nodes(&["n1"]).await;
-    let class = json!({"metadata": {"name": "c"}, "provisioner": LOCAL_PATH, "volumeBindingMode": "WaitForFirstConsumer"});
-    leader.create("storageclasses.storage.k8s.io", class).await;
-    let object = |spec| json!({"metadata": {"name": "a", "namespace": "default"}, "spec": spec});
-    let claim = json!({"accessModes": ["ReadWriteOnce"], "storageClassName": "c", "resources": {"requests": {"storage": "1"}}});
-    leader.create("persistentvolumeclaims", object(claim)).await;
-    let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "a"}});
     let container = json!({"name": "c", "image": "i", "resources": {"requests": {"cpu": "6"}}});
-    let pod = json!({"containers": [container], "volumes": [volume]});
-    leader.create("pods", object(pod)).await;
+    add_pod_with_claim(&leader, container).await;
     leader.connect(&start_scheduler(&leader)).await;
     let has_node = |claim: &Value| claim["metadata"]["annotations"][SELECTED_NODE] == "n1";
     leader
