@@ -14,11 +14,11 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::address;
+use crate::pods::POLL_INTERVAL;
 use crate::record::Tenant;
 
 /// A file's path is a key of a Secret, in base64.
 const PATH_BYTES_MAX: usize = 180;
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The text of each file, by its path.
 pub type Files = BTreeMap<String, String>;
