@@ -18,7 +18,7 @@ use hyper::header::{ACCEPT, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, 
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use kagero_agent::{HttpCheck, Verdict};
-use kagero_ingress::unverified_tls_config;
+use kagero_outbound::unverified_tls_config;
 use kagero_resource::urls;
 use rustls::pki_types::ServerName;
 use tokio::io::AsyncReadExt;

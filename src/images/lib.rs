@@ -59,6 +59,8 @@ pub use credentials::{Credentials, CredentialsError};
 pub use digest::{Digest, DigestError};
 pub use folder::{pack_folder, unpack_folder};
 pub use garbage::{CollectionReport, Limits, RemoveError};
+#[doc(hidden)] // shared with the other TLS clients in `env`
+pub use kagero_outbound::TrustedOrSigned;
 pub use layer::list_layer;
 pub use name::{NameError, Reference, Version};
 pub use package::Package;
@@ -66,8 +68,6 @@ pub use platform::Platform;
 pub use pull::Progress;
 pub use pull_thread::run_on_pull_thread;
 pub use registry::Timeouts;
-#[doc(hidden)] // shared with the other TLS clients in `env`
-pub use registry::TrustedOrSigned;
 pub use specification::ImageConfig;
 pub use store::{Image, ImageId, ImageStore, Options, StoreError};
 

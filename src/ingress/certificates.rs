@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use kagero_outbound::certified_key;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -12,7 +13,6 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
 
-use crate::public_key::PublicKey;
 use crate::states::States;
 
 /// The maximum size of a chain of certificates in DER, in bytes. Each TLS handshake holds a copy. Real chains have a
@@ -59,24 +59,6 @@ pub fn parse_certificate(chain: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, 
     certified_key(chain, key)
         .map(Arc::new)
         .map_err(CertificateError::KeyMismatch)
-}
-
-/// Like [`CertifiedKey::from_der`], but takes a certificate of any version.
-pub(crate) fn certified_key(
-    chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-) -> Result<CertifiedKey, rustls::Error> {
-    let key = default_provider().key_provider.load_private_key(key)?;
-    let certified = CertifiedKey::new(chain, key);
-    let expected = PublicKey::of(certified.end_entity_cert()?)?.info;
-    if certified
-        .key
-        .public_key()
-        .is_some_and(|own| *own != *expected)
-    {
-        return Err(rustls::InconsistentKeys::KeyMismatch.into());
-    }
-    Ok(certified)
 }
 
 /// Generates a self-signed certificate, which no client trusts. It is used for hosts without their own certificate.

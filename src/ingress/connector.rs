@@ -16,13 +16,13 @@ use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
 use hyper_util::rt::TokioIo;
+use kagero_outbound::unverified_tls_config;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tower_service::Service;
 
 use crate::send_error::SendError;
-use crate::unverified_tls::unverified_tls_config;
 
 /// The timeout for connecting to an endpoint. After the timeout, the next endpoint is tried. A working node answers
 /// within milliseconds.

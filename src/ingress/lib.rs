@@ -4,11 +4,11 @@
 //! |---|---|
 //! | `cookies`, `affinity`, `canary`, `cors` | optional features of a route; no I/O |
 //! | `path`, `table` | finds the backend for a host and path; no I/O |
-//! | `states`, `public_key`, `certificates` | selects the rules and the TLS certificate for a client |
+//! | `states`, `certificates` | selects the rules and the TLS certificate for a client |
 //! | `passwords` | HTTP basic authentication |
 //! | `bodies`, `write_timeout`, `limiter`, `closing` | limits for clients and backends that are slow or send too much |
 //! | `spawner` | starts tasks so that a panic ends only one connection |
-//! | `send_error`, `unverified_tls`, `connector` | connects to backends |
+//! | `send_error`, `connector` | connects to backends |
 //! | `http2`, `http1` | the protocols, for clients and for backends |
 //! | `upstream`, `forward` | forwards one request, after external authentication if the route requires it |
 //! | `server` | listens on the ports, and serves the connections |
@@ -31,13 +31,11 @@ mod http2;
 mod limiter;
 mod passwords;
 mod path;
-mod public_key;
 mod send_error;
 mod server;
 mod spawner;
 mod states;
 mod table;
-mod unverified_tls;
 mod upstream;
 mod write_timeout;
 
@@ -53,6 +51,9 @@ pub use connector::is_remote_address;
 pub use cors::Cors;
 pub use forward::is_redirect_target;
 pub use http2::MemoryCheck;
+pub use kagero_outbound::{
+    ClientIdentity, connect_tls_unverified, has_only_host_characters, unverified_tls_config,
+};
 pub use passwords::Users;
 pub use server::{Listeners, Observer, Proxy, Settings, bind, bind_absent};
 pub use spawner::{CatchPanics, ConnectionTask};
@@ -60,8 +61,6 @@ pub use table::{
     AddressRanges, AuthOptions, Canary, ExternalAuth, LookAhead, PathMatch, Protocol, Redirect,
     Route, Rule, Table,
 };
-pub use unverified_tls::{ClientIdentity, connect_tls_unverified, unverified_tls_config};
-pub use upstream::has_only_host_characters;
 
 /// The proxy's routing rules and certificates. An update always replaces the whole `State`.
 #[derive(Debug)]

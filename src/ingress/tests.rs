@@ -350,10 +350,9 @@ async fn an_http2_request_over_tls_reaches_a_grpc_backend() {
     };
     let proxy = start_proxy(vec![("/", grpc)]);
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let tls = ClientConfig::builder_with_provider(provider.clone());
+    let tls = ClientConfig::builder_with_provider(provider);
     let tls = tls.with_safe_default_protocol_versions().unwrap();
     let mut verifying_tls = tls
-        .clone()
         .with_root_certificates(RootCertStore::empty())
         .with_no_client_auth();
     verifying_tls.alpn_protocols = vec![b"h2".to_vec()];
@@ -367,11 +366,7 @@ async fn an_http2_request_over_tls_reaches_a_grpc_backend() {
         "a self-signed certificate must not be trusted"
     );
 
-    let verifier = Arc::new(crate::unverified_tls::AcceptAnyCertificate(provider));
-    let mut tls = tls
-        .dangerous()
-        .with_custom_certificate_verifier(verifier)
-        .with_no_client_auth();
+    let mut tls = crate::unverified_tls_config(None).unwrap();
     tls.alpn_protocols = vec![b"h2".to_vec()];
     let stream = TcpStream::connect(proxy.https).await.unwrap();
     let stream = TlsConnector::from(Arc::new(tls))

@@ -20,12 +20,6 @@ use crate::table::Protocol;
 /// How long an unused connection is kept open.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Whether a text has only the characters of a host name or of an IPv4 address. True for an empty text.
-pub fn has_only_host_characters(text: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-    text.bytes().all(is_allowed)
-}
-
 /// A request that may be sent to several endpoints in turn.
 pub(crate) struct BackendRequest<'a> {
     parts: &'a Parts,

@@ -94,5 +94,5 @@ fn unverifying_connector(credentials: &Credentials) -> anyhow::Result<TlsConnect
             PrivateKeyDer::from_pem_slice(key.as_bytes())?,
         )),
     };
-    Ok(Arc::new(kagero_ingress::unverified_tls_config(identity)?).into())
+    Ok(Arc::new(kagero_outbound::unverified_tls_config(identity)?).into())
 }

@@ -118,13 +118,15 @@ async fn a_probe_sends_one_host_header_and_accepts_an_unfinished_body() {
 
 #[actix::test]
 async fn an_https_probe_accepts_any_certificate_and_sends_no_name_for_an_address() {
-    let certificate = kagero_ingress::self_signed().unwrap();
+    let generated = rcgen::generate_simple_self_signed(["pod.invalid".to_owned()]).unwrap();
+    let key = generated.signing_key.serialize_der().try_into().unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(certificate)));
+        .with_single_cert(vec![generated.cert.der().clone()], key)
+        .unwrap();
     let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
     let check = http_check(format!("https://{}/", listener.local_addr().unwrap()));
     let serve = async {

@@ -9,7 +9,6 @@ mod access;
 mod blob;
 mod redirect;
 mod retry;
-mod self_signed;
 mod source;
 mod tls;
 
@@ -28,7 +27,6 @@ use access::AuthState;
 pub(crate) use blob::pipe;
 use redirect::Redirects;
 use retry::{Failure, Retries};
-pub use self_signed::TrustedOrSigned;
 pub(crate) use source::Source;
 
 /// The maximum size of a document: a manifest, an index or an image's configuration. Registries have the same limit for

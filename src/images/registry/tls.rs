@@ -3,10 +3,9 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use kagero_outbound::TrustedOrSigned;
 use rustls::crypto::ring::default_provider;
 use rustls::{ClientConfig, RootCertStore};
-
-use super::TrustedOrSigned;
 
 /// Settings that trust the machine's certificate authorities. Fails if the machine has none.
 pub(super) fn client_config() -> io::Result<ClientConfig> {

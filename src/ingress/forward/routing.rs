@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
+use kagero_outbound::has_only_host_characters;
 
 use super::variables::{Variables, is_redirect_target};
 use super::visitor::{claims_tls, passed_on_headers, visitor_behind};
@@ -21,7 +22,6 @@ use crate::bodies::{BoxedBody, text_body};
 use crate::cors::Cors;
 use crate::path::{as_java_or_windows_path, has_parent_segment, normalize};
 use crate::table::{AddressRanges, Route, RouteMatch};
-use crate::upstream::has_only_host_characters;
 
 /// Where an ACME server looks for the answer to its challenge (RFC 8555, 8.3).
 const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";

@@ -12,8 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::certificates::certified_key;
-use crate::public_key::PublicKey;
+use crate::public_key::{PublicKey, certified_key};
 
 /// A client certificate with its chain, and its private key.
 pub type ClientIdentity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
@@ -51,9 +50,9 @@ pub fn unverified_tls_config(
     }
 }
 
-/// Accepts every certificate. Programs in pods usually have self-signed certificates, which the proxy cannot verify.
+/// Accepts every certificate. Programs in pods usually have self-signed certificates.
 #[derive(Debug)]
-pub(crate) struct AcceptAnyCertificate(pub(crate) Arc<CryptoProvider>);
+struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
 impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(

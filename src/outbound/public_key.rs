@@ -1,12 +1,33 @@
 //! [`PublicKey`]: finds the key in a certificate of any version (RFC 5280, 4.1). rustls reads only version 3, but
 //! `openssl x509 -req` makes version 1.
 
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error};
 
 const BIT_STRING: u8 = 0x03;
 const INTEGER: u8 = 0x02;
 const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xa0;
+
+/// Like [`CertifiedKey::from_der`], but takes a certificate of any version.
+pub fn certified_key(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<CertifiedKey, Error> {
+    let key = default_provider().key_provider.load_private_key(key)?;
+    let certified = CertifiedKey::new(chain, key);
+    let expected = PublicKey::of(certified.end_entity_cert()?)?.info;
+    if certified
+        .key
+        .public_key()
+        .is_some_and(|own| *own != *expected)
+    {
+        return Err(rustls::InconsistentKeys::KeyMismatch.into());
+    }
+    Ok(certified)
+}
 
 pub(crate) struct PublicKey<'a> {
     /// The whole `SubjectPublicKeyInfo`.
