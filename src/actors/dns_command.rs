@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use kagero_backoff::Backoff;
 use kagero_env::hook::Hook;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_raft::{ClusterId, Term};
@@ -24,6 +25,7 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a failure. It doubles with each further one, because providers limit the rate of requests.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
 /// While the program keeps failing, one of this many failures gets an Event.
 const FAILURES_PER_EVENT: u32 = 10;
 /// An Event that cannot be stored in this time is only in the log.
@@ -91,7 +93,6 @@ impl DnsCommand {
     /// Runs the program after each change, and again until it succeeds.
     async fn publish(&self, mut wanted: watch::Receiver<Vec<IpAddr>>) {
         while wanted.changed().await.is_ok() {
-            let mut delay = RETRY_DELAY_MIN;
             for failures in 0_u32.. {
                 let addresses = wanted.borrow_and_update().clone();
                 let Err(reason) = self.run_hook(&addresses).await else {
@@ -107,10 +108,9 @@ impl DnsCommand {
                     ));
                 }
                 // A change does not wait for the end of the pause.
-                if let Ok(Err(_)) = timeout(delay, wanted.changed()).await {
+                if let Ok(Err(_)) = timeout(BACKOFF.delay(failures), wanted.changed()).await {
                     return;
                 }
-                delay = RETRY_DELAY_MAX.min(delay * 2);
             }
         }
     }

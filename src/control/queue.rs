@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use kagero_backoff::Backoff;
 use rand::{Rng, RngCore};
 
 /// The first back-off after a failure. It is short, because a write conflict is usually gone after the cache's next
@@ -13,8 +14,7 @@ use rand::{Rng, RngCore};
 const BACKOFF_FIRST: Duration = Duration::from_millis(10);
 /// The longest back-off. After a user has fixed a problem, the next retry comes within this time.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
-/// After this many failures the back-off stops doubling, because `BACKOFF_FIRST` × 2^13 exceeds `BACKOFF_MAX`.
-const FAILURES_COUNTED_MAX: u32 = 13;
+const BACKOFF: Backoff = Backoff::new(BACKOFF_FIRST, BACKOFF_MAX);
 
 /// Keys waiting for work.
 ///
@@ -83,8 +83,8 @@ impl<K: Ord + Clone> WorkQueue<K> {
     /// Half of the back-off is jitter, so that keys that failed together are not retried together.
     pub fn add_failed(&mut self, key: K, now: Duration, entropy: &mut dyn RngCore) {
         let failure_count = self.failure_counts.entry(key.clone()).or_default();
-        let backoff = (BACKOFF_FIRST * 2_u32.pow(*failure_count)).min(BACKOFF_MAX);
-        *failure_count = (*failure_count + 1).min(FAILURES_COUNTED_MAX);
+        let backoff = BACKOFF.delay(*failure_count);
+        *failure_count = failure_count.saturating_add(1);
         let delay = backoff / 2 + backoff.mul_f64(entropy.random_range(0.0..0.5));
         self.add_at(key, now + delay);
     }

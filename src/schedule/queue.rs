@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use kagero_backoff::Backoff;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::pods::{is_bound, is_terminated, is_terminating};
 use rand::{Rng, RngCore};
@@ -16,11 +17,10 @@ use rand::{Rng, RngCore};
 const BACKOFF_INITIAL: Duration = Duration::from_secs(1);
 /// Longest back-off of a pod (Kubernetes' `podMaxBackoffSeconds`).
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(BACKOFF_INITIAL, BACKOFF_MAX);
 /// A pod that does not fit is tried again after this delay even if the cluster has not changed. This covers changes
 /// that the scheduler has missed. Kubernetes waits five times as long.
 const UNSCHEDULABLE_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// After this many attempts the back-off is no longer doubled, because 2^4 * `BACKOFF_INITIAL` exceeds `BACKOFF_MAX`.
-const ATTEMPTS_COUNTED_MAX: u32 = 4;
 /// The maximum number of pods in one plan, which is one run of the scheduler. This limits how long the scheduler blocks
 /// its thread.
 pub const PODS_PER_PLAN_MAX: usize = 100;
@@ -241,8 +241,8 @@ impl PendingPods {
         entropy: &mut dyn RngCore,
     ) -> Option<Duration> {
         let waiting = self.waiting.get_mut(key)?;
-        let backoff = (BACKOFF_INITIAL * 2_u32.pow(waiting.attempts)).min(BACKOFF_MAX);
-        waiting.attempts = (waiting.attempts + 1).min(ATTEMPTS_COUNTED_MAX);
+        let backoff = BACKOFF.delay(waiting.attempts);
+        waiting.attempts = waiting.attempts.saturating_add(1);
         // Up to half of the back-off is random, so that pods that failed together are not tried again together.
         waiting.not_before = now + backoff / 2 + backoff.mul_f64(entropy.random_range(0.0..0.5));
         Some(waiting.not_before)

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_backoff::Backoff;
 use kagero_store::{Event, Record};
 use tokio::time::Instant;
 
@@ -27,6 +28,10 @@ use crate::raft::peer::archive::{LeaderSnapshot, TakeSnapshot};
 const WRITE_INTERVAL_MS: u64 = 1_000;
 /// The longest pause between two writes. The pause is doubled after each failed write, up to this limit.
 const RETRY_DELAY_MS_MAX: u64 = 30_000;
+const BACKOFF: Backoff = Backoff::new(
+    Duration::from_millis(WRITE_INTERVAL_MS),
+    Duration::from_millis(RETRY_DELAY_MS_MAX),
+);
 /// By this time after a node has come or gone, Raft has replaced a dead member. That changes the list, but no object.
 const MEMBERS_SETTLE_DELAY: Duration = Duration::from_secs(20);
 
@@ -91,13 +96,7 @@ impl NodeListWriter {
     }
 
     fn write_delay(&self) -> Duration {
-        let factor = 1_u64
-            .checked_shl(self.consecutive_failures)
-            .unwrap_or(u64::MAX);
-        let millis = WRITE_INTERVAL_MS
-            .saturating_mul(factor)
-            .min(RETRY_DELAY_MS_MAX);
-        Duration::from_millis(millis)
+        BACKOFF.delay(self.consecutive_failures)
     }
 
     fn start_write(&mut self, ctx: &mut Context<Self>) {

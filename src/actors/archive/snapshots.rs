@@ -14,6 +14,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use kagero_backoff::Backoff;
 use kagero_control::volumes::local_path::mark_in_snapshot_request;
 use kagero_control::{EventSource, Level, event};
 use kagero_env::clock::Clock;
@@ -39,10 +40,8 @@ use crate::raft::peer::snapshot::encode;
 /// A new leader takes its first snapshot after this delay. The delay is short, so that a new leader's state is saved
 /// soon. A delay of zero would flood the object store if the leader changes often.
 const FIRST_SNAPSHOT_DELAY_MS: u64 = 5_000;
-/// The pause after a failed save. It is doubled after each further failure.
-const RETRY_DELAY_MS: u64 = 1_000;
-/// The longest pause after a failed save.
-const RETRY_DELAY_MS_MAX: u64 = 60_000;
+/// The pauses after failed saves.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// The time from a change of a volume to its snapshot. Changes come in groups, and one snapshot covers them.
 const VOLUME_SNAPSHOT_DELAY: Duration = Duration::from_millis(100);
 /// The shortest pause between a save and the next one for volumes. After a longer save, the pause grows with that
@@ -270,9 +269,8 @@ impl Snapshots {
 
     /// The pause after the last failure.
     fn retry_delay(&self) -> Duration {
-        let factor = 1_u64.checked_shl(self.consecutive_failures.saturating_sub(1));
-        let millis = RETRY_DELAY_MS.saturating_mul(factor.unwrap_or(u64::MAX));
-        Duration::from_millis(millis.min(RETRY_DELAY_MS_MAX)).min(self.deps.interval)
+        let delay = BACKOFF.delay(self.consecutive_failures.saturating_sub(1));
+        delay.min(self.deps.interval)
     }
 
     /// Writes an Event, which `kubectl get events -A` shows. If the write fails, the log and the metrics still show

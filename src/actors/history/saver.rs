@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use kagero_backoff::Backoff;
 use kagero_raft::ClusterId;
 use kagero_resource::cache::nodes::TERMINATION_NOTICE;
 use memchr::memmem;
@@ -20,6 +21,7 @@ use crate::archive::ownership::{ArchiveOwner, OwnershipError};
 const SAVE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The pause after a failure. It doubles up to [`SAVE_INTERVAL`], so a store that refuses deletions does not fill up.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(RETRY_DELAY_MIN, SAVE_INTERVAL);
 /// How many objects one save reads, the newest first. There is only one, unless deletions have failed.
 const READS_MAX: usize = 8;
 
@@ -62,7 +64,7 @@ impl History {
                 Err(error) => {
                     warn!(%error, "cannot save the charts' history; trying again");
                     sleep(retry_delay).await;
-                    retry_delay = SAVE_INTERVAL.min(retry_delay * 2);
+                    retry_delay = BACKOFF.after(retry_delay);
                 }
             }
         }

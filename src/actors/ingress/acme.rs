@@ -16,6 +16,7 @@ use actix::Recipient;
 use due::{DueCertificate, due_certificates};
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
+use kagero_backoff::Backoff;
 use kagero_control::{EventSource, Level, event};
 use kagero_resource::cache::ingress_hosts::HostOwners;
 use kagero_resource::limits::shorten_message;
@@ -43,6 +44,7 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(180);
 /// allows five failures an hour for a host.
 const RETRY_DELAY: Duration = Duration::from_secs(120);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(6 * 3_600);
+const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, RETRY_DELAY_MAX);
 /// A certificate is renewed when the remaining time is less than `lifetime / RENEWAL_DIVISOR`.
 const RENEWAL_DIVISOR: i32 = 3;
 /// The annotation on Secrets that this module created. Its value is the time of the next renewal, in RFC 3339.
@@ -106,12 +108,12 @@ pub(super) struct AcmeClient {
     ingresses: Objects<Ingress>,
     classes: Objects<IngressClass>,
     /// For each Secret whose orders failed.
-    backoffs: BTreeMap<ObjectKey, Backoff>,
+    backoffs: BTreeMap<ObjectKey, Pause>,
 }
 
 /// The pause after failed orders. It ends early if the hosts change, because the mistake may have been in them.
 #[derive(Clone)]
-struct Backoff {
+struct Pause {
     hosts: Arc<BTreeSet<String>>,
     failures: u32,
     until: Instant,
@@ -226,10 +228,8 @@ impl AcmeClient {
             Err(error) => {
                 let backoff = self.backoffs.get(&due.secret);
                 let failures = backoff.map_or(0, |backoff| backoff.failures);
-                let delay = RETRY_DELAY
-                    .saturating_mul(1 << failures.min(10)) // Limited so that the shift cannot overflow.
-                    .min(RETRY_DELAY_MAX);
-                let backoff = Backoff {
+                let delay = BACKOFF.delay(failures);
+                let backoff = Pause {
                     hosts: Arc::new(due.hosts),
                     failures: failures + 1,
                     until: Instant::now() + delay,

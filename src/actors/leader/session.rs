@@ -414,9 +414,9 @@ fn report_request(report: &PodReport) -> Result<Request, serde_json::Error> {
 /// The reason in a response with the HTTP status 413. A retry fails in the same way until the object changes.
 const TOO_LARGE: &str = "RequestEntityTooLarge";
 
-/// Whether a rejected write should be retried. A retry is useless if the object was deleted or replaced, or if the
+/// Whether the same write may succeed later. A retry is useless if the object was deleted or replaced, or if the
 /// write is invalid or too large.
-fn is_retryable(status: &Status) -> bool {
+fn may_succeed_unchanged(status: &Status) -> bool {
     !matches!(
         status.reason.as_str(),
         "NotFound" | "Conflict" | "Invalid" | "BadRequest" | "Forbidden" | TOO_LARGE
@@ -576,7 +576,7 @@ impl Handler<WriteFinished> for NodeSession {
             tracing::warn!(node = self.target.name, %refused, "cannot write a node's status");
             // Write the node's next description even if it is unchanged, because the store lacks this status.
             self.last_status = None;
-            if is_retryable(&refused) {
+            if may_succeed_unchanged(&refused) {
                 should_retry = true;
                 self.pending_status.get_or_insert_with(|| status.clone());
             }
@@ -590,7 +590,7 @@ impl Handler<WriteFinished> for NodeSession {
             } else {
                 tracing::debug!(pod = report.name, %refused, "cannot write a pod's report");
             }
-            if is_retryable(&refused) {
+            if may_succeed_unchanged(&refused) {
                 should_retry = true;
                 self.pending_reports
                     .entry(report.uid.clone())

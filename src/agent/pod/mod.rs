@@ -36,7 +36,7 @@ use k8s_openapi::api::core::v1::{Container, ContainerStatus, ResourceRequirement
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::pods::{Requests, ephemeral_containers};
 use kagero_resource::cache::reads::ReadTarget;
-use slot::Backoff;
+use slot::RetryTimer;
 
 use super::maps::{Data, Maps};
 use super::operation::{Action, Operation, Outcome, Report};
@@ -127,7 +127,7 @@ pub(super) struct PodState {
     /// The ids of containers that the runtime has removed, but that are still in `slots`.
     removed_containers: BTreeSet<String>,
     in_flight: InFlightOperations,
-    runtime_backoff: Backoff,
+    runtime_backoff: RetryTimer,
     /// The volumes must be rendered again, which means computed from the pod's definition.
     volumes_dirty: bool,
     volumes_hash: Option<u64>,
@@ -173,7 +173,7 @@ impl PodState {
             stale_containers: BTreeSet::new(),
             removed_containers: BTreeSet::new(),
             in_flight: InFlightOperations::default(),
-            runtime_backoff: Backoff::quick(),
+            runtime_backoff: RetryTimer::quick(),
             volumes_dirty: true,
             volumes_hash: None,
             is_state_known: false,

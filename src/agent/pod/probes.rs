@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Probe};
+use kagero_backoff::Backoff;
 
 use super::super::checks::{ProbeKind, Verdict};
 use super::super::render::fingerprint;
@@ -21,6 +22,9 @@ const FAILURE_THRESHOLD_DEFAULT: u32 = 3;
 /// How far ahead probes are planned. It equals the time between two ticks of the agent's timer. Planning ahead lets
 /// probes begin between two ticks.
 const PLANNING_HORIZON: Duration = Duration::from_secs(1);
+/// The pauses between the readiness probes of a container that has never been ready, unless its period is shorter.
+const READINESS_BACKOFF: Backoff =
+    Backoff::new(Duration::from_secs(1), Duration::from_secs(65_536));
 
 /// The state of one probe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -212,8 +216,7 @@ impl ProbeTracker {
         probe_state.passed = passed;
         let streak = probe_state.streak;
         if kind == ProbeKind::Readiness && !passed && !self.was_ready {
-            // 1, 2, 4 … seconds. The exponent is limited so that the shift cannot overflow.
-            let retry_delay = Duration::from_secs(1 << (streak - 1).min(16));
+            let retry_delay = READINESS_BACKOFF.delay(streak - 1);
             probe_state.due = probe_state.due.min(now + retry_delay);
         }
         let required_streak = if passed {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ContainerStatus;
+use kagero_backoff::Backoff;
 
 use super::super::types::{ContainerRecord, ContainerState, EXIT_CODE_UNKNOWN, Exit, Limits};
 use super::probes::ProbeTracker;
@@ -21,21 +22,19 @@ const RUNTIME_BACKOFF_FIRST: Duration = Duration::from_secs(1);
 /// The longest delay after errors of the runtime.
 const RUNTIME_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
-/// Exponential back-off.
+/// The current delay of a [`Backoff`], and when it ends.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Backoff {
-    first: Duration,
-    max: Duration,
+pub(crate) struct RetryTimer {
+    backoff: Backoff,
     delay: Duration,
     until: Duration,
 }
 
-impl Backoff {
+impl RetryTimer {
     /// The back-off for crashes and image pulls: 10 s, 20 s … 300 s.
     pub(crate) fn slow() -> Self {
         Self {
-            first: BACKOFF_FIRST,
-            max: BACKOFF_MAX,
+            backoff: Backoff::new(BACKOFF_FIRST, BACKOFF_MAX),
             delay: Duration::ZERO,
             until: Duration::ZERO,
         }
@@ -44,8 +43,7 @@ impl Backoff {
     /// The back-off for errors of the runtime: 1 s … 30 s.
     pub(crate) fn quick() -> Self {
         Self {
-            first: RUNTIME_BACKOFF_FIRST,
-            max: RUNTIME_BACKOFF_MAX,
+            backoff: Backoff::new(RUNTIME_BACKOFF_FIRST, RUNTIME_BACKOFF_MAX),
             ..Self::slow()
         }
     }
@@ -72,11 +70,7 @@ impl Backoff {
 
     /// Doubles the delay.
     pub(crate) fn lengthen(&mut self) {
-        self.delay = if self.delay.is_zero() {
-            self.first
-        } else {
-            (self.delay * 2).min(self.max)
-        };
+        self.delay = self.backoff.after(self.delay);
     }
 
     /// Counts a failure: doubles the delay and starts it now.
@@ -167,11 +161,11 @@ pub(crate) struct Slot {
     /// run.
     pub(crate) tracker: Option<ProbeTracker>,
     /// Delays restarts.
-    pub(crate) restart_backoff: Backoff,
+    pub(crate) restart_backoff: RetryTimer,
     /// Delays pulls.
-    pub(crate) pull_backoff: Backoff,
+    pub(crate) pull_backoff: RetryTimer,
     /// Delays the retry of a failed resize.
-    pub(crate) resize_backoff: Backoff,
+    pub(crate) resize_backoff: RetryTimer,
     /// Why the last resize failed.
     pub(crate) resize_error: Option<String>,
 }
@@ -185,9 +179,9 @@ impl Default for Slot {
             images: BTreeMap::new(),
             has_config_error: false,
             tracker: None,
-            restart_backoff: Backoff::slow(),
-            pull_backoff: Backoff::slow(),
-            resize_backoff: Backoff::quick(),
+            restart_backoff: RetryTimer::slow(),
+            pull_backoff: RetryTimer::slow(),
+            resize_backoff: RetryTimer::quick(),
             resize_error: None,
         }
     }

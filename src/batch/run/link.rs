@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
 use bytes::Bytes;
+use kagero_backoff::Backoff;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -21,6 +22,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// The first attempt may come before the runner listens.
 const RECONNECT_MIN: Duration = Duration::from_millis(50);
 const RECONNECT_MAX: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::new(RECONNECT_MIN, RECONNECT_MAX);
 const WRITE_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -77,7 +79,7 @@ pub async fn keep(run: &Run, pod: &str, node: &str) -> anyhow::Result<()> {
             Stage::Dismissed => {}
         }
         sleep(pause).await;
-        pause = RECONNECT_MAX.min(pause * 2);
+        pause = BACKOFF.after(pause);
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use kagero_actors::protocol::images::BLOB_CHUNK_BYTES;
 use kagero_actors::protocol::push::{self, Offer, PATH, PROTOCOL, Reply, STALL_TIMEOUT};
+use kagero_backoff::Backoff;
 use kagero_images::{Digest, Package};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, split};
 use tokio::time::{sleep, timeout};
@@ -16,7 +17,8 @@ use crate::client::{Client, ClientError};
 use crate::output::print_stderr;
 
 /// Together, the pauses outlast an election or the restart of a member.
-const RETRY_PAUSES_SECONDS: [u64; 4] = [1, 2, 4, 8];
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
+const RETRIES_MAX: u32 = 4;
 /// Before a member replies, it may copy gigabytes from or to other members.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(300);
 const BYTES_PER_MB: f64 = 1e6;
@@ -36,15 +38,15 @@ impl Transfer<'_> {
         push::name_for_pods(namespace, name, &self.package.digest).with_context(|| {
             format!("{name:?} in the namespace {namespace:?} is not a short name like app:1")
         })?;
-        let mut pauses = RETRY_PAUSES_SECONDS.into_iter();
+        let mut retries = 0;
         loop {
-            let is_retry = pauses.len() < RETRY_PAUSES_SECONDS.len();
-            match (self.attempt(client).await, pauses.next()) {
-                (Err(error), Some(seconds)) if is_temporary(&error, is_retry) => {
+            match self.attempt(client).await {
+                Err(error) if retries < RETRIES_MAX && is_temporary(&error, retries > 0) => {
                     print_stderr(format_args!("{name}: {error:#}; trying again"));
-                    sleep(Duration::from_secs(seconds)).await;
+                    sleep(BACKOFF.delay(retries)).await;
+                    retries += 1;
                 }
-                (result, _) => return result.with_context(|| format!("cannot push {name}")),
+                result => return result.with_context(|| format!("cannot push {name}")),
             }
         }
     }

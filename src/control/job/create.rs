@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_backoff::Backoff;
 use kagero_resource::Deletion;
 use kagero_resource::cache::pods::{has_finished_without_containers, is_terminated, phase};
 use kagero_resource::schema::json::{ensure_object, items_mut};
@@ -20,6 +21,7 @@ use crate::replicas::deletion_order;
 /// The back-off after the first failure. It doubles with each failure, up to [`BACKOFF_MAX`], as in Kubernetes.
 const BACKOFF_INITIAL: Duration = Duration::from_secs(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
+const BACKOFF: Backoff = Backoff::new(BACKOFF_INITIAL, BACKOFF_MAX);
 
 impl JobSync<'_> {
     /// Whether the Job has this completion index.
@@ -237,14 +239,11 @@ const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
 /// The remaining back-off, counted from the end of `pod`. `failures` is the number of consecutive failures.
 fn backoff_after(pod: &Pod, failures: i32, now: Timestamp) -> Duration {
-    /// After six doublings the back-off exceeds its maximum.
-    const DOUBLINGS_MAX: u32 = 6;
     let Some(doublings) = u32::try_from(failures.saturating_sub(1)).ok() else {
         return Duration::ZERO;
     };
-    let backoff = BACKOFF_INITIAL * 2_u32.pow(doublings.min(DOUBLINGS_MAX));
     let elapsed = Duration::try_from(now.duration_since(ended_at(pod))).unwrap_or_default();
-    backoff.min(BACKOFF_MAX).saturating_sub(elapsed)
+    BACKOFF.delay(doublings).saturating_sub(elapsed)
 }
 
 /// Adds the tracking finalizer, which keeps the pod until the Job's status has counted the pod.

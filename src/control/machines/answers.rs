@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use kagero_backoff::Backoff;
 use kagero_resource::Request;
 use rand::{Rng, RngCore};
 
@@ -142,7 +143,7 @@ impl Fleet {
                 BACKOFF_INITIAL
             }
         };
-        let backoff = (initial * 2_u32.saturating_pow(failures)).min(BACKOFF_MAX);
+        let backoff = Backoff::new(initial, BACKOFF_MAX).delay(failures);
         let attempts = Attempts {
             last,
             next: now + backoff.mul_f64(jitter),

@@ -11,6 +11,11 @@ pub const FIRST_BACKOFF_MS_MAX: u64 = 100;
 /// The longest delay. When a peer is reachable again, the connection is restored within this time.
 pub const BACKOFF_MS_MAX: u64 = 5_000;
 
+const LIMITS: kagero_backoff::Backoff = kagero_backoff::Backoff::new(
+    Duration::from_millis(FIRST_BACKOFF_MS_MAX),
+    Duration::from_millis(BACKOFF_MS_MAX),
+);
+
 /// Generates reconnect delays. The upper limit doubles from [`FIRST_BACKOFF_MS_MAX`] to [`BACKOFF_MS_MAX`]. Each delay
 /// is a random value between half the limit and the limit, so nodes that lost the same peer do not all reconnect at
 /// once.
@@ -31,7 +36,7 @@ impl Backoff {
     /// Returns the next delay, and doubles the limit.
     pub fn next_delay(&mut self, entropy: &mut dyn RngCore) -> Duration {
         let limit = self.limit_ms;
-        self.limit_ms = (2 * limit).min(BACKOFF_MS_MAX);
+        self.limit_ms = LIMITS.after(Duration::from_millis(limit)).as_millis() as u64;
         Duration::from_millis(entropy.random_range(limit / 2..=limit))
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use kagero_backoff::Backoff;
 use kagero_env::clock::{Clock, SystemClock};
 use kagero_env::objects::{Objects, ObjectsError};
 
@@ -19,6 +20,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 const FIRST_PAUSE: Duration = Duration::from_secs(15);
 /// The longest pause after a failed check.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
+const BACKOFF: Backoff = Backoff::new(FIRST_PAUSE, PAUSE_MAX);
 
 /// Uses each operation of the store on small objects below `checks/`, and removes them. Takes a minute at most.
 ///
@@ -56,7 +58,7 @@ pub async fn check_until_fine(store: Rc<dyn Objects>) {
     while let Err(error) = check(store.as_ref()).await {
         tracing::error!(%error, "the object store fails its check");
         tokio::time::sleep(pause).await;
-        pause = PAUSE_MAX.min(pause * 2);
+        pause = BACKOFF.after(pause);
     }
     tracing::info!(store = store.url(), "the object store passes its check");
 }

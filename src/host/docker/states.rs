@@ -13,6 +13,7 @@ use std::time::Duration;
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as ListedState};
 use jiff::Timestamp;
 use kagero_agent::{ContainerState, EXIT_CODE_UNKNOWN, Exit};
+use kagero_backoff::Backoff;
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
@@ -26,6 +27,7 @@ pub(super) const INSPECT_ALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(60);
 /// The longest delay before a failed inspection is retried.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(3_600);
+const BACKOFF: Backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
 
 /// The last known state of each container, by id. An entry is valid until Docker's list shows another state.
 #[derive(Default)]
@@ -36,21 +38,19 @@ struct CacheEntry {
     listed_state: ListedState,
     state: ContainerState,
     /// Set if the engine did not answer, and `state` was derived from the list.
-    backoff: Option<Backoff>,
+    backoff: Option<Pause>,
 }
 
 /// The delay before the next inspection, and the time at which the delay ends.
 #[derive(Clone, Copy)]
-struct Backoff {
+struct Pause {
     delay: Duration,
     end: Instant,
 }
 
-impl Backoff {
+impl Pause {
     fn after(previous: Option<Self>) -> Self {
-        let delay = previous.map_or(RETRY_DELAY_MIN, |previous| {
-            (2 * previous.delay).min(RETRY_DELAY_MAX)
-        });
+        let delay = previous.map_or(RETRY_DELAY_MIN, |previous| BACKOFF.after(previous.delay));
         let end = Instant::now() + delay;
         Self { delay, end }
     }
@@ -94,7 +94,7 @@ impl StateCache {
             // invalidates this cache entry.
             Ok(state) => (state?, None),
             Err(error) => {
-                let backoff = Backoff::after(previous_backoff);
+                let backoff = Pause::after(previous_backoff);
                 let seconds = backoff.delay.as_secs();
                 warn!(
                     container = id,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use jiff::fmt::rfc2822::DateTimeParser;
+use kagero_backoff::Backoff;
 use reqwest::StatusCode;
 use reqwest::header::{DATE, HeaderMap, RETRY_AFTER};
 use ring::rand::{SystemRandom, generate};
@@ -11,8 +12,8 @@ use crate::ImageError;
 
 /// The pause after a broken connection or a server's error. It grows by this much with each one.
 const FAILURE_PAUSE: Duration = Duration::from_millis(300);
-/// The shortest pause after a server has asked for fewer requests. It doubles each time.
-const THROTTLED_PAUSE: Duration = Duration::from_secs(1);
+/// The shortest pauses after a server has asked for fewer requests.
+const THROTTLED_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
 /// How often a request is repeated for such a server.
 const THROTTLED_RETRIES_MAX: u32 = 4;
 
@@ -89,7 +90,7 @@ impl Retries {
         if self.throttled == THROTTLED_RETRIES_MAX {
             return None;
         }
-        let pause = requested.max(THROTTLED_PAUSE * (1 << self.throttled));
+        let pause = requested.max(THROTTLED_BACKOFF.delay(self.throttled));
         self.throttled += 1;
         self.patience = self.patience.checked_sub(pause)?;
         // Add up to a quarter, so that machines that were started together do not return together.

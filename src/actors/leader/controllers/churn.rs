@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
+use kagero_backoff::Backoff;
 use kagero_control::{Outcome, Write, replica_set};
 use kagero_resource::cache::pods::is_active;
 use kagero_resource::cache::{Cached, Change};
@@ -23,8 +24,7 @@ const SHORT_LIVED_AGE: Duration = Duration::from_secs(5);
 const BACKOFF_INITIAL: Duration = Duration::from_millis(10);
 /// The longest delay. After an operator has fixed the cause, pods are created again within this time.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
-/// The maximum number of doublings. 2^13 times `BACKOFF_INITIAL` already exceeds `BACKOFF_MAX`.
-const DOUBLINGS_MAX: u32 = 13;
+const BACKOFF: Backoff = Backoff::new(BACKOFF_INITIAL, BACKOFF_MAX);
 /// An owner that has created no pods for this long is forgotten.
 const OWNER_TTL: Duration = Duration::from_secs(180);
 
@@ -135,9 +135,8 @@ impl OwnerBackoff {
     fn wait_before_creating(&mut self, count: usize, now: Duration) -> Option<Duration> {
         let mostly_lost = self.lost_count > 0 && 2 * self.lost_count >= self.created_count;
         if mostly_lost && !self.is_backing_off() {
-            self.blocked_until =
-                now + (BACKOFF_INITIAL * 2_u32.pow(self.doublings)).min(BACKOFF_MAX);
-            self.doublings = (self.doublings + 1).min(DOUBLINGS_MAX);
+            self.blocked_until = now + BACKOFF.delay(self.doublings);
+            self.doublings = self.doublings.saturating_add(1);
         }
         let wait = self.blocked_until.saturating_sub(now);
         if !wait.is_zero() {

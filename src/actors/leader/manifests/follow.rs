@@ -12,6 +12,7 @@ use std::time::Duration;
 use actix::Recipient;
 use async_trait::async_trait;
 use kagero_apply::{Action, InProcess, Member};
+use kagero_backoff::Backoff;
 use kagero_control::Level;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_resource::limits::without_middle;
@@ -122,7 +123,7 @@ impl Follower {
                 retry_delay = RETRY_DELAY_MIN;
             } else {
                 pause = pause.min(retry_delay);
-                retry_delay = 2 * pause;
+                retry_delay = Backoff::new(RETRY_DELAY_MIN, *interval).after(pause);
             }
             let mut record = result.unwrap_or_else(|problem| Record {
                 problem: without_middle(problem, TEXT_BYTES_MAX),

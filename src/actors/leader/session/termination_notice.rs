@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use kagero_resource::Request;
 use kagero_resource::cache::nodes::TerminationNotice;
 
-use super::{NodeSession, RETRY_DELAY_MS, is_retryable};
+use super::{NodeSession, RETRY_DELAY_MS, may_succeed_unchanged};
 use crate::protocol::messages::Submit;
 use crate::protocol::registration::announce_termination;
 
@@ -67,7 +67,7 @@ async fn write_with_retries(request: Request, submit: Recipient<Submit>, node: S
             return;
         };
         match replies.into_iter().next() {
-            Some(Err(refused)) if is_retryable(&refused) => {
+            Some(Err(refused)) if may_succeed_unchanged(&refused) => {
                 tracing::info!(node, %refused, "cannot write a node's termination notice; trying again");
                 tokio::time::sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
             }

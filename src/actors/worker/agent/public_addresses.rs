@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_backoff::Backoff;
 use kagero_env::cloud::Cloud;
 use kagero_env::timers;
 
@@ -14,6 +15,7 @@ use super::NodeAgent;
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// The first pause. It doubles up to [`POLL_INTERVAL`], because metadata services often fail just after a boot.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(FIRST_PAUSE, POLL_INTERVAL);
 
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -50,6 +52,6 @@ pub async fn follow(configured: Option<Vec<IpAddr>>, cloud: Rc<dyn Cloud>, agent
             }
         }
         timers::sleep(pause).await;
-        pause = POLL_INTERVAL.min(pause * 2);
+        pause = BACKOFF.after(pause);
     }
 }

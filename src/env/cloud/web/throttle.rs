@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kagero_backoff::Backoff;
 use reqwest::StatusCode;
 use tokio::time::Instant;
 
@@ -17,6 +18,7 @@ use crate::cloud::calls::Call;
 const BACKOFF_INITIAL: Duration = Duration::from_secs(2);
 /// The longest such pause. The clouds refill their limits at least once a minute.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(BACKOFF_INITIAL, BACKOFF_MAX);
 /// Error codes that throttle a call for all resources. They come with many statuses: 503 from EC2, 400 from AWS's other
 /// services, 403 from Google. The punctuation keeps a resource's name in a message from matching.
 const ACCOUNT_LIMIT_CODES: [&str; 7] = [
@@ -72,8 +74,8 @@ impl Throttle {
             _ if !is_throttled || call.is_urgent() => return Ok(()),
             // Requests that were under way together count as one.
             (None, Some(last)) if now < last.until => last.length,
-            (None, Some(last)) => (last.length * 2).clamp(BACKOFF_INITIAL, BACKOFF_MAX),
-            (None, None) => BACKOFF_INITIAL,
+            (None, Some(last)) => BACKOFF.after(last.length),
+            (None, None) => BACKOFF.first(),
         };
         let until = last.map_or(now, |last| last.until).max(now + length);
         let CloudError(text) = answer.to_error();
