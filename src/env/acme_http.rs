@@ -10,11 +10,11 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use http_body_util::{BodyExt, Full};
-use hyper::header::{HeaderValue, RETRY_AFTER};
+use hyper::header::RETRY_AFTER;
 use hyper::{Request, Response};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
+use kagero_outbound::{ProxyRule, client_builder, retry_after};
 use reqwest::Client;
-use reqwest::redirect::Policy;
 
 /// The most bytes in the bodies of all responses together. Let's Encrypt allows 100 hosts, and each needs a few KiB.
 const ORDER_BYTES_MAX: usize = 2 << 20;
@@ -34,10 +34,8 @@ pub struct AcmeHttp {
 impl AcmeHttp {
     /// Creates a client that trusts the machine's certificate authorities.
     pub fn new() -> Result<Self, instant_acme::Error> {
-        // An error means that the same TLS provider was already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let builder = Client::builder().https_only(true).http1_only().no_proxy();
-        let client = builder.redirect(Policy::none()).build();
+        let builder = client_builder(ProxyRule::from_env());
+        let client = builder.https_only(true).http1_only().build();
         Ok(Self {
             client: client.map_err(|error| instant_acme::Error::Other(with_cause(&error)))?,
             received_bytes: Arc::default(),
@@ -80,8 +78,7 @@ async fn read_response(
     received_bytes: &AtomicUsize,
 ) -> Result<BytesResponse, BoxError> {
     let (mut head, mut body) = response.into_parts();
-    let parse_seconds = |value: &HeaderValue| value.to_str().ok()?.trim().parse().ok();
-    if head.headers.get(RETRY_AFTER).and_then(parse_seconds) > Some(RETRY_AFTER_SECONDS_MAX) {
+    if retry_after(&head.headers).is_some_and(|delay| delay.as_secs() > RETRY_AFTER_SECONDS_MAX) {
         head.headers
             .insert(RETRY_AFTER, RETRY_AFTER_SECONDS_MAX.into());
     }

@@ -9,9 +9,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use kagero_outbound::{ProxyRule, client_builder};
 use kagero_resource::limits::shorten_message;
 use kagero_trust::{IssuerKeys, VerifyError};
-use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client};
 use serde::Deserialize;
 use tokio::sync::Mutex;
@@ -75,15 +75,12 @@ impl Issuer {
     /// # Errors
     /// Fails if the authorities cannot be parsed.
     pub fn new(url: &str, authorities: &[u8], clock: Rc<dyn Clock>) -> Result<Self, String> {
-        // An error means that the same TLS provider was already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let mut client = Client::builder()
+        let mut client = client_builder(ProxyRule::from_env())
             .https_only(true)
             .http1_only()
             // Fetches are rare.
             .pool_max_idle_per_host(0)
-            .timeout(RESPONSE_TIMEOUT)
-            .redirect(Policy::none());
+            .timeout(RESPONSE_TIMEOUT);
         if !authorities.is_empty() {
             let certificates = Certificate::from_pem_bundle(authorities);
             client = client.tls_certs_only(certificates.map_err(|error| error.to_string())?);

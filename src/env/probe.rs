@@ -16,9 +16,8 @@ use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, USER_AGENT};
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use kagero_agent::{HttpCheck, Verdict};
-use kagero_outbound::unverified_tls_config;
+use kagero_outbound::{http1_handshake, http2_builder, unverified_tls_config};
 use kagero_resource::urls;
 use rustls::pki_types::ServerName;
 use tokio::io::AsyncReadExt;
@@ -107,9 +106,8 @@ impl NetworkProber {
         let timed_out = |_| TIMEOUT_MESSAGE.to_owned();
         let request = get_request(url, headers)?;
         let stream = timeout_at(deadline, self.connect(url)).await;
-        let stream = TokioIo::new(stream.map_err(timed_out)??);
-        let mut builder = hyper::client::conn::http1::Builder::new();
-        let handshake = builder.max_buf_size(HEAD_BYTES_MAX).handshake(stream).await;
+        let stream = stream.map_err(timed_out)??;
+        let handshake = http1_handshake(stream, Some(HEAD_BYTES_MAX)).await;
         let (mut sender, connection) = handshake.map_err(|error| http_error(&error))?;
         let reply = async {
             let response = timeout_at(deadline, sender.send_request(request)).await;
@@ -294,10 +292,7 @@ impl NetworkProber {
             format!("error: failed to connect service at {address:?}: {error}")
         })?;
         let rpc_error = |error: h2::Error| format!("error: health rpc probe failed: {error}");
-        let mut builder = h2::client::Builder::new();
-        // By default the server could send 16 MB of headers, and any number of pushed responses.
-        builder.max_header_list_size(HEAD_BYTES_MAX as u32);
-        let handshake = builder.enable_push(false).handshake(stream).await;
+        let handshake = http2_builder(HEAD_BYTES_MAX as u32).handshake(stream).await;
         let (client, connection) = handshake.map_err(rpc_error)?;
         let call = async {
             let request = Request::post(format!("http://{address}/grpc.health.v1.Health/Check"))

@@ -15,16 +15,14 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use kagero_env::objects::{LISTED_NAMES_MAX, Objects, ObjectsError, Pieces};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::prefix::PrefixStore;
-use object_store::{
-    Error, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart, parse_url_opts,
-};
+use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart};
 use url::Url;
 
 pub use self::abilities::{check, check_until_fine};
 
 mod abilities;
 mod remedy;
+mod remote;
 
 /// Timeout for connecting.
 const CONNECT_TIMEOUT: &str = "5s";
@@ -105,7 +103,6 @@ impl Bucket {
             // With `fsync`, a file is synced, then gets its name by a link or a rename, and then its folder is synced.
             Arc::new(LocalFileSystem::new_with_prefix(folder)?.with_fsync(true))
         } else {
-            install_tls_provider();
             let is_store_variable = |name: &str| {
                 VARIABLE_PREFIXES
                     .iter()
@@ -119,8 +116,7 @@ impl Bucket {
             let options = variables
                 .filter(|(name, _)| is_store_variable(name))
                 .chain(timeouts);
-            let (store, path) = parse_url_opts(&url, options)?;
-            Arc::new(PrefixStore::new(store, path))
+            remote::open(&url, options)?
         };
         let url = text.trim_end_matches('/').to_owned();
         Ok(Self {
@@ -153,12 +149,6 @@ impl Bucket {
             Err(error) => Err(missing_error(&error)),
         }
     }
-}
-
-/// Selects the TLS provider, which rustls requires once per process.
-fn install_tls_provider() {
-    // An error means that a provider is already installed. That is fine, because this program only uses `ring`.
-    let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
 #[async_trait(?Send)]

@@ -1,5 +1,6 @@
 //! Tests that send real requests through the proxy, on the loopback interface.
 #![expect(clippy::disallowed_types, reason = "these tests need real sockets")]
+#![expect(clippy::disallowed_methods, reason = "a test's own client")]
 
 mod endings;
 mod features;

@@ -1,11 +1,27 @@
-//! What all outbound connections share. This crate is internal: only what other crates re-export is promised.
+//! Makes all outbound HTTP clients, so that they share one rule for proxies. Clippy forbids other ways to make one.
+//!
+//! This crate is internal: only what other crates re-export is promised.
 
+#[cfg(feature = "buckets")]
+mod bucket;
+mod causes;
+mod clients;
 mod host;
+mod proxy;
 mod public_key;
+mod retry_after;
 mod self_signed;
+#[cfg(test)]
+mod tests;
 mod unverified_tls;
 
+#[cfg(feature = "buckets")]
+pub use bucket::BucketConnector;
+pub use causes::is_untrusted_certificate;
+pub use clients::{client_builder, http1_handshake, http2_builder};
 pub use host::has_only_host_characters;
+pub use proxy::ProxyRule;
 pub use public_key::certified_key;
+pub use retry_after::retry_after;
 pub use self_signed::TrustedOrSigned;
 pub use unverified_tls::{ClientIdentity, connect_tls_unverified, unverified_tls_config};

@@ -43,6 +43,7 @@ impl Api {
             return Ok(connection);
         }
         let stream = self.network.connect(&self.address).await?;
+        #[expect(clippy::disallowed_methods, reason = "a test's own client")]
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         tokio::task::spawn_local(async move {
             if let Err(error) = connection.await {

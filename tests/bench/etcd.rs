@@ -35,6 +35,7 @@ impl Etcd {
     pub async fn connect(address: &str) -> Result<Self> {
         let stream = tokio::net::TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
+        #[expect(clippy::disallowed_methods, reason = "a test's own client")]
         let (request_sender, connection) = h2::client::Builder::new()
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)

@@ -250,6 +250,7 @@ fn json_request(method: Method, path: &str, body: &Value) -> Request<Bytes> {
 async fn send(address: &str, mut request: Request<Bytes>) -> Response<Incoming> {
     request.headers_mut().insert(HOST, address.parse().unwrap());
     let stream = TokioIo::new(Tcp.connect(address).await.unwrap());
+    #[expect(clippy::disallowed_methods, reason = "a test's own client")]
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
     actix_rt::spawn(connection);
     sender.send_request(request.map(Full::new)).await.unwrap()

@@ -13,11 +13,11 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, USER_AGENT};
-use hyper_util::rt::TokioIo;
 use kagero_env::memory::{Class, Memory, Reservation};
 use kagero_env::network::{BoxStream, Network};
 use kagero_env::tls::TlsClient;
 use kagero_env::worker_threads::WorkerThreads;
+use kagero_outbound::http1_handshake;
 use kagero_resource::external_calls::{Address, Answer, Question};
 use kagero_resource::schema::document;
 use kagero_resource::urls;
@@ -186,9 +186,7 @@ impl Webhooks {
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
     ) -> io::Result<(Bytes, Reservation)> {
-        let mut builder = hyper::client::conn::http1::Builder::new();
-        let builder = builder.max_buf_size(HEAD_BYTES_MAX);
-        let handshake_result = builder.handshake(TokioIo::new(stream)).await;
+        let handshake_result = http1_handshake(stream, Some(HEAD_BYTES_MAX)).await;
         let (mut sender, connection) = handshake_result.map_err(io::Error::other)?;
         let response_text = async {
             let response = sender.send_request(request).await;

@@ -8,12 +8,11 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
 use hyper::{Method, Response, StatusCode};
-use hyper_util::rt::TokioIo;
 use kagero_env::network::BoxStream;
 use kagero_env::task::spawn;
+use kagero_outbound::http1_handshake;
 use serde_json::Value;
 use tokio::io::{DuplexStream, copy, duplex, split};
 use tokio::sync::Notify;
@@ -173,11 +172,11 @@ impl Member {
             // hyper upgrades only streams that are `Send`.
             let (near_end, far_end) = duplex(RELAY_BYTES_MAX);
             spawn(async move { member.unless_abandoned(relay(far_end, stream)).await });
-            let (sender, connection) = http1::handshake(TokioIo::new(near_end)).await?;
+            let (sender, connection) = http1_handshake(near_end, None).await?;
             spawn(connection.with_upgrades());
             sender
         } else {
-            let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+            let (sender, connection) = http1_handshake(stream, None).await?;
             spawn(async move { member.unless_abandoned(connection).await });
             sender
         };

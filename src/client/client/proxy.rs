@@ -6,13 +6,14 @@ use std::rc::Rc;
 
 use anyhow::{Context, bail, ensure};
 use hyper::Uri;
-use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::client::proxy::matcher::Intercept;
 use kagero_env::network::{BoxStream, Network};
 use kagero_env::tcp::Tcp;
 use kagero_env::tls::TlsClient;
+use kagero_outbound::ProxyRule;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::addresses::{host, ip, is_loopback};
+use crate::addresses::{host, ip};
 use crate::kubeconfig::profile::Profile;
 
 /// The longest answer to CONNECT. It has only a few headers.
@@ -20,69 +21,38 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// Which addresses are reached through which proxy.
 pub(crate) struct Proxy {
-    matcher: Matcher,
-    /// As in kubectl, a proxy from the environment is not used for this machine.
-    exempts_loopback: bool,
+    rule: ProxyRule,
+    is_secure: bool,
 }
 
 impl Proxy {
     /// Reaches every address directly.
     pub(crate) fn none() -> Self {
         Self {
-            matcher: Matcher::builder().build(),
-            exempts_loopback: true,
+            rule: ProxyRule::default(),
+            is_secure: true,
         }
     }
 
     pub(crate) fn of(profile: &Profile) -> anyhow::Result<Self> {
-        if let Some(url) = profile.cluster.text("proxy-url") {
-            let matcher = Matcher::builder().all(url).build();
-            let is_valid = matcher
-                .intercept(&Uri::from_static("https://any"))
-                .is_some();
-            ensure!(
-                is_valid,
-                "proxy-url: expected http://, https:// or socks5://, and HOST:PORT"
-            );
-            return Ok(Self {
-                matcher,
-                exempts_loopback: false,
-            });
-        }
-        let variable = |name: &str| {
-            let values = [name, &name.to_lowercase()].map(std::env::var);
-            values
-                .into_iter()
-                .flatten()
-                .find(|value| !value.is_empty())
-                .unwrap_or_default()
-        };
-        let url = variable(if profile.server.is_secure {
-            "HTTPS_PROXY"
-        } else {
-            "HTTP_PROXY"
+        // kubectl ignores `ALL_PROXY`, and a kubeconfig must lead both programs the same way.
+        let mut rule = ProxyRule::from_variables(|name| {
+            std::env::var(name)
+                .ok()
+                .filter(|_| !name.eq_ignore_ascii_case("ALL_PROXY"))
         });
-        Ok(Self::of_variables(
-            url,
-            &variable("NO_PROXY"),
-            &profile.server.address,
-        )?)
+        if let Some(url) = profile.cluster.text("proxy-url") {
+            rule = rule
+                .with_proxy(&url, "")
+                .context("proxy-url: expected http://, https:// or socks5://, and HOST:PORT")?;
+        }
+        let server = &profile.server;
+        Ok(Self::of_rule(rule, &server.address, server.is_secure)?)
     }
 
     /// If `server` is exempt, so are the other members: the user cannot list addresses that keep changing.
-    fn of_variables(url: String, exemptions: &str, server: &str) -> io::Result<Self> {
-        // The matcher knows no ports, and applies `*` only to names.
-        let port = server.rsplit(':').next().unwrap_or_default();
-        let exemptions = exemptions.split(',').map(|one| match one.trim() {
-            "*" => "*,0.0.0.0/0,::/0",
-            one if one.ends_with(&format!(":{port}")) => host(one).trim_start_matches('*'),
-            one => one.trim_start_matches('*'),
-        });
-        let exemptions = exemptions.collect::<Vec<_>>().join(",");
-        let proxy = Self {
-            matcher: Matcher::builder().all(url).no(exemptions).build(),
-            exempts_loopback: true,
-        };
+    fn of_rule(rule: ProxyRule, server: &str, is_secure: bool) -> io::Result<Self> {
+        let proxy = Self { rule, is_secure };
         Ok(match proxy.route(server)? {
             Some(_) => proxy,
             None => Self::none(),
@@ -90,11 +60,9 @@ impl Proxy {
     }
 
     fn route(&self, address: &str) -> io::Result<Option<Intercept>> {
-        let target = Uri::try_from(format!("https://{address}")).map_err(io::Error::other)?;
-        Ok(self
-            .matcher
-            .intercept(&target)
-            .filter(|_| !(self.exempts_loopback && is_loopback(address))))
+        let scheme = if self.is_secure { "https" } else { "http" };
+        let target = Uri::try_from(format!("{scheme}://{address}")).map_err(io::Error::other)?;
+        Ok(self.rule.intercept(&target))
     }
 
     /// Connects to `host:port`, directly if no proxy applies.
@@ -218,8 +186,12 @@ mod tests {
             ("127.0.0.1:1", true),
             ("far.invalid:1", false),
         ] {
-            let proxy =
-                Proxy::of_variables("proxy.invalid:2".into(), "near.invalid", server).unwrap();
+            let rule = ProxyRule::from_variables(|name| match name {
+                "HTTPS_PROXY" => Some("proxy.invalid:2".into()),
+                "NO_PROXY" => Some("near.invalid".into()),
+                _ => None,
+            });
+            let proxy = Proxy::of_rule(rule, server, true).unwrap();
             assert_eq!(
                 proxy.route("192.0.2.1:1").unwrap().is_none(),
                 is_exempt,

@@ -9,8 +9,8 @@ use async_trait::async_trait;
 use kagero_actors::leader::manifests::follow::{FetchError, Source};
 use kagero_actors::leader::manifests::tree::Tree;
 use kagero_env::clock::{Clock, SystemClock};
+use kagero_outbound::{ProxyRule, client_builder, retry_after};
 use reqwest::header::{AUTHORIZATION, ETAG, HeaderValue, IF_NONE_MATCH};
-use reqwest::redirect::Policy;
 use reqwest::{Client, Response, StatusCode};
 use tokio::time::{sleep, timeout};
 use url::Url;
@@ -165,7 +165,8 @@ impl Forge {
         let reset =
             number("x-ratelimit-reset").filter(|_| number("x-ratelimit-remaining") == Some(0));
         let now = SystemClock::new().wall_time().as_second().unsigned_abs();
-        let seconds = number("retry-after").or(reset.map(|reset| reset.saturating_sub(now)));
+        let requested = retry_after(response.headers()).map(|delay| delay.as_secs());
+        let seconds = requested.or(reset.map(|reset| reset.saturating_sub(now)));
         let remedy = match status.as_u16() {
             500.. => "It is asked again".to_owned(),
             code if code == 429 || seconds.is_some() => {
@@ -187,17 +188,14 @@ impl Forge {
 
 /// Requests are rare, so no client is kept. A new one also trusts a newly installed authority.
 fn client_for(url: &Url) -> reqwest::Result<Client> {
-    // An error means that the same TLS provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     // GitHub's API refuses a request without a User-Agent.
-    let mut builder = Client::builder().user_agent("kagero").http1_only();
+    let mut builder = client_builder(ProxyRule::from_env())
+        .user_agent("kagero")
+        .http1_only();
     if is_local(url) {
-        builder = builder.no_proxy().tls_certs_only([]);
+        builder = builder.tls_certs_only([]);
     }
-    builder
-        .connect_timeout(CONNECT_TIMEOUT)
-        .redirect(Policy::none())
-        .build()
+    builder.connect_timeout(CONNECT_TIMEOUT).build()
 }
 
 fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> {

@@ -1,9 +1,9 @@
 //! [`Web`] sends the HTTP requests to all cloud providers. It limits the duration of a request and the size of the
 //! answer, and sends nothing that the cloud has throttled.
 //!
-//! It uses no proxy: metadata services answer only to the machine itself, and a proxy would see the machine's
-//! credentials.
+//! Only HTTPS goes through a proxy. Metadata services speak plain HTTP, and answer only to the machine itself.
 
+mod codes;
 mod throttle;
 
 use std::cell::RefCell;
@@ -13,8 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use hyper::{Request, Response};
+use kagero_outbound::{ProxyRule, client_builder, retry_after};
 use reqwest::header::{CONTENT_LENGTH, HeaderMap, HeaderValue};
-use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder, RequestBuilder, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -81,18 +81,9 @@ impl Answer {
         CloudError(format!("{}: {text}", self.status))
     }
 
-    /// How long the cloud asks to wait. The header holds seconds, or a date by the cloud's clock.
+    /// How long the cloud asks to wait.
     pub(super) fn retry_after(&self) -> Option<Duration> {
-        let header = |name: &str| self.headers.get(name)?.to_str().ok();
-        let date = |name: &str| jiff::fmt::rfc2822::parse(header(name)?).ok();
-        let delay = match header("retry-after")?.parse() {
-            Ok(seconds) => Duration::from_secs(seconds),
-            Err(_) => date("retry-after")?
-                .duration_since(&date("date")?)
-                .try_into()
-                .ok()?,
-        };
-        Some(delay.min(RETRY_AFTER_MAX))
+        retry_after(&self.headers).map(|delay| delay.min(RETRY_AFTER_MAX))
     }
 
     /// Decodes the body as JSON.
@@ -119,20 +110,26 @@ pub struct Web {
 impl Web {
     /// A client that uses the network.
     pub fn new() -> Result<Self, CloudError> {
-        Self::from_builder(Client::builder(), None)
+        Self::from_builder(client_builder(ProxyRule::from_env().only_for_https()), None)
     }
 
     /// Creates a client that sends all requests to `handler`.
     pub fn without_network(handler: RequestHandler) -> Result<Self, CloudError> {
         // Loading CA certificates takes milliseconds, and a handler does not need them.
-        Self::from_builder(Client::builder().tls_certs_only([]), Some(handler))
+        Self::from_builder(
+            client_builder(ProxyRule::default()).tls_certs_only([]),
+            Some(handler),
+        )
     }
 
     /// Creates a client that sends all requests to a port on loopback. The headers `x-test-origin` and `x-test-call` say
     /// where each was meant to go, and which call it is.
     #[cfg(feature = "testing")]
     pub fn to_recorder(port: u16) -> Result<Self, CloudError> {
-        let mut web = Self::from_builder(Client::builder().tls_certs_only([]), None)?;
+        let mut web = Self::from_builder(
+            client_builder(ProxyRule::default()).tls_certs_only([]),
+            None,
+        )?;
         web.recorder_port = Some(port);
         Ok(web)
     }
@@ -160,13 +157,9 @@ impl Web {
         builder: ClientBuilder,
         handler: Option<RequestHandler>,
     ) -> Result<Self, CloudError> {
-        // An error means that another part of the program has already installed the same TLS provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let client = builder
             .http1_only()
-            .no_proxy()
             .connect_timeout(CONNECT_TIMEOUT)
-            .redirect(Policy::none())
             .build();
         let client = client.map_err(|error| CloudError(error.to_string()))?;
         Ok(Self {

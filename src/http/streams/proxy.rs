@@ -20,10 +20,10 @@ use futures::stream::{self, StreamExt};
 use futures::{FutureExt, TryFutureExt};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Body, Frame};
-use hyper_util::rt::TokioIo;
 use kagero_actors::api::ports::into_stream;
 use kagero_actors::protocol::messages::Consistency;
 use kagero_env::network::Stream;
+use kagero_outbound::http1_handshake;
 use kagero_resource::Status;
 use serde_json::json;
 
@@ -200,9 +200,7 @@ pub(crate) async fn send(
     stream: impl Stream,
     request: hyper::Request<Full<Bytes>>,
 ) -> std::io::Result<hyper::Response<ServerBody>> {
-    let mut builder = hyper::client::conn::http1::Builder::new();
-    let builder = builder.max_buf_size(BUFFER_BYTES_MAX);
-    let handshake = builder.handshake(TokioIo::new(stream)).await;
+    let handshake = http1_handshake(stream, Some(BUFFER_BYTES_MAX)).await;
     let (mut sender, connection) = handshake.map_err(std::io::Error::other)?;
     let connection = connection.unwrap_or_else(|error| {
         tracing::debug!(%error, "a connection to a pod broke off");

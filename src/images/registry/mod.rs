@@ -338,7 +338,7 @@ fn transport_error(error: reqwest::Error) -> ImageError {
         text = format!("{text}: {error}");
         cause = error.source();
     }
-    if text.contains("UnknownIssuer") || text.contains("CaUsedAsEndEntity") {
+    if kagero_outbound::is_untrusted_certificate(&error) {
         text.push_str("; if you trust this server, add its certificate or its authority's to this machine (update-ca-certificates)");
     }
     ImageError::Unavailable(text)

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use jiff::fmt::rfc2822::DateTimeParser;
 use kagero_backoff::Backoff;
 use reqwest::StatusCode;
-use reqwest::header::{DATE, HeaderMap, RETRY_AFTER};
+use reqwest::header::HeaderMap;
 use ring::rand::{SystemRandom, generate};
 
 use crate::ImageError;
@@ -36,17 +35,7 @@ impl From<ImageError> for Failure {
 
 /// The pause that an answer asks for (RFC 9110, section 10.2.3). Zero for a 429 that does not say how long.
 pub(super) fn requested_pause(status: StatusCode, headers: &HeaderMap) -> Option<Duration> {
-    let text = |name| headers.get(name)?.to_str().ok();
-    let time = |name| DateTimeParser::new().parse_timestamp(text(name)?).ok();
-    // Both times are from the server's clock.
-    let until_date = || {
-        time(RETRY_AFTER)?
-            .duration_since(time(DATE)?)
-            .try_into()
-            .ok()
-    };
-    let seconds = text(RETRY_AFTER).and_then(|text| text.parse().ok());
-    let pause = seconds.map(Duration::from_secs).or_else(until_date);
+    let pause = kagero_outbound::retry_after(headers);
     match status {
         StatusCode::TOO_MANY_REQUESTS => Some(pause.unwrap_or_default()),
         StatusCode::SERVICE_UNAVAILABLE => pause,
@@ -101,6 +90,8 @@ impl Retries {
 
 #[cfg(test)]
 mod tests {
+    use reqwest::header::{DATE, RETRY_AFTER};
+
     use super::*;
 
     #[test]

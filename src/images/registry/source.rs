@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use kagero_outbound::{ProxyRule, client_builder};
 use reqwest::Url;
 
 use super::tls;
@@ -138,23 +139,16 @@ impl Source {
                 "no TLS: {error}; is the package ca-certificates installed?"
             ))
         })?;
-        let builder = reqwest::Client::builder()
+        let builder = client_builder(ProxyRule::from_env())
             .tls_backend_preconfigured(tls_config)
             .user_agent(concat!("kagero/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(connect_timeout)
-            .redirect(reqwest::redirect::Policy::none())
             // Turn off reqwest's automatic decompression, which another crate may have enabled. A layer must arrive
             // exactly as stored, or its digest would not match.
             .no_gzip()
             .no_brotli()
             .no_zstd()
             .no_deflate();
-        // Bypass any HTTP proxy for a loopback address, because a proxy cannot reach this machine's loopback.
-        let builder = if is_loopback(self.host()) {
-            builder.no_proxy()
-        } else {
-            builder
-        };
         let client = builder.build();
         client.map_err(|error| {
             ImageError::Unavailable(format!("cannot create an HTTP client: {error}"))

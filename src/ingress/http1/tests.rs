@@ -145,6 +145,7 @@ async fn hypers_bodies(bytes: &[u8], is_request: bool) -> Vec<Bytes> {
             .await;
     } else {
         let (near, mut far) = duplex(1 << 16);
+        #[expect(clippy::disallowed_methods, reason = "a test's own client")]
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(near))
             .await
             .unwrap();

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use h2::client::{Builder, SendRequest};
+use h2::client::SendRequest;
 use hyper::body::Body;
 use hyper::{Request, Response};
 use tokio::io::{AsyncRead, AsyncWrite, join, split};
@@ -148,11 +148,9 @@ impl Connection {
         memory: MemoryCheck,
     ) -> Result<Self, SendError> {
         let (gate, (reader, writer)) = (ReadGate::default(), split(stream));
-        let mut builder = Builder::new();
+        let mut builder = kagero_outbound::http2_builder(HEADER_BYTES_MAX);
         let handshake = builder
-            .enable_push(false)
             .initial_max_send_streams(INITIAL_STREAMS_MAX)
-            .max_header_list_size(HEADER_BYTES_MAX)
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .handshake(join(gate.wrap(reader, memory), writer));

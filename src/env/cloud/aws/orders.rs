@@ -15,23 +15,23 @@ const BATCH_INSTANCES_MAX: usize = 100;
 /// Requests for single instances are sent in bursts of this size, because EC2 allows only a few starts a second.
 const BURST_REQUESTS_MAX: usize = 4;
 const BURST_INTERVAL: Duration = Duration::from_secs(2);
-/// Parts of the codes and messages with which EC2 and Auto Scaling report a lack of capacity.
-const NO_CAPACITY_TEXTS: [&str; 6] = [
+/// The codes with which EC2 reports a lack of capacity.
+const NO_CAPACITY_CODES: [&str; 4] = [
     "InsufficientInstanceCapacity",
     "InsufficientHostCapacity",
     "UnfulfillableCapacity",
     "SpotMaxPriceTooLow",
-    "do not have sufficient",
-    "no Spot capacity",
 ];
 /// The same for a quota that is used up.
-const NO_QUOTA_TEXTS: [&str; 5] = [
+const NO_QUOTA_CODES: [&str; 3] = [
     "MaxSpotInstanceCountExceeded",
-    "Max spot instance count exceeded",
     "VcpuLimitExceeded",
-    "vCPU limit",
     "InstanceLimitExceeded",
 ];
+/// What Auto Scaling may write instead of such a code.
+const NO_CAPACITY_TEXTS: [&str; 2] = ["do not have sufficient", "no Spot capacity"];
+const NO_QUOTA_TEXTS: [&str; 2] = ["Max spot instance count exceeded", "vCPU limit"];
+const QUOTA_PAGE: &str = "the AWS console, under Service Quotas > Amazon EC2";
 
 impl Orders for Aws {
     async fn grow(&self, set: &str, count: usize) -> Result<Vec<StartAnswer>, CloudError> {
@@ -155,16 +155,15 @@ pub(super) fn numbered<'a>(name: &str, values: &[&'a str]) -> Vec<(String, &'a s
         .collect()
 }
 
-/// The answer to a start whose error `text` reports a lack of capacity or of quota.
+/// The answer to a start whose scaling activity reports a lack of capacity or of quota. An activity has no field for
+/// the error's code, so AWS's `text` must decide.
 pub(super) fn shortage(text: &str) -> Option<StartAnswer> {
     let has_any = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
-    if has_any(&NO_QUOTA_TEXTS) {
-        return Some(no_quota(
-            "the AWS console, under Service Quotas > Amazon EC2",
-            text,
-        ));
+    if has_any(&NO_QUOTA_CODES) || has_any(&NO_QUOTA_TEXTS) {
+        return Some(no_quota(QUOTA_PAGE, text));
     }
-    has_any(&NO_CAPACITY_TEXTS).then(|| StartAnswer::NoCapacity(text.to_owned()))
+    let lacks_capacity = has_any(&NO_CAPACITY_CODES) || has_any(&NO_CAPACITY_TEXTS);
+    lacks_capacity.then(|| StartAnswer::NoCapacity(text.to_owned()))
 }
 
 fn start_result(answer: &Answer) -> Started {
@@ -173,9 +172,33 @@ fn start_result(answer: &Answer) -> Started {
     }
     let ApiError { code, message } = parse_error(answer);
     let text = format!("{code}: {message}");
-    // Only EC2 can restart an instance that it has interrupted. The code also comes for a while after an ordinary stop.
-    if code == "IncorrectSpotRequestState" {
-        return Ok(StartAnswer::StartsLater(text));
+    // A code may begin with `Server.` or `Client.`.
+    match code.rsplit('.').next().unwrap_or_default() {
+        // Only EC2 can restart an instance that it has interrupted. The code also comes for a while after an ordinary stop.
+        "IncorrectSpotRequestState" => Ok(StartAnswer::StartsLater(text)),
+        code if NO_QUOTA_CODES.contains(&code) => Ok(no_quota(QUOTA_PAGE, &text)),
+        code if NO_CAPACITY_CODES.contains(&code) => Ok(StartAnswer::NoCapacity(text)),
+        _ => Err(answer.to_error()),
     }
-    shortage(&text).ok_or_else(|| answer.to_error())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_code_of_a_refusal_reports_a_lack_of_capacity() {
+        for (code, message, expected) in [
+            ("Server.InsufficientInstanceCapacity", "Sorry", true),
+            ("AuthFailure", "You do not have sufficient rights", false),
+        ] {
+            let error = format!("<Code>{code}</Code><Message>{message}</Message>");
+            let result = start_result(&Answer {
+                status: hyper::StatusCode::BAD_REQUEST,
+                headers: hyper::HeaderMap::new(),
+                body: format!("<Response><Errors><Error>{error}</Error></Errors></Response>"),
+            });
+            assert_eq!(matches!(result, Ok(StartAnswer::NoCapacity(_))), expected);
+        }
+    }
 }

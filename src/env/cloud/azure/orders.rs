@@ -206,6 +206,7 @@ fn start_error(error: &Value) -> Result<StartAnswer, CloudError> {
     let text = format!("{code}: {message}");
     match code {
         _ if NO_CAPACITY_CODES.contains(&code) => Ok(StartAnswer::NoCapacity(text)),
+        // Azure uses the first code for many refusals, so its message must tell them apart.
         "OperationNotAllowed" | "QuotaExceeded" if text.to_lowercase().contains("quota") => {
             Ok(no_quota("the Azure portal, under Quotas > Compute", &text))
         }

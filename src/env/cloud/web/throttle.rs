@@ -11,6 +11,7 @@ use reqwest::StatusCode;
 use tokio::time::Instant;
 
 use super::Answer;
+use super::codes::has_code;
 use crate::cloud::CloudError;
 use crate::cloud::calls::Call;
 
@@ -20,15 +21,15 @@ const BACKOFF_INITIAL: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 const BACKOFF: Backoff = Backoff::new(BACKOFF_INITIAL, BACKOFF_MAX);
 /// Error codes that throttle a call for all resources. They come with many statuses: 503 from EC2, 400 from AWS's other
-/// services, 403 from Google. The punctuation keeps a resource's name in a message from matching.
+/// services, 403 from Google.
 const ACCOUNT_LIMIT_CODES: [&str; 7] = [
-    ">RequestLimitExceeded<",
-    ">Throttling<",
-    "ThrottlingException\"",
-    "\"rateLimitExceeded\"",
-    "\"userRateLimitExceeded\"",
-    "\"RATE_LIMIT_EXCEEDED\"",
-    "\"SubscriptionRequestsThrottled\"",
+    "RequestLimitExceeded",
+    "Throttling",
+    "ThrottlingException",
+    "rateLimitExceeded",
+    "userRateLimitExceeded",
+    "RATE_LIMIT_EXCEEDED",
+    "SubscriptionRequestsThrottled",
 ];
 
 struct Pause {
@@ -62,9 +63,7 @@ impl Throttle {
         if answer.status.is_success() {
             return Ok(());
         }
-        let is_for_account = ACCOUNT_LIMIT_CODES
-            .iter()
-            .any(|code| answer.body.contains(code));
+        let is_for_account = has_code(&answer.body, &ACCOUNT_LIMIT_CODES);
         let is_throttled = is_for_account || answer.status == StatusCode::TOO_MANY_REQUESTS;
         let is_busy = is_throttled || answer.status == StatusCode::SERVICE_UNAVAILABLE;
         let key = (call, (!is_for_account).then(|| resource.to_owned()));
