@@ -112,7 +112,11 @@ put() { # mode, source, destination
   if ! cmp -s "$2" "$3"; then
     mkdir -p "$(dirname "$3")"
     # Another file takes its place at once: the running program keeps its own.
-    install -m "$1" "$2" "$3.new" && mv "$3.new" "$3"
+    install -m "$1" "$2" "$3.new"
+    # Otherwise a power cut could leave the file empty, and the node could not start.
+    sync "$3.new"
+    mv "$3.new" "$3"
+    sync "$(dirname "$3")"
     echo "installed $3"
     changed=yes
   fi

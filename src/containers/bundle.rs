@@ -13,6 +13,8 @@
 //! | `exit.json` | keeper | exit code and time |
 //! | `stdin` | keeper | a named pipe for the container's standard input, if the input stays open |
 //! | `log`, `log.1` | keeper | the container's output, if it goes to a file; or links, see [`crate::pod_log`] |
+//!
+//! No file is synced, because a power cut also ends the container. So after one, any of them may be [`Found::Torn`].
 
 use std::fs;
 use std::io::{self, Write};
@@ -118,13 +120,40 @@ impl ExitRecord {
     }
 }
 
-/// Reads a file of the bundle; `None` if the file does not exist.
+/// What is in the place of a bundle's file.
+pub(crate) enum Found<T> {
+    Missing,
+    /// Its name has reached the disk, but not all of its content: it is empty, cut short, or has zeros.
+    Torn {
+        written_at: Timestamp,
+    },
+    Whole(T),
+}
+
+/// Reads a file of the bundle. Complete JSON of another form is an error, because its container may be running.
+pub(crate) fn find<T: DeserializeOwned>(directory: &Path, name: &str) -> io::Result<Found<T>> {
+    let path = directory.join(name);
+    let found = fs::read(&path).and_then(|bytes| match serde_json::from_slice(&bytes) {
+        Ok(value) => Ok(Found::Whole(value)),
+        Err(error) if error.is_data() => Err(error.into()),
+        Err(_) => {
+            let written_at =
+                Timestamp::try_from(fs::metadata(&path)?.modified()?).map_err(io::Error::other)?;
+            Ok(Found::Torn { written_at })
+        }
+    });
+    found.or_else(|error| match error.kind() {
+        io::ErrorKind::NotFound => Ok(Found::Missing),
+        kind => Err(io::Error::new(kind, format!("{}: {error}", path.display()))),
+    })
+}
+
+/// Like [`find`]; `None` if the file is missing or torn.
 pub(crate) fn read<T: DeserializeOwned>(directory: &Path, name: &str) -> io::Result<Option<T>> {
-    match fs::read(directory.join(name)) {
-        Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
+    Ok(match find(directory, name)? {
+        Found::Whole(value) => Some(value),
+        Found::Missing | Found::Torn { .. } => None,
+    })
 }
 
 /// Writes a file of the bundle atomically: readers see the whole file or none.

@@ -21,7 +21,7 @@ use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
 use rustix::process::Signal;
 
-use crate::bundle::{self, ExitRecord, Plan, StartRecord, id_of};
+use crate::bundle::{self, ExitRecord, Found, Plan, StartRecord, id_of};
 use crate::cgroup::{self, Cgroup, Usage};
 use crate::config::{self, ConfigError, STOP_SIGNAL_ANNOTATION};
 use crate::error::{Context, Error, StartError, ignore_absence};
@@ -219,22 +219,25 @@ impl Containers {
     }
 
     fn state_of(&self, directory: &Path, id: &str) -> io::Result<State> {
-        let Some(start_record) = bundle::read::<StartRecord>(directory, bundle::PROCESS)? else {
-            return Ok(State::Created);
+        // A torn record still proves that the container has started, or ended.
+        let (pid, started_at) = match bundle::find::<StartRecord>(directory, bundle::PROCESS)? {
+            Found::Missing => return Ok(State::Created),
+            Found::Torn { written_at } => (None, written_at),
+            Found::Whole(record) => (Some(record.process.pid), record.started_at),
         };
-        let started_at = start_record.started_at;
-        Ok(match bundle::read::<ExitRecord>(directory, bundle::EXIT)? {
-            None => State::Running {
-                pid: start_record.process.pid,
-                started_at,
-            },
-            Some(exit_record) => State::Exited(Exit {
-                code: exit_record.code,
-                out_of_memory: Cgroup::at(&self.cgroup_path(id)).had_oom_kill(),
-                started_at,
-                finished_at: exit_record.finished_at,
-            }),
-        })
+        let (code, finished_at) = match (bundle::find::<ExitRecord>(directory, bundle::EXIT)?, pid)
+        {
+            (Found::Missing, Some(pid)) => return Ok(State::Running { pid, started_at }),
+            (Found::Missing, None) => (None, started_at),
+            (Found::Torn { written_at }, _) => (None, written_at),
+            (Found::Whole(record), _) => (record.code, record.finished_at),
+        };
+        Ok(State::Exited(Exit {
+            code,
+            out_of_memory: Cgroup::at(&self.cgroup_path(id)).had_oom_kill(),
+            started_at,
+            finished_at,
+        }))
     }
 
     /// Returns a socket that receives a container's id and a newline whenever a container ends. End of file means that

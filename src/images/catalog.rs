@@ -205,7 +205,8 @@ impl CatalogFiles {
             .create(true)
             .append(true)
             .open(self.user_path(user)?)?;
-        file.write_all(format!("{}\n", id.as_str()).as_bytes())
+        // A power cut may have left an unfinished line.
+        file.write_all(format!("\n{}\n", id.as_str()).as_bytes())
     }
 
     /// Removes a user, and records the current time as the last use of its images.

@@ -14,6 +14,7 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::net::SocketAddrUnix;
+use serde::de::IgnoredAny;
 
 use super::{Containers, PROGRAM_FILE, SANDBOXES_DIR, Settings, list_directories};
 use crate::bundle::{self, ExitRecord};
@@ -178,11 +179,11 @@ impl Containers {
 
     /// Removes containers and sandboxes that a killed agent had only begun to create. The agent recognises its
     /// containers and sandboxes by their labels. Unfinished ones have no labels yet, so no other code would remove
-    /// them.
+    /// them. The same holds if a power cut has torn the file with the labels. Volumes are not in these directories.
     fn remove_unfinished(&self) -> io::Result<()> {
         let state = &self.settings.state;
         for directory in list_directories(&state.join(CONTAINERS_DIR))? {
-            if !directory.join(bundle::CONFIG).exists() {
+            if bundle::read::<IgnoredAny>(&directory, bundle::CONFIG)?.is_none() {
                 fs::remove_dir_all(directory)?;
             }
         }

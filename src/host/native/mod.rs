@@ -128,7 +128,7 @@ impl NativeRuntime {
             Ok::<_, io::Error>(inner)
         };
         let inner = Arc::new(run_blocking(open).await?);
-        let credentials = Credentials::from_docker_config(Path::new(DOCKER_CONFIG));
+        let credentials = machine_logins(Path::new(DOCKER_CONFIG));
         let changed = Rc::new(watch::Sender::new(0));
         let tasks = vec![
             kagero_env::task::spawn(watch_exits(Arc::clone(&inner), Rc::clone(&changed))),
@@ -137,7 +137,7 @@ impl NativeRuntime {
         ];
         Ok(Self {
             inner,
-            credentials: credentials.map_err(io::Error::other)?,
+            credentials,
             clock,
             changed,
             tasks,
@@ -157,6 +157,14 @@ impl NativeRuntime {
         let inner = Arc::clone(&self.inner);
         run_blocking(move || f(&inner)).await
     }
+}
+
+/// The machine's logins for registries. A power cut may have torn their file, and only some pulls need it.
+fn machine_logins(file: &Path) -> Credentials {
+    Credentials::from_docker_config(file).unwrap_or_else(|error| {
+        warn!(%error, "images are pulled without the logins of {}; mend that file, and restart the node", file.display());
+        Credentials::default()
+    })
 }
 
 impl Inner {

@@ -433,3 +433,42 @@ fn a_reboot_ends_containers_and_removes_sandboxes_but_keeps_logs() {
     assert_eq!(node.log_text("old"), "before\n");
     assert!(!state.join("sandboxes/pod").exists());
 }
+
+#[test]
+fn no_record_that_a_power_cut_has_torn_keeps_containers_from_starting() {
+    let tears: [fn(&mut Vec<u8>); 3] = [
+        Vec::clear,
+        |bytes| bytes.truncate(bytes.trim_ascii_end().len() / 2),
+        |bytes| bytes.fill(0),
+    ];
+    let node = Node::new();
+    let state = &node.settings.state;
+    node.run("whole", &shell("exit 3"));
+    for tear in tears {
+        for (file, expected) in [
+            ("config.json", &[Some(3)][..]),
+            ("plan.json", &[Some(7), Some(3)]),
+            ("process.json", &[Some(7), Some(3)]),
+            ("exit.json", &[None, Some(3)]),
+        ] {
+            node.run("torn", &shell("exit 7"));
+            let path = state.join("containers/torn").join(file);
+            let mut bytes = fs::read(&path).unwrap();
+            tear(&mut bytes);
+            fs::write(path, bytes).unwrap();
+            fs::write(state.join("boot"), "").unwrap();
+
+            let containers = Containers::open(node.settings.clone()).unwrap();
+            let codes = containers
+                .list()
+                .unwrap()
+                .into_iter()
+                .map(|one| match one.state {
+                    State::Exited(exit) => exit.code,
+                    other => panic!("{file}: {other:?}"),
+                });
+            assert_eq!(codes.collect::<Vec<_>>(), expected, "{file}");
+            containers.remove("torn").unwrap();
+        }
+    }
+}
