@@ -25,7 +25,7 @@ mod target;
 
 pub use api::{Api, Resource, Written, items, text};
 pub use in_process::{InProcess, Member};
-pub use pass::{apply, check, inventory, remove};
+pub use pass::{apply, check, inventory, remove, remove_except};
 pub use prune::Data;
 pub use report::{Action, Change, Error, Problem, Reference, Report};
 pub use set::{Object, Set, SetId, account_uid};

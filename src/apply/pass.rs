@@ -71,7 +71,19 @@ pub async fn apply(api: &dyn Api, set: &Set) -> Result<Report, Error> {
 
 /// Deletes the objects of a set. Does not wait for their pods or finalizers.
 pub async fn remove(api: &dyn Api, id: &SetId, data: Data) -> Result<Report, Error> {
+    remove_except(api, id, data, &[]).await
+}
+
+/// Like [`remove`], but the `spared` objects stay, also in the inventory.
+#[doc(hidden)]
+pub async fn remove_except(
+    api: &dyn Api,
+    id: &SetId,
+    data: Data,
+    spared: &[Reference],
+) -> Result<Report, Error> {
     let mut pass = Pass::begin(api, id).await?;
+    pass.staying = spared.iter().map(Reference::identity).collect();
     pass.prune(data).await;
     pass.finish().await
 }

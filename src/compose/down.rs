@@ -1,7 +1,7 @@
 //! `kagero compose down`: removes what `up` has applied, whatever the file says today.
 
 use anyhow::{Context, ensure};
-use kagero_apply::Data;
+use kagero_apply::{Data, Reference};
 use kagero_client::client::ClientError;
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::{print, print_stderr};
@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::json::{is_terminating, items, key, kind, shown, text};
 use crate::namespace::{CLAIM, Namespace, Standing};
 use crate::program::Compose;
+use crate::translate::bound_path;
 use crate::up::{print_changes, print_remarks};
 use crate::{Options, removal};
 
@@ -26,7 +27,6 @@ pub async fn execute(
     };
     let namespace = Namespace::new(cluster.client().await?, &project)?;
     let (client, id) = (&namespace.client, namespace.set_id());
-    let takes_namespace = with_volumes && namespace.standing().await? == Standing::Own;
     let contents = namespace.contents().await?;
     let inventory = kagero_apply::inventory(client, &id).await?;
     if inventory.is_empty() {
@@ -40,10 +40,17 @@ pub async fn execute(
             "warning: the cluster has no services or volumes of a project {project}"
         ));
     }
+    let spared = if with_volumes {
+        spare_bind_mounts(&inventory, &contents)
+    } else {
+        Vec::new()
+    };
+    let takes_namespace =
+        with_volumes && spared.is_empty() && namespace.standing().await? == Standing::Own;
     if options.dry_run {
         for object in inventory
             .iter()
-            .filter(|object| with_volumes || object.kind != CLAIM)
+            .filter(|object| (with_volumes || object.kind != CLAIM) && !spared.contains(object))
         {
             print(format_args!("{object} would be deleted\n"));
         }
@@ -61,7 +68,7 @@ pub async fn execute(
     } else {
         Data::Keep
     };
-    let report = kagero_apply::remove(client, &id, data).await?;
+    let report = kagero_apply::remove_except(client, &id, data, &spared).await?;
     print_changes(&report);
     print_remarks(&report);
     // Otherwise the next `up` could start a second database on the files of the first.
@@ -75,6 +82,26 @@ pub async fn execute(
         delete_if_empty(&namespace).await?;
     }
     Ok(())
+}
+
+/// Names and returns the claims of bind mounts. Docker never deletes such data, and the claim may be its only copy.
+fn spare_bind_mounts(inventory: &[Reference], contents: &[Value]) -> Vec<Reference> {
+    let mut spared = Vec::new();
+    for claim in inventory.iter().filter(|object| object.kind == CLAIM) {
+        let Reference {
+            namespace, name, ..
+        } = claim;
+        let live = contents
+            .iter()
+            .find(|object| key(object) == (CLAIM, name) && !is_terminating(object));
+        if let Some(path) = live.and_then(bound_path) {
+            print_stderr(format_args!(
+                "the data of the bind mount {path} stays; to delete it: kubectl -n {namespace} delete pvc {name}"
+            ));
+            spared.push(claim.clone());
+        }
+    }
+    spared
 }
 
 async fn delete_if_empty(namespace: &Namespace) -> anyhow::Result<()> {

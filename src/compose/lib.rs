@@ -57,7 +57,7 @@ enum ComposeCommand {
     Down {
         #[command(flatten)]
         options: Options,
-        /// Also delete the volumes, with their data
+        /// Also delete the named volumes, with their data. The data of bind mounts stays
         #[arg(short, long)]
         volumes: bool,
     },

@@ -31,7 +31,7 @@ use kagero_resource::admission::POD_SECURITY_LABEL;
 use kagero_resource::request::names::dns_label_error;
 use serde_json::Value;
 
-pub(crate) use binds::check_claims;
+pub(crate) use binds::{bound_path, check_claims};
 use field::{Field, Notes};
 pub use machine::{Machine, ThisMachine};
 use output::Output;

@@ -143,6 +143,28 @@ fn what_is_not_the_projects_stays_as_it_is() {
 }
 
 #[test]
+fn down_never_deletes_the_data_of_a_bind_mount() {
+    let (dev, project) = start();
+    let mut web = idle();
+    web["volumes"] = json!([
+        {"type": "bind", "source": project.folder.path().join("library"), "target": "/library"},
+        {"type": "volume", "source": "bind-zones", "target": "/zones", "volume": {"nocopy": true}},
+    ]);
+    project.define(json!({"web": web}));
+    project.expect("up", 0, "web: ready");
+    project.expect("down -v --dry-run", 0, "./library stays");
+    for line in ["down -v", "-p my_shop down -v"] {
+        project.expect(line, 0, "delete pvc bind-library-");
+        let sources =
+            r"get pvc -o jsonpath={.items[*].metadata.annotations.compose\.kagero\.dev/source}";
+        assert_eq!(kubectl(&dev, sources), "./library");
+    }
+    kubectl(&dev, "delete pvc --all");
+    project.expect("down -v", 0, "Namespace my-shop deleted");
+    dev.stop();
+}
+
+#[test]
 fn a_service_starts_only_after_those_that_it_depends_on() {
     let (dev, project) = start();
     let mut web = idle();

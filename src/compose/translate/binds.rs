@@ -161,6 +161,15 @@ impl<'a> Binds<'a> {
     }
 }
 
+/// The path whose data a claim holds; `None` for the claim of a named volume, whose name may also begin with `bind-`.
+pub fn bound_path(claim: &Value) -> Option<&str> {
+    let source = claim["metadata"]["annotations"][volumes::SOURCE_ANNOTATION].as_str()?;
+    let mut roots = [".", "..", "~", "/"].into_iter();
+    roots
+        .any(|root| Path::new(source).starts_with(root))
+        .then_some(source)
+}
+
 /// Fails if a path would move from an existing claim to that of a folder inside or around it, which lacks its data.
 pub fn check_claims(
     folder: &Path,

@@ -385,5 +385,9 @@ fn a_claim_is_named_by_a_relative_path() {
             .as_str()
             .unwrap();
         assert!(name.ends_with(&output::short_hash(relative)), "{path}");
+        assert_eq!(
+            bound_path(project.all("PersistentVolumeClaim")[0]),
+            Some(relative)
+        );
     }
 }
