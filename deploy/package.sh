@@ -3,8 +3,9 @@
 # SHA256SUMS has the checksums of both. KAGERO_PACKAGES names another folder for the three files.
 #
 #   deploy/package.sh                       # into target/package; needs rustup, and musl-gcc (Debian: musl-tools)
-#   KAGERO=target/release/kagero deploy/package.sh      # packs a program that is already built
+#   KAGERO=target/release/kagero deploy/package.sh      # packs a program that is already built; needs cargo, for the licences
 set -eu
+umask 022
 cd "$(dirname "$0")/.."
 
 case $(uname -m) in
@@ -12,8 +13,8 @@ case $(uname -m) in
   aarch64) machine=aarch64 debian=arm64 ;;
   *) echo "package.sh: no package for $(uname -m)" >&2; exit 1 ;;
 esac
+target=$machine-unknown-linux-musl
 if [ -z "${KAGERO:-}" ]; then
-  target=$machine-unknown-linux-musl
   command -v musl-gcc >/dev/null || { echo "package.sh: musl-gcc is missing; on Debian: apt-get install musl-tools" >&2; exit 1; }
   rustup target add "$target"
   cargo build --locked --profile dist --target "$target" --bin kagero
@@ -27,16 +28,18 @@ trap 'rm -rf "$out"' EXIT
 mkdir -p "$out/archive" "$out/root/DEBIAN" "$out/root/etc/kagero"
 
 install -m 0755 "$KAGERO" "$out/archive/kagero"
-cp deploy/kagero.service deploy/install.sh deploy/config.yaml "$out/archive/"
-tar -C "$out/archive" --owner 0 --group 0 -czf "$out/kagero-$version-linux-$debian.tar.gz" .
+install -m 0755 deploy/install.sh "$out/archive/"
+install -m 0644 deploy/kagero.service deploy/config.yaml "$out/archive/"
+deploy/licenses.sh "$target" > "$out/archive/kagero-licenses.txt"
+# Only files: tar would give the mode and owner of an entry `.` to the folder in which the archive is unpacked.
+(cd "$out/archive" && tar --owner 0 --group 0 -czf "../kagero-$version-linux-$debian.tar.gz" -- ./*)
 
 # The unit names /usr/local/bin, which belongs to the machine's owner; packages use /usr/bin.
 install -D -m 0755 "$KAGERO" "$out/root/usr/bin/kagero"
 mkdir -p "$out/root/lib/systemd/system"
 sed 's|/usr/local/bin/kagero|/usr/bin/kagero|' deploy/kagero.service > "$out/root/lib/systemd/system/kagero.service"
 install -m 0644 deploy/config.yaml "$out/root/etc/kagero/config.yaml"
-chmod 0755 "$out/root" "$out/root/etc" "$out/root/lib" "$out/root/lib/systemd" "$out/root/lib/systemd/system"
-chmod 0644 "$out/root/lib/systemd/system/kagero.service"
+install -D -m 0644 "$out/archive/kagero-licenses.txt" "$out/root/usr/share/doc/kagero/copyright"
 cat > "$out/root/DEBIAN/control" <<END
 Package: kagero
 Version: $version

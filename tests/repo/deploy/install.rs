@@ -22,7 +22,7 @@ const PROGRAM: &str = "#!/bin/sh\necho \"kagero 1.0 $*\"\n[ \"$1\" != doctor ]\n
 const COMMANDS: &str = "id() { echo 0; }
 hostname() { echo 10.0.0.7 2001:db8::7 2001:db8::a; }
 sleep() { [ $1 -lt 60 ] || exit 9; }
-sync() { :; }
+sync() { [ ! -f \"${1:-}\" ] || echo synced $1; }
 ";
 const SYSCTL_FILE: &str = "etc/sysctl.d/99-zz-kagero.conf";
 const NEEDRESTART_FILE: &str = "etc/needrestart/conf.d/kagero.conf";
@@ -187,6 +187,47 @@ fn upgrades_of_packages_neither_restart_the_node_nor_end_forwarding() {
         machine.read("orders").unwrap(),
         "daemon-reload\nis-active\n"
     );
+}
+
+#[test]
+fn a_file_is_on_the_disk_before_it_gets_its_name() {
+    let machine = Machine::new();
+    machine.write("new/kagero.service", "unit");
+    machine.write("other", "another secret");
+    let output = machine.run("sh new/install.sh --seeds n1 --secret other");
+    for file in ["bin/kagero", "secret", "config.yaml", "kagero.service"] {
+        assert!(
+            output.contains(&format!("/{file}.new\ninstalled ")),
+            "{output}"
+        );
+    }
+}
+
+#[test]
+fn the_packages_hold_the_licences_and_leave_the_working_folder_as_it_is() {
+    let machine = Machine::new();
+    let modes = machine.run(
+        "chmod +x new/kagero; umask 077
+        KAGERO=$PWD/new/kagero KAGERO_PACKAGES=$PWD \"$CHECKOUT/deploy/package.sh\" >&2
+        dpkg-deb --extract *.deb package
+        mkdir -m 1777 tmp; cd tmp; tar xpzf ../*.tar.gz
+        stat -c %a . kagero config.yaml ../package/etc/kagero",
+    );
+    assert_eq!(modes, "1777\n755\n644\n755\n");
+    for file in [
+        "tmp/kagero-licenses.txt",
+        "package/usr/share/doc/kagero/copyright",
+    ] {
+        let text = machine.read(file).unwrap();
+        assert!(text.starts_with(&fs::read_to_string("LICENSE").unwrap()));
+        for part in [
+            "Tokio Contributors",
+            "Mozilla Public License",
+            "/zstd/LICENSE",
+        ] {
+            assert!(text.contains(part), "{file} lacks {part}");
+        }
+    }
 }
 
 #[test]
