@@ -4,5 +4,6 @@
 
 mod conformance;
 mod deploy;
+mod due;
 mod manual;
 mod tidy;
