@@ -13,7 +13,11 @@ defaults:
     shell: bash
 
 jobs:
+  tests:
+    uses: ./.github/workflows/tests.yml
+
   package:
+    needs: tests
     strategy:
       matrix:
         include:
@@ -37,6 +41,10 @@ jobs:
           version="$(cargo metadata --no-deps --format-version 1 | jq -r '.packages[] | select(.name == "kagero").version')"
           if [[ "$GITHUB_REF_NAME" != "v$version" ]]; then
             echo "::error::The tag is $GITHUB_REF_NAME, but Cargo.toml says $version. Change one of them."
+            exit 1
+          fi
+          if ! grep -qxF "## ${version%%-*}" deploy/CHANGELOG.md; then
+            echo "::error::deploy/CHANGELOG.md has no section for $version. Write one."
             exit 1
           fi
       - name: Build the packages
@@ -71,4 +79,6 @@ jobs:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
           IS_PRERELEASE: ${{ contains(github.ref_name, '-') }}
-        run: gh release create "$GITHUB_REF_NAME" release/* --verify-tag --generate-notes --prerelease="$IS_PRERELEASE"
+        run: |
+          gh release create "$GITHUB_REF_NAME" release/* --verify-tag --prerelease="$IS_PRERELEASE" \
+            --notes "See the [changelog]($GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/deploy/CHANGELOG.md)."
