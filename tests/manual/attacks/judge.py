@@ -24,6 +24,8 @@ MACHINE_MIB, MEMORY_MB_MAX = 1_536, 1_000
 # Protects the machine that runs the attacks.
 MEMORY_MB_KILL = 3_000
 WAIT_SECONDS_MAX = 2
+# Known weaknesses must not get worse: their waits in deploy/docs/reference/denial-of-service.md, plus a half.
+KNOWN_WAIT_SECONDS_MAX = {"patches_of_the_other_clients_objects": 9, "policies_on_the_other_clients_writes": 3.6}
 # An attack ends with this code if it finds by itself that the other user waits.
 WAITED_EXIT_CODE = 3
 ATTACK_SECONDS_MAX = 90
@@ -154,7 +156,7 @@ def on_new_cluster(attack: Attack) -> Verdict:
     with Cluster(runtime=runtime, node_flags=attack.__globals__.get("FLAGS", "")) as cluster:
         try:
             cluster.start()
-            return observe(attack, cluster, WAIT_SECONDS_MAX)
+            return observe(attack, cluster, KNOWN_WAIT_SECONDS_MAX.get(attack.__name__, WAIT_SECONDS_MAX))
         finally:
             cluster.kill()
             cgroups = container_cgroups(cluster)
