@@ -15,6 +15,7 @@ pub mod manifests;
 pub mod output;
 pub mod push;
 pub mod recover;
+mod retired;
 pub mod revoke;
 pub mod roll;
 pub mod rotate;
