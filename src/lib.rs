@@ -1,6 +1,6 @@
 //! Kagero runs containers on machines that can disappear at any time.
 //!
-//! This crate has the command line, and gathers the other crates under one name:
+//! This crate has the command line, and offers items of the other crates under one name:
 //!
 //! - Those of `kagero_core` are pure: their results depend only on their state, their input and the time that the
 //!   caller passes in.
@@ -10,30 +10,18 @@
 //! - [`node`] puts all parts together.
 //!
 //! The simulation (`sim`) runs the same code, but passes simulated implementations of the traits to [`node`].
-
-pub use kagero_core::{agent, control, raft, resource, schedule, store};
-pub use kagero_http as http;
-pub use kagero_node as node;
+//!
+//! # What stays
+//!
+//! What a release exported here keeps compiling, and so does each type that can be reached from it (`tests/released`).
+//! A new item is internal, even if it is `pub` in its own crate, unless a list in `src/offered` names it. A new method
+//! of a released type is internal if it is `#[doc(hidden)]`.
+//!
+//! When a released type must grow, the product moves to an internal successor. The old type stays as a working adapter,
+//! in a module `retired`.
 
 pub mod cli;
+mod offered;
 mod retired;
 
-/// The actors of a node.
-pub mod actors {
-    pub use kagero_actors::*;
-
-    /// The actors that serve requests.
-    pub mod api {
-        pub use kagero_actors::api::*;
-
-        pub use crate::retired::leader_only;
-    }
-}
-
-/// The traits through which a node uses its environment, and all their implementations for real machines.
-pub mod env {
-    pub use kagero_env::*;
-    pub use kagero_host::{bucket, docker, native, process};
-
-    pub use crate::retired::{pace, turns};
-}
+pub use offered::{actors, agent, control, env, http, node, raft, resource, schedule, store};

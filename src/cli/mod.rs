@@ -38,9 +38,10 @@ use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
 use kagero_batch::BatchError;
 use kagero_client::output::{print, print_stderr};
-pub use kagero_client::{access, client, secret_source};
 use kagero_client::{backup, evict, recover, revoke, roll, rotate, seal, status};
 use kagero_env::timers;
+
+pub use crate::offered::cli::{access, client, secret_source};
 
 /// Exit code of a command that failed.
 const EXIT_FAILED: u8 = 1;
