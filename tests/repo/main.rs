@@ -1,4 +1,5 @@
-//! Checks the files of the repository: the style of the code, the manual, `deploy/` and the list of conformance tests.
+//! Checks the files of the repository: the style of the code, the manual, `deploy/`, the list of conformance tests, and
+//! what the library offers.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -6,4 +7,7 @@ mod conformance;
 mod deploy;
 mod due;
 mod manual;
+mod offered;
+#[path = "../released/mod.rs"]
+mod released;
 mod tidy;
