@@ -10,6 +10,7 @@
 //! A pass keeps no state outside the cluster, so it may be cancelled anywhere and repeated. It does not wait for pods:
 //! the caller repeats it while [`Error::is_temporary`].
 
+mod annotations;
 mod api;
 mod checks;
 mod in_process;

@@ -126,13 +126,14 @@ impl<'a> Pass<'a> {
             .entries()
             .filter(|entry| (set.is_spared)(&entry.object));
         self.staying = spared.map(|entry| entry.object.identity()).collect();
-        let mut forecast = Report::default();
+        self.report.warnings = set.skipped().to_vec();
+        let mut forecast = self.report.clone();
         for (target, action) in &checked.steps {
             self.staying.insert(target.reference.identity());
             forecast.add(&target.reference, *action);
         }
         if !checked.waiting.is_empty() {
-            forecast.warnings.clone_from(&checked.waiting);
+            forecast.warnings.extend_from_slice(&checked.waiting);
             return Ok((checked, forecast));
         }
         let fates = fates(

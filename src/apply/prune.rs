@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kagero_resource::{Request, Status};
 use serde_json::Value;
 
+use crate::annotations::forbids_pruning;
 use crate::api::{Api, deletion_by_uid, items, request, text, uid};
 use crate::inventory::{Entry, Inventory};
 use crate::kinds::{DATA, Kinds, is_custom_group};
@@ -105,7 +106,7 @@ impl Pruner<'_> {
         // Its controller may not have made it the owner of its claims yet.
         let deletes_claims =
             live["spec"]["persistentVolumeClaimRetentionPolicy"]["whenDeleted"] == "Delete";
-        if object.is_data() || deletes_claims {
+        if object.is_data() || deletes_claims || forbids_pruning(live) {
             return Ok(true);
         }
         if !self.owners.contains_key(&object.namespace) {

@@ -8,6 +8,7 @@ use kagero_resource::request::names::path_segment_error;
 use kagero_trust::ClusterSecret;
 use serde_json::Value;
 
+use crate::annotations::Hook;
 use crate::api::{items, take, text};
 use crate::inventory::is_page;
 use crate::report::{Error, Problem, Reference};
@@ -39,6 +40,7 @@ pub struct SetId {
 pub struct Set {
     pub(crate) id: SetId,
     objects: Vec<Object>,
+    skipped: Vec<Problem>,
     pub(crate) secret: Option<ClusterSecret>,
     pub(crate) is_spared: Arc<dyn Fn(&Reference) -> bool + Send + Sync>,
 }
@@ -117,19 +119,28 @@ impl Set {
         default_namespace: &str,
         mut objects: Vec<Object>,
     ) -> Result<Self, Error> {
-        if objects.is_empty() {
-            return Err(Error::refused(Problem::new(
-                "",
-                None,
-                "there is no object; expected at least one",
-            )));
-        }
         for Object { reference, .. } in &mut objects {
             if reference.built_in().is_some_and(|kind| !kind.namespaced) {
                 reference.namespace.clear();
             } else if reference.namespace.is_empty() {
                 default_namespace.clone_into(&mut reference.namespace);
             }
+        }
+        let mut skipped = Vec::new();
+        objects.retain(|object| {
+            let Some(Hook::Skipped(why)) = Hook::of(&object.value) else {
+                return true;
+            };
+            skipped.push(object.problem(why));
+            false
+        });
+        if objects.is_empty() {
+            skipped.push(Problem::new(
+                "",
+                None,
+                "there is no object; expected at least one",
+            ));
+            return Err(Error::Refused(skipped));
         }
         // A Service with a random node port must not take the port that another one asks for.
         objects.sort_by_cached_key(|object| {
@@ -165,6 +176,7 @@ impl Set {
         Ok(Self {
             id,
             objects,
+            skipped,
             secret: None,
             is_spared: Arc::new(|_| false),
         })
@@ -190,6 +202,12 @@ impl Set {
     /// The objects, in the order in which they are applied.
     pub fn objects(&self) -> &[Object] {
         &self.objects
+    }
+
+    /// A warning for each hook that is left out, such as a chart's uninstall Job.
+    #[doc(hidden)]
+    pub fn skipped(&self) -> &[Problem] {
+        &self.skipped
     }
 }
 

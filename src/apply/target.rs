@@ -8,6 +8,7 @@ use kagero_resource::request::MANIFESTS_USER;
 use kagero_resource::{PatchType, Request, ResourceName, Status, Verb};
 use serde_json::{Value, json};
 
+use crate::annotations::Hook;
 use crate::api::{self, Resource, items, take, text};
 use crate::report::{Problem, Reference};
 use crate::set::{ADOPTED_ANNOTATION, Object, SET_ANNOTATION, Set, account_uid};
@@ -35,6 +36,9 @@ impl<'a> Target<'a> {
         take(&mut value["metadata"], "namespace");
         value["metadata"]["annotations"][SET_ANNOTATION] = set.id.to_string().into();
         let mut warnings = Vec::new();
+        if let Some(Hook::Applied(warning)) = Hook::of(&value) {
+            warnings.push(warning);
+        }
         match reference.built_in_kind() {
             "Secret" => encode_string_data(&mut value),
             // A controller fills them in. The usual `rules: []` would take them away in each pass.

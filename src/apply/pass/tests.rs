@@ -1,5 +1,6 @@
 //! Runs passes against the API's real planner and store. There are no controllers, and no webhook answers.
 
+mod annotations;
 mod applying;
 mod pruning;
 

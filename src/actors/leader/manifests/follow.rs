@@ -212,10 +212,13 @@ impl Follower {
                 }
             }
         }
+        let hooks = contents.set.skipped().iter();
+        let hooks = hooks.filter_map(|hook| Some(format!("the hook {}", hook.object.as_ref()?)));
+        let skipped: Vec<_> = hooks.chain(contents.skipped).collect();
         let mut record = Record {
             commit,
             objects: contents.set.objects().len(),
-            skipped: listed(&contents.skipped),
+            skipped: listed(&skipped),
             kept: listed(&kept),
             problem: String::new(),
             path_hashes: path_hashes(&contents.manifests),

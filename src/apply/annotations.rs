@@ -1,0 +1,70 @@
+//! What the annotations of Helm, Argo CD and Flux say about an object's life.
+
+use serde_json::Value;
+
+use crate::api::text;
+
+/// The annotations that make a hook, each with the values under which the object is applied. The others stand for a
+/// deletion, a rollback, a failure or a test. `Skip` only hides an object from Argo CD.
+const HOOKS: [(&str, &[&str]); 2] = [
+    (
+        "helm.sh/hook",
+        &[
+            "crd-install",
+            "pre-install",
+            "post-install",
+            "pre-upgrade",
+            "post-upgrade",
+        ],
+    ),
+    (
+        "argocd.argoproj.io/hook",
+        &["PreSync", "Sync", "PostSync", "Skip"],
+    ),
+];
+/// The annotations that forbid pruning.
+const KEEPERS: [(&str, &str); 3] = [
+    ("helm.sh/resource-policy", "keep"),
+    ("argocd.argoproj.io/sync-options", "Prune=false"),
+    ("kustomize.toolkit.fluxcd.io/prune", "disabled"),
+];
+
+/// What becomes of an object that another tool would create at a certain moment, with the warning that says so.
+pub(crate) enum Hook {
+    Applied(String),
+    Skipped(String),
+}
+
+impl Hook {
+    pub(crate) fn of(object: &Value) -> Option<Self> {
+        let mut hook = None;
+        for (name, applied) in HOOKS {
+            let moments = annotation(object, name);
+            if applied.iter().any(|moment| lists(moments, moment)) {
+                hook = Some(Self::Applied(format!(
+                    "`{name}: {moments}` has no effect: the object is applied with all others, and stays"
+                )));
+            } else if !moments.is_empty() {
+                return Some(Self::Skipped(format!(
+                    "skipped, because `{name}: {moments}` is not for an installation or upgrade; create it with kubectl when you need it"
+                )));
+            }
+        }
+        hook
+    }
+}
+
+pub(crate) fn forbids_pruning(object: &Value) -> bool {
+    KEEPERS
+        .iter()
+        .any(|(name, value)| lists(annotation(object, name), value))
+}
+
+fn annotation<'a>(object: &'a Value, name: &str) -> &'a str {
+    text(&object["metadata"]["annotations"][name])
+}
+
+fn lists(list: &str, value: &str) -> bool {
+    list.split(',')
+        .any(|item| item.trim().eq_ignore_ascii_case(value))
+}
