@@ -9,6 +9,8 @@
 //!
 //! A pass keeps no state outside the cluster, so it may be cancelled anywhere and repeated. It does not wait for pods:
 //! the caller repeats it while [`Error::is_temporary`].
+//!
+//! The objects of a plain `--manifests` folder make no set: [`merge`] writes each on its own.
 
 mod annotations;
 mod api;
@@ -23,6 +25,7 @@ mod report;
 pub mod sealed;
 mod set;
 mod target;
+mod write;
 
 pub use api::{Api, Resource, Written, items, text};
 pub use in_process::{InProcess, Member};
@@ -30,3 +33,5 @@ pub use pass::{apply, check, inventory, remove, remove_except};
 pub use prune::Data;
 pub use report::{Action, Change, Error, Problem, Reference, Report};
 pub use set::{Object, Set, SetId, account_uid};
+#[doc(hidden)]
+pub use write::{Merged, merge};

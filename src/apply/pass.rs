@@ -1,21 +1,17 @@
 //! A pass from its first stage to its last.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use kagero_resource::{Request, Status};
+use kagero_resource::Status;
 
-use crate::api::{Api, Written, delete, deletion_by_uid, dry_run, is_outage, is_temporary, uid};
+use crate::api::{Api, delete, dry_run, is_outage, is_temporary, uid};
 use crate::checks::{Checked, check_all};
 use crate::inventory::Inventory;
 use crate::prune::{Data, Fate, fates};
 use crate::report::{Action, Error, Identity, Problem, Reference, Report};
 use crate::set::{Set, SetId};
 use crate::target::Target;
-
-/// The pauses before a write is repeated. Together they outlast an election, and another member's delay in serving a
-/// new kind.
-const RETRY_DELAYS_MS: [u64; 4] = [50, 200, 750, 2_000];
+use crate::write::write;
 
 /// Reports what [`apply`] would do, and writes nothing. The warnings name the objects that would have to wait.
 pub async fn check(api: &dyn Api, set: &Set) -> Result<Report, Error> {
@@ -210,42 +206,6 @@ impl<'a> Pass<'a> {
             Err(Error::Incomplete(self.problems))
         }
     }
-}
-
-async fn write(api: &dyn Api, target: &Target<'_>, action: Action) -> Result<Written, Status> {
-    if let (Action::Replaced, Some(uid)) = (action, &target.live_uid) {
-        delete(api, target.request(deletion_by_uid(uid))).await?;
-    }
-    // A controller may be faster with the account `default`.
-    if let Some(creation) = target.account_creation()
-        && let Err(status) = write_patiently(api, creation).await
-        && status.reason != "AlreadyExists"
-    {
-        return Err(status);
-    }
-    if let Some(switch) = target.strategy_switch() {
-        write_patiently(api, switch).await?;
-    }
-    let written = write_patiently(api, target.application()).await?;
-    if let Some(takeover) = target.takeover(&written.object) {
-        write_patiently(api, takeover).await?;
-    }
-    Ok(written)
-}
-
-async fn write_patiently(api: &dyn Api, request: Request) -> Result<Written, Status> {
-    for delay_ms in RETRY_DELAYS_MS {
-        match api.write(request.clone()).await {
-            Err(status)
-                if matches!(status.code, 429 | 503)
-                    || status.message.contains("does not serve") && status.code == 404 =>
-            {
-                tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-            }
-            result => return result,
-        }
-    }
-    api.write(request).await
 }
 
 #[cfg(test)]

@@ -4,14 +4,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kagero_resource::apply::BEFORE_FIRST_APPLY;
 use kagero_resource::kinds::registry::{self, KindInfo};
-use kagero_resource::request::MANIFESTS_USER;
 use kagero_resource::{PatchType, Request, ResourceName, Status, Verb};
 use serde_json::{Value, json};
 
 use crate::annotations::Hook;
 use crate::api::{self, Resource, items, take, text};
 use crate::report::{Problem, Reference};
-use crate::set::{ADOPTED_ANNOTATION, Object, SET_ANNOTATION, Set, account_uid};
+use crate::set::{ADOPTED_ANNOTATION, Object, SET_ANNOTATION, Set};
+use crate::write;
 
 pub(crate) struct Target<'a> {
     set: &'a Set,
@@ -173,11 +173,13 @@ impl<'a> Target<'a> {
         let is_new_account =
             self.live_uid.is_none() && self.reference.built_in_kind() == "ServiceAccount";
         let secret = self.set.secret.as_ref().filter(|_| is_new_account)?;
-        let mut account = self.value.clone();
-        account["metadata"]["uid"] =
-            account_uid(secret, &self.reference.namespace, &self.reference.name).into();
-        let mut request = self.request(Verb::Create(account));
-        MANIFESTS_USER.clone_into(&mut request.user);
+        let mut request = write::creation(
+            &self.resource,
+            &self.reference.namespace,
+            self.value.clone(),
+            Some(secret),
+        );
+        request.options.field_manager.clone_from(&self.set.id.name);
         Some(request)
     }
 

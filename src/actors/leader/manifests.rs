@@ -15,20 +15,17 @@ pub mod follow;
 pub mod record;
 pub mod tree;
 
-use std::time::Duration;
-
 use actix::prelude::*;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_apply::{account_uid, sealed};
+use kagero_apply::{Merged, sealed};
 use kagero_control::{EventSource, Level, event};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::network::Network;
 use kagero_resource::kinds::registry;
-use kagero_resource::request::{MANIFESTS_USER, time};
-use kagero_resource::{PatchType, Reply, Request, ResourceName, Status, Verb, Writer};
+use kagero_resource::request::time;
+use kagero_resource::{ResourceName, Status, Verb};
 use kagero_store::View;
-use kagero_trust::ClusterSecret;
 use serde_json::{Value, json};
 
 use self::follow::Follower;
@@ -36,20 +33,12 @@ use self::record::Record;
 use crate::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
 use crate::raft::peer::{GetStatus, RaftPeer};
 
-const WRITER: Writer = Writer {
-    user: MANIFESTS_USER,
-};
 /// The namespace for an object that does not specify a namespace, as in kubectl.
 const NAMESPACE_DEFAULT: &str = "default";
 /// Namespace of the ConfigMap that marks that the manifests were applied.
 const MARKER_NAMESPACE: &str = "kube-system";
 /// The text in the marker ConfigMap if the leader had no manifests.
 const NO_MANIFESTS_NOTE: &str = "the first leader of this epoch was given no manifests";
-/// The maximum number of attempts to write an object. Early attempts may fail, for example because the default
-/// namespaces do not exist yet.
-const ATTEMPTS_MAX: usize = 20;
-/// Pause between two attempts.
-const RETRY_DELAY_MS: u64 = 500;
 
 /// One object of a manifest.
 #[derive(Clone, Debug)]
@@ -133,28 +122,6 @@ impl Manifest {
     /// The object as it was read. A sealed Secret is still sealed.
     pub fn object(&self) -> &Value {
         &self.object
-    }
-
-    /// Builds the create request. A ServiceAccount's UID is derived from `secret`, the cluster's secret. The account's
-    /// tokens contain the UID, so a fixed UID keeps them valid in every cluster with the same secret.
-    fn create_request(&self, secret: Option<&ClusterSecret>) -> Request {
-        let (resource, mut object) = (self.resource.clone(), self.object.clone());
-        if let Some(metadata) = object["metadata"].as_object_mut() {
-            metadata.remove("uid");
-            if let Some(secret) =
-                secret.filter(|_| !self.is_custom && self.object["kind"] == "ServiceAccount")
-            {
-                let uid = account_uid(secret, &self.namespace, &self.name);
-                metadata.insert("uid".to_owned(), uid.into());
-            }
-        }
-        WRITER.create(resource, &self.namespace, object)
-    }
-
-    fn merge_request(&self) -> Request {
-        let verb = Verb::Patch(PatchType::Merge, self.object.clone());
-        let resource = self.resource.clone();
-        WRITER.request(resource, &self.namespace, Some(&self.name), verb)
     }
 }
 
@@ -282,17 +249,31 @@ impl Dependencies {
             }
             return;
         }
-        let mut refused = 0;
+        let (mut applied, mut refused) = (0, 0);
         for manifest in self.manifests.clone() {
             match self.apply(&manifest).await {
-                Ok(()) => tracing::info!(place = manifest.origin, "applied a manifest"),
+                Ok(Merged::Written(warnings)) => {
+                    applied += 1;
+                    for warning in warnings {
+                        tracing::warn!(
+                            place = manifest.origin,
+                            warning,
+                            "a manifest causes a warning"
+                        );
+                    }
+                    tracing::info!(place = manifest.origin, "applied a manifest");
+                }
+                Ok(Merged::Skipped(why)) => {
+                    let message = format!("{}: {why}", manifest.origin);
+                    tracing::warn!("--manifests: {message}");
+                    self.write_event(&manifest, Level::Warning, "ManifestSkipped", &message);
+                }
                 Err(status) => {
                     refused += 1;
                     self.report_failure(&manifest, &status);
                 }
             }
         }
-        let applied = self.manifests.len() - refused;
         tracing::info!(applied, refused, "the manifests are applied");
         let object = json!({
             "apiVersion": "v1",
@@ -310,40 +291,13 @@ impl Dependencies {
         }
     }
 
-    /// Creates an object, or merges it into the existing object. Retries after temporary errors.
-    async fn apply(&self, manifest: &Manifest) -> Result<(), Status> {
-        let (secret, mut manifest) = (self.network.secret(), manifest.clone());
-        manifest.object =
-            tree::opened(manifest.object, secret.as_ref()).map_err(Status::bad_request)?;
-        let mut last_error = None;
-        for _ in 0..ATTEMPTS_MAX {
-            let result = match self.submit(manifest.create_request(secret.as_ref())).await {
-                Err(status) if status.reason == "AlreadyExists" => {
-                    self.submit(manifest.merge_request()).await
-                }
-                create_result => create_result,
-            };
-            match result {
-                Ok(reply) => {
-                    for warning in reply.warnings {
-                        tracing::warn!(
-                            place = manifest.origin,
-                            warning,
-                            "a manifest causes a warning"
-                        );
-                    }
-                    return Ok(());
-                }
-                Err(status) if is_retryable(&status) => last_error = Some(status),
-                Err(status) => return Err(status),
-            }
-            tokio::time::sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
-        }
-        Err(last_error.expect("at least one attempt failed"))
-    }
-
-    async fn submit(&self, request: Request) -> Result<Reply, Status> {
-        Submit::one(&self.submit, request).await
+    async fn apply(&self, manifest: &Manifest) -> Result<Merged, Status> {
+        let secret = self.network.secret();
+        let object =
+            tree::opened(manifest.object.clone(), secret.as_ref()).map_err(Status::bad_request)?;
+        let submit = async |request| Submit::one(&self.submit, request).await;
+        let (resource, namespace) = (&manifest.resource, &manifest.namespace);
+        kagero_apply::merge(submit, resource, namespace, &object, secret.as_ref()).await
     }
 
     fn report_failure(&mut self, manifest: &Manifest, status: &Status) {
@@ -376,12 +330,6 @@ impl Dependencies {
     }
 }
 
-/// Whether another attempt may help: a missing namespace may still be created, and a cluster that is busy or without a
-/// leader may recover.
-fn is_retryable(status: &Status) -> bool {
-    matches!(status.code, 404 | 409 | 429 | 500 | 503 | 504)
-}
-
 fn marker_name(epoch: u64) -> String {
     format!("kagero-manifests-{epoch}")
 }
@@ -389,29 +337,4 @@ fn marker_name(epoch: u64) -> String {
 fn marker_key(name: &str) -> String {
     let config_maps = registry::find("", "v1", "configmaps").expect("ConfigMaps are registered");
     config_maps.key(Some(MARKER_NAMESPACE), name)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A token contains its account's UID. If the UID were random, a token stored in a CI system would become invalid
-    /// when the cluster is rebuilt after losing all machines.
-    #[test]
-    fn the_uid_of_a_service_account_depends_only_on_its_name_and_the_cluster_secret() {
-        let uid = |name: &str, half_of_secret: &str| {
-            let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name, "uid": "x"}});
-            let manifest = Manifest::new(String::new(), account).unwrap();
-            let secret = ClusterSecret::parse(&half_of_secret.repeat(2)).unwrap();
-            match manifest.create_request(Some(&secret)).verb {
-                Verb::Create(object) => object["metadata"]["uid"].as_str().unwrap().to_owned(),
-                other => panic!("{other:?}"),
-            }
-        };
-        let [secret, other_secret] = ["0123456789abcdef", "fedcba9876543210"];
-        assert_eq!(uid("ci", secret), uid("ci", secret));
-        assert_ne!(uid("ci", secret), uid("cd", secret));
-        assert_ne!(uid("ci", secret), uid("ci", other_secret));
-        assert_eq!(uid("ci", secret).len(), 36, "the UID should be a UUID");
-    }
 }

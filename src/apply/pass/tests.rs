@@ -2,6 +2,7 @@
 
 mod annotations;
 mod applying;
+mod merging;
 mod pruning;
 
 use std::cell::{Cell, RefCell};

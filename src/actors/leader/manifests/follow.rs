@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use super::record::{Record, path_hash, path_hashes, version_name};
 use super::tree::Tree;
-use super::{Dependencies, MARKER_NAMESPACE, NAMESPACE_DEFAULT, RETRY_DELAY_MS};
+use super::{Dependencies, MARKER_NAMESPACE, NAMESPACE_DEFAULT};
 use crate::api::admission::Admission;
 use crate::protocol::errors::stopping;
 use crate::protocol::messages::{Consistency, GetView};
@@ -32,6 +32,8 @@ use crate::protocol::messages::{Consistency, GetView};
 const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
 /// The pause after a failure, which doubles up to the interval. GitLab allows five archives a minute.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(5);
+/// How often a new cluster is checked for its first namespaces.
+const NAMESPACES_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The record is for people to read, so its lists and texts are cut.
 const LISTED_MAX: usize = 20;
 const TEXT_BYTES_MAX: usize = 1_000;
@@ -153,7 +155,7 @@ impl Follower {
             {
                 return Record::find(&view).unwrap_or_default();
             }
-            sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
+            sleep(NAMESPACES_POLL_INTERVAL).await;
         }
     }
 
