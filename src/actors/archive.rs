@@ -26,7 +26,7 @@ mod history;
 mod node_list;
 pub mod node_lists;
 pub mod ownership;
-pub(crate) mod remedy;
+mod remedy;
 pub(super) mod restore_record;
 pub mod snapshots;
 #[cfg(test)]

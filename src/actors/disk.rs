@@ -10,7 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use kagero_env::objects::{OPERATION_DECRYPT, Objects, ObjectsError};
+use kagero_env::objects::{OPERATION_DECRYPT, Objects, ObjectsError, ReadError};
 use kagero_raft::{ClusterId, Position};
 use kagero_store::{Store, View};
 
@@ -44,6 +44,15 @@ pub struct Disk {
     memory: Rc<RefCell<Memory>>,
     /// The highest sequence number in use, in both folders.
     sequence: Rc<Cell<u64>>,
+}
+
+/// The copies that cannot be read.
+#[derive(Default)]
+pub(crate) struct Skipped {
+    /// The path and the problem of each, for people.
+    pub(crate) lines: Vec<String>,
+    /// Whether one is sealed with a secret that this node lacks.
+    pub(crate) lacks_secret: bool,
 }
 
 /// The sequence number in a file's name.
@@ -113,7 +122,7 @@ impl Disk {
             objects,
         };
         let (copy, unreadable) = disk.read_newest_copy().await?;
-        disk.note_copy(copy.as_ref(), unreadable);
+        disk.note_copy(copy.as_ref(), unreadable.lines);
         if had_init
             && !has_init
             && let Err(error) = disk
@@ -175,29 +184,35 @@ impl Disk {
     /// The newest intact copy of the remembered cluster, and the newer ones that cannot be read.
     pub(crate) async fn read_newest_copy(
         &self,
-    ) -> Result<(Option<FoundSnapshot>, Vec<String>), ObjectsError> {
+    ) -> Result<(Option<FoundSnapshot>, Skipped), ObjectsError> {
         let cluster = self.memory.borrow().remembered.cluster;
-        let mut skipped = Vec::new();
+        let mut skipped = Skipped::default();
         for name in self.copies_of(cluster).await? {
-            let problem = match self.objects.read(&name, COPY_BYTES_MAX).await {
+            let problem = match self.objects.read_sealed(&name, COPY_BYTES_MAX).await {
                 Ok(bytes) => match decode_copy(&bytes.unwrap_or_default(), cluster) {
                     Ok((header, store)) => {
                         let copy = FoundSnapshot {
                             name,
                             header,
                             store,
-                            skipped: skipped.clone(),
+                            skipped: skipped.lines.clone(),
                         };
                         return Ok((Some(copy), skipped));
                     }
                     Err(problem) => problem,
                 },
-                Err(error) if error.operation == OPERATION_DECRYPT => error.reason,
-                Err(error) => return Err(error),
+                Err(ReadError::OtherSecret(error)) => {
+                    skipped.lacks_secret = true;
+                    error.reason
+                }
+                Err(ReadError::Failed(error)) if error.operation == OPERATION_DECRYPT => {
+                    error.reason
+                }
+                Err(ReadError::Failed(error)) => return Err(error),
             };
             let path = format!("{}/{name}", self.url());
             tracing::error!(path, problem, "a copy of the state cannot be used");
-            skipped.push(format!("{path}: {problem}"));
+            skipped.lines.push(format!("{path}: {problem}"));
         }
         Ok((None, skipped))
     }

@@ -1,6 +1,7 @@
 //! [`Api`]: what a pass needs from a cluster, and what the cluster's errors mean.
 
 use async_trait::async_trait;
+use kagero_resource::grounds::Ground;
 use kagero_resource::{Deletion, Precondition, Request, ResourceName, Status, Verb, Writer};
 use serde_json::Value;
 
@@ -75,7 +76,7 @@ pub(crate) fn deletion_by_uid(uid: &str) -> Verb {
 
 /// Whether an admission or conversion webhook gave no answer. That concerns only some objects.
 pub(crate) fn is_webhook_down(status: &Status) -> bool {
-    status.code >= 500 && status.message.contains("webhook")
+    status.ground() == Some(Ground::WebhookFailed)
 }
 
 /// Whether requests for other objects would fail too.
@@ -85,11 +86,10 @@ pub(crate) fn is_outage(status: &Status) -> bool {
 
 /// Whether the same request may succeed later. A new cluster makes its own namespaces a moment after its start.
 pub(crate) fn is_temporary(status: &Status) -> bool {
-    let is_missing = |name| status.message == format!("namespaces {name:?} not found");
     matches!(status.code, 409 | 429 | 500..)
         || ["default", "kube-public", "kube-system"]
             .into_iter()
-            .any(is_missing)
+            .any(|name| status.lacks_namespace(name))
 }
 
 /// A text of an object, or "".

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kagero_resource::Status;
+use kagero_resource::grounds::Ground;
 use kagero_store::Operation;
 use serde_json::Value;
 
@@ -268,7 +269,11 @@ impl Checker<'_> {
         let mut request = dry_run(service.creation());
         request.namespace = Some("default".to_owned());
         match self.api.write(request).await {
-            Err(status) if status.message.contains("already allocated") || is_outage(&status) => {
+            Err(status)
+                if status.refuses_cluster_ip()
+                    || status.refuses_node_port()
+                    || is_outage(&status) =>
+            {
                 Err(status)
             }
             _ => Ok(()),
@@ -287,19 +292,10 @@ impl Checker<'_> {
             tried = self.api.write(target.spare_creation(last)).await;
         }
         match tried {
-            Err(status) if !is_quota_just_full(&status) => Err(status),
+            Err(status) if status.ground() != Some(Ground::QuotaJustFull) => Err(status),
             _ => Ok(()),
         }
     }
-}
-
-/// Whether a quota is used up but not overdrawn, so that a deletion makes room.
-fn is_quota_just_full(status: &Status) -> bool {
-    status
-        .message
-        .split_once(", used: ")
-        .and_then(|(_, amounts)| amounts.split_once(", limited: "))
-        .is_some_and(|(used, limit)| used == limit && !limit.contains("=0"))
 }
 
 /// The API stores a definition whose names are taken, but does not serve its kind.

@@ -225,12 +225,11 @@ impl<'a> Target<'a> {
         let is_headless = |service: &Value| {
             service["spec"]["clusterIP"] == "None" || service["spec"]["clusterIPs"][0] == "None"
         };
-        let says = |words| {
-            refusal.is_some_and(|status| status.code == 422 && status.message.contains(words))
-        };
         match self.reference.built_in_kind() {
-            "Job" => says("field is immutable"),
-            "RoleBinding" | "ClusterRoleBinding" => says("cannot change roleRef"),
+            "Job" => refusal.is_some_and(Status::refuses_fixed_job_field),
+            "RoleBinding" | "ClusterRoleBinding" => {
+                refusal.is_some_and(|status| status.refuses_field(|path| path == "roleRef"))
+            }
             "Service" => is_headless(live) != is_headless(&self.value),
             _ => false,
         }

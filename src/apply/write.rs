@@ -16,10 +16,7 @@ use crate::target::Target;
 /// The pauses outlast an election, and another member's delay in serving a new kind.
 const IN_A_PASS: Patience = Patience {
     delays_ms: &[50, 200, 750, 2_000],
-    may_pass: |status| {
-        matches!(status.code, 429 | 503)
-            || status.message.contains("does not serve") && status.code == 404
-    },
+    may_pass: |status| matches!(status.code, 429 | 503) || status.is_not_served(),
 };
 /// No later pass makes up for a failure, and a new cluster may still lack its default namespaces.
 const ONCE: Patience = Patience {

@@ -19,6 +19,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kagero_client::client::Client;
 use kagero_client::output::{print, print_stderr};
+use kagero_resource::grounds::scheduling::Obstacle;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, Semaphore};
@@ -236,7 +237,8 @@ impl Run {
             let reason = pods.wait_reason().unwrap_or(&trouble);
             let obstacle = pods.obstacle().filter(|_| !self.has_had_runner.get());
             if waiting.observe(reason, obstacle, Instant::now())? {
-                let is_too_large = self.working.get() == 0 && reason.contains("Insufficient cpu");
+                let is_too_large =
+                    self.working.get() == 0 && Obstacle::Insufficient.is_about("cpu", reason);
                 let hint = if is_too_large {
                     " Unless a pool grows or another run ends, try fewer --slots and --runners."
                 } else {

@@ -301,9 +301,8 @@ impl Client {
     ) -> Result<Bytes, ClientError> {
         let request = Request {
             method,
-            path,
             body,
-            upgrade: None,
+            ..Request::get(path)
         };
         self.send(&request, Member::read_body).await
     }

@@ -12,12 +12,12 @@ use clap::{ArgMatches, Args};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kagero_actors::leader::manifests::record::Record;
-use kagero_actors::protocol::errors::NO_CLUSTER;
 use kagero_actors::protocol::former_names;
 use kagero_actors::protocol::messages::{
     ClusterStatus, RecoveryRecord, RestoreRecord, SnapshotStatus, StateQuotaStatus,
 };
 use kagero_resource::cache::nodes::announced_termination_of;
+use kagero_resource::grounds::Ground;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -105,11 +105,14 @@ impl StatusArgs {
         if self.cost {
             return cost::show(&client, self.output).await;
         }
-        let result = fetch_overview(&client).await;
+        let (result, ground) = match client.ask(PATH, None).await {
+            Ok(cluster) => (fetch_overview(&client, cluster).await, None),
+            Err((error, ground)) => (Err(error.into()), ground),
+        };
         let overview = result.map_err(|error| {
             // A node answers with 503 (Service Unavailable) while it knows no leader.
             let client_error = error.downcast_ref::<ClientError>();
-            if client_error.and_then(ClientError::code) != Some(503) || error.to_string().contains(NO_CLUSTER) {
+            if client_error.and_then(ClientError::code) != Some(503) || ground == Some(Ground::NoCluster) {
                 return error;
             }
             anyhow::anyhow!(
@@ -137,8 +140,8 @@ impl StatusArgs {
     }
 }
 
-async fn fetch_overview(client: &Client) -> anyhow::Result<Overview> {
-    let cluster = serde_json::from_value(client.get(PATH).await?).context("not a kagero API")?;
+async fn fetch_overview(client: &Client, cluster: Value) -> anyhow::Result<Overview> {
+    let cluster = serde_json::from_value(cluster).context("not a kagero API")?;
     let nodes = client.get("/api/v1/nodes").await?;
     let pods = client.get("/api/v1/pods").await?;
     Ok(Overview {

@@ -11,6 +11,7 @@ use kagero_client::client::ClientError;
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::yaml;
+use kagero_resource::grounds::Ground;
 use serde_json::{Value, json};
 
 use crate::dormant::{self, Keys};
@@ -165,15 +166,13 @@ async fn check_pod_security(namespace: &Namespace, project: &Project) -> anyhow:
     for workload in project.objects.iter().filter(|object| is_workload(object)) {
         let spec = &workload["spec"]["template"]["spec"];
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name(workload)}, "spec": spec});
-        match namespace.client.post(&path, &pod).await {
-            Err(ClientError::Refused { message, .. })
-                if message.contains("violates PodSecurity") =>
-            {
+        match namespace.client.ask(&path, Some(&pod)).await {
+            Err((ClientError::Refused { message, .. }, Some(Ground::PodSecurity))) => {
                 bail!("services.{}: {message}", service(workload));
             }
             // Other refusals, such as a full quota's, may concern only this extra pod. The rollout reports the rest.
-            Ok(_) | Err(ClientError::Refused { .. }) => {}
-            Err(error) => return Err(error.into()),
+            Ok(_) | Err((ClientError::Refused { .. }, _)) => {}
+            Err((error, _)) => return Err(error.into()),
         }
     }
     Ok(())

@@ -17,9 +17,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kagero_resource::cache::addresses::{has_range, may_change_range};
-use kagero_resource::cache::ports::{
-    self, Holder, LISTEN_ON, PORTS_ASSIGNED, Port, is_load_balancer,
-};
+use kagero_resource::cache::ports::{self, Holder, LISTEN_ON, PORTS_ASSIGNED, is_load_balancer};
 use kagero_resource::cache::storage::annotation;
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::{Cache, ObjectKey, Writer};
@@ -154,18 +152,12 @@ fn write_status(
         );
         ("False", "PortInUse", message)
     } else {
-        let ports: Vec<_> = claim.ports.iter().map(Port::to_string).collect();
-        let ports = ports.join(", ");
-        match &claim.skipped {
-            Some((port, holder)) => (
-                "True",
-                "PortInUse",
-                format!(
-                    "{ports}, but not {port}: it is used by {holder}; choose another port, or set load-balancer-range"
-                ),
-            ),
-            None => ("True", "Assigned", ports),
-        }
+        let remark = claim.skipped.as_ref().map(|(port, holder)| {
+            format!("not {port}: it is used by {holder}; choose another port, or set load-balancer-range")
+        });
+        let reason = remark.as_ref().map_or("Assigned", |_| "PortInUse");
+        let message = ports::assignment_message(&claim.ports, remark.as_deref());
+        ("True", reason, message)
     };
     let old = condition(service).filter(|old| old.status == state);
     let mut is_news = old.is_none_or(|old| old.message != message);

@@ -39,6 +39,16 @@ pub struct ObjectsError {
     pub reason: String,
 }
 
+/// Why [`Objects::read_sealed`] has failed.
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum ReadError {
+    /// The object may be intact, but is sealed with a secret that this node lacks.
+    OtherSecret(ObjectsError),
+    /// Any other failure.
+    Failed(ObjectsError),
+}
+
 /// A store of named objects. It must be consistent: after a write, every reader and every listing sees the object. S3,
 /// Azure Blob Storage, Google Cloud Storage and a local folder all guarantee that.
 #[async_trait(?Send)]
@@ -52,6 +62,12 @@ pub trait Objects {
 
     /// Reads an object; `None` if it does not exist. An object larger than `bytes_max` is an error, and is not read.
     async fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, ObjectsError>;
+
+    /// Like [`Self::read`], with the cause of a failure.
+    #[doc(hidden)]
+    async fn read_sealed(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, ReadError> {
+        self.read(name, bytes_max).await.map_err(by_former_text)
+    }
 
     /// Writes a large object, which becomes visible only once it is complete. No other writer may use the same name.
     /// Returns the object's size in bytes.
@@ -94,5 +110,34 @@ pub trait Objects {
             store: self.url().to_owned(),
             reason: reason.to_string(),
         }
+    }
+}
+
+/// A store that was written for version 0.1.0 tells the cause only in these words, which are frozen.
+fn by_former_text(error: ObjectsError) -> ReadError {
+    if error.operation == OPERATION_DECRYPT && error.reason.contains("another cluster secret") {
+        ReadError::OtherSecret(error)
+    } else {
+        ReadError::Failed(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_former_text_of_another_secret_keeps_its_meaning() {
+        let read = |reason: &str| {
+            by_former_text(ObjectsError {
+                operation: OPERATION_DECRYPT,
+                name: String::new(),
+                store: String::new(),
+                reason: reason.to_owned(),
+            })
+        };
+        let locked = read("it was encrypted with another cluster secret (46bf3fb7)");
+        assert!(matches!(locked, ReadError::OtherSecret(_)));
+        assert!(matches!(read("it was changed"), ReadError::Failed(_)));
     }
 }

@@ -17,7 +17,7 @@ use kagero_trust::sealed_object::{HEADER_BYTES, OpenError, PIECE_BYTES, SealedOb
 
 use super::entropy::Entropy;
 use super::network::Network;
-use super::objects::{OPERATION_DECRYPT, Objects, ObjectsError, Pieces};
+use super::objects::{OPERATION_DECRYPT, Objects, ObjectsError, Pieces, ReadError};
 
 /// `Objects::create` encrypts only the objects in this folder. `Objects::upload` encrypts objects in every folder.
 const SNAPSHOTS_FOLDER: &str = "snapshots/";
@@ -89,7 +89,16 @@ impl Objects for SealedObjects {
     }
 
     async fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, ObjectsError> {
-        let stored = self.objects.read(name, bytes_max).await?;
+        let read = self.read_sealed(name, bytes_max).await;
+        read.map_err(|(ReadError::OtherSecret(error) | ReadError::Failed(error))| error)
+    }
+
+    async fn read_sealed(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, ReadError> {
+        let failure = |error| match error {
+            OpenError::Secret(_) => ReadError::OtherSecret(self.decryption_error(name, &error)),
+            _ => ReadError::Failed(self.decryption_error(name, &error)),
+        };
+        let stored = self.objects.read_sealed(name, bytes_max).await?;
         let secret = self.network.secret();
         let (Some(bytes), Some(secret)) = (
             &stored,
@@ -100,7 +109,7 @@ impl Objects for SealedObjects {
         let mut cipher = match SealedObject::open(&secret, name, bytes) {
             Ok(cipher) => cipher,
             Err(OpenError::NotEncrypted) if self.accepts_unencrypted => return Ok(stored),
-            Err(error) => return Err(self.decryption_error(name, &error)),
+            Err(error) => return Err(failure(error)),
         };
         let mut remaining = bytes.slice(HEADER_BYTES..);
         let mut content = Vec::with_capacity(remaining.len());
@@ -109,7 +118,7 @@ impl Objects for SealedObjects {
             let mut piece = remaining.split_to(length).to_vec();
             match cipher.open_piece(&mut piece, remaining.is_empty()) {
                 Ok(piece) => content.extend(piece),
-                Err(error) => return Err(self.decryption_error(name, &error)),
+                Err(error) => return Err(failure(error)),
             }
             if remaining.is_empty() {
                 return Ok(Some(content.into()));
@@ -331,6 +340,8 @@ mod tests {
         let other_store = sealed_store(&bucket, "fedcba9876543210", false);
         let decryption_error = other_store.read("snapshots/1", u64::MAX).await.unwrap_err();
         assert_eq!(decryption_error.operation, OPERATION_DECRYPT);
+        let locked = other_store.read_sealed("snapshots/1", u64::MAX).await;
+        assert!(matches!(locked, Err(ReadError::OtherSecret(_))));
         let forged = vec![Bytes::from_static(b"forged")];
         bucket
             .as_objects()

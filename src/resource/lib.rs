@@ -18,6 +18,8 @@ pub mod discovery;
 pub mod external_calls;
 pub mod flow;
 pub mod fnv;
+#[doc(hidden)] // shared by Kagero's crates, and not offered
+pub mod grounds;
 pub mod indexes;
 pub(crate) mod ip_range;
 pub mod kinds;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use kagero_resource::grounds::scheduling::Obstacle;
 use kagero_resource::limits::{CAUSE_BYTES_MAX, without_middle};
 use kagero_resource::{Cache, ObjectKey};
 use rand::RngCore;
@@ -300,7 +301,7 @@ fn unschedulable_message(pod_info: PodInfo<'_>, cluster: &Cluster) -> String {
         }
     }
     if node_count == 0 {
-        return "no nodes available to schedule pods".into();
+        return Obstacle::NoNodes.to_string();
     }
     let mut counts: Vec<_> = counts.into_iter().collect();
     counts.sort_by_key(|(_, nodes)| Reverse(*nodes));

@@ -1,6 +1,8 @@
-//! The reasons why a node cannot run a pod, with Kubernetes' messages.
+//! The reasons why a node cannot run a pod. Their words are in [`Obstacle`], by which others read them.
 
 use std::fmt;
+
+use kagero_resource::grounds::scheduling::Obstacle;
 
 /// Why a node cannot run a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,30 +56,40 @@ impl Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unschedulable => f.write_str("node(s) were unschedulable"),
             Self::Untolerated { key, value } => {
-                write!(f, "node(s) had untolerated taint {{{key}: {value}}}")
+                write!(f, "{} {{{key}: {value}}}", Obstacle::Untolerated)
             }
-            Self::TerminationNotice => f.write_str("node(s) had a termination notice"),
-            Self::NodeAffinity => f.write_str("node(s) didn't match Pod's node affinity/selector"),
-            Self::HostPortInUse => {
-                f.write_str("node(s) didn't have free ports for the requested pod ports")
-            }
-            Self::TooManyPods => f.write_str("Too many pods"),
-            Self::VolumeElsewhere => f.write_str("node(s) had volume node affinity conflict"),
-            Self::NoVolume => {
-                f.write_str("node(s) didn't find available persistent volumes to bind")
-            }
-            Self::Insufficient(resource) => write!(f, "Insufficient {resource}"),
-            Self::Spread => f.write_str("node(s) didn't match pod topology spread constraints"),
-            Self::SpreadWithoutLabel => f.write_str(
-                "node(s) didn't match pod topology spread constraints (missing required label)",
-            ),
-            Self::PodAffinity => f.write_str("node(s) didn't match pod affinity rules"),
-            Self::PodAntiAffinity => f.write_str("node(s) didn't match pod anti-affinity rules"),
-            Self::ExistingAntiAffinity => {
-                f.write_str("node(s) didn't satisfy existing pods anti-affinity rules")
-            }
+            Self::Insufficient(resource) => write!(f, "{}{resource}", Obstacle::Insufficient),
+            Self::SpreadWithoutLabel => write!(f, "{} (missing required label)", Obstacle::Spread),
+            Self::Unschedulable => Obstacle::Unschedulable.fmt(f),
+            Self::TerminationNotice => Obstacle::TerminationNotice.fmt(f),
+            Self::NodeAffinity => Obstacle::NodeAffinity.fmt(f),
+            Self::HostPortInUse => Obstacle::HostPortInUse.fmt(f),
+            Self::TooManyPods => Obstacle::TooManyPods.fmt(f),
+            Self::VolumeElsewhere => Obstacle::VolumeElsewhere.fmt(f),
+            Self::NoVolume => Obstacle::NoVolume.fmt(f),
+            Self::Spread => Obstacle::Spread.fmt(f),
+            Self::PodAffinity => Obstacle::PodAffinity.fmt(f),
+            Self::PodAntiAffinity => Obstacle::PodAntiAffinity.fmt(f),
+            Self::ExistingAntiAffinity => Obstacle::ExistingAntiAffinity.fmt(f),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_resource_and_the_taint_of_a_reason_can_be_read_back() {
+        let (key, value) = ("gpu".to_owned(), "yes".to_owned());
+        let message = format!(
+            "1 {}, 2 {}.",
+            Reason::Insufficient("cpu".into()),
+            Reason::Untolerated { key, value }
+        );
+        assert!(Obstacle::Insufficient.is_about("cpu", &message));
+        assert!(Obstacle::Untolerated.is_about("gpu", &message));
+        assert!(!Obstacle::Insufficient.is_about("gpu", &message));
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use kagero_actors::leader::manifests::record::{PATH, Record};
+use kagero_actors::leader::manifests::record::{PATH, Record, is_applied_in_part};
 use kagero_actors::leader::manifests::tree::Tree;
 use kagero_client::manifests::{Location, read_folder, without_secrets};
 use kagero_client::output::print_stderr;
@@ -81,10 +81,10 @@ pub async fn await_outcome(tenant: &Tenant, timeout: Duration) -> anyhow::Result
     let source = without_secrets(&crate::text(&tenant.plan.settings["manifests"]).parse()?);
     let client = address::client(&tenant.secret, &tenant.record.server)?;
     let deadline = Instant::now() + timeout;
-    let record = loop {
-        let cause = match client.get(PATH).await.map(|it| Record::of(&it)) {
-            Ok(record) if record.source == source => break record,
-            Ok(record) => anyhow!("it follows {}", record.source),
+    let (record, config_map) = loop {
+        let cause = match client.get(PATH).await.map(|it| (Record::of(&it), it)) {
+            Ok((record, config_map)) if record.source == source => break (record, config_map),
+            Ok((record, _)) => anyhow!("it follows {}", record.source),
             Err(error) => error.into(),
         };
         if Instant::now() >= deadline {
@@ -97,7 +97,7 @@ pub async fn await_outcome(tenant: &Tenant, timeout: Duration) -> anyhow::Result
     let lines = kagero_client::status::manifests::describe(&record);
     // A webhook or an operator among the add-ons waits for the tenant's first machine.
     ensure!(
-        record.problem.is_empty() || record.problem.contains(" is applied in part: "),
+        record.problem.is_empty() || is_applied_in_part(&config_map),
         "{name} serves, but without these add-ons. Repair them, and repeat the command.\n{}",
         lines.trim_end()
     );

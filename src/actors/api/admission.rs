@@ -16,6 +16,7 @@ use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::memory::{Class, Memory, Reservation};
 use kagero_resource::external_calls::{Answers, Question};
+use kagero_resource::grounds::Ground;
 use kagero_resource::schema::json::memory_bytes;
 use kagero_resource::{Reply, Request, Status};
 use rand::RngCore;
@@ -164,7 +165,7 @@ impl Admission {
             let Ok(result) = timeout_at(calls.deadline, calls.ask_all(questions)).await else {
                 let seconds = WEBHOOKS_TIMEOUT.as_secs();
                 let reason = format!("the admission webhooks did not answer within {seconds} s");
-                return Err(Status::timeout(reason));
+                return Err(Status::timeout(reason).because(Ground::WebhookFailed));
             };
             result?;
         }

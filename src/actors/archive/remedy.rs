@@ -7,8 +7,6 @@ use super::SnapshotError;
 /// How every encrypted object begins.
 const SEALED_START: &[u8] = b"kagero sealed ";
 const NO_SECRET: &str = "it is encrypted, and this node has no secret";
-/// A part of the text of [`OpenError::Secret`].
-pub(crate) const OTHER_SECRET: &str = "another cluster secret";
 
 /// Why `bytes` cannot be used, given the error of decoding them.
 pub(super) fn problem(bytes: &[u8], error: &SnapshotError) -> String {
@@ -21,7 +19,9 @@ pub(super) fn problem(bytes: &[u8], error: &SnapshotError) -> String {
 /// The remedy if all snapshots have one of these problems.
 pub(super) fn for_problems(problems: &[String]) -> &'static str {
     let has = |text: &str| problems.iter().any(|problem| problem.contains(text));
-    if has(OTHER_SECRET) {
+    // The released error holds only texts. They are compared with what each problem prints, but for a fingerprint.
+    let other_secret = OpenError::Secret("\0".to_owned()).to_string();
+    if other_secret.split('\0').all(has) {
         "give --secret the secret that the cluster had then; an earlier secret may stand on a further line of its file"
     } else if has(NO_SECRET) {
         "start this node with the cluster's --secret"
@@ -30,5 +30,21 @@ pub(super) fn for_problems(problems: &[String]) -> &'static str {
     } else {
         "they are damaged: put an intact copy back. Or move the folders generations, snapshots and rosters elsewhere \
          to start empty, and bring the objects back from the folder backups with `kagero backup restore`"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_problem_gets_its_remedy() {
+        for (error, remedy) in [
+            (OpenError::Secret("46bf3fb7".to_owned()), "give --secret"),
+            (OpenError::NotEncrypted, "--open-snapshots"),
+            (OpenError::Changed, "damaged"),
+        ] {
+            assert!(for_problems(&[format!("a: {error}")]).contains(remedy));
+        }
     }
 }

@@ -176,18 +176,14 @@ impl Restore<'_> {
 
     async fn write(&self, step: &mut Step) -> Result<Reply, Status> {
         let mut result = self.reporter.write(creation(step)).await;
-        let is = |result: &Result<Reply, Status>, reason: &str, field: &str| {
-            let status = result.as_ref().err();
-            status.is_some_and(|status| status.reason == reason && status.message.contains(field))
-        };
         // The cluster gives a new namespace this account at once, but without its `imagePullSecrets`.
         if (step.kind, &*step.key.name) == ("ServiceAccount", "default")
-            && is(&result, "AlreadyExists", "")
+            && matches!(&result, Err(status) if status.reason == "AlreadyExists")
         {
             return self.reporter.write(patch(step, step.object.clone())).await;
         }
         // A Service keeps its addresses and ports, unless they are taken by now.
-        if step.kind == "Service" && is(&result, "Invalid", "clusterIP") {
+        if step.kind == "Service" && result.as_ref().is_err_and(Status::refuses_cluster_ip) {
             remove(&mut step.object, "/spec", &["clusterIP", "clusterIPs"]);
             add_note(
                 step,
@@ -195,7 +191,7 @@ impl Restore<'_> {
             );
             result = self.reporter.write(creation(step)).await;
         }
-        if step.kind == "Service" && is(&result, "Invalid", "odePort") {
+        if step.kind == "Service" && result.as_ref().is_err_and(Status::refuses_node_port) {
             remove(&mut step.object, "/spec", &["healthCheckNodePort"]);
             for port in step.object["spec"]["ports"]
                 .as_array_mut()

@@ -31,8 +31,6 @@ use crate::worker::folders::ensure_current;
 
 /// The longest time for which pods are frozen. Enough to pack some ten GB.
 const FREEZE_TIME_MAX: Duration = Duration::from_secs(300);
-/// How the error begins if that time is not enough.
-const TOO_SLOW: &str = "packing it would freeze its pods for more than";
 /// How often the state is checked for frozen pods that must stop.
 const ENDING_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a volume is packed, if each time a container starts meanwhile.
@@ -233,7 +231,7 @@ impl VolumeBackups {
             tracing::warn!(
                 claim.namespace,
                 claim.name,
-                error,
+                error = error.to_string(),
                 "cannot back up a volume"
             );
             let message = format!("Cannot back up the volume: {error}");
@@ -241,7 +239,7 @@ impl VolumeBackups {
             reporter.event(kind, claim, Level::Warning, "BackupFailed", &message);
             let interval = schedule.as_ref().map_or(RETRY_DELAY, |one| one.interval);
             // The next attempt would freeze the pods as long again.
-            let delay = if error.starts_with(TOO_SLOW) {
+            let delay = if matches!(error, Failure::TooSlow) {
                 interval
             } else {
                 interval.min(RETRY_DELAY)
@@ -252,6 +250,7 @@ impl VolumeBackups {
         if let Some(request) = request {
             progress.answered = Some(request.to_owned());
             let plural = "persistentvolumeclaims";
+            let result = result.map_err(|error| error.to_string());
             reporter.answer(plural, claim, request, result).await;
         }
     }
@@ -263,14 +262,14 @@ impl VolumeBackups {
         progress: &mut Progress,
         is_requested: bool,
         newest: &Newest,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, Failure> {
         let schedule = Schedule::of(&target.claim)?;
         let path = target.path.as_deref().ok_or(
             "only volumes of the provisioner rancher.io/local-path are backed up; remove the annotation kagero.dev/backup",
         )?;
         let archive = self.archive.as_ref().ok_or(NO_STORE)?;
         if target.is_leaving {
-            return Err("it is moving to another node; try again when it is there".to_owned());
+            return Err("it is moving to another node; try again when it is there".into());
         }
         if !progress.is_listed {
             let backups = archive.backups_of_claim(target.id()).await;
@@ -286,7 +285,7 @@ impl VolumeBackups {
         listed.map_err(|error| error.to_string())?;
         let (packed, frozen_for) = tokio::select! {
             biased;
-            () = newest.loss_of(target) => return Err("it was deleted or moved meanwhile".to_owned()),
+            () = newest.loss_of(target) => return Err("it was deleted or moved meanwhile".into()),
             packed = self.pack(target, Path::new(path), newest) => packed?,
         };
         let saved = archive.save_volume_backup(target.id(), now, packed, schedule.keep);
@@ -308,14 +307,14 @@ impl VolumeBackups {
         target: &Target,
         path: &Path,
         newest: &Newest,
-    ) -> Result<(Pieces, Duration), String> {
+    ) -> Result<(Pieces, Duration), Failure> {
         let store = self.runtime.volume_store();
         let store = store.ok_or("the container runtime keeps no volumes")?;
         let folder = path.file_name().and_then(|name| name.to_str());
         let (Some(dir), Some(folder)) =
             (path.parent(), folder.filter(|name| store.has_folder(name)))
         else {
-            return Err(format!("its folder {} is missing", path.display()));
+            return Err(format!("its folder {} is missing", path.display()).into());
         };
         // Backups of an older copy would push the good ones out.
         ensure_current(&*self.runtime, folder).await?;
@@ -344,15 +343,14 @@ impl VolumeBackups {
                 let packed = is_consistent.then_some(packed).transpose();
                 packed.map_err(|error| error.to_string())
             };
-            let packed = timeout(FREEZE_TIME_MAX, pack_frozen).await.map_err(|_| {
-                let seconds = FREEZE_TIME_MAX.as_secs();
-                format!("{TOO_SLOW} {seconds} s; use the application's own backup")
-            })?;
+            let packed = timeout(FREEZE_TIME_MAX, pack_frozen)
+                .await
+                .map_err(|_| Failure::TooSlow)?;
             if let Some(packed) = packed? {
                 return Ok((packed, start.elapsed()));
             }
         }
-        Err("its containers kept starting and ending while it was packed".to_owned())
+        Err("its containers kept starting and ending while it was packed".into())
     }
 
     /// The containers that may write to the volume, or may have done so.
@@ -386,4 +384,22 @@ impl VolumeBackups {
 
 fn is_running(container: &ContainerRecord) -> bool {
     matches!(container.state, ContainerState::Running { .. })
+}
+
+/// Why a volume was not backed up.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(
+        "packing it would freeze its pods for more than {} s; use the application's own backup",
+        FREEZE_TIME_MAX.as_secs()
+    )]
+    TooSlow,
+    #[error("{0}")]
+    Other(String),
+}
+
+impl<T: Into<String>> From<T> for Failure {
+    fn from(message: T) -> Self {
+        Self::Other(message.into())
+    }
 }

@@ -240,8 +240,8 @@ impl Dependencies {
             return;
         }
         if let Some(record) = view.get(&marker_key(&marker)) {
-            let had_no_manifests =
-                String::from_utf8_lossy(&record.value).contains(NO_MANIFESTS_NOTE);
+            let had_no_manifests = serde_json::from_slice::<Value>(&record.value)
+                .is_ok_and(|marker| marker["data"]["said"].is_string());
             if had_no_manifests && !self.manifests.is_empty() {
                 tracing::warn!(
                     "--manifests are not applied: this epoch began under a leader that has none"

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kagero_resource::Status;
+use kagero_resource::grounds::Ground;
 use kagero_store::{Compacted, Revision};
 
 /// A `Status` reason that only nodes exchange: the node that was asked is not the leader, and did nothing.
@@ -40,7 +41,7 @@ pub const NO_CLUSTER: &str = "this node is in no cluster: ";
 
 /// The node has neither joined nor formed a cluster, for this reason.
 pub fn no_cluster(reason: &str) -> Status {
-    Status::unavailable(format!("{NO_CLUSTER}{reason}"))
+    Status::unavailable(format!("{NO_CLUSTER}{reason}")).because(Ground::NoCluster)
 }
 
 /// A unique pod (one that must never run on two machines at once) cannot be deleted yet, because its node may still run

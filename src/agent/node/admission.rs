@@ -83,7 +83,7 @@ impl Agent {
                     "another pod on this node has the host port {number}/{protocol}; choose another port, or leave \
                      nodeName out"
                 );
-                pod.reject_because("NodePorts".to_owned(), &why);
+                pod.reject_for_port(&why);
                 continue;
             }
             for (port, address) in ports {

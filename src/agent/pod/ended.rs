@@ -9,8 +9,9 @@ use super::super::render::fingerprint;
 use super::super::types::{Assignment, ContainerRecord, SandboxRecord};
 use super::{PodState, Slot, TerminalPhase};
 
-/// The beginning of a rejected pod's message, as in the kubelet.
-const REJECTED: &str = "Pod was rejected: ";
+/// The reasons of a rejected pod, as in the kubelet. The first is followed by a resource.
+const OUT_OF: &str = "OutOf";
+const NODE_PORTS: &str = "NodePorts";
 
 /// Whether a pod needs more reports, and whether it is *compact*: its definition was replaced by an empty one.
 ///
@@ -49,23 +50,28 @@ impl PodState {
     pub(crate) fn reject(&mut self, resource: &str, requested: u64, used: u64, capacity: u64) {
         let amounts = format!("requested: {requested}, used: {used}, capacity: {capacity}");
         let why = format!("Node didn't have enough resource: {resource}, {amounts}");
-        self.reject_because(format!("OutOf{resource}"), &why);
+        self.reject_because(format!("{OUT_OF}{resource}"), &why);
+    }
+
+    /// Ends the pod, because another has one of its host ports.
+    pub(crate) fn reject_for_port(&mut self, why: &str) {
+        self.reject_because(NODE_PORTS.to_owned(), why);
     }
 
     /// Ends the pod before anything of it has started.
-    pub(crate) fn reject_because(&mut self, reason: String, why: &str) {
+    fn reject_because(&mut self, reason: String, why: &str) {
         self.terminal_phase = Some(TerminalPhase {
             phase: "Failed",
             reason: Some(reason),
-            message: Some(format!("{REJECTED}{why}")),
+            message: Some(format!("Pod was rejected: {why}")),
         });
     }
 
     /// Whether this node has rejected the pod.
     pub(crate) fn is_rejected(&self) -> bool {
         let phase = self.terminal_phase.as_ref();
-        let message = phase.and_then(|phase| phase.message.as_deref());
-        message.is_some_and(|message| message.starts_with(REJECTED))
+        let reason = phase.and_then(|phase| phase.reason.as_deref());
+        reason.is_some_and(|reason| reason.starts_with(OUT_OF) || reason == NODE_PORTS)
     }
 
     /// Whether the runtime has no sandbox or container of this pod, and no operation is in flight.

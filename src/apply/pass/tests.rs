@@ -43,6 +43,8 @@ struct State {
     request_count: Cell<u64>,
     /// The write that reaches this revision gets no answer, and no later request arrives.
     crash_at: Cell<Option<u64>>,
+    /// Whether the planner's refusals lose their messages.
+    is_reworded: Cell<bool>,
 }
 
 type Cluster = InProcess<State>;
@@ -66,13 +68,19 @@ impl Member for State {
             entropy: &mut StdRng::seed_from_u64(sequence),
             pod_security: PodSecurity::default(),
         };
+        let reword = |mut status: Status| {
+            if self.is_reworded.get() {
+                status.message = "no".to_owned();
+            }
+            status
+        };
         let mut answers = Answers::new(inputs.now, sequence);
         request.options.webhook_answers = Some(Arc::new(answers.clone()));
-        for question in plan::questions(&view, &request, &mut inputs)? {
+        for question in plan::questions(&view, &request, &mut inputs).map_err(reword)? {
             answers.add(question.id, Err("connection refused".to_owned()));
         }
         request.options.webhook_answers = Some(Arc::new(answers));
-        let planned = plan(&view, &request, &mut inputs)?;
+        let planned = plan(&view, &request, &mut inputs).map_err(reword)?;
         for (origin, transaction) in (0..).zip(planned.transactions) {
             let id = ProposalId { origin, sequence };
             self.store.borrow_mut().apply(&Command {

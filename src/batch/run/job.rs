@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use kagero_client::client::{Client, ClientError, Patch};
 use kagero_env::clock::{Clock, SystemClock};
 use kagero_env::entropy::Entropy;
+use kagero_resource::grounds::Ground;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -85,20 +86,20 @@ impl Job {
             created => drop(created.context("creating the runners' PriorityClass")?),
         }
         let mut refusal = job.try_pod(client).await;
-        if refusal
-            .as_ref()
-            .is_some_and(|text| text.contains("runAsNonRoot"))
-        {
+        // The policies of other tools can only name the field.
+        if refusal.as_ref().is_some_and(|(text, ground)| {
+            *ground == Some(Ground::PodSecurity) || text.contains("runAsNonRoot")
+        }) {
             let security = &mut job.pod["spec"]["securityContext"];
             (security["runAsNonRoot"], security["runAsUser"]) = (json!(true), json!(65_534));
             refusal = job.try_pod(client).await;
         }
         match refusal {
             None => Ok(job),
-            Some(text) if text.contains("PriorityClass") => bail!(
+            Some((text, Some(Ground::NoPriorityClass))) => bail!(
                 "{text}: ask an administrator for `kubectl create priorityclass {PRIORITY_CLASS} --value={PRIORITY} --preemption-policy=Never`"
             ),
-            Some(text) => bail!(
+            Some((text, _)) => bail!(
                 "namespace {namespace} refuses the runners; mend that, or choose another with --namespace: {text}"
             ),
         }
@@ -134,14 +135,16 @@ impl Job {
     }
 
     /// Why the cluster refuses a runner's pod.
-    async fn try_pod(&self, client: &Client) -> Option<String> {
+    async fn try_pod(&self, client: &Client) -> Option<(String, Option<Ground>)> {
         let mut pod = self.pod.clone();
         (pod["apiVersion"], pod["kind"]) = (json!("v1"), json!("Pod"));
         pod["metadata"]["generateName"] = json!("batch-");
         let answer = client
-            .post(&format!("{}?dryRun=All", self.pods_path()), &pod)
+            .ask(&format!("{}?dryRun=All", self.pods_path()), Some(&pod))
             .await;
-        answer.err().map(|error| error.to_string())
+        answer
+            .err()
+            .map(|(error, ground)| (error.to_string(), ground))
     }
 
     pub fn pods_path(&self) -> String {

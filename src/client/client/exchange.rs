@@ -8,11 +8,12 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
+use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method, Response, StatusCode};
 use kagero_env::network::BoxStream;
 use kagero_env::task::spawn;
 use kagero_outbound::http1_handshake;
+use kagero_resource::grounds;
 use serde_json::Value;
 use tokio::io::{DuplexStream, copy, duplex, split};
 use tokio::sync::Notify;
@@ -32,6 +33,8 @@ pub(super) struct Request<'a> {
     pub(super) body: Option<(&'static str, &'a Value)>,
     /// The headers that ask for another protocol.
     pub(super) upgrade: Option<&'a [(&'a str, &'a str)]>,
+    /// Receives the details of the latest refusal, for which [`ClientError`] has no room.
+    pub(super) refusal_details: Cell<String>,
 }
 
 impl<'a> Request<'a> {
@@ -41,6 +44,7 @@ impl<'a> Request<'a> {
             path,
             body: None,
             upgrade: None,
+            refusal_details: Cell::default(),
         }
     }
 
@@ -144,10 +148,10 @@ impl Member {
                     None => status.is_success(),
                 };
                 if !is_granted {
-                    return Err(status_error(
-                        status.as_u16(),
-                        &self.read_body(response).await?,
-                    ));
+                    let ground = response.headers().get(grounds::HEADER).cloned();
+                    let body = self.read_body(response).await?;
+                    request.refusal_details.set(details(&body, ground.as_ref()));
+                    return Err(status_error(status.as_u16(), &body));
                 }
                 finish(self, response).await
             });
@@ -207,6 +211,19 @@ impl Member {
             error,
         }
     }
+}
+
+/// The details of a refusal as the member had them, with its ground.
+fn details(body: &[u8], ground: Option<&HeaderValue>) -> String {
+    let status: Value = serde_json::from_slice(body).unwrap_or_default();
+    let mut details = status["details"].as_object().cloned().unwrap_or_default();
+    if let Some(name) = ground.and_then(|name| name.to_str().ok()) {
+        details.insert(grounds::HEADER.to_owned(), name.into());
+    }
+    if details.is_empty() {
+        return String::new();
+    }
+    Value::Object(details).to_string()
 }
 
 /// Copies in both directions until one side closes. If only writing to the server fails, its last words still arrive.

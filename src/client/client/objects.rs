@@ -5,6 +5,7 @@ use hyper::body::Incoming;
 use hyper::header::{HeaderValue, WARNING};
 use hyper::{Method, Response};
 use kagero_apply::{Api, Resource, Written};
+use kagero_resource::grounds::Ground;
 use kagero_resource::{Options, PatchType, ResourceName, Status, Verb};
 use serde_json::{Value, json};
 use url::form_urlencoded;
@@ -27,10 +28,7 @@ impl Api for Client {
     }
 
     async fn list(&self, resource: &ResourceName, namespace: &str) -> Result<Vec<Value>, Status> {
-        let list = self
-            .get(&path(resource, namespace, None))
-            .await
-            .map_err(status)?;
+        let list = self.read(&path(resource, namespace, None)).await?;
         Ok(list["items"].as_array().cloned().unwrap_or_default())
     }
 
@@ -41,9 +39,8 @@ impl Api for Client {
         let mut found = Vec::new();
         for version in versions.filter_map(|version| version["version"].as_str()) {
             let list = self
-                .get(&format!("{group_path}/{}", escape(version)))
-                .await
-                .map_err(status)?;
+                .read(&format!("{group_path}/{}", escape(version)))
+                .await?;
             for resource in list["resources"].as_array().into_iter().flatten() {
                 let plural = resource["name"].as_str().unwrap_or_default();
                 if resource["kind"] == kind && !plural.contains('/') {
@@ -97,16 +94,48 @@ impl Api for Client {
             let object = serde_json::from_slice(&member.read_body(response).await?)?;
             Ok(Written { object, warnings })
         };
-        self.send(&request, finish).await.map_err(status)
+        self.send(&request, finish)
+            .await
+            .map_err(|error| status(&error, &request))
     }
 }
 
 impl Client {
+    /// Like [`Self::get`], or with a body like [`Self::post`]. An error comes with its ground.
+    #[doc(hidden)]
+    pub async fn ask(
+        &self,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, (ClientError, Option<Ground>)> {
+        let request = Request {
+            method: body.map_or(Method::GET, |_| Method::POST),
+            body: body.map(|body| (JSON, body)),
+            ..Request::get(path)
+        };
+        self.json(&request).await.map_err(|error| {
+            let ground = status(&error, &request).ground();
+            (error, ground)
+        })
+    }
+
     async fn get_if_found(&self, path: &str) -> Result<Option<Value>, Status> {
-        match self.get(path).await {
-            Err(error) if error.code() == Some(404) => Ok(None),
-            result => result.map(Some).map_err(status),
+        match self.read(path).await {
+            Err(status) if status.code == 404 => Ok(None),
+            result => result.map(Some),
         }
+    }
+
+    async fn read(&self, path: &str) -> Result<Value, Status> {
+        let request = Request::get(path);
+        self.json(&request)
+            .await
+            .map_err(|error| status(&error, &request))
+    }
+
+    async fn json(&self, request: &Request<'_>) -> Result<Value, ClientError> {
+        let body = self.send(request, Member::read_body).await?;
+        Ok(serde_json::from_slice(&body)?)
     }
 }
 
@@ -160,13 +189,16 @@ fn warning(header: &HeaderValue) -> String {
     text.unwrap_or_else(|| header.into_owned())
 }
 
-fn status(error: ClientError) -> Status {
+fn status(error: &ClientError, request: &Request<'_>) -> Status {
     match error {
         ClientError::Refused {
             code,
             reason,
             message,
-        } => Status::new(code, &reason, message),
+        } => Status {
+            details: request.refusal_details.take(),
+            ..Status::new(*code, reason, message)
+        },
         ClientError::Connect { .. } | ClientError::Broken { .. } => {
             Status::unavailable(error.to_string())
         }

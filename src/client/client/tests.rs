@@ -171,3 +171,24 @@ async fn a_refused_watch_is_an_error() {
     };
     LocalSet::new().run_until(test).await;
 }
+
+#[tokio::test]
+async fn a_refusal_keeps_its_details_and_its_ground() {
+    use kagero_resource::ResourceName;
+    use kagero_resource::grounds::Ground;
+
+    let test = async {
+        let (client, mut server) = client_and_server();
+        let serve = async {
+            read_request(&mut server).await;
+            let body = r#"{"message":"no","details":{"causes":[{"field":"spec.clusterIPs"}]}}"#;
+            respond(&mut server, "422 No\r\nkagero-ground: NoCluster", body).await;
+        };
+        let pods = ResourceName::new("", "v1", "pods");
+        let ((), result) = tokio::join!(serve, kagero_apply::Api::list(&client, &pods, ""));
+        let status = result.unwrap_err();
+        assert!(status.refuses_cluster_ip());
+        assert_eq!(status.ground(), Some(Ground::NoCluster));
+    };
+    LocalSet::new().run_until(test).await;
+}

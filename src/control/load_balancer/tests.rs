@@ -288,7 +288,7 @@ fn a_service_in_use_goes_on_without_a_reserved_port() {
             .get::<Service>(&ObjectKey::new("default", name))
             .unwrap();
         let assigned = ports::assigned_ports(service.status.as_ref().unwrap());
-        assert_eq!(assigned, Some(BTreeSet::from([Port::tcp(free)])));
+        assert_eq!(assigned, Some(BTreeSet::from([ports::Port::tcp(free)])));
     }
 }
 

@@ -10,41 +10,50 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::pods::{Requests, condition, is_active, node_name, requests};
+use kagero_resource::grounds::scheduling::Obstacle;
 use serde_json::json;
 
 use super::is_daemon;
 use super::templates::{PoolTemplates, Room, Template};
 use crate::daemon_set::admits;
 
-/// If the scheduler's message contains one of these texts, an additional machine can solve the pod's problem.
-const CAPACITY_PROBLEMS: [&str; 8] = [
-    "no nodes available",
-    "Insufficient ",
-    "Too many pods",
+/// An additional machine can solve these problems.
+const CAPACITY_PROBLEMS: [Obstacle; 6] = [
+    Obstacle::NoNodes,
+    Obstacle::Insufficient,
+    Obstacle::TooManyPods,
+    Obstacle::HostPortInUse,
+    Obstacle::TerminationNotice,
+    Obstacle::Unschedulable,
+];
+/// It can also stand in for a node with one of these taints.
+const OUTAGE_TAINTS: [&str; 2] = [
     "node.kubernetes.io/not-ready",
     "node.kubernetes.io/unreachable",
-    "free ports",
-    "termination notice",
-    "were unschedulable",
 ];
-/// With these texts, a machine of another kind can solve it, unless the message also has one of [`LASTING_PROBLEMS`].
-const KIND_PROBLEMS: [&str; 2] = ["node affinity/selector", "untolerated taint"];
-/// These texts are about a node of the right kind that has room, so another one would probably be refused too.
-const LASTING_PROBLEMS: [&str; 4] = [
-    "volume node affinity",
-    "persistent volumes",
-    "topology spread",
-    "affinity rules",
+/// A machine of another kind can solve these, unless the pod also has one of [`LASTING_PROBLEMS`].
+const KIND_PROBLEMS: [Obstacle; 2] = [Obstacle::NodeAffinity, Obstacle::Untolerated];
+/// These are about a node of the right kind that has room, so another one would probably be refused too.
+const LASTING_PROBLEMS: [Obstacle; 6] = [
+    Obstacle::VolumeElsewhere,
+    Obstacle::NoVolume,
+    Obstacle::Spread,
+    Obstacle::PodAffinity,
+    Obstacle::PodAntiAffinity,
+    Obstacle::ExistingAntiAffinity,
 ];
 
 /// Whether a pod has no node, and might be scheduled if there were an additional machine.
 fn waits_for_capacity(pod: &Pod) -> bool {
     let scheduled = condition(pod, "PodScheduled").filter(|condition| condition.status == "False");
-    let message = scheduled.and_then(|condition| condition.message.as_deref());
-    let has = |parts: &[&str]| {
-        message.is_some_and(|message| parts.iter().any(|part| message.contains(part)))
+    let Some(message) = scheduled.and_then(|condition| condition.message.as_deref()) else {
+        return false;
     };
-    let lacks_machine = has(&CAPACITY_PROBLEMS) || (has(&KIND_PROBLEMS) && !has(&LASTING_PROBLEMS));
+    let has = |obstacles: &[Obstacle]| obstacles.iter().any(|it| it.is_in(message));
+    let has_taint = |key| Obstacle::Untolerated.is_about(key, message);
+    let lacks_machine = has(&CAPACITY_PROBLEMS)
+        || OUTAGE_TAINTS.into_iter().any(has_taint)
+        || (has(&KIND_PROBLEMS) && !has(&LASTING_PROBLEMS));
     node_name(pod).is_none() && is_active(pod) && !is_daemon(pod) && lacks_machine
 }
 
@@ -181,5 +190,21 @@ mod tests {
         let condition = json!({"type": "PodScheduled", "status": "False", "message": message});
         let pod = json!({"status": {"conditions": [condition]}});
         assert!(waits_for_capacity(&serde_json::from_value(pod).unwrap()));
+    }
+
+    #[test]
+    fn obstacles_decide_in_whatever_words_the_scheduler_has_for_them() {
+        use Obstacle::{Insufficient, Spread, Untolerated};
+        let down = OUTAGE_TAINTS[0];
+        for (message, waits) in [
+            (format!("{Insufficient}cpu, {Spread}"), true),
+            (format!("{Untolerated} {{gpu: }}"), true),
+            (format!("{Untolerated} {{gpu: }}, {Spread}"), false),
+            (format!("{Untolerated} {{{down}: }}, {Spread}"), true),
+        ] {
+            let condition = json!({"type": "PodScheduled", "status": "False", "message": message});
+            let pod = serde_json::from_value(json!({"status": {"conditions": [condition]}}));
+            assert_eq!(waits_for_capacity(&pod.unwrap()), waits, "{message}");
+        }
     }
 }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use kagero_env::memory::Reservation;
 use kagero_resource::Status;
 use kagero_resource::custom::Resource;
+use kagero_resource::grounds::Ground;
 use kagero_resource::kinds::registry::AnyKind;
 use kagero_resource::schema::document;
 use rand::RngCore;
@@ -142,7 +143,7 @@ async fn convert_batch(
         owned_resource.cache_conversions(&objects.collect::<Vec<_>>(), &uid, &answer)
     };
     let cached = context.run(work_bytes, cache_answer).await?;
-    cached.map_err(Status::internal)
+    cached.map_err(|why| Status::internal(why).because(Ground::WebhookFailed))
 }
 
 /// Encodes a `ConversionReview` whose list of objects is empty, and puts `objects` into that list without decoding them.

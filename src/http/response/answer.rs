@@ -6,6 +6,7 @@ use actix_web::http::header::{self, HeaderValue};
 use actix_web::{Error, HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
 use futures::stream;
+use kagero_resource::grounds;
 use kagero_resource::request::Annotations;
 use kagero_resource::{Reply, Status};
 use serde_json::Value;
@@ -111,6 +112,9 @@ pub(crate) fn failure(status: &Status) -> HttpResponse {
 /// An error response whose body has more fields than the `Status`.
 pub(crate) fn failure_with_body(status: &Status, body: Value) -> HttpResponse {
     let mut builder = HttpResponse::build(status_code(status.code));
+    if let Some(name) = status.ground_name() {
+        builder.insert_header((grounds::HEADER, name));
+    }
     if let Some(seconds) = retry_after(status, &body) {
         builder.insert_header((header::RETRY_AFTER, seconds));
     }
@@ -213,5 +217,11 @@ mod tests {
         });
         let expected = r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"m","reason":"AlreadyExists","details":{"name":"a","group":"apps","kind":"deployments","uid":"u","causes":[]},"code":409}"#;
         assert_eq!(serialize_in_order(&status, &STATUS_FIELDS), expected);
+    }
+
+    #[test]
+    fn a_ground_is_sent_as_a_header() {
+        let answer = failure(&Status::unavailable("no").because(grounds::Ground::NoCluster));
+        assert_eq!(answer.headers().get("kagero-ground").unwrap(), "NoCluster");
     }
 }

@@ -18,6 +18,7 @@ use k8s_openapi::api::core::v1::{
 
 use crate::cache;
 use crate::cache::pods::{AmountKind, is_extended, is_terminated, pod_level_resources, totals};
+use crate::grounds::Ground;
 use crate::kinds::registry::{Kind, kinds};
 use crate::schema::quantity::Quantity;
 
@@ -388,13 +389,13 @@ fn sets_resource(container: &Container, name: &str) -> bool {
         .is_some_and(|list| list.contains_key(resource))
 }
 
-/// The error message if `used` plus `requested` exceeds the quota; `None` if it fits.
+/// The ground and the message if `used` plus `requested` exceeds the quota; `None` if it fits.
 pub(crate) fn exceeded_error(
     quota: &str,
     requested: &Amounts,
     used: &Amounts,
     hard: &Amounts,
-) -> Option<String> {
+) -> Option<(Ground, String)> {
     let used_of = |name: &str| used.get(name).copied().unwrap_or_default();
     let exceeds = |name: &&String| used_of(name).plus(requested[*name]) > hard[*name];
     let exceeded_names: Vec<&String> = requested.keys().filter(exceeds).collect();
@@ -407,12 +408,20 @@ pub(crate) fn exceeded_error(
             entries.map(|name| format!("{name}={}", format_amount(name, amount_of(name))));
         entries.collect::<Vec<_>>().join(",")
     };
-    Some(format!(
+    let is_just_full =
+        |name: &&String| used_of(name) == hard[*name] && hard[*name] > Quantity::default();
+    let ground = if exceeded_names.iter().all(is_just_full) {
+        Ground::QuotaJustFull
+    } else {
+        Ground::QuotaExceeded
+    };
+    let message = format!(
         "exceeded quota: {quota}, requested: {}, used: {}, limited: {}",
         format_list(&|name| requested[name]),
         format_list(&used_of),
         format_list(&|name| hard[name]),
-    ))
+    );
+    Some((ground, message))
 }
 
 /// The owned form of [`Object`]. Only pods, Services and claims are decoded.

@@ -16,6 +16,8 @@ use crate::{Cache, ObjectKey};
 /// The condition of a LoadBalancer that says whether it has its ports at the nodes' addresses. If it is true, its
 /// message begins with them: `80/TCP, 443/TCP`.
 pub const PORTS_ASSIGNED: &str = "kagero.dev/PortsAssigned";
+/// In that message, this parts the ports from a remark for people. Up to here the message is a stored format.
+const REMARK_START: &str = ", but ";
 /// As in Kubernetes, a node with this label gets no traffic from outside the cluster.
 pub const EXCLUDED_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// A Service with this label uses only the nodes that have the same label with the same value.
@@ -148,10 +150,24 @@ pub fn assignment(status: &ServiceStatus) -> Option<&Condition> {
     conditions.find(|condition| condition.type_ == PORTS_ASSIGNED)
 }
 
+/// The message from which [`assigned_ports`] reads `ports`, whatever the remark says.
+#[doc(hidden)]
+pub fn assignment_message<'a>(
+    ports: impl IntoIterator<Item = &'a Port<'a>>,
+    remark: Option<&str>,
+) -> String {
+    let entry = |port: &Port<'_>| format!("{}/{}", port.number, port.protocol);
+    let list = ports.into_iter().map(entry).collect::<Vec<_>>().join(", ");
+    match remark {
+        Some(remark) => format!("{list}{REMARK_START}{remark}"),
+        None => list,
+    }
+}
+
 /// The ports that a Service has at the nodes' addresses; `None` if no leader has decided that.
 pub fn assigned_ports(status: &ServiceStatus) -> Option<BTreeSet<Port<'_>>> {
     let condition = assignment(status)?;
-    let texts = condition.message.split(", ");
+    let texts = condition.message.split(REMARK_START).next()?.split(", ");
     let ports = texts
         .filter(|_| condition.status == "True")
         .filter_map(|text| {
@@ -215,5 +231,20 @@ mod tests {
         assert_eq!(holder_with(&serving, Some("True")), service);
         let excluded = json!({"labels": {EXCLUDED_LABEL: ""}});
         assert_eq!(holder_with(&excluded, Some("True")), None);
+    }
+
+    #[test]
+    fn no_remark_changes_the_assigned_ports() {
+        let stored = "80/TCP, 443/TCP, but not 22/TCP: it is used by the node itself";
+        assert_eq!(assignment_message(&INGRESS_PORTS, None), "80/TCP, 443/TCP");
+        for message in [
+            stored,
+            &assignment_message(&INGRESS_PORTS, Some("alas, 22/TCP")),
+        ] {
+            let condition = json!({"type": PORTS_ASSIGNED, "status": "True", "reason": "Any",
+                "message": message, "lastTransitionTime": "2026-01-01T00:00:00Z"});
+            let status = from_value(json!({"conditions": [condition]})).unwrap();
+            assert_eq!(assigned_ports(&status), Some(INGRESS_PORTS.into()));
+        }
     }
 }

@@ -25,6 +25,7 @@ use super::super::schema::json::find;
 use super::super::schema::quantity::Quantity;
 use super::super::validate::Causes;
 use super::{Context, codec};
+use crate::grounds::Ground;
 
 /// The maximum number of pods that are checked against a namespace's new PodSecurity level, as in Kubernetes.
 const PODS_CHECKED_MAX: usize = 3_000;
@@ -186,7 +187,9 @@ fn check_pod_security(
             remedy()
         );
         if is_pod {
-            return Err(forbidden(ctx, object, &format!("violates {why}")));
+            return Err(
+                forbidden(ctx, object, &format!("violates {why}")).because(Ground::PodSecurity)
+            );
         }
         return Ok(Some(format!("would violate {why}")));
     }
@@ -339,8 +342,8 @@ fn charge_quotas(
             continue;
         }
         let mut used = current_usage(ctx, &quota, &hard, now, &mut recount_bytes)?;
-        if let Some(why) = quota::exceeded_error(name, &requested, &used, &hard) {
-            return Err(forbidden(ctx, object, &why));
+        if let Some((ground, why)) = quota::exceeded_error(name, &requested, &used, &hard) {
+            return Err(forbidden(ctx, object, &why).because(ground));
         }
         for (name, amount) in &requested {
             let used = used.entry(name.clone()).or_default();

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Context, codec};
 use crate::custom::Resource;
+use crate::grounds::Ground;
 use crate::kinds::registry::AnyKind;
 use crate::request::{Request, Status};
 
@@ -87,6 +88,8 @@ pub(super) fn convert(
         return Err(Status::awaiting_webhook());
     };
     let converted = resource.read_answer(&objects, api_version, &uid, &answer, |object| object);
-    let converted = converted.map_err(Status::internal)?.pop();
+    let converted = converted
+        .map_err(|why| Status::internal(why).because(Ground::WebhookFailed))?
+        .pop();
     converted.ok_or_else(|| Status::internal("a converted object is missing"))
 }

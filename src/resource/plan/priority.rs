@@ -7,6 +7,7 @@ use super::super::request::Status;
 use super::super::schema::json::non_empty_str;
 use super::super::validate::priority_class::SYSTEM_CLASSES;
 use super::{Context, codec};
+use crate::grounds::Ground;
 
 const DEFAULT_PREEMPTION_POLICY: &str = "PreemptLowerPriority";
 
@@ -27,14 +28,10 @@ fn set_priority(ctx: &Context<'_>, pod: &mut Value) -> Result<(), Status> {
         .to_owned();
     let refuse = |why: &str| Err(Status::forbidden(ctx.kind, &pod_name, why));
     let class = match non_empty_str(&pod["spec"]["priorityClassName"]) {
-        Some(class_name) => match find_class(ctx, class_name) {
-            Some(class) => class,
-            None => {
-                return refuse(&format!(
-                    "no PriorityClass with name {class_name} was found"
-                ));
-            }
-        },
+        Some(class_name) => find_class(ctx, class_name).ok_or_else(|| {
+            let why = format!("no PriorityClass with name {class_name} was found");
+            Status::forbidden(ctx.kind, &pod_name, &why).because(Ground::NoPriorityClass)
+        })?,
         None => default_class(ctx).unwrap_or_default(),
     };
     let priority = class["value"].as_i64().unwrap_or(0);

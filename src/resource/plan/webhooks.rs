@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use super::change::Change;
 use super::{Context, conversion, policies};
 use crate::external_calls::Question;
+use crate::grounds::Ground;
 use crate::kinds::registry::{AnyKind, KindInfo};
 use crate::limits::shorten_message;
 use crate::patch;
@@ -63,12 +64,12 @@ pub(super) struct CopiedBytes {
 impl Status {
     /// 429: the write needs webhook responses that it does not have yet. Nothing was written.
     pub(super) fn awaiting_webhook() -> Self {
-        Self::too_many_requests(NOT_CALLED_YET, 1)
+        Self::too_many_requests(NOT_CALLED_YET, 1).because(Ground::AwaitingWebhook)
     }
 
     /// Whether a write was planned without the webhook responses that it needs.
     pub fn is_awaiting_webhook(&self) -> bool {
-        self.message == NOT_CALLED_YET
+        self.ground() == Some(Ground::AwaitingWebhook)
     }
 }
 
@@ -172,6 +173,7 @@ pub(super) fn mutate(
             Status::internal(format!(
                 "admission webhook {name:?} sent a bad patch: {why}"
             ))
+            .because(Ground::WebhookFailed)
         })?;
         let normalized = normalize(ctx.convert_to(&patched, ctx.kind.version)?)?;
         let has_changed = normalized != object;

@@ -228,8 +228,8 @@ impl Status {
             "reason": self.reason,
             "code": self.code,
         });
-        if !self.details.is_empty() {
-            status["details"] = serde_json::from_str(&self.details).unwrap_or_default();
+        if let Some(details) = self.details_without_ground() {
+            status["details"] = details;
         }
         status
     }

@@ -45,29 +45,31 @@ pub(crate) fn job(object: &Value, causes: &mut Causes) {
     }
 }
 
+/// The fields of a Job's spec that an update cannot change, or only in special cases.
+pub(crate) const FIXED_JOB_FIELDS: [&str; 9] = [
+    "completionMode",
+    "podFailurePolicy",
+    "backoffLimitPerIndex",
+    "managedBy",
+    "successPolicy",
+    "selector",
+    "manualSelector",
+    "completions",
+    "template",
+];
+
 /// Validates an update of a Job. Fields that were used to create the Job's existing pods must not change.
 pub(crate) fn job_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (new, current) = (&new["spec"], &current["spec"]);
-    let mut immutable_fields = vec![
-        "completionMode",
-        "podFailurePolicy",
-        "backoffLimitPerIndex",
-        "managedBy",
-        "successPolicy",
-        "selector",
-        "manualSelector",
-    ];
-    // An Indexed Job may change `completions` if the new value equals `parallelism`.
-    let may_change_completions = is_indexed(new) && new["completions"] == new["parallelism"];
-    if !may_change_completions {
-        immutable_fields.push("completions");
-    }
-    let is_suspended = current["suspend"] == true;
-    if !is_suspended || immutable_pod_spec(new) != immutable_pod_spec(current) {
-        immutable_fields.push("template");
-    }
-    for field in immutable_fields {
-        if new[field] != current[field] {
+    let may_change = |field| match field {
+        "completions" => is_indexed(new) && new["completions"] == new["parallelism"],
+        "template" => {
+            current["suspend"] == true && immutable_pod_spec(new) == immutable_pod_spec(current)
+        }
+        _ => false,
+    };
+    for field in FIXED_JOB_FIELDS {
+        if new[field] != current[field] && !may_change(field) {
             causes.invalid(format!("spec.{field}"), &new[field], "field is immutable");
         }
     }

@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::Hook;
 use crate::external_calls::{Answer, decode_base64};
+use crate::grounds::Ground;
 use crate::request::Status;
 use crate::schema::document;
 use crate::schema::json::non_empty_str;
@@ -43,9 +44,12 @@ impl Verdict {
         }
         let name = &hook.name;
         let url = format!("{}?timeout={}s", hook.server.url(), hook.timeout_seconds);
-        Self::Denied(Status::internal(format!(
-            "failed calling webhook {name:?}: failed to call webhook: Post {url:?}: {why}"
-        )))
+        Self::Denied(
+            Status::internal(format!(
+                "failed calling webhook {name:?}: failed to call webhook: Post {url:?}: {why}"
+            ))
+            .because(Ground::WebhookFailed),
+        )
     }
 
     fn parse_review(hook: &Hook, uid: &str, review: &Value) -> Result<Self, String> {
@@ -103,7 +107,12 @@ fn denial_status(hook_name: &str, status: &Value) -> Status {
         Some(why) => format!("{prefix}: {why}"),
         None => format!("{prefix} without explanation"),
     };
-    Status::new(code, reason.unwrap_or_default(), message)
+    let status = Status::new(code, reason.unwrap_or_default(), message);
+    if code >= 500 {
+        status.because(Ground::WebhookFailed)
+    } else {
+        status
+    }
 }
 
 #[cfg(test)]

@@ -88,6 +88,12 @@ pub struct Follower {
     pub workers: WorkerThreads,
 }
 
+/// Why the cluster does not have the newest commit.
+enum Failure {
+    NotApplied(String),
+    AppliedInPart(String),
+}
+
 impl Follower {
     /// Runs until it is cancelled.
     pub(super) async fn run(self, mut deps: Dependencies) {
@@ -118,7 +124,7 @@ impl Follower {
                     applied = Some((tree.clone(), Instant::now()));
                     self.apply(tree, &before, &deps).await
                 }
-                Err(error) => Err(format!("cannot fetch: {error}")),
+                Err(error) => Err(Failure::NotApplied(format!("cannot fetch: {error}"))),
             };
             let mut pause = *interval;
             if result.is_ok() {
@@ -127,12 +133,16 @@ impl Follower {
                 pause = pause.min(retry_delay);
                 retry_delay = Backoff::new(RETRY_DELAY_MIN, *interval).after(pause);
             }
-            let mut record = result.unwrap_or_else(|problem| Record {
-                problem: without_middle(problem, TEXT_BYTES_MAX),
-                ..before.clone()
-            });
+            let is_partial = matches!(result, Err(Failure::AppliedInPart(_)));
+            let mut record = match result {
+                Ok(record) => record,
+                Err(Failure::NotApplied(problem) | Failure::AppliedInPart(problem)) => Record {
+                    problem: without_middle(problem, TEXT_BYTES_MAX),
+                    ..before.clone()
+                },
+            };
             record.source = source.name();
-            if record != before && !deps.save(&record).await {
+            if record != before && !deps.save(&record, is_partial).await {
                 applied = None;
             }
             sleep(pause.max(pause_min)).await;
@@ -164,10 +174,11 @@ impl Follower {
         tree: Arc<Tree>,
         before: &Record,
         deps: &Dependencies,
-    ) -> Result<Record, String> {
+    ) -> Result<Record, Failure> {
         let (commit, secret) = (tree.commit.clone(), deps.network.secret());
         let version = version_name(&commit);
-        let refused = |reason: String| format!("{version} is not applied: {reason}");
+        let refused =
+            |reason: String| Failure::NotApplied(format!("{version} is not applied: {reason}"));
         let parsed = self
             .workers
             .for_flow(MANIFESTS_USER)
@@ -198,7 +209,7 @@ impl Follower {
                 match error {
                     kagero_apply::Error::Refused(_) => refused(reasons),
                     kagero_apply::Error::Incomplete(_) => {
-                        format!("{version} is applied in part: {reasons}")
+                        Failure::AppliedInPart(format!("{version} is applied in part: {reasons}"))
                     }
                 }
             })?;
@@ -250,12 +261,12 @@ impl Dependencies {
             or, to stop for good, `kubectl -n kube-system delete configmap kagero-manifests`";
         if record.problem != PROBLEM {
             PROBLEM.clone_into(&mut record.problem);
-            self.save(&record).await;
+            self.save(&record, false).await;
         }
     }
 
     /// Stores a changed record, with an Event. Returns whether that has worked.
-    async fn save(&mut self, record: &Record) -> bool {
+    async fn save(&mut self, record: &Record, is_partial: bool) -> bool {
         let (level, reason, message) = if record.problem.is_empty() {
             tracing::info!(skipped = ?record.skipped, kept = ?record.kept, warnings = ?record.warnings, "--manifests: {}", record.summary());
             (Level::Normal, "ManifestsApplied", record.summary())
@@ -263,7 +274,7 @@ impl Dependencies {
             tracing::warn!("--manifests: {}", record.problem);
             (Level::Warning, "ManifestsFailed", record.problem.clone())
         };
-        let manifest = record.to_manifest();
+        let manifest = record.to_manifest(is_partial);
         if let Err(status) = self.apply(&manifest).await {
             tracing::warn!(%status, "cannot record the state of the manifests");
             return false;

@@ -14,6 +14,8 @@ pub const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kagero-manifes
 const NAME: &str = "kagero-manifests";
 /// With this annotation on the ConfigMap nothing is applied, so that a repair by hand stays.
 pub const PAUSED: &str = "kagero.dev/paused";
+/// A key inside the status, which every leader replaces whole. So it never outlives its problem.
+const PARTIAL: &str = "partial";
 
 /// The last commit that was applied in full, and what has gone wrong since.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,12 +61,16 @@ impl Record {
         Some(Self::of(&serde_json::from_slice(&stored.value).ok()?))
     }
 
-    pub(super) fn to_manifest(&self) -> Manifest {
+    pub(super) fn to_manifest(&self, is_partial: bool) -> Manifest {
+        let mut status = json!(self);
+        if !self.problem.is_empty() {
+            status[PARTIAL] = is_partial.into();
+        }
         let object = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
             "metadata": { "name": NAME, "namespace": MARKER_NAMESPACE },
-            "data": { "status": json!(self).to_string(), "paths": self.path_hashes },
+            "data": { "status": status.to_string(), "paths": self.path_hashes },
         });
         Manifest::new(String::new(), object).expect("a ConfigMap is served")
     }
@@ -78,6 +84,23 @@ impl Record {
             self.objects
         )
     }
+}
+
+/// Whether the problem in this ConfigMap arose after the checks, so that a part of the commit is applied.
+#[doc(hidden)]
+pub fn is_applied_in_part(config_map: &Value) -> bool {
+    let status = config_map["data"]["status"].as_str().unwrap_or_default();
+    let status: Value = serde_json::from_str(status).unwrap_or_default();
+    status[PARTIAL]
+        .as_bool()
+        .unwrap_or_else(|| is_partial_by_former_text(&status))
+}
+
+/// Version 0.1.0 tells it only in these words, which are frozen.
+fn is_partial_by_former_text(status: &Value) -> bool {
+    status["problem"]
+        .as_str()
+        .is_some_and(|problem| problem.contains(" is applied in part: "))
 }
 
 pub(super) fn path_hashes(manifests: &[String]) -> String {
@@ -101,4 +124,24 @@ pub(super) fn version_name(commit: &str) -> String {
         return "a version without a commit".to_owned();
     }
     format!("commit {commit:.7}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_words_of_a_problem_count_only_in_a_former_record() {
+        for (problem, was_partial) in [("commit 1 is applied in part: a", true), ("no", false)] {
+            let record = Record {
+                problem: problem.to_owned(),
+                ..Record::default()
+            };
+            let former = json!({"data": {"status": json!(record).to_string()}});
+            assert_eq!(is_applied_in_part(&former), was_partial);
+            let stored = record.to_manifest(!was_partial);
+            assert_eq!(is_applied_in_part(stored.object()), !was_partial);
+            assert_eq!(Record::of(stored.object()), record);
+        }
+    }
 }

@@ -25,7 +25,6 @@ use super::super::formation::{call, first_configuration};
 use super::JoinerConfig;
 use super::reunion::{Reunion, memory_of, waiting_for};
 use super::survivors::find_survivor;
-use crate::archive::remedy::OTHER_SECRET;
 use crate::archive::{
     Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, ListedNode, Purpose, SnapshotName,
     listed_nodes, restore_record,
@@ -190,8 +189,8 @@ impl RestorePlanner {
         let is_outdated = position(&copy) >= position(&loaded.snapshot)
             || position(&loaded.snapshot)
                 .is_some_and(|archived| archived.epoch < reunion.dead_epoch);
-        if is_outdated && skipped.iter().any(|line| line.contains(OTHER_SECRET)) {
-            return Err(RestorePlanError::NoReadableCopy(skipped));
+        if is_outdated && skipped.lacks_secret {
+            return Err(RestorePlanError::NoReadableCopy(skipped.lines));
         }
         if position(&copy) >= position(&loaded.snapshot) {
             (loaded.snapshot, loaded.url) = (copy, disk.url().to_owned());

@@ -381,3 +381,35 @@ async fn the_refusal_of_an_unknown_kind_names_a_way_to_let_it_wait() {
     assert!(error.is_temporary(), "{error}");
     assert_eq!(cluster.count("deployments.apps/"), 1);
 }
+
+#[tokio::test]
+async fn reworded_refusals_lead_to_the_same_decisions() {
+    let quota = "{apiVersion: v1, kind: ResourceQuota, metadata: {name: q}, spec: {hard: {count/jobs.batch: '1'}}}";
+    let cluster = Cluster::with(&[SHOP, JOB, BINDING]).await;
+    cluster.create(quota).await;
+    cluster.0.is_reworded.set(true);
+    let (job, binding) = (JOB.replace("old", "new"), BINDING.replace("view", "edit"));
+    let report = check(&cluster, &set(&[SHOP, &job, &binding]).unwrap()).await;
+    assert_eq!(
+        changes(&report.unwrap()),
+        ["Replaced RoleBinding", "Replaced Job"]
+    );
+
+    let documents = [WEBHOOK, SHOP, GADGETS, GADGET];
+    let cluster = Cluster::with(&documents).await;
+    cluster.0.is_reworded.set(true);
+    let waiting = apply(&cluster, &set(&documents).unwrap())
+        .await
+        .unwrap_err();
+    assert!(matches!(waiting, Error::Incomplete(_)), "{waiting}");
+    assert_eq!(waiting.problems()[0].message, "no");
+
+    let cluster = Cluster::new().await;
+    cluster.0.is_reworded.set(true);
+    let rival = SERVICE.replace("web", "web, namespace: default");
+    cluster.create(&rival).await;
+    cluster.assert_refuses(&[SHOP, SERVICE], "web: no").await;
+    let early = SETTINGS.replace("settings", "a, namespace: kube-system");
+    let result = apply(&cluster, &set(&[SHOP, &early]).unwrap()).await;
+    assert!(result.unwrap_err().is_temporary());
+}
