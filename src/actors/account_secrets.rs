@@ -32,7 +32,7 @@ use tokio::time::Instant;
 
 use super::protocol::messages::Submit;
 use super::raft::cluster_view::ClusterView;
-use super::replica::{Replica, StateUpdate};
+use super::replica::{Replica, StateUpdate, StoreHandle};
 use super::task_budget::spend;
 
 const WRITER: Writer = Writer {
@@ -90,12 +90,7 @@ impl AccountSecrets {
             next_check = timers::deadline(CHECK_INTERVAL);
             let view = self
                 .cluster_view
-                .borrow()
-                .as_ref()
-                .and_then(|cluster_view| {
-                    let is_leading = cluster_view.soft_state.is_leading;
-                    (is_leading && !token_secrets.is_empty()).then(|| cluster_view.view.clone())
-                });
+                .view_if(|state| state.soft_state.is_leading && !token_secrets.is_empty());
             let Some(view) = view else { continue };
             let (keys, writes) = self.next_writes(&view, &token_secrets).await;
             if writes.is_empty() {
@@ -103,7 +98,7 @@ impl AccountSecrets {
             }
             // A failed write is retried at the next check. An invalid write, e.g. to an immutable Secret, is retried
             // only after the Secret has changed.
-            let replies = self.submit.send(Submit(writes)).await.unwrap_or_default();
+            let replies = Submit(writes).to(&self.submit).await;
             for (key, reply) in keys.iter().zip(replies) {
                 if reply.is_err_and(|status| status.is_invalid_write()) {
                     token_secrets.remove(key);

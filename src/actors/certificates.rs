@@ -26,7 +26,7 @@ use tokio::sync::watch;
 
 use super::protocol::messages::Submit;
 use super::raft::cluster_view::ClusterView;
-use super::replica::{Objects, Replica};
+use super::replica::{Objects, Replica, StoreHandle};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:certificate-signer",
@@ -83,12 +83,7 @@ impl CertificateSigner {
                     .get(key)
                     .is_some_and(|request| needs_signing(request))
             });
-            let is_leader = self
-                .cluster_view
-                .borrow()
-                .as_ref()
-                .map(|cluster_view| cluster_view.soft_state.is_leading);
-            if is_leader != Some(true) || unsigned_keys.is_empty() {
+            if !self.cluster_view.is_leading() || unsigned_keys.is_empty() {
                 continue;
             }
             let writes = unsigned_keys.iter().filter_map(|key| {
@@ -101,7 +96,7 @@ impl CertificateSigner {
             let (keys, writes): (Vec<_>, Vec<_>) = writes.take(BATCH_SIZE_MAX).unzip();
             // If a write fails, the next pass of the loop tries it again. But if the write is rejected as invalid, it
             // is tried again only after the CertificateSigningRequest has changed.
-            let replies = self.submit.send(Submit(writes)).await.unwrap_or_default();
+            let replies = Submit(writes).to(&self.submit).await;
             for (key, reply) in keys.iter().zip(replies) {
                 if reply.is_err_and(|status| status.is_invalid_write()) {
                     unsigned_keys.remove(key);

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use self::addresses::{Entrance, choose};
 use crate::raft::cluster_view::ClusterView;
-use crate::replica::{Objects, Replica};
+use crate::replica::{Objects, Replica, StoreHandle};
 use crate::worker::node_warnings::NodeWarnings;
 
 /// Providers answer within seconds.
@@ -50,7 +50,7 @@ impl DnsCommand {
     pub async fn run(self) {
         let mut cluster_view = self.cluster_view.clone();
         loop {
-            let term = led_term(cluster_view.borrow().as_ref());
+            let term = led_term(cluster_view.newest().as_ref());
             let (sender, wanted) = watch::channel(Vec::new());
             // The end of a term kills the program, which could otherwise undo the work of the next leader.
             tokio::select! {

@@ -48,6 +48,7 @@ use super::raft::cluster_view::ClusterView;
 use super::raft::peer::RaftPeer;
 use super::raft::peer::recovery::GetRaftSummary;
 use super::worker::session::{GetCurrentLeader, LeaderSession};
+use crate::replica::StoreHandle;
 
 /// A node that does not answer within this time counts as unreachable. This is twice the timeout for dialling.
 const REPORT_TIMEOUT_MS: u64 = 2_000;
@@ -392,11 +393,10 @@ impl Dependencies {
     ///
     /// Fails if this node has no replica. Such a node is not a member, and cannot verify that there is no leader.
     fn witness_addresses(&self) -> Result<Vec<String>, Status> {
-        let cluster_view = self.cluster_view.borrow();
         let no_replica = || conflict(RecoveryRefused::NoReplica.to_string());
-        let cluster_view = cluster_view.as_ref().ok_or_else(no_replica)?;
-        let contacts = registered_nodes(&cluster_view.view)
-            .map(|(node, _, contact)| (!is_ready(&node), contact.address));
+        let view = self.cluster_view.view().ok_or_else(no_replica)?;
+        let contacts =
+            registered_nodes(&view).map(|(node, _, contact)| (!is_ready(&node), contact.address));
         let mut contacts: Vec<_> = contacts.collect();
         contacts.sort();
         let addresses = contacts.into_iter().map(|(_, address)| address);

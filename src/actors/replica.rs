@@ -1,4 +1,5 @@
-//! [`Replica`] lets a node's own actors read and follow the cluster's state, on any node.
+//! [`Replica`] lets a node's own actors read and follow the cluster's state, on any node. [`StoreHandle`] reads
+//! a member's newest state.
 //!
 //! A Raft member holds the whole state in memory. An actor on such a node reads the state that the node's Raft peer has
 //! published, and decodes only the objects that the actor needs ([`Objects`]). On a node that is not a member, the
@@ -39,6 +40,53 @@ use super::task_budget::spend;
 /// The delay after a change before the state is read. With this delay, a reader gets at most a hundred updates a second,
 /// even if there are thousands of writes a second.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(10);
+
+/// The one way to read a lane's `cluster_view`. It sends no message, and lends out no guard: the lane that publishes
+/// the state waits while a guard is held.
+///
+/// It is a trait because released structs have the channel itself as a field.
+#[doc(hidden)]
+pub trait StoreHandle {
+    /// Looks at the newest state that has reached this lane; `None` if the node has no replica. `look` must be quick:
+    /// for longer work, take the [`view`](Self::view).
+    fn read<T>(&self, look: impl FnOnce(&ClusterView) -> T) -> Option<T>;
+
+    /// Whether the node has a replica, and `condition` holds for it.
+    fn is(&self, condition: impl FnOnce(&ClusterView) -> bool) -> bool {
+        self.read(condition) == Some(true)
+    }
+
+    /// The newest objects, and Raft's state at the same moment.
+    fn newest(&self) -> Option<ClusterView> {
+        self.read(ClusterView::clone)
+    }
+
+    /// The newest objects.
+    fn view(&self) -> Option<View> {
+        self.read(|state| state.view.clone())
+    }
+
+    /// The newest objects, if `condition` holds at the same moment.
+    fn view_if(&self, condition: impl FnOnce(&ClusterView) -> bool) -> Option<View> {
+        self.read(|state| condition(state).then(|| state.view.clone()))?
+    }
+
+    /// Whether the node is a member, and so holds the whole state.
+    fn has_replica(&self) -> bool {
+        self.is(|_| true)
+    }
+
+    /// Whether this node leads, as far as this lane knows.
+    fn is_leading(&self) -> bool {
+        self.is(|state| state.soft_state.is_leading)
+    }
+}
+
+impl StoreHandle for watch::Receiver<Option<ClusterView>> {
+    fn read<T>(&self, look: impl FnOnce(&ClusterView) -> T) -> Option<T> {
+        self.borrow().as_ref().map(look)
+    }
+}
 
 impl StateUpdate {
     /// The changed keys of all kinds with their records; `None` if all of the state is new to the reader.
@@ -365,6 +413,21 @@ mod tests {
     #[derive(Debug, PartialEq, Deserialize)]
     struct Thing {
         colour: String,
+    }
+
+    #[test]
+    fn the_handle_reads_the_newest_state_and_hides_no_change_from_a_waiter() {
+        let (publisher, handle) = watch::channel(None);
+        assert!(!handle.has_replica() && !handle.is_leading() && handle.view().is_none());
+        let mut state = Store::new();
+        for (role, leads) in [(Role::Leader, true), (Role::Follower, false)] {
+            store::write(&mut state, "things.example/a/one", Some("{}"));
+            publisher.send_replace(Some(store::published(&state, PeerId(1), role)));
+            assert_eq!(handle.view().unwrap().revision(), state.revision());
+            assert_eq!((handle.has_replica(), handle.is_leading()), (true, leads));
+            assert_eq!(handle.view_if(|_| leads).is_some(), leads);
+            assert!(handle.has_changed().unwrap());
+        }
     }
 
     /// A test node: its store, its `Replica`, and the objects that an actor has decoded from the replica.

@@ -193,9 +193,7 @@ impl Context {
         }
         drop(view);
         // Writes and reads have deadlines of their own, so they need no timer here.
-        let replies = self.state.submit.send(Submit(vec![request])).await;
-        let reply = replies.map_err(|_| failure::stopping())?.pop();
-        reply.unwrap_or_else(|| Err(Status::internal("a write was not answered")))
+        Submit::one(&self.state.submit, request).await
     }
 
     /// Returns a view (a snapshot of the store) that is as new as `consistency` requires.
@@ -206,8 +204,7 @@ impl Context {
         {
             return Ok(view);
         }
-        let view = self.state.get_view.send(GetView(consistency)).await;
-        view.map_err(|_| failure::stopping())?
+        GetView(consistency).to(&self.state.get_view).await
     }
 
     /// Returns a view for reading the definitions of custom resources. It is linearizable, so that all nodes serve a

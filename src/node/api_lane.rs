@@ -13,6 +13,7 @@ use kagero_actors::backup::Backups;
 use kagero_actors::membership::readiness;
 use kagero_actors::raft::cluster_view::ClusterView;
 use kagero_actors::registry::Registry;
+use kagero_actors::replica::StoreHandle;
 use kagero_env::Env;
 use kagero_env::gateway_listener::GatewayListener;
 use kagero_env::lanes::OnLane;
@@ -100,7 +101,7 @@ pub(super) async fn start(
             admission,
             get_view: store.clone().recipient(),
             readiness: readiness_check(cluster_view.clone(), local_node.name.clone(), is_stopping),
-            newest_view: Rc::new(move || Some(cluster_view.borrow().as_ref()?.view.clone())),
+            newest_view: Rc::new(move || cluster_view.view()),
             watch: store.clone().recipient(),
             logs: pod_connector.clone().recipient(),
             streams: pod_connector.recipient(),
@@ -141,6 +142,6 @@ pub(super) fn readiness_check(
         if is_stopping.load(Ordering::Relaxed) {
             return Err("this node is stopping".to_owned());
         }
-        readiness::check(cluster_view.borrow().as_ref(), &name)
+        readiness::check(cluster_view.newest().as_ref(), &name)
     })
 }

@@ -27,7 +27,7 @@ use kagero_actors::protocol::messages::{SnapshotStatus, Submit};
 use kagero_actors::protocol::wire::Contact;
 use kagero_actors::raft::cluster_view::ClusterView;
 use kagero_actors::raft::peer::{LeaderListener, RaftPeer};
-use kagero_actors::replica::Replica;
+use kagero_actors::replica::{Replica, StoreHandle};
 use kagero_actors::services::{self, ServiceProxy};
 use kagero_actors::worker::agent::public_addresses;
 use kagero_actors::worker::planned_stop::PlannedStop;
@@ -123,26 +123,20 @@ pub(super) fn machine_keeper(
     let view_for_has_leader = cluster_view.clone();
     // A node that is not a Raft member does not see elections. Such a node assumes that there is a leader, and lets the
     // members manage the machines.
-    let has_leader = move || {
-        let cluster_view = view_for_has_leader.borrow();
-        let cluster_view = cluster_view.as_ref();
-        cluster_view.is_none_or(|cluster_view| cluster_view.soft_state.leader.is_some())
-    };
+    let has_leader = move || !view_for_has_leader.is(|state| state.soft_state.leader.is_none());
     let view_for_cost = cluster_view.clone();
     let cost_this_month = move |now| {
-        let cluster_view = view_for_cost.borrow();
-        cluster_view.as_ref().map_or(0.0, |cluster_view| {
-            Ledger::cost_this_month(&cluster_view.view, now)
-        })
+        let cost = view_for_cost.read(|state| Ledger::cost_this_month(&state.view, now));
+        cost.unwrap_or(0.0)
     };
     let voter_names = move || {
-        let cluster_view = cluster_view.borrow();
-        let cluster_view = cluster_view.iter();
-        let voters = cluster_view.flat_map(|cluster_view| {
-            let voters = cluster_view.soft_state.configuration.voters.iter();
-            voters.filter_map(|id| Some(cluster_view.contact(*id)?.name))
+        let names = cluster_view.read(|state| {
+            let voters = state.soft_state.configuration.voters.iter();
+            voters
+                .filter_map(|id| Some(state.contact(*id)?.name))
+                .collect()
         });
-        voters.collect()
+        names.unwrap_or_default()
     };
     MachineKeeper::new(machines::Dependencies {
         cloud: env.cloud.clone(),
@@ -222,12 +216,9 @@ pub(super) fn watch_termination(
     let (leader_session, membership) = (&actors.leader_session, &actors.membership);
     let cluster_view = actors.cluster_view.clone();
     let is_voter = move || {
-        let cluster_view = cluster_view.borrow();
-        let soft_state = cluster_view
-            .as_ref()
-            .map(|cluster_view| &cluster_view.soft_state);
-        // A node that is not a Raft member has no Raft configuration.
-        soft_state.is_some_and(|state| state.configuration.voters.contains(&state.id))
+        cluster_view.is(|ClusterView { soft_state, .. }| {
+            soft_state.configuration.voters.contains(&soft_state.id)
+        })
     };
     let collaborators = Collaborators {
         leader_session: leader_session.clone().recipient(),

@@ -6,6 +6,7 @@ use kagero_actors::archive::Archive;
 use kagero_actors::backup::state::StateBackups;
 use kagero_actors::backup::volumes::VolumeBackups;
 use kagero_actors::backup::{Backups, Reporter};
+use kagero_actors::replica::StoreHandle;
 use kagero_env::Env;
 use kagero_env::task::spawn;
 use kagero_raft::PeerId;
@@ -31,12 +32,7 @@ pub(super) fn start(
     let volumes = VolumeBackups {
         archive: archive.clone(),
         runtime: env.runtime.clone(),
-        is_leading: Rc::new(move || {
-            let cluster_view = cluster_view.borrow();
-            cluster_view
-                .as_ref()
-                .is_some_and(|own| own.soft_state.is_leading)
-        }),
+        is_leading: Rc::new(move || cluster_view.is_leading()),
         reporter: reporter.clone(),
     };
     spawn(volumes.run(replica));

@@ -14,6 +14,7 @@ use kagero_actors::leader::relay::Relay;
 use kagero_actors::leader::scheduler::Scheduler;
 use kagero_actors::mailbox::Mailbox;
 use kagero_actors::raft::peer::LeaderListener;
+use kagero_actors::replica::StoreHandle;
 use kagero_control::{Bootstrap, RootCa, controllers};
 use kagero_env::Env;
 use kagero_env::lanes::{Lane, LaneEnv, Lanes, OnLane};
@@ -95,8 +96,8 @@ impl Control {
             entropy: entropy.clone(),
         };
         let state = cluster_view.clone();
-        let newest_view = move || Some(state.borrow().as_ref()?.view.clone());
-        let (metrics_reader, outside_metrics) = MetricsReader::new(metrics_client, newest_view);
+        let (metrics_reader, outside_metrics) =
+            MetricsReader::new(metrics_client, move || state.view());
         // Controllers delete pods through the dispatcher, because it knows whether a node may still be running a pod that must
         // never run on two machines at once.
         let relay = Relay::to_dispatcher(&self.dispatcher, self.store.clone().recipient()).start();

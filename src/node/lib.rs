@@ -31,6 +31,7 @@ use kagero_actors::protocol::client::RpcClient;
 use kagero_actors::protocol::messages::Watch;
 use kagero_actors::raft::cluster_view::ClusterView;
 use kagero_actors::raft::peer::RaftPeer;
+use kagero_actors::replica::StoreHandle;
 use kagero_actors::worker::node_warnings::NodeWarnings;
 use kagero_actors::worker::session::assigning::IsDrained;
 use kagero_actors::worker::session::{LeaderSession, TerminationNotice};
@@ -225,22 +226,17 @@ impl Node {
     /// Returns true if this node is not the leader afterwards. Returns at once if this node is not the leader, or is
     /// the only voter.
     pub async fn transfer_leadership(&mut self, time_limit: Duration) -> bool {
-        let is_leader = |cluster_view: &Option<ClusterView>| {
-            let soft_state = cluster_view
-                .as_ref()
-                .map(|cluster_view| &cluster_view.soft_state);
-            soft_state.is_some_and(|soft_state| soft_state.role == Role::Leader)
-        };
+        let is_leader = |state: &ClusterView| state.soft_state.role == Role::Leader;
         let voter_count =
             |cluster_view: &ClusterView| cluster_view.soft_state.configuration.voters.len();
-        let is_only_voter = self.cluster_view.borrow().as_ref().map(voter_count) == Some(1);
-        if is_only_voter || !is_leader(&self.cluster_view.borrow()) {
-            return !is_leader(&self.cluster_view.borrow());
+        let is_only_voter = self.cluster_view.read(voter_count) == Some(1);
+        if is_only_voter || !self.cluster_view.is(is_leader) {
+            return !self.cluster_view.is(is_leader);
         }
         self.set_leaving.do_send(SetLeaving(Leaving::Now));
         let wait_for_step_down = self
             .cluster_view
-            .wait_for(|cluster_view| !is_leader(cluster_view));
+            .wait_for(|cluster_view| !cluster_view.as_ref().is_some_and(is_leader));
         timeout(time_limit, wait_for_step_down).await.is_ok()
     }
 
@@ -261,12 +257,9 @@ impl Node {
 
     /// Whether this node is the leader and the only voter. If it stops, the cluster is down until it is restored.
     pub fn is_last_voter(&self) -> bool {
-        let cluster_view = self.cluster_view.borrow();
-        cluster_view
-            .as_ref()
-            .is_some_and(|ClusterView { soft_state, .. }| {
-                soft_state.role == Role::Leader && soft_state.configuration.voters.len() == 1
-            })
+        self.cluster_view.is(|ClusterView { soft_state, .. }| {
+            soft_state.role == Role::Leader && soft_state.configuration.voters.len() == 1
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use kagero_actors::membership::joiner::standing::GetStanding;
 use kagero_actors::protocol::errors::no_cluster;
 use kagero_actors::protocol::messages::{ClusterStatus, DescribeCluster};
 use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_actors::replica::StoreHandle;
 use kagero_resource::Status;
 use tokio::sync::watch;
 
@@ -37,17 +38,13 @@ impl StatusReporter {
             .send(DescribeCluster)
             .await
             .map_err(stopping)??;
-        let keepers = self
-            .cluster_view
-            .borrow()
-            .as_ref()
-            .map_or(0, |cluster_view| {
-                let members = cluster_view.soft_state.configuration.members();
-                let contacts = members.filter_map(|id| cluster_view.contact(id));
-                contacts
-                    .filter(|contact| contact.keeps_copy && contact.may_vote)
-                    .count()
-            });
+        let keepers = self.cluster_view.newest().map_or(0, |cluster_view| {
+            let members = cluster_view.soft_state.configuration.members();
+            let contacts = members.filter_map(|id| cluster_view.contact(id));
+            contacts
+                .filter(|contact| contact.keeps_copy && contact.may_vote)
+                .count()
+        });
         let own = self.keeper.map(|keeper| keeper.status.borrow().clone());
         // A leader of release 51897ac5 drops `keeps_copy` from the contacts that it admits.
         let keepers = keepers.max(usize::from(own.is_some()));

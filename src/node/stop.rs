@@ -9,6 +9,7 @@ use kagero_actors::membership::joiner::standing::BeginStop;
 use kagero_actors::membership::restart_turn::wait_for_turn;
 use kagero_actors::raft::peer::snapshot::encode;
 use kagero_actors::raft::peer::state_copy::{Retire, StateCopy};
+use kagero_actors::replica::StoreHandle;
 use kagero_raft::ClusterId;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
@@ -49,9 +50,7 @@ impl Node {
         }
         let is_voter = self
             .cluster_view
-            .borrow()
-            .as_ref()
-            .is_some_and(|cluster_view| cluster_view.soft_state.configuration.is_voter(self.id));
+            .is(|cluster_view| cluster_view.soft_state.configuration.is_voter(self.id));
         let led_cluster = self.led_cluster();
         self.transfer_leadership(TRANSFER_TIMEOUT).await;
         let handing_over = hand_over(self.id, &self.cluster_view, &self.rpc_client);
@@ -80,8 +79,7 @@ impl Node {
     }
 
     fn led_cluster(&self) -> Option<ClusterId> {
-        let cluster_view = self.cluster_view.borrow();
-        let state = &cluster_view.as_ref()?.soft_state;
+        let state = self.cluster_view.newest()?.soft_state;
         state.is_leading.then_some(state.cluster)
     }
 

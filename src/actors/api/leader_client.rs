@@ -32,6 +32,7 @@ use crate::protocol::messages::{ClusterStatus, SnapshotStatus};
 use crate::protocol::wire::{Answer, Call, Contact};
 use crate::raft::cluster_view::ClusterView;
 use crate::raft::peer::{GetHistory, GetStatus, RaftPeer, ReadIndex};
+use crate::replica::StoreHandle;
 
 pub(super) mod batches;
 pub mod commit;
@@ -211,7 +212,7 @@ impl LeaderClient {
     /// Describes the cluster from this node's own Raft state. Fails with `NotLeader` if this node is not the leader.
     pub(super) async fn describe_if_leading(self) -> Result<ClusterStatus, Status> {
         let status = self.peer.send(GetStatus).await.map_err(|_| stopping())?;
-        let cluster_view = self.cluster_view.borrow().clone();
+        let cluster_view = self.cluster_view.newest();
         match (status, cluster_view) {
             (Some((cluster, status)), Some(cluster_view)) if cluster_view.soft_state.is_leading => {
                 let voters_wanted = self.voters_wanted;
@@ -248,7 +249,7 @@ impl LeaderClient {
 
     /// The term in which this node leads, as far as this lane knows.
     pub(super) fn leading_term(&self) -> Option<Term> {
-        self.cluster_view.borrow().as_ref().and_then(leading_term)
+        self.cluster_view.read(leading_term)?
     }
 
     /// Waits until a leader is known. If `later_than` is set, waits for the leader of a later term. Returns the
@@ -304,10 +305,7 @@ impl LeaderClient {
         job: impl FnOnce(&View) -> T + Send + 'static,
     ) -> Result<T, Status> {
         let cluster_view = self.cluster_view.clone();
-        let job = move || {
-            let view = cluster_view.borrow().as_ref()?.view.clone();
-            Some(job(&view))
-        };
+        let job = move || Some(job(&cluster_view.view()?));
         let workers = self.workers.for_flow(&request.queue_name());
         workers.compute(job).await?.ok_or_else(no_leader)
     }

@@ -79,8 +79,9 @@ impl PodConnector {
     /// Reads a node's address and token from its Node object. A client can make that object large, so it may be decoded on
     /// another thread.
     async fn node_contact(&self, node: &str) -> Result<Contact, Status> {
-        let view = self.store_reader.send(GetView(Consistency::AtLeast(0)));
-        let view = view.await.map_err(|_| stopping())??;
+        let view = GetView(Consistency::AtLeast(0))
+            .to(&self.store_reader)
+            .await?;
         let unknown_node_error = || Status::internal(format!("node {node:?} is not known"));
         let record = view
             .get(&format!("nodes//{node}"))

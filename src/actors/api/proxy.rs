@@ -21,6 +21,7 @@ use tokio::time::timeout;
 use crate::membership::joiner::Joiner;
 use crate::membership::joiner::apis::FindApiAddresses;
 use crate::raft::cluster_view::ClusterView;
+use crate::replica::StoreHandle;
 
 /// A replica that cannot be reached within this time is skipped.
 const CONNECT_TIMEOUT_MS: u64 = 1_000;
@@ -77,7 +78,7 @@ impl Listener for ApiProxy {
         loop {
             let (stream, remote) = self.listener.accept().await?;
             // Do not await from here on: the caller may drop this future, and the connection would be dropped with it.
-            if self.cluster_view.borrow().is_some() || self.cluster_id.borrow().is_none() {
+            if self.cluster_view.has_replica() || self.cluster_id.borrow().is_none() {
                 return Ok((stream, remote));
             }
             let forwarding = forward(stream, self.joiner.clone(), self.network.clone());

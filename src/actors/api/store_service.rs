@@ -39,6 +39,7 @@ use crate::protocol::messages::{
 };
 use crate::raft::cluster_view::ClusterView;
 use crate::raft::peer::{LeaderListener, RaftPeer};
+use crate::replica::StoreHandle;
 
 /// The maximum number of new watches that may wait to read past changes. Each such read takes less than 1 ms.
 const HISTORY_QUEUE_MAX: usize = 2_048;
@@ -232,7 +233,7 @@ impl StoreService {
 
     /// The revision of this node's replica, if it has one.
     fn revision(&self) -> Option<Revision> {
-        Some(self.cluster_view.borrow().as_ref()?.view.revision())
+        self.client.cluster_view.read(|state| state.view.revision())
     }
 }
 
@@ -269,7 +270,7 @@ impl Handler<GetClusterView> for StoreService {
     type Result = MessageResult<GetClusterView>;
 
     fn handle(&mut self, _: GetClusterView, _: &mut Self::Context) -> Self::Result {
-        MessageResult(self.cluster_view.borrow().clone())
+        MessageResult(self.client.cluster_view.newest())
     }
 }
 

@@ -213,13 +213,8 @@ impl Webhooks {
     ) -> io::Result<BoxStream> {
         let call_number = self.call_count.get();
         self.call_count.set(call_number.wrapping_add(1));
-        let view = self
-            .store_reader
-            .send(GetView(Consistency::AtLeast(0)))
-            .await;
-        let view = view
-            .unwrap_or_else(|_| Err(stopping()))
-            .map_err(io::Error::other)?;
+        let view = GetView(Consistency::AtLeast(0)).to(&self.store_reader);
+        let view = view.await.map_err(io::Error::other)?;
         let [namespace, name, port] = [namespace, name, port].map(str::to_owned);
         let find_endpoint = move || service_endpoint(&view, &namespace, &name, &port, call_number);
         // The search may decode a large Service, a large pod, and all EndpointSlices of the namespace.

@@ -31,6 +31,7 @@ use crate::raft::peer::RaftPeer;
 use crate::raft::peer::recovery::GetRaftSummary;
 use crate::raft::peer::snapshot::encode;
 use crate::raft::peer::state_copy::{CopyState, StateCopy};
+use crate::replica::StoreHandle;
 
 /// The shortest time between two periodic copies.
 pub const COPY_INTERVAL: Duration = Duration::from_secs(60);
@@ -108,9 +109,7 @@ impl Keeper {
             // Held, so that no other configuration gets its address.
             let held = self
                 .cluster_view
-                .borrow()
-                .as_ref()
-                .map(|view| view.soft_state.configuration.clone());
+                .read(|view| view.soft_state.configuration.clone());
             let seen = held.as_ref().map(Arc::as_ptr);
             let mut result = self.remember_configuration().await;
             let mut pause = MEMBERS_INTERVAL;
@@ -194,9 +193,7 @@ impl Keeper {
             sleep_until(timers::deadline(timers::GRID)).await;
             let current = self
                 .cluster_view
-                .borrow()
-                .as_ref()
-                .map(|current| (current.soft_state.cluster, current.view.clone()));
+                .read(|current| (current.soft_state.cluster, current.view.clone()));
             let Some((cluster, view)) = current else {
                 compared = None;
                 continue;

@@ -25,6 +25,7 @@ use crate::membership::workers::WorkerService;
 use crate::protocol::messages::Submit;
 use crate::protocol::wire::{Answer, FromDialler, FromListener};
 use crate::protocol::workers::{Topic, TopicRequest};
+use crate::replica::StoreHandle;
 
 /// How often a member checks that it still has a leader. Without a leader, its state may be out of date.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -170,10 +171,11 @@ impl FollowerService {
 
     /// Meanwhile fits the connection's heartbeats to the cluster's size.
     async fn until_leader_is_lost(&self, outbox: &Outbox<FromListener>, check_interval: Duration) {
-        while has_leader(self.workers.cluster_view.borrow().as_ref()) {
+        let is_led = |state: &_| has_leader(Some(state));
+        while self.workers.cluster_view.is(is_led) {
             outbox.slow_down(self.workers.queue.slowdown.load(Ordering::Relaxed));
             timers::sleep(check_interval * outbox.slowdown()).await;
-            if !has_leader(self.workers.cluster_view.borrow().as_ref()) {
+            if !self.workers.cluster_view.is(is_led) {
                 sleep(ELECTION_WAIT).await;
             }
         }
@@ -189,9 +191,7 @@ impl FollowerService {
         let own_cluster = self
             .workers
             .cluster_view
-            .borrow()
-            .as_ref()
-            .map(|current| current.soft_state.cluster.id);
+            .read(|current| current.soft_state.cluster.id);
         if own_cluster != Some(request.cluster) {
             return;
         }

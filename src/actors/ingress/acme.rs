@@ -34,7 +34,7 @@ use super::sources::{served_ingresses, trim_ingress};
 use super::validity::validity;
 use super::{COMPONENT, Dependencies};
 use crate::protocol::messages::Submit;
-use crate::replica::{Objects, Replica};
+use crate::replica::{Objects, Replica, StoreHandle};
 
 /// How often the leader looks for certificates that must be ordered or renewed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -147,9 +147,7 @@ impl AcmeClient {
                 // The timeout means that the periodic check is due.
                 Err(_) => {}
             }
-            let cluster_view = self.deps.cluster_view.borrow().clone();
-            let is_leader =
-                cluster_view.is_some_and(|cluster_view| cluster_view.soft_state.is_leading);
+            let is_leader = self.deps.cluster_view.is_leading();
             let Some(view) = newest_view.as_ref().filter(|_| is_leader) else {
                 continue;
             };

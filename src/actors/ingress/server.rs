@@ -25,7 +25,7 @@ use super::sources::{Built, INGRESSES_PREFIX, Sources};
 use super::{COMPONENT, Dependencies, IngressOptions, RETRY_INTERVAL, problems};
 use crate::protocol::messages::Submit;
 use crate::protocol::registration::registered_nodes;
-use crate::replica::{Replica, StateUpdate};
+use crate::replica::{Replica, StateUpdate, StoreHandle};
 
 /// How long a port may be busy before an Event reports it. The delay gives another node on this machine, which may hold
 /// the port, time to announce that it serves Ingresses.
@@ -128,7 +128,10 @@ impl IngressServer {
             if !needs_retry {
                 retry.reset();
             }
-            let (holder, is_leader) = (self.rivals.holder(&self.node.metadata), self.leads());
+            let (holder, is_leader) = (
+                self.rivals.holder(&self.node.metadata),
+                self.deps.cluster_view.is_leading(),
+            );
             if is_outdated || holder != self.holder || is_leader != self.is_leader {
                 (self.holder, self.is_leader) = (holder, is_leader);
                 let started_at = Instant::now();
@@ -163,13 +166,6 @@ impl IngressServer {
             }
             self.refused_pod.clone_from(&pod.uid);
         }
-    }
-
-    fn leads(&self) -> bool {
-        let cluster_view = self.deps.cluster_view.borrow();
-        cluster_view
-            .as_ref()
-            .is_some_and(|view| view.soft_state.is_leading)
     }
 
     /// Returns whether the proxies' states must be built again.

@@ -18,6 +18,7 @@ use crate::protocol::client::RpcClient;
 use crate::protocol::standing::HandOver;
 use crate::protocol::wire::{Call, Contact, Identity};
 use crate::raft::cluster_view::ClusterView;
+use crate::replica::StoreHandle;
 
 /// The pause between two looks at the members. A change of the voters takes a few round trips.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
@@ -42,16 +43,7 @@ pub async fn hand_over(
     cluster_view: &watch::Receiver<Option<ClusterView>>,
     rpc_client: &Addr<RpcClient>,
 ) -> bool {
-    let newest = || {
-        Some(
-            cluster_view
-                .borrow()
-                .as_ref()?
-                .soft_state
-                .configuration
-                .clone(),
-        )
-    };
+    let newest = || cluster_view.read(|state| state.soft_state.configuration.clone());
     let Some(mut configuration) = newest() else {
         return true;
     };

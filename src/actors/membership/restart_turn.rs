@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::protocol::machine::is_cloud_id;
 use crate::raft::cluster_view::ClusterView;
+use crate::replica::StoreHandle;
 
 /// How long to wait for each voter that goes first. Its metadata service may never answer.
 const TURN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -21,10 +22,7 @@ pub async fn wait_for_turn(
 ) {
     let mut since = Instant::now();
     loop {
-        let wait = cluster_view
-            .borrow()
-            .as_ref()
-            .map(|view| delay(view, name, saves_state));
+        let wait = cluster_view.read(|view| delay(view, name, saves_state));
         match wait {
             None => return,
             Some(Some(wait)) if since.elapsed() >= wait => return,

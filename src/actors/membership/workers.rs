@@ -35,6 +35,7 @@ use crate::protocol::roles::Role;
 use crate::protocol::wire::{Answer, Contact};
 use crate::protocol::workers::{CertificateRequest, IssuedCertificate, PodName};
 use crate::raft::cluster_view::ClusterView;
+use crate::replica::StoreHandle;
 
 /// The time after which a worker renews its certificate, long before the certificate expires. A renewal also delivers
 /// the current certificate authorities, so all workers trust a new cluster secret within ten minutes.
@@ -218,8 +219,7 @@ fn check_token(scope: Option<TokenScope>, now: SystemTime) -> Result<TokenScope,
 
 impl WorkerService {
     pub(crate) fn view(&self) -> Result<View, Status> {
-        let cluster_view = self.cluster_view.borrow();
-        let view = cluster_view.as_ref().map(|current| current.view.clone());
+        let view = self.cluster_view.view();
         view.ok_or_else(|| Status::unavailable("this node has no state yet: ask another member"))
     }
 

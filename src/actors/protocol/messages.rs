@@ -33,16 +33,24 @@ impl Submit {
         self,
         recipient: &Recipient<Self>,
     ) -> BoxFuture<'static, Vec<Result<Reply, Status>>> {
-        let (count, replies) = (self.0.len(), recipient.send(self));
+        self.wrapped_to(recipient, Self)
+    }
+
+    /// Like [`Self::to`], in another message, such as [`SubmitInTerm`].
+    #[doc(hidden)]
+    pub fn wrapped_to<M: Message<Result = Vec<Result<Reply, Status>>> + Send + 'static>(
+        self,
+        recipient: &Recipient<M>,
+        wrap: impl FnOnce(Vec<Request>) -> M,
+    ) -> BoxFuture<'static, M::Result> {
+        let (count, replies) = (self.0.len(), recipient.send(wrap(self.0)));
         let stopped = move |_| vec![Err(stopping()); count];
         Box::pin(async move { replies.await.unwrap_or_else(stopped) })
     }
 
     /// Sends one request, and returns its reply.
-    pub(crate) async fn one(
-        recipient: &Recipient<Self>,
-        request: Request,
-    ) -> Result<Reply, Status> {
+    #[doc(hidden)]
+    pub async fn one(recipient: &Recipient<Self>, request: Request) -> Result<Reply, Status> {
         let mut replies = Self(vec![request]).to(recipient).await;
         replies.pop().ok_or_else(stopping)?
     }
@@ -61,6 +69,14 @@ pub const SUBMIT_REQUESTS_MAX: usize = 1_024;
 #[derive(Message, Debug)]
 #[rtype(result = "Result<View, Status>")]
 pub struct GetView(pub Consistency);
+
+impl GetView {
+    /// Asks for the view. If the node is stopping, the error says so.
+    #[doc(hidden)]
+    pub async fn to(self, recipient: &Recipient<Self>) -> Result<View, Status> {
+        recipient.send(self).await.map_err(|_| stopping())?
+    }
+}
 
 /// How fresh a view must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -32,6 +32,7 @@ use crate::periodic::every;
 use crate::protocol::errors::stopping;
 use crate::protocol::registration::registered_nodes;
 use crate::raft::peer::recovery::GetRaftSummary;
+use crate::replica::StoreHandle;
 
 /// How often this node checks whether it is in contact with a leader.
 const CHECK_INTERVAL_MS: u64 = 2_000;
@@ -135,7 +136,7 @@ impl Dependencies {
     pub(super) async fn known_nodes(&self) -> Result<BTreeMap<String, ListedNode>, Status> {
         let no_archive = || conflict("--auto-recover needs --snapshots");
         let archive_owner = self.archive_owner.as_ref().ok_or_else(no_archive)?;
-        let cluster_view = self.cluster_view.borrow().clone();
+        let cluster_view = self.cluster_view.newest();
         let no_replica = || conflict(RecoveryRefused::NoReplica.to_string());
         let cluster_view = cluster_view.ok_or_else(no_replica)?;
         let request = archive_owner

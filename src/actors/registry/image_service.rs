@@ -20,6 +20,7 @@ use crate::protocol::images::{BLOB_CHUNK_BYTES, ImageAnswer, ImageCall, PushedIm
 use crate::protocol::messages::{Consistency, GetView, Submit};
 use crate::protocol::registration::read_registration;
 use crate::raft::cluster_view::ClusterView;
+use crate::replica::StoreHandle;
 
 const WRITER: Writer = Writer {
     user: "system:kagero:registry",
@@ -87,11 +88,9 @@ impl ImageService {
 
     /// A view that includes every completed push, because a pod may be created right after a push.
     pub(super) async fn view(&self) -> Result<View, Status> {
-        let view = self
-            .store_reader
-            .send(GetView(Consistency::Linearizable))
-            .await;
-        view.map_err(|_| stopping())?
+        GetView(Consistency::Linearizable)
+            .to(&self.store_reader)
+            .await
     }
 
     /// Stores an image name. If one name is pushed several times at once, all pushes succeed and the last one wins.
@@ -174,8 +173,7 @@ impl ImageService {
                 let node: Node = serde_json::from_slice(&node.value).ok()?;
                 read_registration(&node).map(|(_, contact)| contact)
             });
-        let cluster_view = self.cluster_view.borrow();
-        let cluster_view = cluster_view.as_ref().ok_or_else(stopping)?;
+        let cluster_view = self.cluster_view.newest().ok_or_else(stopping)?;
         let voters = cluster_view.soft_state.configuration.voters.iter();
         let voters = voters.filter_map(|id| cluster_view.contact(*id));
         let mut holders = Vec::new();

@@ -34,6 +34,7 @@ use super::protocol::client::{RpcClient, RpcError, RpcRequest};
 use super::protocol::errors::{no_leader, stopping};
 use super::protocol::images::{BLOB_CHUNK_BYTES, ImageAnswer, ImageCall, PushedImage};
 use super::protocol::wire::{Answer, Call};
+use crate::replica::StoreHandle;
 
 /// The largest manifest, in bytes, as in other registries.
 pub const MANIFEST_BYTES_MAX: usize = 4 << 20;
@@ -275,7 +276,7 @@ impl Registry {
 
     /// Asks a node that has the cluster's state.
     async fn ask_member(&self, call: ImageCall) -> Result<ImageAnswer, Status> {
-        if self.service.cluster_view.borrow().is_some() {
+        if self.service.cluster_view.has_replica() {
             return self.ask(None, call).await;
         }
         let mut last_error = no_leader();

@@ -16,6 +16,7 @@ use super::{COPY_POLL_INTERVAL, Registry, with_blobs};
 use crate::membership::joiner::apis::FindReplicas;
 use crate::protocol::images::ImageCall;
 use crate::raft::cluster_view::ClusterView;
+use crate::replica::StoreHandle;
 
 /// The shortest time between two checks for new images. A push waits for the next one.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -61,7 +62,7 @@ impl Registry {
     /// Succeeds if another node has the blob, or if there is no other voter that could copy the blob. Otherwise returns
     /// the error of the last node that answered.
     async fn check_copy_exists(&self, blob: &Digest, size: u64) -> Result<(), String> {
-        let other_voters = self.service.cluster_view.borrow().as_ref().map(|cluster| {
+        let other_voters = self.service.cluster_view.read(|cluster| {
             let soft_state = &cluster.soft_state;
             let others = soft_state
                 .configuration
@@ -102,17 +103,11 @@ impl Registry {
             first.is_some()
         };
         while states.wait_for(has_images).await.is_ok() {
-            let view_if_keeper = self
-                .service
-                .cluster_view
-                .borrow()
-                .as_ref()
-                .and_then(|cluster| {
-                    let soft_state = &cluster.soft_state;
-                    let voters = &soft_state.configuration.voters;
-                    (voters.contains(&soft_state.id) || voters.len() == 1)
-                        .then(|| cluster.view.clone())
-                });
+            let view_if_keeper = states.view_if(|cluster| {
+                let soft_state = &cluster.soft_state;
+                let voters = &soft_state.configuration.voters;
+                voters.contains(&soft_state.id) || voters.len() == 1
+            });
             if let Some(view) = view_if_keeper {
                 let records = view.range(IMAGE_KEY_PREFIX);
                 let newest_revision = records.map(|(_, record)| record.mod_revision).max();

@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 use crate::protocol::messages::Submit;
 use crate::protocol::registration::{PLANNED_STOP, decode_registered_node};
 use crate::raft::cluster_view::ClusterView;
+use crate::replica::StoreHandle;
 
 /// Nobody can act on a shorter warning. Every eviction of a Spot machine has a shorter one.
 const WARNING_TIME_MIN: Duration = Duration::from_secs(180);
@@ -84,7 +85,7 @@ impl PlannedStop {
 
     /// The correction of this node's annotation, or else the warning, if either is needed.
     fn next_write(&mut self, own_time: Option<Timestamp>) -> Option<Request> {
-        let cluster_view = self.cluster_view.borrow().clone()?;
+        let cluster_view = self.cluster_view.newest()?;
         let own_node = node_of(&cluster_view, cluster_view.soft_state.id)?;
         let is_written = match (planned_stop_of(&own_node), own_time) {
             (Some(old), Some(new)) => old.as_second().abs_diff(new.as_second()) < TOLERANCE_SECONDS,

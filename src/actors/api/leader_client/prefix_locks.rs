@@ -30,6 +30,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::LeaderClient;
 use super::commit::Outcomes;
+use crate::replica::StoreHandle;
 
 /// A held lock.
 pub(super) struct Lock {
@@ -112,7 +113,7 @@ impl LeaderClient {
             ResourceQuota::KIND_PREFIX,
             request.namespace.as_ref()?
         );
-        let view = self.cluster_view.borrow().as_ref()?.view.clone();
+        let view = self.cluster_view.view()?;
         let bytes = view
             .range(&quotas)
             .map(|(_, quota)| quota.value.len())
@@ -123,10 +124,7 @@ impl LeaderClient {
         drop(view); // it keeps replaced objects in memory, and the job may wait
         let (cluster_view, requests) = (self.cluster_view.clone(), requests.clone());
         let is_charged = move || {
-            let view = cluster_view
-                .borrow()
-                .as_ref()
-                .map(|newest| newest.view.clone());
+            let view = cluster_view.view();
             view.is_some_and(|view| charged_namespace(&view, &requests[0]).is_some())
         };
         // After a panic, planning fails in the same way, and reports it.

@@ -13,6 +13,7 @@ use crate::protocol::wire::Contact;
 use crate::raft::cluster_view::ClusterView;
 use crate::raft::peer::removed::StopElections;
 use crate::raft::peer::{Published, SoftState};
+use crate::replica::StoreHandle;
 
 /// If a replica has had no leader for this long, it asks other nodes whether it is still a member of the cluster. The
 /// time is longer than any election.
@@ -35,7 +36,7 @@ impl StoreService {
     /// If this node has had no leader for [`LEADERLESS_TIMEOUT_MS`], asks other nodes whether it is still a member.
     pub(super) fn check_membership(&mut self, ctx: &mut Context<Self>) {
         let now = self.client.clock.now();
-        let cluster_view = self.cluster_view.borrow().clone();
+        let cluster_view = self.client.cluster_view.newest();
         let Some(cluster_view) =
             cluster_view.filter(|cluster_view| cluster_view.soft_state.leader.is_none())
         else {
@@ -72,13 +73,7 @@ impl Handler<RemovalChecked> for StoreService {
             state.leader.is_none()
                 && (state.cluster, state.id) == (removal_check.cluster, removal_check.id)
         };
-        if !removal_check.removed
-            || !self
-                .cluster_view
-                .borrow()
-                .as_ref()
-                .is_some_and(is_same_membership)
-        {
+        if !removal_check.removed || !self.client.cluster_view.is(is_same_membership) {
             return;
         }
         tracing::info!("this node was removed from the cluster; dropped its replica");
@@ -114,13 +109,11 @@ impl Handler<Published> for StoreService {
         if self.removed {
             return;
         }
-        let before = self.cluster_view.borrow();
-        let lines = leadership_log_lines(
-            before.as_ref().map(|before| &before.soft_state),
-            &soft_state,
-        );
-        drop(before);
-        for line in lines {
+        let before = self
+            .client
+            .cluster_view
+            .read(|state| state.soft_state.clone());
+        for line in leadership_log_lines(before.as_ref(), &soft_state) {
             tracing::info!(term = soft_state.term, "{line}");
         }
         let state = ClusterView { view, soft_state };

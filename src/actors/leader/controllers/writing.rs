@@ -21,6 +21,7 @@ use super::{ControllerHost, Duration, WORK_SHARE};
 use crate::api::admission::Admission;
 use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::raft::cluster_view::ClusterView;
+use crate::replica::StoreHandle;
 
 /// The maximum number of keys that are reconciled in a row, however quick they are.
 const KEYS_PER_ROUND_MAX: usize = 4_096;
@@ -117,12 +118,11 @@ impl AdmissionClient {
         requests: &[Request],
         lookup: &mut WebhookLookup,
     ) -> Option<View> {
-        let cluster_view = self.cluster_view.borrow();
-        let view = &cluster_view.as_ref()?.view;
-        let is_needed = requests
-            .iter()
-            .any(|request| lookup.needs_admission(view, request));
-        is_needed.then(|| view.clone())
+        self.cluster_view.view_if(|state| {
+            requests
+                .iter()
+                .any(|request| lookup.needs_admission(&state.view, request))
+        })
     }
 
     /// Writes all requests. Requests that need no webhook are written first, so that webhooks do not delay them.

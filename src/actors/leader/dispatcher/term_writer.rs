@@ -7,7 +7,6 @@ use actix::prelude::*;
 use kagero_raft::Term;
 use kagero_resource::{Reply, Status};
 
-use crate::protocol::errors::stopping;
 use crate::protocol::messages::{Submit, SubmitInTerm};
 
 /// The actor. It ends with the last session of its term.
@@ -23,13 +22,7 @@ impl Actor for TermWriter {
 impl Handler<Submit> for TermWriter {
     type Result = ResponseFuture<Vec<Result<Reply, Status>>>;
 
-    fn handle(&mut self, Submit(requests): Submit, _: &mut Self::Context) -> Self::Result {
-        let count = requests.len();
-        let replies = self.store.send(SubmitInTerm(self.term, requests));
-        Box::pin(async move {
-            replies
-                .await
-                .unwrap_or_else(|_| vec![Err(stopping()); count])
-        })
+    fn handle(&mut self, submit: Submit, _: &mut Self::Context) -> Self::Result {
+        submit.wrapped_to(&self.store, |requests| SubmitInTerm(self.term, requests))
     }
 }

@@ -25,7 +25,6 @@ use super::record::{Record, path_hash, path_hashes, version_name};
 use super::tree::Tree;
 use super::{Dependencies, MARKER_NAMESPACE, NAMESPACE_DEFAULT};
 use crate::api::admission::Admission;
-use crate::protocol::errors::stopping;
 use crate::protocol::messages::{Consistency, GetView};
 
 /// How often an unchanged commit is applied again, to undo changes by hand.
@@ -150,10 +149,7 @@ impl Follower {
     }
 
     async fn view(&self, consistency: Consistency) -> Result<View, Status> {
-        self.reader
-            .send(GetView(consistency))
-            .await
-            .map_err(|_| stopping())?
+        GetView(consistency).to(&self.reader).await
     }
 
     /// Waits until a new cluster has its first namespaces.

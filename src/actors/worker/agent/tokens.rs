@@ -32,6 +32,7 @@ use crate::protocol::client::{RpcClient, RpcRequest};
 use crate::protocol::wire::{Answer, Call};
 use crate::protocol::workers::PodName;
 use crate::raft::cluster_view::ClusterView;
+use crate::replica::StoreHandle;
 use crate::worker::current_leader::{CurrentLeader, GetCurrentLeader};
 use crate::worker::renewal::Renewal;
 
@@ -210,11 +211,7 @@ impl Tokens {
         let Some(issuer) = &self.issuer else {
             return;
         };
-        let replica = issuer
-            .cluster_view
-            .borrow()
-            .as_ref()
-            .map(|replica| replica.view.clone());
+        let replica = issuer.cluster_view.view();
         let view = replica.or_else(|| issuer.partial_view.borrow().clone());
         if view.is_some_and(|view| self.objects.update(&view)) {
             for pod in self.pods.values_mut() {
@@ -339,8 +336,7 @@ impl PodData {
             // The cluster has no secret, so there are no tokens to wait for.
             return no_tokens();
         }
-        // A copy, because Raft's lane waits while its view is borrowed.
-        let view = issuer.cluster_view.borrow().as_ref()?.view.clone();
+        let view = issuer.cluster_view.view()?;
         let jwt_claims = tokens.claims(&view, now, &mut issuer.entropy)?;
         let renew_at = now.as_second() + tokens.renewal_seconds();
         Some((
@@ -397,7 +393,7 @@ impl NodeAgent {
         let Some(issuer) = &self.tokens.issuer else {
             return;
         };
-        if issuer.cluster_view.borrow().is_some() {
+        if issuer.cluster_view.has_replica() {
             return;
         }
         let fingerprint = issuer.signer.fingerprint();
