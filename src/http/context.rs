@@ -99,7 +99,7 @@ impl Context {
             tokens: RefCell::default(),
             last_binding: RefCell::default(),
             selectables: SelectableCache::default(),
-            log_readers: Connections::new(LOG_READERS_MAX).with_memory(memory.clone()),
+            log_readers: Connections::new(LOG_READERS_MAX, memory.clone()),
             openapi_documents: Documents::default(),
             custom_discovery: CustomDiscoveryCache::default(),
             bound_metadata: BoundMetadataCache::default(),

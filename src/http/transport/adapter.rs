@@ -223,7 +223,8 @@ mod tests {
 
     #[actix::test]
     async fn hyper_gets_a_long_response_in_pieces() {
-        let (slot, _) = Connections::new(1).add(Ipv4Addr::LOCALHOST.into());
+        let (slot, _) = Connections::new(1, kagero_env::memory::Memory::default())
+            .add(Ipv4Addr::LOCALHOST.into());
         let long_response = answer::json(vec![b'1'; SMALL_TEXT_BYTES + 1]);
         let mut body = to_hyper_response(long_response, slot.activity().begin()).into_body();
         for length in [SMALL_TEXT_BYTES, 1] {

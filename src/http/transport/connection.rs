@@ -331,7 +331,7 @@ mod tests {
     async fn client_that_reads_nothing_is_cut_off_unless_it_follows_a_log() {
         pause();
         let (server_end, _client_end) = duplex(8);
-        let (slot, _) = Connections::new(1).add([127, 0, 0, 1].into());
+        let (slot, _) = Connections::new(1, Memory::default()).add([127, 0, 0, 1].into());
         let head = Memory::default().empty_reservation(Class::Bodies);
         let mut connection = Connection::new(Box::new(server_end), slot.activity(), head);
         let no_timeout_guard = connection.activity.controls.write_timeout.disable();
@@ -354,7 +354,7 @@ mod tests {
             .reserve(Class::Bodies, memory.share(Class::Bodies))
             .unwrap();
         let (server_end, mut client_end) = duplex(64 << 10);
-        let (slot, _) = Connections::new(1).add([127, 0, 0, 1].into());
+        let (slot, _) = Connections::new(1, Memory::default()).add([127, 0, 0, 1].into());
         let mut connection = Connection::new(
             Box::new(server_end),
             slot.activity(),
@@ -372,7 +372,7 @@ mod tests {
     async fn client_that_keeps_sending_and_reads_nothing_is_cut_off() {
         pause();
         let (server_end, mut client_end) = duplex(64 << 10);
-        let (slot, _) = Connections::new(1).add([127, 0, 0, 1].into());
+        let (slot, _) = Connections::new(1, Memory::default()).add([127, 0, 0, 1].into());
         let head = Memory::default().empty_reservation(Class::Bodies);
         let mut connection = Connection::new(Box::new(server_end), slot.activity(), head);
         let in_progress = slot.activity().begin();

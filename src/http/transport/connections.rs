@@ -113,24 +113,17 @@ impl Controls {
 pub(crate) struct InProgress(pub(super) Rc<Activity>);
 
 impl Connections {
-    /// Creates an empty set that holds at most `limit` connections.
-    pub(crate) fn new(limit: usize) -> Self {
+    /// Creates an empty set that holds at most `limit` connections: fewer on a small machine, and while memory is short.
+    pub(crate) fn new(limit: usize, memory: Memory) -> Self {
         Self(Rc::new(RefCell::new(ConnectionTable {
             limit,
-            memory: Memory::default(),
+            memory,
             users: Rc::default(),
             unread: Rc::default(),
             last_id: 0,
             entries: BTreeMap::new(),
             counts_by_address: BTreeMap::new(),
         })))
-    }
-
-    /// Lowers the limit on a small machine, and while memory is short.
-    #[must_use]
-    pub(crate) fn with_memory(self, memory: Memory) -> Self {
-        self.0.borrow_mut().memory = memory;
-        self
     }
 
     /// Adds a connection, and closes another one if there are too many. The new connection must end when the returned
@@ -382,7 +375,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_connection_without_a_request_times_out() {
         pause();
-        let connections = Connections::new(3);
+        let connections = Connections::new(3, Memory::default());
         let [idle, watching] = [CLIENT_A; 2].map(|from| connections.add(from));
         let _watch = watching.0.activity().begin();
         let new = add_later(&connections, CLIENT_A).await;
@@ -396,7 +389,7 @@ mod tests {
     async fn requests_close_idle_connections_once_memory_is_short() {
         pause();
         let (memory, set_short) = Memory::for_test();
-        let connections = Connections::new(80).with_memory(memory);
+        let connections = Connections::new(80, memory);
         let slots: Vec<_> = (0..80).map(|_| connections.add(CLIENT_A).0).collect();
         slots[0].close_excess_connections();
         assert_eq!(open_ids(&connections).len(), 80);
@@ -414,7 +407,7 @@ mod tests {
     #[tokio::test]
     async fn unread_responses_count_when_memory_is_short() {
         let (memory, set_short) = Memory::for_test();
-        let connections = Connections::new(4_096).with_memory(memory);
+        let connections = Connections::new(4_096, memory);
         let slots: Vec<_> = (0..412).map(|_| connections.add(CLIENT_A).0).collect();
         // 16 MiB hold 12 connections that are read, and 100 that are not.
         for (is_short, expected) in [(false, 412), (true, 112)] {
@@ -434,7 +427,7 @@ mod tests {
     #[tokio::test]
     async fn a_flood_closes_no_connection_of_another_user_at_its_address() {
         pause();
-        let connections = Connections::new(3);
+        let connections = Connections::new(3, Memory::default());
         let _slots = ["quiet", "busy", "busy", "busy", "busy"].map(|user| {
             let (slot, _) = connections.add(CLIENT_A);
             slot.activity().set_user(user);
@@ -446,7 +439,7 @@ mod tests {
     #[tokio::test]
     async fn the_least_needed_connection_is_closed() {
         pause();
-        let connections = Connections::new(3);
+        let connections = Connections::new(3, Memory::default());
         let mut slots = Vec::new();
         for _ in 0..3 {
             slots.push(add_later(&connections, CLIENT_A).await);
@@ -472,7 +465,7 @@ mod tests {
     #[tokio::test]
     async fn connections_that_come_at_once_do_not_close_each_other() {
         pause();
-        let connections = Connections::new(6);
+        let connections = Connections::new(6, Memory::default());
         let mut watches = Vec::new();
         for _ in 0..6 {
             let slot = add_later(&connections, CLIENT_A).await;
@@ -492,7 +485,7 @@ mod tests {
     #[tokio::test]
     async fn the_client_with_the_most_connections_loses_a_connection_first() {
         pause();
-        let connections = Connections::new(3);
+        let connections = Connections::new(3, Memory::default());
         let single_slot = add_later(&connections, CLIENT_B).await;
         let mut many_slots = Vec::new();
         for _ in 0..10 {
@@ -526,7 +519,7 @@ mod tests {
             });
             store.view()
         };
-        let connections = Connections::new(5);
+        let connections = Connections::new(5, Memory::default());
         let [stalled, waiting, slow, busy, quick] = [CLIENT_A; 5].map(|from| connections.add(from));
         let is_cut_off = |(_, registration): &(ConnectionSlot, AbortRegistration)| {
             registration.handle().is_aborted()

@@ -78,8 +78,7 @@ pub async fn serve_on_node(
     state: State,
     local_node: Option<LocalNode>,
 ) {
-    let connections =
-        Connections::new(state.connections_max).with_memory(state.memory_shortage.clone());
+    let connections = Connections::new(state.connections_max, state.memory_shortage.clone());
     let context = web::Data::new(Context::new(state, local_node));
     let tasks = Rc::new(FairTasks::start());
     let accepting = accept(
