@@ -11,7 +11,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_agent::{ContainerRecord, ContainerState};
+use kagero_agent::{ContainerRecord, ContainerState, PodRef};
 use kagero_control::Level;
 use kagero_env::objects::Pieces;
 use kagero_env::runtime::{ContainerRuntime, spool};
@@ -119,19 +119,10 @@ struct Newest {
 impl Newest {
     /// Waits until the pod of one of these containers is being deleted. A frozen pod could not stop in good order.
     async fn ending_of(&self, containers: &[ContainerRecord]) {
-        let is_ending = |view: &View, container: &ContainerRecord| {
-            let record = view.get(&format!(
-                "pods/{}/{}",
-                container.pod.namespace, container.pod.name
-            ));
-            record.is_some_and(|record| {
-                memchr::memmem::find(&record.value, b"\"deletionTimestamp\":").is_some()
-            })
-        };
         let has_ending = |view: &View| {
             containers
                 .iter()
-                .any(|container| is_ending(view, container))
+                .any(|container| is_ending(view, &container.pod))
         };
         while !self.view.borrow().as_ref().is_some_and(has_ending) {
             tokio::time::sleep(ENDING_POLL_INTERVAL).await;
@@ -271,7 +262,8 @@ impl VolumeBackups {
         if target.is_leaving {
             return Err("it is moving to another node; try again when it is there".into());
         }
-        if !progress.is_listed {
+        let was_listed = progress.is_listed;
+        if !was_listed {
             let backups = archive.backups_of_claim(target.id()).await;
             let backups = backups.map_err(|error| error.to_string())?;
             (progress.is_listed, progress.last) = (true, backups.last().map(|last| last.time));
@@ -281,8 +273,10 @@ impl VolumeBackups {
             return Ok(None);
         }
         // No pod is frozen for a store that does not answer.
-        let listed = archive.backups_of_claim(target.id()).await;
-        listed.map_err(|error| error.to_string())?;
+        if was_listed {
+            let listed = archive.backups_of_claim(target.id()).await;
+            listed.map_err(|error| error.to_string())?;
+        }
         let (packed, frozen_for) = tokio::select! {
             biased;
             () = newest.loss_of(target) => return Err("it was deleted or moved meanwhile".into()),
@@ -369,9 +363,7 @@ impl VolumeBackups {
                 continue;
             }
             tokio::task::yield_now().await;
-            let record = view.get(&format!("pods/{namespace}/{}", container.pod.name));
-            let pod = record.and_then(|record| serde_json::from_slice::<Pod>(&record.value).ok());
-            let pod = pod.filter(|pod| pod.metadata.uid.as_ref() == Some(&container.pod.uid));
+            let pod = decode_pod(&view, &container.pod, |_| true);
             // The volumes of a pod that is very new, or was deleted by force, are unknown.
             let writes = |pod: Pod| claims_of(&pod).any(|one| one.claim == name && !one.read_only);
             if pod.is_none_or(writes) {
@@ -380,6 +372,19 @@ impl VolumeBackups {
         }
         Ok(writers)
     }
+}
+
+/// The stored pod, if its JSON is worth decoding.
+fn decode_pod(view: &View, id: &PodRef, is_wanted: fn(&[u8]) -> bool) -> Option<Pod> {
+    let record = view.get(&format!("pods/{}/{}", id.namespace, id.name));
+    let pod: Pod = serde_json::from_slice(&record.filter(|it| is_wanted(&it.value))?.value).ok()?;
+    (pod.metadata.uid.as_ref() == Some(&id.uid)).then_some(pod)
+}
+
+fn is_ending(view: &View, id: &PodRef) -> bool {
+    // The search spares most polls the decoding. It also finds a label of that name.
+    let may_end = |json: &[u8]| memchr::memmem::find(json, b"\"deletionTimestamp\":").is_some();
+    decode_pod(view, id, may_end).is_some_and(|pod| pod.metadata.deletion_timestamp.is_some())
 }
 
 fn is_running(container: &ContainerRecord) -> bool {
@@ -401,5 +406,27 @@ enum Failure {
 impl<T: Into<String>> From<T> for Failure {
     fn from(message: T) -> Self {
         Self::Other(message.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kagero_store::Store;
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::store::write;
+
+    #[test]
+    fn a_label_does_not_make_a_pod_count_as_stopping() {
+        let id = json!({"namespace": "a", "name": "db", "uid": "1"});
+        let id: PodRef = serde_json::from_value(id).unwrap();
+        let labelled = json!({"uid": "1", "labels": {"deletionTimestamp": "never"}});
+        let deleted = json!({"uid": "1", "deletionTimestamp": "2026-01-01T00:00:00Z"});
+        for (metadata, expected) in [(labelled, false), (deleted, true)] {
+            let (mut store, pod) = (Store::new(), json!({"metadata": metadata}));
+            write(&mut store, "pods/a/db", Some(&pod.to_string()));
+            assert_eq!(is_ending(&store.view(), &id), expected, "{pod}");
+        }
     }
 }
