@@ -338,12 +338,15 @@ impl RunArgs {
         Ok(RuntimeOptions {
             run_dir: directory_or_default(self.run_dir.as_ref(), real_env::RUN_DIR, name)
                 .context("--run-dir")?,
-            data_dir: directory_or_default(self.data_dir.as_ref(), real_env::DATA_DIR, name)
-                .context("--data-dir")?,
+            data_dir: self.data_dir_of(name)?,
             log_dir: self.pod_log_files.then(|| LOG_DIR.into()),
             reserved_memory_bytes: self.reserved_memory,
             ..self.containers.runtime_options()
         })
+    }
+
+    fn data_dir_of(&self, name: &str) -> anyhow::Result<PathBuf> {
+        directory_or_default(self.data_dir.as_ref(), real_env::DATA_DIR, name).context("--data-dir")
     }
 
     fn node_name(&self) -> anyhow::Result<String> {
@@ -411,11 +414,7 @@ impl RunArgs {
             disk,
             repository: input.repository,
             keeps_history: true,
-            pushed_images: Some(
-                self.runtime_options(&options.name)?
-                    .data_dir
-                    .join(containers::REGISTRY_FOLDER),
-            ),
+            pushed_images: Some(runtime_options.data_dir.join(containers::REGISTRY_FOLDER)),
             trusted_proxies: self.ingress.trusted_proxies(),
             public_addresses: self.network.public_addresses(),
             advertise_api: self.advertise_api,
@@ -514,9 +513,7 @@ impl RunArgs {
             audit: self.secret.audit.log(),
             login: self.secret.login.login()?,
             ingress: self.ingress.options(),
-            registry: self
-                .containers
-                .registry(&self.runtime_options(&name)?.data_dir),
+            registry: self.containers.registry(&self.data_dir_of(&name)?),
             name,
         })
     }

@@ -6,13 +6,12 @@
 use std::path::Path;
 use std::rc::Rc;
 
-use anyhow::Context;
 use kagero_trust::ClusterSecret;
 
 use super::addresses::is_loopback;
 use super::client::Client;
 pub use super::credentials::Credentials;
-use super::secret_source::SecretSource;
+use super::secret_source::{SecretSource, parse_secret};
 use super::{kubeconfig, text_file};
 use kagero_env::tcp::Tcp;
 
@@ -94,7 +93,5 @@ impl Access {
 
 /// Reads the cluster's secret from a file.
 pub fn read_secret(path: &Path) -> anyhow::Result<ClusterSecret> {
-    let path_text = path.display();
-    let text = text_file::read(path).with_context(|| format!("--secret {path_text}"))?;
-    ClusterSecret::parse(&text).with_context(|| format!("--secret {path_text}"))
+    Ok(parse_secret(path.display(), text_file::read(path))?.0)
 }

@@ -96,15 +96,10 @@ impl SecretStore {
 
     /// Returns the parsed secret, and its text as it is stored.
     pub(crate) async fn read_with_text(&self) -> anyhow::Result<(ClusterSecret, String)> {
-        let error_context = || format!("--secret {self}");
-        let text = match self {
-            Self::File(path) => text_file::read(path).with_context(error_context)?,
-            Self::Vault(vault) => vault.read().await.with_context(error_context)?,
-        };
-        Ok((
-            ClusterSecret::parse(&text).with_context(error_context)?,
-            text,
-        ))
+        match self {
+            Self::File(path) => parse_secret(self, text_file::read(path)),
+            Self::Vault(vault) => parse_secret(self, vault.read().await),
+        }
     }
 
     pub(crate) async fn write(&self, text: &str) -> anyhow::Result<()> {
@@ -122,6 +117,17 @@ impl SecretStore {
             Self::Vault(_) => VAULT_RELOAD_INTERVAL,
         }
     }
+}
+
+/// Parses what was read from `source`. Returns the secret and its text.
+pub(crate) fn parse_secret(
+    source: impl fmt::Display,
+    text: Result<String, impl Into<anyhow::Error>>,
+) -> anyhow::Result<(ClusterSecret, String)> {
+    let parsed = text
+        .map_err(Into::into)
+        .and_then(|text| anyhow::Ok((ClusterSecret::parse(&text)?, text)));
+    parsed.with_context(|| format!("--secret {source}"))
 }
 
 impl fmt::Display for SecretStore {

@@ -112,7 +112,11 @@ impl Controller for Ingresses {
     }
 }
 
-/// The addresses of the nodes that serve Ingresses. A node with a notice is listed only if there is no other.
+/// The nodes whose addresses are published: the first choice that gives any. Until their end, nodes with a termination
+/// notice are better than none.
+pub(crate) const NODE_CHOICES: [fn(&Node) -> bool; 2] = [takes_visitors, is_ready];
+
+/// The addresses of the nodes that serve Ingresses.
 fn node_addresses(cache: &Cache) -> Vec<&str> {
     let of_nodes = |is_listed: fn(&Node) -> bool| -> BTreeSet<&str> {
         let nodes = cache.list::<Node>().filter(|(_, node)| is_listed(node));
@@ -123,10 +127,8 @@ fn node_addresses(cache: &Cache) -> Vec<&str> {
             .filter(|text| text.parse::<IpAddr>().is_ok())
             .collect()
     };
-    let mut addresses = of_nodes(takes_visitors);
-    if addresses.is_empty() {
-        addresses = of_nodes(is_ready);
-    }
+    let mut choices = NODE_CHOICES.into_iter().map(of_nodes);
+    let addresses = choices.find(|found| !found.is_empty()).unwrap_or_default();
     addresses.into_iter().take(ADDRESSES_MAX).collect()
 }
 

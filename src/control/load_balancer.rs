@@ -25,6 +25,7 @@ use rand::RngCore;
 use serde_json::json;
 
 use self::assignment::{Claim, assign};
+use super::addresses::users::is_local;
 use super::claim::owners;
 use super::{Controller, EventSource, Level, OUTCOME_WRITES_MAX, Outcome, ReconcileError, event};
 
@@ -51,12 +52,7 @@ impl Controller for LoadBalancers {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        let is_local = |key: &ObjectKey| {
-            let spec = cache
-                .get::<Service>(key)
-                .and_then(|service| service.spec.as_ref());
-            spec.is_some_and(|spec| spec.external_traffic_policy.as_deref() == Some("Local"))
-        };
+        let is_local = |key: &ObjectKey| cache.get::<Service>(key).is_some_and(|it| is_local(it));
         let is_relevant = match change.kind_prefix.as_str() {
             Service::KIND_PREFIX => cache.get::<Service>(&change.key).is_none_or(|service| {
                 is_managed_load_balancer(service) || condition(service).is_some()

@@ -88,10 +88,6 @@ fn is_ready(object: &Value) -> bool {
 
 /// A short name for this content.
 fn digest(value: &Value) -> String {
-    let hash = ring::digest::digest(&ring::digest::SHA256, value.to_string().as_bytes());
-    let start = hash.as_ref().iter().take(8);
-    format!(
-        "{:016x}",
-        start.fold(0, |all, byte| all << 8 | u64::from(*byte))
-    )
+    let digest = kagero_trust::short_digest(value.to_string().as_bytes());
+    format!("{digest:016x}")
 }

@@ -39,6 +39,14 @@ pub const SERVER_NAME: &str = "kagero";
 /// The RBAC group of the administrators, who may do everything.
 pub const ADMINS: &str = "kagero:admins";
 
+/// The start of the SHA-256, as a short name for a content. Stored objects have such names, so it must not change.
+#[doc(hidden)]
+pub fn short_digest(bytes: &[u8]) -> u64 {
+    let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
+    let start = digest.as_ref().iter().take(8);
+    start.fold(0, |number, byte| (number << 8) | u64::from(*byte))
+}
+
 /// Converts a certificate from DER to PEM.
 pub fn certificate_pem(der: &[u8]) -> String {
     pem("CERTIFICATE", der)

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use kagero_resource::cache::nodes::is_cloud_id;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::protocol::machine::is_cloud_id;
 use crate::raft::cluster_view::ClusterView;
 use crate::replica::StoreHandle;
 

@@ -1,12 +1,9 @@
 //! Whether two processes are on one machine. Admission and recovery both take that as part of a proof that the earlier
 //! process is dead; `docs/safety.md` has the argument.
 
-use super::standing::ListedNode;
+use kagero_resource::cache::nodes::is_cloud_id;
 
-/// Whether a cloud has given this machine id. A cloud's id is a URL.
-pub(crate) fn is_cloud_id(machine_id: &str) -> bool {
-    machine_id.contains("://")
-}
+use super::standing::ListedNode;
 
 /// A process has its cloud's machine id only if the metadata service has answered in time, and a local id otherwise.
 /// These two cannot be compared, so the boot and the address decide between them.

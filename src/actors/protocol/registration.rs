@@ -8,14 +8,13 @@ use k8s_openapi::api::core::v1::Node;
 use kagero_raft::PeerId;
 use kagero_resource::cache::nodes::{
     CONTACT, INCARNATION, NO_RUNTIME, REGISTRAR, TERMINATION_NOTICE, TerminationNotice,
-    announced_termination_of,
+    announced_termination_of, is_cloud_id,
 };
 use kagero_resource::{Deletion, ObjectKey, Options, PatchType, Request, ResourceName, Verb};
 use kagero_store::{Revision, View};
 use memchr::memmem;
 use serde_json::{Value, json};
 
-use super::machine::is_cloud_id;
 use super::wire::Contact;
 
 /// Annotation: when a member's machine plans to stop. It has no effect on the node (`worker/planned_stop.rs`).

@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::path::{Component, PathBuf};
 
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
+pub use kagero_trust::short_digest as digest;
 use tar::{Archive, Builder, EntryType, Header};
 
 /// The first part of each path in a [`Tree`], and the `subPath` at which a volume holds the tree.
@@ -37,14 +38,6 @@ pub enum Content {
     File(Vec<u8>),
     /// A symbolic link to this path.
     Link(PathBuf),
-}
-
-/// The start of the SHA-256.
-pub fn digest(bytes: &[u8]) -> u64 {
-    let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
-    digest.as_ref()[..8]
-        .iter()
-        .fold(0, |number, byte| (number << 8) | u64::from(*byte))
 }
 
 pub fn pack(tree: &Tree) -> io::Result<Vec<u8>> {

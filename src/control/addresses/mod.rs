@@ -5,7 +5,7 @@ mod allocation;
 mod hosts;
 #[cfg(test)]
 mod tests;
-mod users;
+pub(crate) mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

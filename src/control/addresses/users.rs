@@ -105,7 +105,7 @@ pub(super) fn all<'a>(cache: &'a Cache, settings: &Settings) -> Vec<User<'a>> {
     users
 }
 
-pub(super) fn is_local(service: &Service) -> bool {
+pub(crate) fn is_local(service: &Service) -> bool {
     let spec = service.spec.as_ref();
     spec.and_then(|spec| spec.external_traffic_policy.as_deref()) == Some("Local")
 }

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Node, Pod, Service, ServiceSpec};
 use k8s_openapi::api::networking::v1::Ingress;
 use kagero_resource::cache::nodes::{
-    addresses_of, is_ready, outside_addresses, own_ports, takes_visitors, with_runtime,
+    addresses_of, is_ready, outside_addresses, own_ports, with_runtime,
 };
 use kagero_resource::cache::ports::{
     Holder, INGRESS_PORTS, Port, assigned_ports, holder, is_in_pool, is_load_balancer, pool,
@@ -17,6 +17,8 @@ use kagero_resource::cache::ports::{
 use kagero_resource::{Cache, ObjectKey};
 
 use super::{nodes_with_ready_endpoints, shown_addresses};
+use crate::addresses::users::is_local;
+use crate::ingress::NODE_CHOICES;
 
 /// The maximum number of addresses of a Service. A longer list would be wasteful: clients try only a few addresses, and
 /// the status is sent to every watcher of Services.
@@ -113,7 +115,6 @@ impl<'a> Claim<'a> {
             .spec
             .as_ref()
             .filter(|spec| is_load_balancer(spec))?;
-        let is_local = spec.external_traffic_policy.as_deref() == Some("Local");
         Some(Self {
             key,
             service,
@@ -121,7 +122,7 @@ impl<'a> Claim<'a> {
             ports: service_ports(spec).collect(),
             assigned: service.status.as_ref().and_then(assigned_ports),
             shown: shown_addresses(service).flatten().collect(),
-            local_nodes: is_local.then(|| nodes_with_ready_endpoints(cache, service)),
+            local_nodes: is_local(service).then(|| nodes_with_ready_endpoints(cache, service)),
             skipped: None,
             addresses: Vec::new(),
             conflict: None,
@@ -267,9 +268,8 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Lists nodes with a termination notice only if there are no others: until their end, they are better than none.
     fn choose_addresses(&self, claim: &mut Claim<'a>) {
-        for is_available in [takes_visitors, is_ready] {
+        for is_available in NODE_CHOICES {
             for (address, nodes) in &self.nodes {
                 let is_eligible = |(name, node): &(&str, &Node)| {
                     claim

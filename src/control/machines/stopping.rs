@@ -10,7 +10,8 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use kagero_resource::cache::nodes::{
-    INCARNATION, TERMINATION_NOTICE, TerminationNotice, is_ready, termination_notice_of,
+    INCARNATION, TERMINATION_NOTICE, TerminationNotice, is_cloud_id, is_ready,
+    termination_notice_of,
 };
 use kagero_resource::cache::pods::is_terminated;
 use kagero_resource::{Cache, ObjectKey, Request};
@@ -63,8 +64,8 @@ impl Fleet {
         let mut unneeded = Vec::new();
         // An ordered machine may never come, so it cannot stand in for one that runs.
         let mut count = surplus.count;
-        // A cloud's id is a URL. A voter that has none yet may be on any machine that seems to have no Node.
-        let without_cloud_id = surplus.nodes.iter().filter(|(id, _)| !id.contains("://"));
+        // A voter that has no cloud id yet may be on any machine that seems to have no Node.
+        let without_cloud_id = surplus.nodes.iter().filter(|(id, _)| !is_cloud_id(id));
         let has_hidden_voter = without_cloud_id
             .flat_map(|(_, nodes)| nodes)
             .any(|(key, _)| snapshot.voters.contains(&key.name));

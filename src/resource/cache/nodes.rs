@@ -128,6 +128,12 @@ pub fn is_ready(node: &Node) -> bool {
     condition(node, "Ready").is_some_and(|condition| condition.status == "True")
 }
 
+/// Whether a cloud has given this machine id. A cloud's id is a URL.
+#[doc(hidden)]
+pub fn is_cloud_id(machine_id: &str) -> bool {
+    machine_id.contains("://")
+}
+
 /// Whether new clients should be sent to the node: it is ready, and no termination notice is in force.
 pub fn takes_visitors(node: &Node) -> bool {
     is_ready(node) && termination_notice_of(node).is_none()

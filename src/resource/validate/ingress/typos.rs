@@ -1,5 +1,7 @@
 //! Finds the annotation that a misspelt key means.
 
+use std::sync::LazyLock;
+
 use super::served::NGINX;
 use crate::cache::addresses::ADDRESS;
 use crate::cache::ingress_hosts::SHARE_HOSTS_WITH;
@@ -14,10 +16,11 @@ const ACCESS_RULES: [&str; 5] = [
 ];
 
 /// The access rule that `key` misspells, with its prefix.
-pub(super) fn intended_access_rule(key: &str) -> Option<String> {
-    let rules = ACCESS_RULES.iter();
-    rules
-        .map(|name| [NGINX.prefix, name].concat())
+pub(super) fn intended_access_rule(key: &str) -> Option<&'static str> {
+    static KEYS: LazyLock<[String; ACCESS_RULES.len()]> =
+        LazyLock::new(|| ACCESS_RULES.map(|name| [NGINX.prefix, name].concat()));
+    KEYS.iter()
+        .map(String::as_str)
         .find(|rule| is_typo_of(key, rule))
 }
 

@@ -3,19 +3,13 @@
 //! The machine at 10.0.0.N is `nN` of the pool `main`, or from 101 on `batchN` of the scale set. Requests from loopback
 //! have come through the story's TLS proxy. The story itself plays the hypervisor, through the paths below `/story`.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use fake_clouds::{Answer, Power, State, refuse};
-use http_body_util::{BodyExt, Full};
+use fake_clouds::{Answer, Power, State, refuse, server};
 use hyper::Request;
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
-use tokio::net::TcpListener;
 
 use crate::NOTICE_PERIOD;
 
@@ -97,23 +91,15 @@ fn name(number: usize) -> String {
 
 /// Serves until the process ends.
 pub(crate) async fn serve() {
-    let listener = TcpListener::bind("0.0.0.0:80")
-        .await
-        .expect("port 80 of a closed host is free");
+    let listener = TcpListener::bind("0.0.0.0:80").expect("port 80 of a closed host is free");
     let region = Arc::new(Mutex::new(Region::default()));
-    loop {
-        let (stream, from) = listener.accept().await.expect("accept should succeed");
-        let region = region.clone();
-        let service = service_fn(move |request: Request<Incoming>| {
-            let region = region.clone();
-            async move {
-                let (head, body) = request.into_parts();
-                let request = Request::from_parts(head, body.collect().await?.to_bytes());
-                let mut region = region.lock().expect("the lock is not poisoned");
-                Ok::<_, hyper::Error>(region.answer(from.ip(), request).map(Full::new))
-            }
-        });
-        // A machine that goes off breaks its connections, which is no error.
-        tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
-    }
+    let handler = move |request: Request<Bytes>| {
+        let from = *request
+            .extensions()
+            .get()
+            .expect("the server adds the address");
+        let mut region = region.lock().expect("the lock is not poisoned");
+        std::future::ready(region.answer(from, request))
+    };
+    server::serve(listener, handler).await;
 }

@@ -68,7 +68,7 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().expect("the lock is not poisoned")
 }
 
-/// Uses `handler` to answer all requests that arrive at this listener.
+/// Uses `handler` to answer all requests that arrive at this listener. Each has its client's `IpAddr` as an extension.
 pub async fn serve<A, F>(listener: StdListener, handler: A)
 where
     A: Fn(Request<Bytes>) -> F + Clone + Send + 'static,
@@ -79,12 +79,13 @@ where
         .expect("a listener can be non-blocking");
     let listener = TcpListener::from_std(listener).expect("a tokio runtime is running");
     loop {
-        let (stream, _) = listener.accept().await.expect("accept should succeed");
+        let (stream, from) = listener.accept().await.expect("accept should succeed");
         let handler = handler.clone();
         let service = service_fn(move |request: Request<Incoming>| {
             let handler = handler.clone();
             async move {
-                let (head, body) = request.into_parts();
+                let (mut head, body) = request.into_parts();
+                head.extensions.insert(from.ip());
                 let body = body.collect().await?.to_bytes();
                 let response = handler(Request::from_parts(head, body)).await;
                 Ok::<_, hyper::Error>(response.map(Full::new))
