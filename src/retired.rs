@@ -92,9 +92,9 @@ pub mod turns {
 /// Writes that are never forwarded.
 pub mod leader_only {
     use actix::prelude::*;
-    use kagero_actors::api::store_service::{StoreService, SubmitIfLeading};
-    use kagero_actors::protocol::messages::Submit;
+    use kagero_api::store_service::{StoreService, SubmitIfLeading};
     use kagero_env::lanes::LaneEnded;
+    use kagero_protocol::messages::Submit;
 
     /// Passes each [`Submit`] on as [`SubmitIfLeading`].
     #[deprecated = "send `SubmitIfLeading`"]

@@ -17,9 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero_actors::metrics::RaftMetrics;
-use kagero_actors::raft::cluster_view::ClusterView;
 use kagero_client::client::Client;
+use kagero_cluster::metrics::RaftMetrics;
+use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_env::network::Network;
 use kagero_raft::PeerId;
 use rand::rngs::StdRng;

@@ -3,40 +3,39 @@
 //!
 //! The actors know nothing of HTTP. An actor gets the other actors that it needs as constructor arguments (`Recipient`
 //! or `Addr`), and never looks them up in Actix's registry.
+//!
+//! The actors are in the crates of the folders `cluster`, `keeping`, `api`, `leader` and `machine`. This crate has the
+//! [`server`] of the peer port, which routes to them, and gathers them under the paths that releases have offered.
 
-pub mod account_secrets;
-pub mod addresses;
-pub mod api;
-pub mod archive;
-pub mod backup;
-pub mod cache_lag;
-mod cancellation;
-pub mod certificates;
-pub mod disk;
-pub mod dns_command;
-pub mod epoch;
-pub mod follow;
-pub mod history;
-pub mod ingress;
-pub mod leader;
-pub mod mailbox;
 mod mailbox_window;
-pub mod membership;
-pub mod metrics;
-mod periodic;
-pub mod policies;
-pub mod protocol;
-pub mod raft;
-pub mod recovery;
-pub mod registry;
-pub mod replica;
+mod retired;
 pub mod server;
-pub mod services;
-mod task_budget;
-mod tasks;
-#[cfg(test)]
-mod test_leader;
-#[cfg(any(test, feature = "testing"))]
+
+pub use kagero_api as api;
+#[cfg(feature = "testing")]
 #[doc(hidden)]
-pub mod testing;
-pub mod worker;
+pub use kagero_cluster::testing;
+pub use kagero_cluster::{cache_lag, epoch, mailbox, metrics, raft, replica};
+pub use kagero_keeping::{archive, backup, disk, follow, history, membership, registry};
+pub use kagero_leader::{self as leader, account_secrets, certificates};
+pub use kagero_machine::{addresses, dns_command, ingress, policies, services};
+
+/// The messages between nodes, and the actor that sends calls.
+pub mod protocol {
+    pub use kagero_cluster::rpc as client;
+    pub use kagero_protocol::*;
+}
+
+/// Recovers a cluster that lost its majority.
+pub mod recovery {
+    pub use kagero_keeping::recovery::*;
+
+    pub use crate::retired::RecoveryDependencies as Dependencies;
+}
+
+/// The actors that run a node's pods and keep their volumes.
+pub mod worker {
+    pub use kagero_keeping::{folders, moves};
+    pub use kagero_machine::worker::*;
+    pub use kagero_protocol::current_leader;
+}

@@ -15,30 +15,29 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::LocalBoxFuture;
+use kagero_cluster::raft::peer::{EnvelopesReceived, PeerIntroduced, RaftPeer};
 use kagero_env::connection_limiter::ConnectionLimiter;
 use kagero_env::fair_tasks::{FairTasks, TaskFlow};
 use kagero_env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
 use kagero_env::lanes::OnLane;
 use kagero_env::network::{Listener, PeerRole};
-use kagero_resource::Status;
-use tokio::sync::{Notify, Semaphore, mpsc};
-
-use super::follow::service::FollowerService;
-use super::mailbox_window::MailboxWindow;
-use super::membership::workers::WorkerService;
-use super::protocol::dial::{AcceptedConnection, receive_hello_with_budget};
-use super::protocol::messages::OpenLog;
-use super::protocol::roles::Role;
-use super::protocol::streams::ToPod;
-use super::protocol::wire::{Answer, Call, FromDialler, FromListener, ToLeader, ToNode};
-use super::raft::peer::{EnvelopesReceived, PeerIntroduced, RaftPeer};
-use super::worker::agent::NodeAgent;
-use super::worker::session::{
+use kagero_keeping::follow::service::FollowerService;
+use kagero_keeping::membership::workers::WorkerService;
+use kagero_machine::worker::agent::NodeAgent;
+use kagero_machine::worker::session::{
     LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded, SessionOpened, SessionSlowed,
 };
-
+use kagero_protocol::dial::{AcceptedConnection, receive_hello_with_budget};
+use kagero_protocol::messages::OpenLog;
+use kagero_protocol::roles::Role;
+use kagero_protocol::streams::ToPod;
+use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener, ToLeader, ToNode};
+use kagero_resource::Status;
 pub use pod_streams::PodStreams;
 pub use router::PeerRouter;
+use tokio::sync::{Notify, Semaphore, mpsc};
+
+use super::mailbox_window::MailboxWindow;
 
 /// The pause after a failed accept, so that the loop does not spin, for example while no file descriptor is free.
 const ACCEPT_DELAY_MS: u64 = 100;

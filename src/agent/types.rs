@@ -5,17 +5,17 @@
 
 mod volumes;
 
-pub use volumes::*;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
+pub use kagero_records::usage::{PodUsage, Usage};
 use kagero_resource::cache::pods::ephemeral_containers;
 use kagero_resource::cache::reads::{ReadTarget, objects_read_by};
 use serde::{Deserialize, Serialize};
+pub use volumes::*;
 
 use super::hash::spec_hash;
 use super::maps::{DataByName, ReferencedObjects};
@@ -435,24 +435,6 @@ pub struct Exit {
 
 /// The exit code of a container whose real exit code is unknown (Kubernetes' `ContainerStatusUnknown`).
 pub const EXIT_CODE_UNKNOWN: i32 = 137;
-
-/// The resource usage of a pod's containers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PodUsage {
-    /// The pod's UID.
-    pub uid: Uid,
-    /// By container name.
-    pub containers: BTreeMap<String, Usage>,
-}
-
-/// The resource usage of one container, or of a whole machine.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Usage {
-    /// The CPU time used so far, in nanoseconds.
-    pub cpu_nanos: u64,
-    /// The working set in bytes: the memory in use, without reclaimable file cache.
-    pub memory_bytes: u64,
-}
 
 /// The grace period of a pod that sets no `terminationGracePeriodSeconds`.
 pub const GRACE_DEFAULT: Duration = Duration::from_secs(30);

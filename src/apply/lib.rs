@@ -18,6 +18,7 @@ mod checks;
 mod in_process;
 mod inventory;
 mod kinds;
+pub mod manifests;
 mod pass;
 mod prune;
 mod rehearsal;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args};
 use kagero_client::cluster_choice::ClusterChoice;
-use kagero_env::entropy::Entropy;
+use kagero_io::entropy::Entropy;
 
 use crate::bundle::Bundle;
 use crate::cases::{Cases, Source, parse_seeds};

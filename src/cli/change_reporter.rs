@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kagero_actors::protocol::messages::ClusterStatus;
+use kagero_protocol::messages::ClusterStatus;
 use tokio::time::Instant;
 
 /// The quorum counts as lost after this long without a leader. The time is ten times as long as an election, and long
@@ -123,7 +123,7 @@ impl ChangeReporter {
 
 #[cfg(test)]
 mod tests {
-    use kagero_actors::protocol::messages::MemberStatus;
+    use kagero_protocol::messages::MemberStatus;
 
     use super::*;
 

@@ -14,7 +14,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use kagero_actors::protocol::messages::ClusterStatus;
 use kagero_client::access::Credentials;
 use kagero_client::client::{Client, ClientError};
 use kagero_client::status::{is_condition_true, items};
@@ -22,6 +21,7 @@ use kagero_env::entropy::Entropy;
 use kagero_env::network::Network;
 use kagero_env::runtime::{ContainerRuntime, RuntimeOptions};
 use kagero_host::node_network::has_network_capabilities;
+use kagero_protocol::messages::ClusterStatus;
 use kagero_trust::ClusterSecret;
 use rand::{Rng, RngCore};
 use rustix::process::{Pid, Signal, kill_process};
@@ -29,10 +29,9 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::directory::ClusterDirectory;
-use super::leftovers;
 use super::machine::{Capacity, ProcessUsage};
 use super::real_env::CLOSE_TIMEOUT;
-use super::{RuntimeChoice, real_env};
+use super::{RuntimeChoice, leftovers, real_env};
 
 /// The delay between two checks of the cluster: about a tenth of the time that a leader election takes.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -576,7 +575,7 @@ async fn free_addresses(
 
 #[cfg(test)]
 mod tests {
-    use kagero_actors::protocol::messages::MemberStatus;
+    use kagero_protocol::messages::MemberStatus;
 
     use super::*;
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-use kagero_actors::leader::manifests::Manifest;
-use kagero_actors::leader::manifests::follow::Repository;
+use kagero_apply::manifests::Manifest;
 use kagero_client::manifests::{self, Location};
 use kagero_client::secret_source::SecretSource;
+use kagero_leader::manifests::follow::Repository;
 
 /// How a repository is followed.
 #[derive(Args, Debug)]

@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::rc::Rc;
 
+use kagero_io::tcp::Tcp;
 use kagero_trust::ClusterSecret;
 
 use super::addresses::is_loopback;
@@ -13,7 +14,6 @@ use super::client::Client;
 pub use super::credentials::Credentials;
 use super::secret_source::{SecretSource, parse_secret};
 use super::{kubeconfig, text_file};
-use kagero_env::tcp::Tcp;
 
 /// The advice for a user without credentials.
 pub(crate) const CREDENTIALS_HINT: &str =

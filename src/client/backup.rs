@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, Subcommand};
 use jiff::SignedDuration;
-use kagero_actors::backup::{BackupList, RestoreReport, RestoreRequest, SnapshotContent};
+use kagero_records::backups::{BackupList, RestoreReport, RestoreRequest, SnapshotContent};
 use kagero_resource::request::names::dns_label_error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -18,19 +18,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use exchange::{Member, Request};
+use failover::{Failover, Hints, is_fault_of_member};
 use futures::FutureExt;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper::{Method, Response};
 use hyper_util::rt::TokioIo;
-use kagero_env::network::Network;
+use kagero_io::network::Network;
+use login::Login;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
-
-use exchange::{Member, Request};
-use failover::{Failover, Hints, is_fault_of_member};
-use login::Login;
 
 /// The default timeout of a request. It is longer than a leader election, but short enough for interactive use.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);

@@ -9,7 +9,7 @@ use anyhow::{Context, anyhow, bail};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
-use kagero_env::tcp::Tcp;
+use kagero_io::tcp::Tcp;
 use kagero_trust::ClusterSecret;
 
 use super::access::{API_ADDRESS_DEFAULT, CREDENTIALS_HINT, Credentials};
@@ -20,7 +20,8 @@ use super::client::proxy::Proxy;
 use super::client::roster::cache_file;
 use super::client::transport::Transport;
 use super::client::{Client, ClientError};
-use super::kubeconfig::{self, profile::Profile};
+use super::kubeconfig::profile::Profile;
+use super::kubeconfig::{self};
 use super::secret_source::SecretSource;
 
 /// `--server`, `--kubeconfig`, `--context` and `--secret`.

@@ -4,7 +4,7 @@
 //! command only prints the ledger.
 
 use anyhow::Context;
-use kagero_control::machines::{LEDGER_NAME, LEDGER_NAMESPACE, Ledger};
+use kagero_records::ledger::{LEDGER_NAME, LEDGER_NAMESPACE, Ledger};
 
 use super::client::Client;
 use super::output::{OutputFormat, table};
@@ -73,7 +73,7 @@ fn render(ledger: &Ledger) -> String {
 
 #[cfg(test)]
 mod tests {
-    use kagero_control::machines::SizeCosts;
+    use kagero_records::ledger::SizeCosts;
 
     use super::*;
 

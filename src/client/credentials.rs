@@ -4,11 +4,11 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
-use kagero_env::clock::{Clock, SystemClock};
-use kagero_env::entropy::Entropy;
-use kagero_env::network::Network;
-use kagero_env::tcp::Tcp;
-use kagero_env::tls::TlsClient;
+use kagero_io::clock::{Clock, SystemClock};
+use kagero_io::entropy::Entropy;
+use kagero_io::network::Network;
+use kagero_io::tcp::Tcp;
+use kagero_io::tls::TlsClient;
 use kagero_trust::{
     ADMINS, Authorities, CertificateUsage, ClusterSecret, LeafSpec, Realm, SERVER_NAME,
     certificate_pem, key_pem,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use jiff::SignedDuration;
-use kagero_actors::protocol::messages::{EVICT_MS_MAX, Evict, Evicted};
+use kagero_protocol::messages::{EVICT_MS_MAX, Evict, Evicted};
 
 use super::client::ClientError;
 use super::cluster_choice::ApiChoice;

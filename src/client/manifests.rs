@@ -1,4 +1,4 @@
-//! Reads what `--manifests` names. `kagero_actors::leader::manifests` applies it.
+//! Reads what `--manifests` names. `kagero_leader::manifests` applies it.
 
 mod files;
 mod location;
@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use anyhow::Context;
-use kagero_actors::leader::manifests::follow::Source;
+use kagero_apply::manifests::source::Source;
 use url::Url;
 
 pub use self::files::read_folder;

@@ -1,4 +1,4 @@
-//! `kagero image push`: sends an image to the cluster through its API. `actors/protocol/push.rs` has the protocol.
+//! `kagero image push`: sends an image to the cluster through its API. `protocol/push.rs` has the protocol.
 
 mod source;
 mod transfer;
@@ -7,13 +7,13 @@ use std::path::Path;
 
 use anyhow::Context;
 use clap::Args;
-pub use kagero_images::Package;
+pub use kagero_image_format::Package;
 pub use source::{from_engine, from_file};
+use transfer::Transfer;
 
 use crate::client::Client;
 use crate::cluster_choice::ClusterChoice;
 use crate::output::print;
-use transfer::Transfer;
 
 /// Arguments of `kagero image push`.
 #[derive(Args, Debug)]

@@ -11,8 +11,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::Args;
 use comfy_table::{Table, presets};
-use kagero_actors::protocol::former_names;
-use kagero_actors::protocol::messages::{ClusterStatus, Recover, Recovery, RecoveryMember};
+use kagero_protocol::former_names;
+use kagero_protocol::messages::{ClusterStatus, Recover, Recovery, RecoveryMember};
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
@@ -35,7 +35,7 @@ Exit codes: 0 recovered (--dry-run: it could be), 1 refused, declined or failed,
 /// The API path to which recovery requests are sent.
 pub const PATH: &str = "/kagero/v1/recovery";
 /// Timeout of a request. It is long because the node waits some seconds for members that do not answer, and may also
-/// wait for the object store (see the timeouts in `actors/recovery.rs`).
+/// wait for the object store (see the timeouts in `actors/keeping/recovery.rs`).
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the cluster may take to serve requests again. A recovery continues from the Raft log of one survivor, the
 /// *winner*. The winner becomes the leader at once, but the node that this command talks to must first find the new
@@ -225,7 +225,7 @@ fn render(recovery: &Recovery) -> String {
 
 #[cfg(test)]
 mod tests {
-    use kagero_actors::protocol::messages::RecoveryRecord;
+    use kagero_protocol::messages::RecoveryRecord;
 
     use super::*;
 

@@ -11,8 +11,8 @@ use std::str::FromStr;
 
 use anyhow::{Context, bail};
 use clap::Args;
-use kagero_actors::ingress::named_secrets;
-use kagero_actors::protocol::registration::read_registration;
+use kagero_protocol::registration::read_registration;
+use kagero_records::traffic::named_secrets;
 use kagero_resource::cache::nodes::ALL_NODES_PATH;
 use kagero_resource::cache::reads::{ReadTarget, objects_read_by};
 use kagero_trust::INGRESS_LABEL;
@@ -216,8 +216,8 @@ async fn add_revocation(client: &Client, data_key: &str, name: &str) -> anyhow::
 
 #[cfg(test)]
 mod tests {
-    use kagero_actors::protocol::registration::register;
-    use kagero_actors::testing::host::contact;
+    use kagero_protocol::registration::register;
+    use kagero_protocol::testing::contact;
     use kagero_raft::PeerId;
     use kagero_resource::Verb;
 

@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
-use kagero_env::clock::{Clock, SystemClock};
+use cluster::{Cluster, NodeState};
+use interruptions::Interruptions;
+use kagero_io::clock::{Clock, SystemClock};
 use kagero_resource::cache::nodes::{TERMINATION_NOTICE, TerminationNotice};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
 use super::cluster_choice::ApiChoice;
 use crate::output::print_stderr;
-use cluster::{Cluster, NodeState};
-use interruptions::Interruptions;
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:

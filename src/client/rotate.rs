@@ -15,16 +15,15 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::Args;
 use futures::{StreamExt, stream};
-use kagero_actors::protocol::client::RECONNECT_INTERVAL;
-use kagero_actors::protocol::dial::dial_any_role;
-use kagero_actors::protocol::registration::read_registration;
-use kagero_actors::protocol::wire::{Answer, Call, Contact, FromDialler, FromListener};
 use kagero_apply::sealed::SEALED_WITH_LABEL;
-use kagero_env::clock::SystemClock;
-use kagero_env::entropy::Entropy;
-use kagero_env::network::Network;
-use kagero_env::tcp::Tcp;
-use kagero_env::tls::{ServerNames, TlsNetwork};
+use kagero_io::clock::SystemClock;
+use kagero_io::entropy::Entropy;
+use kagero_io::network::Network;
+use kagero_io::tcp::Tcp;
+use kagero_io::tls::{ServerNames, TlsNetwork};
+use kagero_protocol::dial::{RECONNECT_INTERVAL, dial_any_role};
+use kagero_protocol::registration::read_registration;
+use kagero_protocol::wire::{Answer, Call, Contact, FromDialler, FromListener};
 use kagero_resource::cache::nodes::ALL_NODES_PATH;
 use kagero_resource::cache::storage::RESTORE;
 use kagero_trust::{BYTE_ORDER_MARK, ClusterSecret};
@@ -373,8 +372,8 @@ fn format_names(names: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use kagero_actors::protocol::wire::Identity;
-    use kagero_actors::testing::host::contact;
+    use kagero_protocol::testing::contact;
+    use kagero_protocol::wire::Identity;
     use kagero_raft::PeerId;
 
     use super::*;
@@ -400,7 +399,7 @@ mod tests {
         let mut listener = check.network.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let server = tokio::task::spawn_local(async move {
-            use kagero_actors::protocol::dial::receive_hello;
+            use kagero_protocol::dial::receive_hello;
             while let Ok((stream, _)) = listener.accept().await {
                 let Ok(mut greeted) = receive_hello(stream).await else {
                     continue;

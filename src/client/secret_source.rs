@@ -8,10 +8,10 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::Context;
-use kagero_env::clock::SystemClock;
-use kagero_env::cloud::Web;
-use kagero_env::cloud::vault::{Vault, VaultAddress};
-use kagero_env::entropy::Entropy;
+use kagero_cloud::Web;
+use kagero_cloud::vault::{Vault, VaultAddress};
+use kagero_io::clock::SystemClock;
+use kagero_io::entropy::Entropy;
 use kagero_trust::ClusterSecret;
 
 use super::kubeconfig::write_private;

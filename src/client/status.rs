@@ -11,9 +11,9 @@ use anyhow::Context;
 use clap::{ArgMatches, Args};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
-use kagero_actors::leader::manifests::record::Record;
-use kagero_actors::protocol::former_names;
-use kagero_actors::protocol::messages::{
+use kagero_apply::manifests::record::Record;
+use kagero_protocol::former_names;
+use kagero_protocol::messages::{
     ClusterStatus, RecoveryRecord, RestoreRecord, SnapshotStatus, StateQuotaStatus,
 };
 use kagero_resource::cache::nodes::announced_termination_of;
@@ -344,7 +344,7 @@ fn restore_lines(restore: &RestoreRecord) -> String {
 
 #[cfg(test)]
 mod tests {
-    use kagero_actors::protocol::messages::MemberStatus;
+    use kagero_protocol::messages::MemberStatus;
     use kagero_resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
     use serde_json::json;
 

@@ -17,10 +17,9 @@ use anyhow::{Context, bail};
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2, syncfs};
 use rustix::io::Errno;
 
+use crate::init_words::{FROM_ARCHIVE, FROM_IMAGE};
 use crate::translate::tree::{self, Content, Entry, Tree, digest};
 
-pub(crate) const FROM_IMAGE: &str = "image";
-pub(crate) const FROM_ARCHIVE: &str = "archive";
 /// In a volume: what is still being written.
 const PARTIAL: &str = ".kagero-partial";
 /// In a volume: a whole copy of the image's folder, whose entries are being moved up.

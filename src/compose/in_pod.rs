@@ -8,7 +8,8 @@ use anyhow::{Context, anyhow};
 use kagero_client::output::print_stderr;
 use tokio::signal::unix::{SignalKind, signal};
 
-pub(crate) const WAIT_SUBCOMMAND: &str = "compose-wait";
+use crate::init_words::WAIT_SUBCOMMAND;
+
 const FILL_SUBCOMMAND: &str = "compose-fill";
 /// The pod's own node answers the lookups.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);

@@ -2,14 +2,17 @@
 //!
 //! Compose's own `program` resolves the file and builds its `images`, and [`translate`] turns the result into objects.
 //! `up` applies them to the project's `namespace`, prunes all but the `dormant` services, and follows the `rollout`.
-//! [`in_pod`] has the programs of the init containers.
+//! `in_pod` has the programs of the init containers.
 
 mod addresses;
 mod dormant;
 mod down;
+#[cfg(feature = "in-pod")]
 mod fill;
 mod images;
+#[cfg(feature = "in-pod")]
 pub mod in_pod;
+mod init_words;
 mod json;
 mod namespace;
 mod program;

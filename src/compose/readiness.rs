@@ -5,7 +5,7 @@ use std::fmt;
 use kagero_resource::cache::ports::PORTS_ASSIGNED;
 use serde_json::Value;
 
-use crate::in_pod::WAIT_SUBCOMMAND;
+use crate::init_words::WAIT_SUBCOMMAND;
 use crate::json::{
     condition, is_terminating, is_workload, items, key, kind, name, number, service, text,
 };

@@ -6,7 +6,6 @@
 
 mod answers;
 mod awaited;
-mod ledger;
 mod pending;
 mod stopping;
 mod templates;
@@ -19,24 +18,22 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+pub use kagero_records::ledger::{LEDGER_NAME, LEDGER_NAMESPACE, Ledger, SizeCosts};
+use kagero_records::machines::WRITER;
+pub use kagero_records::machines::{Machine, MachineOptions, PoolSize, Power, StartAnswer};
 use kagero_resource::cache::controller_of;
 use kagero_resource::cache::nodes::{condition, is_ready};
-use kagero_resource::{Cache, ObjectKey, Request, Writer};
+use kagero_resource::{Cache, ObjectKey, Request};
+pub use pending::PendingPods;
+use pending::PendingRequests;
 use rand::RngCore;
+use stopping::Surplus;
+use templates::PoolTemplates;
 
 use super::node_lifecycle::CORDONED_FOR_NOTICE;
 use super::{EventSource, Level, event};
 
-pub use ledger::{LEDGER_NAME, LEDGER_NAMESPACE, Ledger, SizeCosts};
-pub use pending::PendingPods;
-use pending::PendingRequests;
-use stopping::Surplus;
-use templates::PoolTemplates;
-
 const COMPONENT: &str = "machine-controller";
-const WRITER: Writer = Writer {
-    user: "system:kagero:machine-controller",
-};
 /// The first back-off after a machine could not be started. It doubles with each failure. A cloud that is out of
 /// capacity usually needs some minutes to recover.
 const BACKOFF_INITIAL: Duration = Duration::from_secs(60);
@@ -48,96 +45,6 @@ const SCHEDULING_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
 const LISTING_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 /// How long a Node must be unready before it may be deleted because its machine no longer exists.
 const NODE_GC_DELAY: SignedDuration = SignedDuration::from_mins(2);
-
-/// Whether a machine runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Power {
-    /// It runs, or is starting.
-    On,
-    /// It is stopping or hibernating, so its processes may still continue.
-    Stopping,
-    /// It is stopped, and costs nothing but its disk.
-    Off,
-    /// It was ordered from its scale set (a cloud's group of equal machines), which creates it once there is capacity.
-    Awaited,
-    /// The machine does not exist. This entry means that its scale set can grow by one machine.
-    Placeholder,
-}
-
-/// A machine of a pool. A pool is a named group of machines, with a minimum and a maximum number that should run.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Machine {
-    /// The machine's id, which is also in its Node's `spec.providerID`.
-    pub id: String,
-    /// Its name, as shown in Events.
-    pub name: String,
-    /// Its pool.
-    pub pool: String,
-    /// The cloud's name for its size, e.g. `Standard_B2s`.
-    pub size: String,
-    /// Whether it runs.
-    pub power: Power,
-    /// The name of the scale set that creates and deletes it, if any.
-    pub set: Option<String>,
-}
-
-impl Machine {
-    /// For a [`Power::Placeholder`], the scale set that must grow to create the machine.
-    pub fn scale_set_to_grow(&self) -> Option<&str> {
-        self.set
-            .as_deref()
-            .filter(|_| self.power == Power::Placeholder)
-    }
-
-    /// For a [`Power::Awaited`] machine, the scale set that must be asked again to create the machine.
-    pub fn scale_set_to_retry(&self) -> Option<&str> {
-        self.set.as_deref().filter(|_| self.power == Power::Awaited)
-    }
-}
-
-/// The cloud's answer to an order to start a machine.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StartAnswer {
-    /// The cloud is starting the machine.
-    Yes,
-    /// The cloud has no capacity for the machine now. Holds the cloud's message.
-    NoCapacity(String),
-    /// The cloud will start the machine later, without a new order. Holds the cloud's message.
-    StartsLater(String),
-    /// The cloud refused, or did not answer.
-    Failed(String),
-}
-
-/// How many machines of a pool shall run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PoolSize {
-    /// The number of machines that always run.
-    pub min: usize,
-    /// The number up to which the pool grows while pods wait for capacity.
-    pub max: usize,
-}
-
-/// The operator's settings for machines.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct MachineOptions {
-    /// The pools, by name.
-    pub pools: BTreeMap<String, PoolSize>,
-    /// The hourly price of each machine size, in any currency. The key `default` applies to unlisted sizes.
-    pub prices: BTreeMap<String, f64>,
-    /// The monthly budget. Once it is spent, no machine is started until the next month, and each pool shrinks to its
-    /// minimum.
-    pub budget: Option<f64>,
-    /// How long a machine that is not needed may be idle before it is stopped.
-    pub idle_timeout: Duration,
-}
-
-impl MachineOptions {
-    /// The hourly price of a machine of this size; 0 if the price is not known.
-    pub fn price(&self, size: &str) -> f64 {
-        let price = self.prices.get(size).or_else(|| self.prices.get("default"));
-        price.copied().unwrap_or_default()
-    }
-}
 
 /// What the cluster and the cloud look like now.
 #[derive(Clone, Copy)]

@@ -8,6 +8,7 @@ mod watchdog;
 use std::io;
 use std::rc::Rc;
 
+pub use kagero_io::task::Portable;
 pub use on_lane::{LaneEnded, OnLane};
 pub use threads::{Threads, runtime};
 
@@ -81,9 +82,6 @@ impl From<&Env> for LaneEnv {
         }
     }
 }
-
-/// Makes a value's twin on another thread.
-pub type Portable<T> = Box<dyn FnOnce() -> Rc<T> + Send>;
 
 /// Spawns a lane's first tasks. It is `Send` even on one thread, so the compiler checks what crosses between lanes.
 pub type Build = Box<dyn FnOnce(LaneEnv) + Send>;

@@ -1,23 +1,18 @@
 //! The traits through which the program uses its environment, and their production implementations. The simulator has
 //! its own implementations of these traits.
 //!
-//! Container runtimes and buckets are in `kagero_host`. Only these two crates open sockets, read clocks and draw
-//! random numbers for the actors and the API.
+//! Container runtimes and buckets are in `kagero_host`. What commands need too is in `kagero_io` and `kagero_cloud`.
+//! Only these four crates open sockets, read clocks and draw random numbers for the actors and the API.
 
 pub mod acme_http;
 pub mod allocator;
 pub mod audit;
 pub mod checkpoint;
-pub mod clock;
 pub mod cloud;
-pub mod connection_limiter;
 pub mod data_plane;
-pub mod entropy;
 mod event_loop;
-pub mod exec;
 mod fair_queue;
 pub mod fair_tasks;
-pub mod frames;
 pub mod gateway_listener;
 pub mod hook;
 pub mod issuer;
@@ -25,30 +20,28 @@ pub mod lanes;
 pub mod listeners;
 pub mod local_client;
 pub mod machine;
-pub mod memory;
 pub mod memory_shortage;
-pub mod network;
 pub mod objects;
 pub mod pod_key;
 pub mod probe;
 pub mod runtime;
 pub mod sealed;
 pub mod signer;
-pub mod task;
-pub mod tcp;
-#[doc(hidden)]
-pub mod test_ports;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod testing;
-pub mod timers;
-pub mod tls;
 pub mod trees;
 pub mod volumes;
 pub mod weak_map;
 pub mod worker_threads;
 
 use std::rc::Rc;
+
+#[doc(hidden)]
+pub use kagero_io::test_ports;
+pub use kagero_io::{
+    clock, connection_limiter, entropy, exec, frames, memory, network, task, tcp, timers, tls,
+};
 
 /// All interfaces to the environment that a node uses. Cheap to clone; one per node.
 #[derive(Clone)]

@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::{LazyLock, Once};
 
 use kagero_agent::{Resource as NodeResource, Supply, Usage};
+#[cfg(any(test, feature = "testing"))]
+pub use kagero_io::machine::FakeMachine;
+pub use kagero_io::machine::Machine;
 use procfs::process::Process;
 use procfs::{
     CpuTime, Current, CurrentSI, KernelStats, LoadAverage, Meminfo, ProcError, ProcResult,
@@ -18,56 +21,6 @@ use prometheus::{Opts, Registry};
 use rustix::process::{Resource, getrlimit};
 
 use super::event_loop;
-
-/// What a node can find out about the machine that it runs on.
-pub trait Machine {
-    /// Adds the machine's metrics to a node's registry. Fails if the registry already has them.
-    fn register(&self, registry: &Registry) -> Result<(), prometheus::Error>;
-
-    /// Resident memory of this process in bytes; `None` if it is unknown.
-    fn resident_bytes(&self) -> Option<u64> {
-        None
-    }
-
-    /// CPU time that the machine has used, and the memory that it uses; `None` if it is unknown.
-    fn usage(&self) -> Option<Usage> {
-        None
-    }
-
-    /// The total and the available amount of two resources: memory and process ids. An unknown resource is omitted.
-    fn resource_amounts(&self) -> BTreeMap<NodeResource, Supply> {
-        BTreeMap::new()
-    }
-
-    /// How many files and connections this process may have open; `None` if there is no limit.
-    fn open_files_max(&self) -> Option<u64> {
-        None
-    }
-
-    /// Starts to measure the event loop lag of the calling thread: how long its tasks wait before they run. Fails if
-    /// the registry already has this metric.
-    fn measure_event_loop_lag(&self, registry: &Registry) -> Result<(), prometheus::Error>;
-}
-
-/// Reports the value in the cell as the process's memory usage.
-#[cfg(any(test, feature = "testing"))]
-#[derive(Default)]
-pub struct FakeMachine(pub std::cell::Cell<u64>);
-
-#[cfg(any(test, feature = "testing"))]
-impl Machine for FakeMachine {
-    fn register(&self, _: &Registry) -> Result<(), prometheus::Error> {
-        Ok(())
-    }
-
-    fn measure_event_loop_lag(&self, _: &Registry) -> Result<(), prometheus::Error> {
-        Ok(())
-    }
-
-    fn resident_bytes(&self) -> Option<u64> {
-        Some(self.0.get())
-    }
-}
 
 /// Whether the kernel has at least this version.
 pub fn kernel_at_least(major: u32, minor: u32) -> bool {

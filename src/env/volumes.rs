@@ -19,12 +19,14 @@ mod reserve;
 mod sized;
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::{fs, io};
 
+use kagero_agent::bounds::PATH_BYTES_MAX;
+use kagero_agent::{File, Mount, MountSource, PodDiskUse, Supply, Volume, VolumeContent};
+pub use kagero_io::task::run_blocking;
 use rustix::fs::statvfs;
 use tokio::sync::Semaphore;
 
@@ -32,9 +34,6 @@ pub use self::disk::FolderDisk;
 pub use self::errors::{RemoveError, VolumeError};
 #[cfg(any(test, feature = "testing"))]
 pub use self::memory_disk::MemoryDisk;
-use kagero_agent::bounds::PATH_BYTES_MAX;
-use kagero_agent::{File, Mount, MountSource, PodDiskUse, Supply, Volume, VolumeContent};
-
 use super::trees;
 
 /// Mode of the directories in a ConfigMap, Secret or token volume, as in Kubernetes. Each file's own mode says who may
@@ -349,16 +348,6 @@ impl VolumeStore {
         }
         Ok(())
     }
-}
-
-/// Runs file system work on another thread, because it may take long.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "simulations do not use the host's file system"
-)]
-pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.expect("the work does not panic, and its caller ends before the runtime")
 }
 
 /// Like [`run_blocking`], but first waits for one of `permits`. This limits the number of threads.

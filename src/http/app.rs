@@ -10,8 +10,8 @@ use actix_web::http::{Method, Uri};
 use actix_web::middleware::{Next, from_fn};
 use actix_web::{App, Error, FromRequest, Handler, HttpMessage, HttpRequest, Resource, Route, web};
 use futures::FutureExt;
-use kagero_actors::protocol::push;
-use kagero_actors::protocol::streams::NodeReport;
+use kagero_protocol::push;
+use kagero_protocol::streams::NodeReport;
 use kagero_resource::Status;
 
 use super::context::Context;

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::{Message, Recipient};
-use kagero_actors::api::webhooks::Webhooks;
-use kagero_actors::protocol::messages::{Consistency, GetView, Submit, Subscription, Watch};
+use kagero_api::webhooks::Webhooks;
 use kagero_env::worker_threads::{LONG_BYTES_MIN, Panicked, catch_panic};
+use kagero_protocol::messages::{Consistency, GetView, Submit, Subscription, Watch};
 use kagero_resource::bound_objects::BoundMetadataCache;
 use kagero_resource::plan::may_need_webhooks;
 use kagero_resource::{ObjectKey, Reply, Request, Status};

@@ -19,13 +19,11 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::HeaderName;
 use hyper::{HeaderMap, StatusCode};
-
-pub(crate) use lists::aggregated_groups;
-
-use kagero_actors::api::extension::{connect, set_request_headers};
+use kagero_api::extension::{connect, set_request_headers};
 use kagero_resource::Status;
 use kagero_resource::discovery::extensions::Extension;
 use kagero_resource::rbac::User;
+pub(crate) use lists::aggregated_groups;
 
 use self::request_info::RequestInfo;
 use super::context::Context;

@@ -1,5 +1,5 @@
 //! The image registry on a node's loopback address (`--registry-port`). It supports push and pull, as specified in
-//! <https://github.com/opencontainers/distribution-spec/blob/main/spec.md>. `actors/registry` stores the images.
+//! <https://github.com/opencontainers/distribution-spec/blob/main/spec.md>. `actors/keeping/registry` stores the images.
 //!
 //! A user who can push decides what pods run. There is no password. Instead, only root and the user that runs this
 //! process may connect; both can read the cluster's secret anyway. Listing and deleting images is done with `kubectl`,
@@ -20,10 +20,10 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use kagero_actors::registry::{BlobStream, MANIFEST_BYTES_MAX, Registry, invalid, not_found};
 use kagero_env::local_client::LocalClient;
 use kagero_env::network::Listener;
 use kagero_images::{Digest, Reference, Version};
+use kagero_keeping::registry::{BlobStream, MANIFEST_BYTES_MAX, Registry, invalid, not_found};
 use kagero_resource::Status;
 use kagero_resource::limits::shorten_message;
 use serde::Deserialize;

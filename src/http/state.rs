@@ -3,12 +3,7 @@
 use std::rc::Rc;
 
 use actix::Recipient;
-use kagero_actors::api::admission::Admission;
-use kagero_actors::backup::Backups;
-use kagero_actors::protocol::messages::{
-    DescribeCluster, GetView, MeasureCluster, OpenLog, Recover, Submit, Watch,
-};
-use kagero_actors::protocol::streams::OpenStream;
+use kagero_api::admission::Admission;
 use kagero_env::audit::AuditLog;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
@@ -16,6 +11,11 @@ use kagero_env::lanes::OnLane;
 use kagero_env::memory::Memory;
 use kagero_env::signer::Signer;
 use kagero_env::worker_threads::WorkerThreads;
+use kagero_keeping::backup::Backups;
+use kagero_protocol::messages::{
+    DescribeCluster, GetView, MeasureCluster, OpenLog, Recover, Submit, Watch,
+};
+use kagero_protocol::streams::OpenStream;
 use kagero_store::View;
 
 use crate::auth::login::Login;

@@ -9,9 +9,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
+use kagero_image_format::digest::{Digest, Hasher};
+use kagero_image_format::manifest;
+use kagero_image_format::manifest::Document;
+
 use crate::ImageError;
-use crate::digest::{Digest, Hasher};
-use crate::manifest::{self, Document};
 
 /// Uploads are refused if less than this percentage of the disk is free. At that level, the node already removes unused
 /// images and may soon evict pods.

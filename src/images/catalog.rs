@@ -10,13 +10,13 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use kagero_image_format::digest::Digest;
+use kagero_image_format::name::Reference;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 use serde::{Deserialize, Serialize};
 
-use crate::digest::Digest;
 use crate::layers::ignore_missing;
 use crate::lock::{Lock, LockKind};
-use crate::name::Reference;
 
 /// All images of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,11 +12,10 @@ use std::time::Duration;
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use kagero_image_format::name::{DOCKER_HUB, Reference};
 use serde::Deserialize;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
-
-use crate::name::{DOCKER_HUB, Reference};
 
 /// Accepts base64 with and without padding, because some tools omit the padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::{Duration, SystemTime};
 
+use kagero_image_format::digest::Digest;
+use kagero_image_format::name::Reference;
 use rustix::fs::statvfs;
 
 use crate::catalog::Origin;
-use crate::digest::Digest;
-use crate::name::Reference;
 use crate::store::{Image, ImageId, ImageStore, StoreError};
 
 /// The thresholds for removing images automatically. The defaults are the kubelet's.

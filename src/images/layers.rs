@@ -7,13 +7,13 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::fs;
-use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use crate::digest::Digest;
+use kagero_image_format::digest::Digest;
+
 use crate::layer::LayerSummary;
 use crate::lock::{Lock, LockKind};
 

@@ -4,20 +4,21 @@
 use std::net::SocketAddr;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use kagero_image_format::digest::Digest;
+use kagero_image_format::manifest;
+use kagero_image_format::manifest::{Document, ImageDescription};
+use kagero_image_format::name::{Reference, Version};
+use kagero_image_format::specification::{Descriptor, Manifest};
 use tokio::sync::watch;
 use tokio::time::{Duration, sleep};
 
 use crate::ImageError;
 use crate::catalog::Origin;
 use crate::credentials::Credentials;
-use crate::digest::Digest;
 use crate::layer::{self, FreeSpace};
 use crate::layers::{DownloadLock, LayerLock};
 use crate::lock::Lock;
-use crate::manifest::{self, Document, ImageDescription};
-use crate::name::{Reference, Version};
 use crate::registry::{Registry, Source, pipe};
-use crate::specification::{Descriptor, Manifest};
 use crate::store::{Image, ImageStore};
 
 /// The maximum number of layers of one image that are downloaded and unpacked at the same time.

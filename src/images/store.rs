@@ -5,18 +5,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use kagero_image_format::digest::Digest;
+use kagero_image_format::manifest::ImageDescription;
+use kagero_image_format::platform::Platform;
+use kagero_image_format::specification::{Configuration, ImageConfig};
+
 use crate::ImageError;
 use crate::catalog::{Catalog, CatalogFiles, NameTarget, Origin, StoredImage};
 use crate::correction::Correction;
-use crate::digest::Digest;
 use crate::layer::LayerSummary;
 use crate::layers::{LayerLock, Layers};
 use crate::lock::Lock;
-use crate::manifest::ImageDescription;
-use crate::platform::Platform;
 use crate::registry::Timeouts;
 use crate::slots::Slots;
-use crate::specification::{Configuration, ImageConfig};
 
 /// The maximum number of pulls that a store runs at once. Each may hold a manifest and a configuration of 4 MiB.
 pub(crate) const PULLS_MAX: usize = 16;

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use kagero_actors::addresses::{AddressKeeper, AddressOptions, Dependencies};
-use kagero_actors::replica::Replica;
-use kagero_actors::worker::node_warnings::NodeWarnings;
+use kagero_cluster::replica::Replica;
 use kagero_env::Env;
 use kagero_env::listeners::Listeners;
 use kagero_env::network::{Listener, Network};
+use kagero_machine::addresses::{AddressKeeper, AddressOptions, Dependencies};
+use kagero_machine::worker::node_warnings::NodeWarnings;
 
 use super::contact::listen_error_mapper;
 use super::{NodeActors, Options, StartError};

@@ -2,16 +2,16 @@
 //! Also gives the node's volumes their access to the state.
 
 use actix::Recipient;
-use kagero_actors::follow::Follower;
-use kagero_actors::follow::subscriber::Subscriber;
-use kagero_actors::ingress;
-use kagero_actors::metrics::IngressMetrics;
-use kagero_actors::protocol::messages::Submit;
-use kagero_actors::protocol::workers::Topic;
-use kagero_actors::registry::image_service::ImageService;
-use kagero_actors::replica::Replica;
 use kagero_actors::server::PeerRouter;
+use kagero_cluster::metrics::IngressMetrics;
+use kagero_cluster::replica::Replica;
 use kagero_env::Env;
+use kagero_keeping::follow::Follower;
+use kagero_keeping::follow::subscriber::Subscriber;
+use kagero_keeping::registry::image_service::ImageService;
+use kagero_machine::ingress;
+use kagero_protocol::messages::Submit;
+use kagero_protocol::workers::Topic;
 use kagero_raft::PeerId;
 use kagero_store::View;
 use prometheus::Registry;

@@ -8,17 +8,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_actors::api::proxy::ApiProxy;
-use kagero_actors::backup::Backups;
-use kagero_actors::membership::readiness;
-use kagero_actors::raft::cluster_view::ClusterView;
-use kagero_actors::registry::Registry;
-use kagero_actors::replica::StoreHandle;
+use kagero_api::proxy::ApiProxy;
+use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_cluster::replica::StoreHandle;
 use kagero_env::Env;
 use kagero_env::gateway_listener::GatewayListener;
 use kagero_env::lanes::OnLane;
 use kagero_env::signer::Signer;
 use kagero_http::{LocalNode, Login, State, connections_max, serve_on_node};
+use kagero_keeping::backup::Backups;
+use kagero_keeping::membership::readiness;
+use kagero_keeping::registry::Registry;
 use tokio::sync::watch;
 
 use super::addresses::listen_also_at;

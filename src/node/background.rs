@@ -8,34 +8,36 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use actix::prelude::*;
-use kagero_actors::account_secrets::AccountSecrets;
-use kagero_actors::api::store_service::StoreService;
-use kagero_actors::archive::Archive;
-use kagero_actors::archive::node_lists::NodeListWriter;
-use kagero_actors::archive::ownership::ArchiveOwner;
-use kagero_actors::archive::snapshots::{self, SaveNow, SnapshotMetrics, Snapshots};
-use kagero_actors::certificates::CertificateSigner;
-use kagero_actors::follow::Follower;
-use kagero_actors::leader::machines::{self, MachineKeeper};
-use kagero_actors::leader::manifests::{self, Manifests, follow};
-use kagero_actors::leader::state_alarm::StateAlarm;
-use kagero_actors::membership::joiner::Joiner;
-use kagero_actors::metrics::{MachineMetrics, QuotaMetrics};
-use kagero_actors::policies::PolicyEnforcer;
-use kagero_actors::protocol::client::RpcClient;
-use kagero_actors::protocol::messages::{SnapshotStatus, Submit};
-use kagero_actors::protocol::wire::Contact;
-use kagero_actors::raft::cluster_view::ClusterView;
-use kagero_actors::raft::peer::{LeaderListener, RaftPeer};
-use kagero_actors::replica::{Replica, StoreHandle};
-use kagero_actors::services::{self, ServiceProxy};
-use kagero_actors::worker::agent::public_addresses;
-use kagero_actors::worker::planned_stop::PlannedStop;
-use kagero_actors::worker::routes::keep_routes_updated;
-use kagero_actors::worker::termination_watcher::{Collaborators, TerminationWatcher};
+use kagero_api::store_service::StoreService;
+use kagero_cluster::metrics::{MachineMetrics, QuotaMetrics};
+use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_cluster::raft::peer::{LeaderListener, RaftPeer};
+use kagero_cluster::replica::{Replica, StoreHandle};
+use kagero_cluster::rpc::RpcClient;
 use kagero_control::machines::Ledger;
 use kagero_env::Env;
 use kagero_env::signer::Signer;
+use kagero_keeping::archive::node_lists::NodeListWriter;
+use kagero_keeping::archive::ownership::ArchiveOwner;
+use kagero_keeping::archive::snapshots::{SaveNow, SnapshotMetrics, Snapshots};
+use kagero_keeping::archive::{Archive, snapshots};
+use kagero_keeping::follow::Follower;
+use kagero_keeping::membership::joiner::Joiner;
+use kagero_leader::account_secrets::AccountSecrets;
+use kagero_leader::certificates::CertificateSigner;
+use kagero_leader::machines::MachineKeeper;
+use kagero_leader::manifests::{Manifests, follow};
+use kagero_leader::state_alarm::StateAlarm;
+use kagero_leader::{machines, manifests};
+use kagero_machine::policies::PolicyEnforcer;
+use kagero_machine::services;
+use kagero_machine::services::ServiceProxy;
+use kagero_machine::worker::agent::public_addresses;
+use kagero_machine::worker::planned_stop::PlannedStop;
+use kagero_machine::worker::routes::keep_routes_updated;
+use kagero_machine::worker::termination_watcher::{Collaborators, TerminationWatcher};
+use kagero_protocol::messages::{SnapshotStatus, Submit};
+use kagero_protocol::wire::Contact;
 use kagero_raft::{ClusterId, PeerId};
 use kagero_store::View;
 use tokio::sync::watch;
@@ -211,7 +213,7 @@ pub(super) fn watch_termination(
     env: &Env,
     options: &Options,
     has_unsaved_volumes: Rc<dyn Fn() -> bool>,
-    ingress: kagero_actors::ingress::Handle,
+    ingress: kagero_machine::ingress::Handle,
 ) {
     let (leader_session, membership) = (&actors.leader_session, &actors.membership);
     let cluster_view = actors.cluster_view.clone();

@@ -2,13 +2,13 @@
 
 use std::rc::Rc;
 
-use kagero_actors::archive::Archive;
-use kagero_actors::backup::state::StateBackups;
-use kagero_actors::backup::volumes::VolumeBackups;
-use kagero_actors::backup::{Backups, Reporter};
-use kagero_actors::replica::StoreHandle;
+use kagero_cluster::replica::StoreHandle;
 use kagero_env::Env;
 use kagero_env::task::spawn;
+use kagero_keeping::archive::Archive;
+use kagero_keeping::backup::state::StateBackups;
+use kagero_keeping::backup::volumes::VolumeBackups;
+use kagero_keeping::backup::{Backups, Reporter};
 use kagero_raft::PeerId;
 
 use super::{NodeActors, Options};

@@ -3,16 +3,16 @@
 use std::rc::Rc;
 
 use actix::prelude::*;
-use kagero_actors::follow::service::FollowerService;
-use kagero_actors::membership::workers::{CallQueue, RevocationCache, WorkerService};
-use kagero_actors::protocol::client::RpcClient;
-use kagero_actors::protocol::dial::PeerIntroduction;
-use kagero_actors::raft::peer::{PeerListeners, RaftPeer};
-use kagero_actors::raft::transport::RaftTransport;
 use kagero_actors::server::{PeerPort, PeerRouter, PodStreams};
+use kagero_cluster::raft::peer::{PeerListeners, RaftPeer};
+use kagero_cluster::raft::transport::RaftTransport;
+use kagero_cluster::rpc::RpcClient;
 use kagero_env::frames::Budget;
 use kagero_env::lanes::{LaneEnv, OnLane};
 use kagero_env::signer::Signer;
+use kagero_keeping::follow::service::FollowerService;
+use kagero_keeping::membership::workers::{CallQueue, RevocationCache, WorkerService};
+use kagero_protocol::dial::PeerIntroduction;
 
 use super::port::Port;
 use super::wiring::{Ends, Feeds, Wiring};

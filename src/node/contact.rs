@@ -4,10 +4,10 @@
 
 use std::net::SocketAddr;
 
-use kagero_actors::protocol::wire::Contact;
 use kagero_agent::NodeInfo;
 use kagero_env::Env;
 use kagero_pod_network::{IpFamily, Ranges};
+use kagero_protocol::wire::Contact;
 use kagero_resource::cache::nodes::NO_RUNTIME;
 
 use super::{Options, StartError};

@@ -5,30 +5,31 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use actix::prelude::*;
-use kagero_actors::api::store_service::StoreService;
-use kagero_actors::archive::Archive;
-use kagero_actors::archive::ownership::ArchiveOwner;
-use kagero_actors::archive::snapshots::{SaveNow, SnapshotMetrics};
-use kagero_actors::disk::Disk;
-use kagero_actors::disk::keeper::Keeper;
-use kagero_actors::history::{self, History};
-use kagero_actors::leader::machines::MachineKeeper;
-use kagero_actors::leader::manifests::follow::Repository;
-use kagero_actors::mailbox::Mailbox;
-use kagero_actors::membership::joiner::restore::RestoreState;
-use kagero_actors::membership::joiner::{Joiner, JoinerConfig};
-use kagero_actors::membership::voters::Membership;
-use kagero_actors::protocol::client::RpcClient;
-use kagero_actors::protocol::messages::Submit;
-use kagero_actors::raft::cluster_view::ClusterView;
-use kagero_actors::raft::peer::{LeaderListener, RaftPeer};
-use kagero_actors::recovery::{Dependencies, RecoveryCoordinator};
-use kagero_actors::worker::agent::{LeaseStore, NodeAgent, TokenIssuer};
-use kagero_actors::worker::node_report::Reporter;
-use kagero_actors::worker::session::LeaderSession;
 use kagero_agent::NodeInfo;
+use kagero_api::store_service::StoreService;
+use kagero_cluster::mailbox::Mailbox;
+use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_cluster::raft::peer::{LeaderListener, RaftPeer};
+use kagero_cluster::rpc::RpcClient;
 use kagero_env::Env;
 use kagero_env::signer::Signer;
+use kagero_keeping::archive::Archive;
+use kagero_keeping::archive::ownership::ArchiveOwner;
+use kagero_keeping::archive::snapshots::{SaveNow, SnapshotMetrics};
+use kagero_keeping::disk::Disk;
+use kagero_keeping::disk::keeper::Keeper;
+use kagero_keeping::history;
+use kagero_keeping::history::History;
+use kagero_keeping::membership::joiner::restore::RestoreState;
+use kagero_keeping::membership::joiner::{Joiner, JoinerConfig};
+use kagero_keeping::membership::voters::Membership;
+use kagero_keeping::recovery::{Dependencies, RecoveryCoordinator};
+use kagero_leader::machines::MachineKeeper;
+use kagero_leader::manifests::follow::Repository;
+use kagero_machine::worker::agent::{LeaseStore, NodeAgent, TokenIssuer};
+use kagero_machine::worker::node_report::Reporter;
+use kagero_machine::worker::session::LeaderSession;
+use kagero_protocol::messages::Submit;
 use kagero_raft::{ClusterId, PeerId};
 use kagero_store::View;
 use tokio::sync::watch;
@@ -215,7 +216,7 @@ impl NodeActors {
             contact: contact.clone(),
             seeds: options.seeds.clone(),
             peer: peer.clone(),
-            leader_session: leader_session.clone(),
+            leader_session: leader_session.clone().recipient(),
             joiner: joiner.clone(),
             rpc_client: rpc_client.clone(),
             archive_owner: archive_owner.clone(),

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use actix::Actor;
-use kagero_actors::protocol::client::RpcClient;
-use kagero_actors::registry::Registry;
-use kagero_actors::registry::image_service::ImageService;
-use kagero_actors::worker::agent::pushed_images::{PullPort, UsePullPort};
+use kagero_cluster::rpc::RpcClient;
 use kagero_env::Env;
 use kagero_env::lanes::OnLane;
 use kagero_http::{serve_pulls, serve_registry};
 use kagero_images::Blobs;
+use kagero_keeping::registry::Registry;
+use kagero_keeping::registry::image_service::ImageService;
+use kagero_machine::worker::agent::pushed_images::{PullPort, UsePullPort};
 
 use super::contact::listen_error_mapper;
 use super::{NodeActors, Options, StartError};

@@ -2,14 +2,14 @@
 //! machines stopped, or why there is no cluster.
 
 use actix::prelude::*;
-use kagero_actors::disk::keeper::Keeper;
-use kagero_actors::disk::risk;
-use kagero_actors::membership::joiner::Joiner;
-use kagero_actors::membership::joiner::standing::GetStanding;
-use kagero_actors::protocol::errors::no_cluster;
-use kagero_actors::protocol::messages::{ClusterStatus, DescribeCluster};
-use kagero_actors::raft::cluster_view::ClusterView;
-use kagero_actors::replica::StoreHandle;
+use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_cluster::replica::StoreHandle;
+use kagero_keeping::disk::keeper::Keeper;
+use kagero_keeping::disk::risk;
+use kagero_keeping::membership::joiner::Joiner;
+use kagero_keeping::membership::joiner::standing::GetStanding;
+use kagero_protocol::errors::no_cluster;
+use kagero_protocol::messages::{ClusterStatus, DescribeCluster};
 use kagero_resource::Status;
 use tokio::sync::watch;
 

@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kagero_actors::archive::Header;
-use kagero_actors::membership::hand_over::hand_over;
-use kagero_actors::membership::joiner::standing::BeginStop;
-use kagero_actors::membership::restart_turn::wait_for_turn;
-use kagero_actors::raft::peer::snapshot::encode;
-use kagero_actors::raft::peer::state_copy::{Retire, StateCopy};
-use kagero_actors::replica::StoreHandle;
+use kagero_cluster::raft::peer::snapshot::encode;
+use kagero_cluster::raft::peer::state_copy::{Retire, StateCopy};
+use kagero_cluster::replica::StoreHandle;
+use kagero_keeping::archive::Header;
+use kagero_keeping::membership::hand_over::hand_over;
+use kagero_keeping::membership::joiner::standing::BeginStop;
+use kagero_keeping::membership::restart_turn::wait_for_turn;
 use kagero_raft::ClusterId;
 use tokio::time::timeout;
 use tracing::{error, info, warn};

@@ -3,10 +3,10 @@
 use std::rc::Rc;
 
 use actix::Recipient;
-use kagero_actors::protocol::messages::Submit;
-use kagero_actors::replica::Replica;
-use kagero_actors::worker::folders;
+use kagero_cluster::replica::Replica;
 use kagero_env::Env;
+use kagero_keeping::folders;
+use kagero_protocol::messages::Submit;
 
 use super::{NodeActors, Options};
 

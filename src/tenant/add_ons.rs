@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use kagero_actors::leader::manifests::record::{PATH, Record, is_applied_in_part};
-use kagero_actors::leader::manifests::tree::Tree;
+use kagero_apply::manifests::record::{PATH, Record, is_applied_in_part};
+use kagero_apply::manifests::tree::Tree;
 use kagero_client::manifests::{Location, read_folder, without_secrets};
 use kagero_client::output::print_stderr;
 use kagero_resource::schema::document::yaml;

@@ -9,11 +9,10 @@ use kagero_client::access::Credentials;
 use kagero_client::client::Client;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::{kubeconfig, push, status, text_file};
-use kagero_env::entropy::Entropy;
+use kagero_io::entropy::Entropy;
 use kagero_trust::{ADMINS, ClusterSecret};
 use serde_json::json;
 
-use crate::add_ons;
 use crate::address::{self, Door};
 use crate::host::Host;
 use crate::network::Ports;
@@ -21,7 +20,7 @@ use crate::options::{Options, parse_image};
 use crate::pods::{Pods, Progress};
 use crate::record::{Name, Record, SECRET, Tenant};
 use crate::rollout::Rollout;
-use crate::{Program, delete, template};
+use crate::{Program, add_ons, delete, template};
 
 /// As for `kagero kubeconfig`.
 const KUBECONFIG_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3_600);

@@ -3,7 +3,7 @@
 //! Equal secrets give equal certificate authorities, byte for byte, so the authorities need not be stored. A cluster
 //! that lost all machines at once gets the same authorities again, and earlier kubeconfigs still work.
 //!
-//! This crate does no I/O: callers pass in the time and fresh random bytes. TLS itself is in `env/tls`.
+//! This crate does no I/O: callers pass in the time and fresh random bytes. TLS itself is in `io/tls`.
 
 mod authority;
 mod client;
@@ -29,7 +29,6 @@ pub use worker::{
     INGRESS_LABEL, JoinRequest, JoinToken, JoinTokenIssuer, TokenError, TokenScope,
     WorkerCertificate, WorkerKey,
 };
-
 use x509_cert::der::pem::{LineEnding, encode_string};
 
 /// A host name that is in the certificate of every API server, regardless of the node's addresses. Kubeconfigs expect

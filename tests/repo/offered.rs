@@ -119,7 +119,7 @@ fn globs_modules_and_new_names_are_found() {
     let sources = [
         Source::new("src/offered/env.rs", list, false),
         Source::new("src/env/lib.rs", inner, false),
-        Source::new("src/env/tcp.rs", "pub fn clock() {}", false),
+        Source::new("src/io/tcp.rs", "pub fn clock() {}", false),
     ];
     assert_eq!(
         wholesale_exports(&sources),

@@ -1,8 +1,9 @@
-//! Checks style rules in every Rust file, e.g. which rooms may import each other. (A room is a folder of
-//! `src`.) For each rule, a test shows that the rule detects a violation.
+//! Checks style rules in every Rust file, e.g. which rooms may import each other. (A room is a crate's folder in
+//! `src` or `src/actors`.) For each rule, a test shows that the rule detects a violation.
 //!
 //! The rules look only for words and braces. Rules that need types are lints (see `.clippy.toml`).
 
+mod borders;
 pub mod source;
 
 use std::collections::BTreeSet;
@@ -16,43 +17,43 @@ use source::{Source, after_closing_brace};
 pub type Violations = Vec<String>;
 
 /// The rooms, in order. A room may import only the rooms that are on earlier lines of this list.
-const ROOMS: [&[&str]; 9] = [
-    &["raft"],
-    &["store"],
+const ROOMS: [&[&str]; 14] = [
+    &["raft", "backoff"],
+    &["store", "outbound"],
     &["resource"],
-    &["schedule", "control", "agent"],
-    &["env", "apply"],
-    &["actors", "host"],
-    &["http", "client"],
-    &["node", "batch", "compose", "tenant", "ui"],
+    &["records"],
+    &["schedule", "control", "agent", "io", "apply"],
+    &["protocol", "cloud"],
+    &["env", "client"],
+    &["cluster", "host", "batch", "compose", "tenant", "ui"],
+    &["keeping"],
+    &["api", "machine"],
+    &["leader", "http"],
+    &["actors"],
+    &["node"],
     &["cli"],
 ];
 /// Imports between rooms, as `(importer, imported)`, that are forbidden although the order of `ROOMS` would allow them.
-const FORBIDDEN_IMPORTS: [(&str, &str); 6] = [
-    ("store", "raft"),
-    ("resource", "raft"),
-    ("node", "client"),
-    ("client", "host"),
-    ("http", "host"),
-    ("node", "host"),
-];
-/// The folders and files of `actors`, in order: each may import only from those before it. The other files of `actors`
-/// assemble these parts and may import all of them.
-const ACTOR_MODULES: [&str; 11] = [
-    "protocol",
+const FORBIDDEN_IMPORTS: [(&str, &str); 2] = [("store", "raft"), ("resource", "raft")];
+/// Rooms that no part of a node may import: only `cli` and the rooms of commands.
+const OUTSIDE_A_NODE: [&str; 6] = ["host", "client", "batch", "compose", "tenant", "ui"];
+/// Modules of the actors' crates, in order: each may import only from those before it. The other modules may import
+/// all of them.
+const ACTOR_MODULES: [&str; 9] = [
+    "rpc",
     "epoch",
     "metrics",
     "raft",
     "archive",
     "membership",
-    "api",
-    "leader",
+    "recovery",
     "worker",
     "ingress",
-    "recovery",
 ];
 /// The rooms that must not use any of the `IMPURE_WORDS`, except in tests.
-const PURE_ROOMS: [&str; 6] = ["raft", "store", "resource", "schedule", "control", "agent"];
+const PURE_ROOMS: [&str; 8] = [
+    "backoff", "raft", "store", "resource", "records", "schedule", "control", "agent",
+];
 /// Words that make code impure: waiting, threads, clocks, random numbers, files and the environment.
 const IMPURE_WORDS: [&str; 16] = [
     "async",
@@ -73,8 +74,10 @@ const IMPURE_WORDS: [&str; 16] = [
     "std::env",
 ];
 /// These modules count as test code. They are not under `#[cfg(test)]`, because the tests of other crates use them, too.
-const SHARED_TEST_MODULES: [&str; 4] = [
-    "src/actors/testing",
+const SHARED_TEST_MODULES: [&str; 6] = [
+    "src/actors/cluster/testing",
+    "src/io/test_network",
+    "src/protocol/testing",
     "src/control/world",
     "src/env/testing",
     "src/resource/world",
@@ -107,7 +110,12 @@ const TOP_LEVEL_NAMES: [&str; 9] = [
 /// The room that contains a file; `None` outside of `src`.
 fn room(path: &str) -> Option<&str> {
     let inside = path.strip_prefix("src/")?;
-    let room = inside.split('/').next()?;
+    let lane = inside
+        .strip_prefix("actors/")
+        .and_then(|rest| rest.split('/').next());
+    let room = lane
+        .filter(|lane| rank(lane).is_some())
+        .or(inside.split('/').next())?;
     Some(room.strip_suffix(".rs").unwrap_or(room))
 }
 
@@ -162,7 +170,10 @@ fn rooms_import_in_order(source: &Source) -> Violations {
         for name in imported_names(&source.code, offset + ROOT.len()) {
             let breaks_order = rank(name)
                 .is_some_and(|other| other > own_rank || (other == own_rank && name != importer));
-            if breaks_order || FORBIDDEN_IMPORTS.contains(&(importer, name)) {
+            let leaves_node = OUTSIDE_A_NODE.contains(&name)
+                && !OUTSIDE_A_NODE.contains(&importer)
+                && importer != "cli";
+            if breaks_order || leaves_node || FORBIDDEN_IMPORTS.contains(&(importer, name)) {
                 let rule = format!(
                     "`{importer}` may not import `{name}`: see ROOMS in tests/repo/tidy.rs"
                 );
@@ -174,7 +185,8 @@ fn rooms_import_in_order(source: &Source) -> Violations {
 }
 
 fn actors_import_in_order(source: &Source) -> Violations {
-    let Some(inside) = source.path.strip_prefix("src/actors/") else {
+    let below = source.path.strip_prefix("src/actors/");
+    let Some((_, inside)) = below.and_then(|below| below.split_once('/')) else {
         return Violations::new();
     };
     let module = inside.trim_end_matches(".rs").trim_end_matches("/mod");
@@ -182,7 +194,7 @@ fn actors_import_in_order(source: &Source) -> Violations {
     let Some(own_rank) = ACTOR_MODULES.iter().position(|name| Some(*name) == folder) else {
         return Violations::new();
     };
-    // The path from this file up to `actors`: one `super::` for each module level.
+    // The path from this file up to its crate: one `super::` for each module level.
     let relative_path = "super::".repeat(module.split('/').count());
     let mut names = Vec::new();
     for path in ["crate::", relative_path.as_str()] {
@@ -466,6 +478,11 @@ fn forbidden_imports_between_rooms_are_found() {
         "use {kagero_store::{View, client}, kagero_env::Env};",
     );
     check(
+        "src/actors/machine/worker/session.rs",
+        "use kagero_leader::session;",
+        "use kagero_keeping::folders;",
+    );
+    check(
         "src/node/lib.rs",
         "kagero_host::docker();",
         "// kagero_host\nkagero_http::app();",
@@ -481,23 +498,23 @@ fn forbidden_imports_between_rooms_are_found() {
 fn an_import_cycle_in_actors_is_found() {
     let check = |path, bad, good| assert_rule(actors_import_in_order, path, bad, good);
     check(
-        "src/actors/protocol/wire.rs",
+        "src/actors/cluster/rpc.rs",
         "use crate::raft::peer::Propose;",
-        "use crate::protocol::commit::Commit;",
+        "use crate::periodic::every;",
     );
     check(
-        "src/actors/metrics.rs",
-        "use crate::{protocol::wire, api::proxy};",
-        "use crate::{protocol::wire, epoch};",
+        "src/actors/cluster/metrics.rs",
+        "use crate::{rpc::RpcClient, raft::peer};",
+        "use crate::{rpc::RpcClient, epoch};",
     );
     check(
-        "src/actors/epoch/mod.rs",
+        "src/actors/cluster/epoch/mod.rs",
         "use super::raft::peer;",
-        "use super::protocol::wire; use super::super::raft::Term;",
+        "use super::rpc; use super::super::raft::Term;",
     );
     check(
-        "src/actors/raft/peer.rs",
-        "use super::super::{epoch, leader};",
+        "src/actors/keeping/archive/claim.rs",
+        "use super::super::{disk, membership};",
         "use super::recovery::Promise;",
     );
 }

@@ -10,14 +10,8 @@ use std::sync::Arc;
 use actix::prelude::*;
 use async_trait::async_trait;
 use bytes::Bytes;
-use kagero_actors::api::admission::Admission;
-use kagero_actors::api::webhooks::Webhooks;
-use kagero_actors::protocol::messages::{
-    ClusterStatus, DescribeCluster, GetView, GetWebhookCalls, LogStream, MeasureCluster,
-    MemberStatus, OpenLog, Recover, Recovery, SUBMIT_REQUESTS_MAX, Submit, Subscription,
-    WATCH_BATCHES_MAX, Watch,
-};
-use kagero_actors::protocol::streams::{OpenStream, StreamTarget};
+use kagero_api::admission::Admission;
+use kagero_api::webhooks::Webhooks;
 use kagero_env::clock::{Clock, SystemClock};
 use kagero_env::entropy::Entropy;
 use kagero_env::exec::{Exec, ExecOutput};
@@ -27,6 +21,12 @@ use kagero_env::signer::Signer;
 use kagero_env::tcp::Tcp;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_http::State;
+use kagero_protocol::messages::{
+    ClusterStatus, DescribeCluster, GetView, GetWebhookCalls, LogStream, MeasureCluster,
+    MemberStatus, OpenLog, Recover, Recovery, SUBMIT_REQUESTS_MAX, Submit, Subscription,
+    WATCH_BATCHES_MAX, Watch,
+};
+use kagero_protocol::streams::{OpenStream, StreamTarget};
 use kagero_resource::cache::usage::{ClusterUsage, NodeUsage, ResourceUsage};
 use kagero_resource::external_calls::Question;
 use kagero_resource::plan::{plan, questions};

@@ -14,7 +14,7 @@ use actix_web::dev::ServiceResponse;
 use actix_web::http::header::HeaderMap;
 use actix_web::test::{TestRequest, init_service};
 use bytes::Bytes;
-use kagero_actors::protocol::messages::Submit;
+use kagero_protocol::messages::Submit;
 use kagero_resource::{Options, Request, ResourceName, Verb};
 use serde_json::{Value, json};
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures::future::join_all;
-use kagero_actors::protocol::messages::{ClusterStatus, MemberStatus};
 use kagero_client::client::Client;
+use kagero_protocol::messages::{ClusterStatus, MemberStatus};
 use kagero_raft::PeerId;
 
 use super::testbed::Testbed;

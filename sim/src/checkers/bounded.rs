@@ -2,7 +2,7 @@
 //!
 //! The actors' mailboxes are not checked, because Kagero does not publish their lengths.
 
-use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_raft::Config;
 use kagero_store::HistoryBounds;
 

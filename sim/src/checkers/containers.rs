@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_store::View;
 use serde_json::Value;
 

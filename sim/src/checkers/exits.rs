@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_raft::PeerId;
 
 /// Which epochs had a leader, and the epoch of each process.

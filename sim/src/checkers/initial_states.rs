@@ -17,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use kagero_actors::protocol::messages::{RecoveryRecord, RestoreRecord};
+use kagero_protocol::messages::{RecoveryRecord, RestoreRecord};
 use kagero_store::Revision;
 
 use crate::clients::contenders::MARK_KEY;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use kagero_actors::protocol::messages::{RecoveryMember, RestoreRecord};
+use kagero_protocol::messages::{RecoveryMember, RestoreRecord};
 use kagero_raft::PeerId;
 
 use super::super::fixtures::{content, history_with_changes, initial_state, operation, record};

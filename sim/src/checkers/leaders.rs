@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_raft::{PeerId, Role, Term};
 
 /// The checker's state: the leader of each term, by (epoch, term).

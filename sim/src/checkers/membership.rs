@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kagero_actors::raft::peer::SoftState;
+use kagero_cluster::raft::peer::SoftState;
 use kagero_raft::{Configuration, PeerId, Role, Term};
 
 /// Compares each configuration of a leader with the previous one.

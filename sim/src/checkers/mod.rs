@@ -34,7 +34,7 @@ pub mod volume_data;
 pub mod volume_writers;
 pub mod watches;
 
-use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_cluster::raft::cluster_view::ClusterView;
 
 use self::bounded::Bounds;
 use crate::history::History;

@@ -13,8 +13,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix::Recipient;
-use kagero_actors::protocol::messages::Watch;
-use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_protocol::messages::Watch;
 use kagero_raft::{Index, PeerId, Term};
 use kagero_store::{Event, Record, Revision};
 use serde_json::Value;

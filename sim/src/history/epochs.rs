@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kagero_actors::protocol::messages::{RecoveryRecord, RestoreRecord};
+use kagero_protocol::messages::{RecoveryRecord, RestoreRecord};
 use kagero_raft::{Index, Term};
 use kagero_store::{Record, Revision, View};
 use serde::de::DeserializeOwned;

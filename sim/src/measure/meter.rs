@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kagero_actors::raft::peer::SoftState;
+use kagero_cluster::raft::peer::SoftState;
 use kagero_raft::{PeerId, Term};
 use kagero_store::Revision;
 

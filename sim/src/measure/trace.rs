@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kagero_actors::raft::peer::SoftState;
+use kagero_cluster::raft::peer::SoftState;
 use kagero_raft::Role;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id};

@@ -10,14 +10,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use kagero_actors::addresses::AddressOptions;
-use kagero_actors::membership::certificate::CertificateRenewer;
 use kagero_env::Env;
 use kagero_env::entropy::Entropy;
 use kagero_env::lanes::{Lane, Lanes};
 use kagero_env::objects::Objects;
 use kagero_env::sealed::SealedObjects;
 use kagero_env::worker_threads::WorkerThreads;
+use kagero_keeping::membership::certificate::CertificateRenewer;
+use kagero_machine::addresses::AddressOptions;
 use kagero_node::{self as node, Options};
 use serde_json::Value;
 use tokio::sync::oneshot;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use kagero_actors::leader::manifests::Manifest;
+use kagero_apply::manifests::Manifest;
 use kagero_control::machines::MachineOptions;
 use kagero_raft::Config;
 use kagero_resource::cache::addresses::Settings;

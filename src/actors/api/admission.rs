@@ -15,6 +15,8 @@ use futures::stream::{self, StreamExt};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::memory::{Class, Memory, Reservation};
+use kagero_protocol::errors::stopping;
+use kagero_protocol::messages::{Consistency, GetWebhookCalls, Submit};
 use kagero_resource::external_calls::{Answers, Question};
 use kagero_resource::grounds::Ground;
 use kagero_resource::schema::json::memory_bytes;
@@ -24,8 +26,6 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use super::webhooks::Webhooks;
-use crate::protocol::errors::stopping;
-use crate::protocol::messages::{Consistency, GetWebhookCalls, Submit};
 
 /// The time limit for all webhook calls of one write together. Kubernetes has the same limit for a request.
 const WEBHOOKS_TIMEOUT: Duration = Duration::from_secs(60);

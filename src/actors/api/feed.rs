@@ -6,12 +6,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix::Message;
+use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_store::Event;
 use tokio::sync::Notify;
 
 use super::leader_client::commit_window::count_objects;
 use super::watchers::event_bytes;
-use crate::raft::cluster_view::ClusterView;
 
 /// A feed is full when its changes take this many bytes. All feeds share the memory of a change.
 const BYTES_MAX: u64 = 32 << 20;

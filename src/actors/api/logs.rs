@@ -7,21 +7,20 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use bytes::Bytes;
+use kagero_cluster::cancellation::Cancellable;
 use kagero_env::frames::{ConnectionError, Inbox, Outbox};
 use kagero_env::network::Network;
 use kagero_env::runtime::LOG_PIECES_MAX;
 use kagero_env::worker_threads::WorkerThreads;
+use kagero_protocol::dial::{Connection, dial_node};
+use kagero_protocol::errors::stopping;
+use kagero_protocol::messages::{Consistency, GetView, LogStream, OpenLog};
+use kagero_protocol::node_messages::ReadLog;
+use kagero_protocol::registration::decode_registered_node;
+use kagero_protocol::wire::{Contact, FromDialler, FromListener};
 use kagero_resource::Status;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-
-use crate::cancellation::Cancellable;
-use crate::protocol::dial::{Connection, dial_node};
-use crate::protocol::errors::stopping;
-use crate::protocol::messages::{Consistency, GetView, LogStream, OpenLog};
-use crate::protocol::node_messages::ReadLog;
-use crate::protocol::registration::decode_registered_node;
-use crate::protocol::wire::{Contact, FromDialler, FromListener};
 
 /// How long the pod's node may take to open the log. This time is exceeded only if the container engine hangs.
 const OPEN_TIMEOUT_MS: u64 = 10_000;
@@ -34,7 +33,7 @@ const QUEUED_CHUNKS_MAX: usize = 16;
 type Frame = Option<Result<FromListener, ConnectionError>>;
 
 /// The actor that connects to a pod's node. It answers [`OpenLog`] and
-/// [`OpenStream`](crate::protocol::streams::OpenStream).
+/// [`OpenStream`](kagero_protocol::streams::OpenStream).
 #[derive(Clone)]
 pub struct PodConnector {
     network: Rc<dyn Network>,
@@ -174,7 +173,7 @@ async fn forward_chunks(
 
 /// Runs on the pod's node. Streams a log from the node agent to the *reader*, which is the node that requested the log.
 /// Stops when the log ends or the reader closes the connection.
-pub(crate) async fn serve_log(
+pub async fn serve_log(
     agent: Recipient<ReadLog>,
     open_request: OpenLog,
     outbox: &Outbox<FromListener>,

@@ -1,13 +1,13 @@
 //! Finds the nodes whose reports a client asks for, by the addresses and the port in their Nodes.
 
 use k8s_openapi::api::core::v1::Node;
+use kagero_protocol::registration::decode_registered_node;
 use kagero_resource::Status;
 use kagero_resource::kinds::registry;
 use kagero_store::View;
 use memchr::memmem;
 
 use super::ports::{port_number, read_object};
-use crate::protocol::registration::decode_registered_node;
 
 /// The port of a node's reports. Fails if the node does not exist, or serves none.
 pub fn report_port(view: &View, name: &str) -> Result<u16, Status> {

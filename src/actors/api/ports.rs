@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use kagero_env::exec::{Exec, ExecOutput};
+use kagero_protocol::streams::{OpenStream, StreamTarget};
 use kagero_resource::Status;
 use kagero_resource::cache::SERVICE_NAME_LABEL;
 use kagero_resource::kinds::registry::{self, KindInfo};
@@ -10,8 +11,6 @@ use kagero_resource::schema::json::items;
 use kagero_store::View;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, Join, duplex, join, split};
-
-use crate::protocol::streams::{OpenStream, StreamTarget};
 
 /// The size of the buffer between the pod's connection and the caller, in bytes.
 const PIPE_BYTES: usize = 64 << 10;
@@ -194,11 +193,11 @@ pub fn service_endpoint(
 
 #[cfg(test)]
 mod tests {
+    use kagero_cluster::testing::store::write;
     use kagero_store::Store;
     use serde_json::json;
 
     use super::*;
-    use crate::testing::store::write;
 
     /// Regression test: the connection to a pod that read nothing stayed open after the caller had gone.
     #[actix::test]

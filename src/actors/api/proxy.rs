@@ -11,17 +11,16 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use async_trait::async_trait;
+use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_cluster::replica::StoreHandle;
 use kagero_env::connection_limiter::ConnectionLimiter;
 use kagero_env::network::{BoxStream, Listener, Network, Remote};
+use kagero_keeping::membership::joiner::Joiner;
+use kagero_keeping::membership::joiner::apis::FindApiAddresses;
 use kagero_raft::ClusterId;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
-
-use crate::membership::joiner::Joiner;
-use crate::membership::joiner::apis::FindApiAddresses;
-use crate::raft::cluster_view::ClusterView;
-use crate::replica::StoreHandle;
 
 /// A replica that cannot be reached within this time is skipped.
 const CONNECT_TIMEOUT_MS: u64 = 1_000;

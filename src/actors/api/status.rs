@@ -1,13 +1,12 @@
 //! Builds the cluster description that `kagero status` prints, from the leader's Raft state and its store.
 
+use kagero_cluster::epoch::recovery_record;
+use kagero_cluster::raft::state_quota::SmallestQuota;
+use kagero_keeping::archive;
+use kagero_protocol::messages::{ClusterStatus, MemberStatus, StateQuotaStatus};
+use kagero_protocol::wire::Contact;
 use kagero_raft::{ClusterId, PeerId, Status};
 use kagero_store::View;
-
-use crate::archive;
-use crate::epoch::recovery_record;
-use crate::protocol::messages::{ClusterStatus, MemberStatus, StateQuotaStatus};
-use crate::protocol::wire::Contact;
-use crate::raft::state_quota::SmallestQuota;
 
 /// Describes the cluster as its leader sees it.
 pub(super) fn describe_cluster(

@@ -13,8 +13,19 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::LocalBoxFuture;
+use kagero_cluster::cancellation::{Cancellable, finish_if_dropped};
+use kagero_cluster::periodic::every;
+use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_cluster::raft::peer::{LeaderListener, RaftPeer};
+use kagero_cluster::replica::StoreHandle;
+use kagero_cluster::rpc::RpcClient;
 use kagero_env::lanes::LaneEnv;
 use kagero_env::memory::Memory;
+use kagero_protocol::errors::stopping;
+use kagero_protocol::messages::{
+    Applied, BecameLeader, ClusterStatus, Consistency, DescribeCluster, GetView, GetWebhookCalls,
+    LostLeadership, MeasureCluster, SnapshotStatus, Submit, SubmitInTerm, Subscription, Watch,
+};
 use kagero_raft::Term;
 use kagero_resource::cache::usage::ClusterUsage;
 use kagero_resource::external_calls::Question;
@@ -29,17 +40,6 @@ use super::leader_client::commit_window::CommitWindow;
 use super::leader_client::prefix_locks::PrefixLocks;
 use super::leader_client::{LeaderClient, Shared};
 use super::watchers::Watchers;
-use crate::cancellation::{Cancellable, finish_if_dropped};
-use crate::periodic::every;
-use crate::protocol::client::RpcClient;
-use crate::protocol::errors::stopping;
-use crate::protocol::messages::{
-    Applied, BecameLeader, ClusterStatus, Consistency, DescribeCluster, GetView, GetWebhookCalls,
-    LostLeadership, MeasureCluster, SnapshotStatus, Submit, SubmitInTerm, Subscription, Watch,
-};
-use crate::raft::cluster_view::ClusterView;
-use crate::raft::peer::{LeaderListener, RaftPeer};
-use crate::replica::StoreHandle;
 
 /// The maximum number of new watches that may wait to read past changes. Each such read takes less than 1 ms.
 const HISTORY_QUEUE_MAX: usize = 2_048;

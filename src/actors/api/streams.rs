@@ -8,16 +8,16 @@ use std::collections::VecDeque;
 
 use actix::prelude::*;
 use bytes::Bytes;
+use kagero_cluster::cancellation::Cancellable;
 use kagero_env::exec::{EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, TerminalSize};
 use kagero_env::frames::{Inbox, Outbox};
+use kagero_protocol::errors::stopping;
+use kagero_protocol::streams::{ConnectStream, FromPod, OpenStream, STREAM_CHUNKS_MAX, ToPod};
+use kagero_protocol::wire::{FromDialler, FromListener};
 use kagero_resource::Status;
 use tokio::sync::{mpsc, watch};
 
 use super::logs::{PodConnector, unreachable_error, why_broken};
-use crate::cancellation::Cancellable;
-use crate::protocol::errors::stopping;
-use crate::protocol::streams::{ConnectStream, FromPod, OpenStream, STREAM_CHUNKS_MAX, ToPod};
-use crate::protocol::wire::{FromDialler, FromListener};
 
 /// How long the pod's node may take to connect to the pod. This time is exceeded only if the container engine hangs.
 const OPEN_TIMEOUT_MS: u64 = 20_000;
@@ -145,7 +145,7 @@ impl ClientEnd {
 }
 
 /// Runs on the pod's node: connects to the pod, and relays until the stream ends or the client disconnects.
-pub(crate) async fn serve_stream(
+pub async fn serve_stream(
     agent: Recipient<ConnectStream>,
     open: OpenStream,
     outbox: &Outbox<FromListener>,

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use kagero_protocol::messages::{WATCH_BACKLOG_BYTES_MAX, WATCH_BATCHES_MAX};
 use kagero_store::Event;
 use tokio::sync::mpsc;
-
-use crate::protocol::messages::{WATCH_BACKLOG_BYTES_MAX, WATCH_BATCHES_MAX};
 
 /// One open watch.
 struct Watcher {

@@ -18,6 +18,9 @@ use kagero_env::network::{BoxStream, Network};
 use kagero_env::tls::TlsClient;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_outbound::http1_handshake;
+use kagero_protocol::errors::stopping;
+use kagero_protocol::messages::{Consistency, GetView};
+use kagero_protocol::streams::OpenStream;
 use kagero_resource::external_calls::{Address, Answer, Question};
 use kagero_resource::schema::document;
 use kagero_resource::urls;
@@ -29,9 +32,6 @@ use tokio::time::timeout;
 use url::Url;
 
 use super::ports::{Backend, into_stream, service_endpoint};
-use crate::protocol::errors::stopping;
-use crate::protocol::messages::{Consistency, GetView};
-use crate::protocol::streams::OpenStream;
 
 /// The maximum size of a response, in bytes. It is enough for a base64-encoded patch that replaces the largest possible
 /// object.

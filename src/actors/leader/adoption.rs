@@ -10,7 +10,9 @@
 //! because no other process has the pod's spec.
 
 use k8s_openapi::api::core::v1::{Namespace, Pod, PodStatus};
+use kagero_cluster::epoch::initial_state::{InitialPods, revision};
 use kagero_control::{OwnerState, owner_state};
+use kagero_protocol::node_messages::HeldPod;
 use kagero_resource::cache::pods;
 use kagero_resource::kinds::registry;
 use kagero_resource::plan::codec;
@@ -20,9 +22,6 @@ use kagero_resource::{Cache, ObjectKey};
 use kagero_store::{Compare, Operation, Revision, Transaction};
 use rand::RngCore;
 use serde_json::{Value, json};
-
-use crate::epoch::initial_state::{InitialPods, revision};
-use crate::protocol::node_messages::HeldPod;
 
 /// Annotation of an adopted pod: the epoch in which it was adopted. (Each recovery begins a new epoch.)
 const ADOPTED_ANNOTATION: &str = "kagero.dev/adopted-in-epoch";
@@ -198,11 +197,13 @@ fn put_if_unchanged(
 
 #[cfg(test)]
 mod tests {
+    use kagero_cluster::epoch::initial_state::{
+        EpochTransition, InitialState, initial_state_writes,
+    };
     use kagero_env::entropy::Entropy;
     use kagero_store::{Command, Outcome, ProposalId, Store};
 
     use super::*;
-    use crate::epoch::initial_state::{EpochTransition, InitialState, initial_state_writes};
 
     const NODE: &str = "n1";
     /// The last revision of epoch 0 that survived into epoch 1.

@@ -4,9 +4,8 @@
 //! The monitor cannot know which of the two clocks is wrong. Its result is only reported, and changes no behaviour.
 
 use jiff::Timestamp;
+use kagero_cluster::metrics::ClusterMetrics;
 use serde_json::{Value, json};
-
-use crate::metrics::ClusterMetrics;
 
 /// A difference above this many seconds is reported. Authentication tokens keep working until the difference is twice
 /// as large.

@@ -27,6 +27,7 @@ use kagero_control::{
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::worker_threads::{WorkerThreads, catch_panic};
+use kagero_protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use kagero_resource::cache::Change;
 use kagero_resource::cache::usage::ClusterUsage;
 use kagero_resource::outside_metrics::OutsideMetrics;
@@ -37,7 +38,6 @@ use tokio::sync::watch;
 use writing::{AdmissionBacklog, AdmissionClient};
 
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
-use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 
 // The writes from reconciling one key must fit into one `Submit` message.
 const _: () = assert!(OUTCOME_WRITES_MAX == SUBMIT_REQUESTS_MAX);

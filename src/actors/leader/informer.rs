@@ -14,17 +14,16 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 use backlog::Backlog;
+use kagero_cluster::cache_lag::CacheLag;
 use kagero_env::allocator::release_memory;
 use kagero_env::memory::Memory;
 use kagero_env::worker_threads::WorkerThreads;
+use kagero_protocol::messages::{Applied, BecameLeader, LostLeadership};
 use kagero_raft::Term;
 use kagero_resource::Cache;
 use kagero_resource::cache::{AppliedChanges, Change, Filling, PodRelease};
 use kagero_store::{Event, View};
 use repacking::Repacking;
-
-use crate::cache_lag::CacheLag;
-use crate::protocol::messages::{Applied, BecameLeader, LostLeadership};
 
 /// How many sweeps follow a change of pods quickly. Two release the pods, the third repacks their workloads, and at the
 /// last the allocator returns the memory.

@@ -14,6 +14,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
+use kagero_cluster::metrics::MachineMetrics;
 use kagero_control::machines::{
     Fleet, FleetSnapshot, Ledger, Machine, MachineOptions, Order, PendingPods, Power, StartAnswer,
     delete_node, unready_nodes,
@@ -21,13 +22,12 @@ use kagero_control::machines::{
 use kagero_env::clock::Clock;
 use kagero_env::cloud::{Cloud, CloudError};
 use kagero_env::entropy::Entropy;
+use kagero_protocol::messages::Submit;
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::{Cache, ObjectKey, Request};
 
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
-use crate::metrics::MachineMetrics;
-use crate::protocol::messages::Submit;
 
 /// How often the cloud is polled while a pool may have to grow or shrink.
 const TICK: Duration = Duration::from_secs(10);
@@ -415,7 +415,7 @@ impl Actor for MachineKeeper {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        crate::periodic::every(ctx, TICK, Self::tick);
+        kagero_cluster::periodic::every(ctx, TICK, Self::tick);
     }
 }
 

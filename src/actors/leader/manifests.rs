@@ -10,137 +10,29 @@
 //!
 //! A repository is applied all the time instead: see [`follow`].
 
-pub mod file;
 pub mod follow;
-pub mod record;
-pub mod tree;
 
 use actix::prelude::*;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_apply::{Merged, sealed};
+use kagero_apply::Merged;
+use kagero_apply::manifests::record::Record;
+use kagero_apply::manifests::{MARKER_NAMESPACE, marker_key};
+pub use kagero_apply::manifests::{Manifest, ManifestError, file, record, tree};
+use kagero_cluster::raft::peer::{GetStatus, RaftPeer};
 use kagero_control::{EventSource, Level, event};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::network::Network;
-use kagero_resource::kinds::registry;
+use kagero_protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
 use kagero_resource::request::time;
-use kagero_resource::{ResourceName, Status, Verb};
+use kagero_resource::{Status, Verb};
 use kagero_store::View;
 use serde_json::{Value, json};
 
 use self::follow::Follower;
-use self::record::Record;
-use crate::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
-use crate::raft::peer::{GetStatus, RaftPeer};
 
-/// The namespace for an object that does not specify a namespace, as in kubectl.
-const NAMESPACE_DEFAULT: &str = "default";
-/// Namespace of the ConfigMap that marks that the manifests were applied.
-const MARKER_NAMESPACE: &str = "kube-system";
 /// The text in the marker ConfigMap if the leader had no manifests.
 const NO_MANIFESTS_NOTE: &str = "the first leader of this epoch was given no manifests";
-
-/// One object of a manifest.
-#[derive(Clone, Debug)]
-pub struct Manifest {
-    /// The file and document from which the object was read, for use in messages. For example: `web.yaml, document 2`.
-    pub origin: String,
-    resource: ResourceName,
-    is_custom: bool,
-    namespace: String,
-    name: String,
-    object: Value,
-}
-
-/// Why a document is not a manifest.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ManifestError {
-    /// A field is missing.
-    #[error("expected an object with apiVersion, kind and metadata.name; {0} is missing")]
-    Missing(&'static str),
-    /// The API server does not serve the document's kind.
-    #[error(
-        "{kind} of {api_version} is not served; a custom resource needs its CustomResourceDefinition in the same folder"
-    )]
-    NotServed {
-        /// Its `apiVersion`.
-        api_version: String,
-        /// Its `kind`.
-        kind: String,
-    },
-}
-
-impl Manifest {
-    /// Reads a manifest from a document.
-    pub fn new(origin: String, object: Value) -> Result<Self, ManifestError> {
-        Self::with_definitions(origin, object, &[])
-    }
-
-    /// Like [`Self::new`], but the kind may also be that of one of these CustomResourceDefinitions.
-    pub fn with_definitions(
-        origin: String,
-        object: Value,
-        definitions: &[Value],
-    ) -> Result<Self, ManifestError> {
-        let text_at = |pointer: &str, field| {
-            let text = object.pointer(pointer).and_then(Value::as_str);
-            let text = text.filter(|text| !text.is_empty());
-            text.map(str::to_owned).ok_or(ManifestError::Missing(field))
-        };
-        let api_version = text_at("/apiVersion", "apiVersion")?;
-        let kind = text_at("/kind", "kind")?;
-        let name = text_at("/metadata/name", "metadata.name")?;
-        let mut kinds = registry::kinds().iter();
-        let built_in = if sealed::is_sealed(&object) {
-            registry::find("", "v1", "secrets")
-        } else {
-            kinds.find(|info| info.kind == kind && info.api_version() == api_version)
-        };
-        let (resource, is_namespaced) = built_in
-            .map(|info| (info.resource_name(), info.namespaced))
-            .or_else(|| custom_resource(definitions, &api_version, &kind))
-            .ok_or(ManifestError::NotServed { api_version, kind })?;
-        let namespace = match text_at("/metadata/namespace", "metadata.namespace") {
-            _ if !is_namespaced => String::new(),
-            specified => specified.unwrap_or_else(|_| NAMESPACE_DEFAULT.to_owned()),
-        };
-        Ok(Self {
-            origin,
-            resource,
-            is_custom: built_in.is_none(),
-            namespace,
-            name,
-            object,
-        })
-    }
-
-    /// Whether the object is a Namespace. Namespaces are applied first, because other objects need them.
-    pub fn is_namespace(&self) -> bool {
-        !self.is_custom && self.object["kind"] == "Namespace"
-    }
-
-    /// The object as it was read. A sealed Secret is still sealed.
-    pub fn object(&self) -> &Value {
-        &self.object
-    }
-}
-
-/// The resource that one of the definitions declares for a kind, and whether it is namespaced.
-fn custom_resource(
-    definitions: &[Value],
-    api_version: &str,
-    kind: &str,
-) -> Option<(ResourceName, bool)> {
-    let (group, version) = api_version.split_once('/')?;
-    let mut specs = definitions.iter().map(|definition| &definition["spec"]);
-    let spec = specs.rfind(|spec| spec["group"] == group && spec["names"]["kind"] == kind)?;
-    let is_served = spec["versions"]
-        .as_array()?
-        .iter()
-        .any(|one| one["name"] == version && one["served"] == true);
-    let resource = ResourceName::new(group, version, spec["names"]["plural"].as_str()?);
-    is_served.then_some((resource, spec["scope"] == "Namespaced"))
-}
 
 /// The dependencies of [`Manifests`].
 #[derive(Clone)]
@@ -235,7 +127,8 @@ impl Dependencies {
         };
         let epoch = cluster.epoch;
         let marker = marker_name(epoch);
-        let began_with_recovery = crate::epoch::recovery_record::find(&view, epoch).is_some();
+        let began_with_recovery =
+            kagero_cluster::epoch::recovery_record::find(&view, epoch).is_some();
         if began_with_recovery {
             return;
         }
@@ -293,8 +186,8 @@ impl Dependencies {
 
     async fn apply(&self, manifest: &Manifest) -> Result<Merged, Status> {
         let secret = self.network.secret();
-        let object =
-            tree::opened(manifest.object.clone(), secret.as_ref()).map_err(Status::bad_request)?;
+        let object = tree::opened(manifest.object().clone(), secret.as_ref())
+            .map_err(Status::bad_request)?;
         let submit = async |request| Submit::one(&self.submit, request).await;
         let (resource, namespace) = (&manifest.resource, &manifest.namespace);
         kagero_apply::merge(submit, resource, namespace, &object, secret.as_ref()).await
@@ -313,7 +206,7 @@ impl Dependencies {
             namespace,
             ..ObjectMeta::default()
         };
-        let text = |key: &str| manifest.object[key].as_str().unwrap_or_default();
+        let text = |key: &str| manifest.object()[key].as_str().unwrap_or_default();
         let source = EventSource {
             component: "kagero-manifests",
             api_version: text("apiVersion"),
@@ -332,9 +225,4 @@ impl Dependencies {
 
 fn marker_name(epoch: u64) -> String {
     format!("kagero-manifests-{epoch}")
-}
-
-fn marker_key(name: &str) -> String {
-    let config_maps = registry::find("", "v1", "configmaps").expect("ConfigMaps are registered");
-    config_maps.key(Some(MARKER_NAMESPACE), name)
 }

@@ -5,13 +5,13 @@
 //! metrics, because it changes all the time.
 
 use kagero_agent::Resource;
+use kagero_cluster::metrics::ClusterMetrics;
+use kagero_protocol::node_messages::NodeDescription;
 use kagero_resource::discovery::git_version;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::clocks::ClockSkewMonitor;
-use crate::metrics::ClusterMetrics;
-use crate::protocol::node_messages::NodeDescription;
 
 /// Identifies the machine on which a node runs. Both ids come from the node's registration.
 #[derive(Clone, Debug, Default)]

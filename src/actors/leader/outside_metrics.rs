@@ -17,6 +17,8 @@ use futures::future::join;
 use futures::stream::{self, StreamExt};
 use http_body_util::Full;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
+use kagero_api::extension::{connect, set_request_headers};
+use kagero_api::webhooks::Webhooks;
 use kagero_control::metric_queries;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
@@ -33,8 +35,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
-use crate::api::extension::{connect, set_request_headers};
-use crate::api::webhooks::Webhooks;
 
 /// How often a metric is read. An autoscaler reconciles at the same interval.
 const READ_INTERVAL: Duration = Duration::from_secs(15);

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_protocol::messages::Submit;
 use kagero_resource::cache::Change;
 use kagero_resource::{Cache, ObjectKey, Reply, Status};
 
 use super::dispatcher::{Dispatcher, is_forced_pod_deletion};
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew, CacheReader};
 use super::machines::MachineKeeper;
-use crate::protocol::messages::Submit;
 
 /// How long a change that is not urgent waits for others. The reader gets every revision in the end, because it may
 /// wait for one, and because its old cache holds memory.

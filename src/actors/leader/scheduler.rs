@@ -15,10 +15,12 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kagero_cluster::epoch::initial_state::InitialState;
 use kagero_control::EventFilter;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::worker_threads::{WorkerThreads, catch_panic};
+use kagero_protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use kagero_resource::cache::storage::claims_of;
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::{Cache, ObjectKey, Reply, Request, Status};
@@ -30,8 +32,6 @@ use kagero_store::Revision;
 
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use super::session::SILENCE_NOT_READY_MS;
-use crate::epoch::initial_state::InitialState;
-use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 
 /// No plan starts while this many [`Submit`] messages await their replies. More would only queue up.
 const SUBMITS_IN_FLIGHT_MAX: usize = 2;

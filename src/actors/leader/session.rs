@@ -14,11 +14,18 @@ use actix::prelude::*;
 use frames::{PART_BYTES, send_frames, split_into_frames};
 use guard::WorkerGuard;
 use jiff::Timestamp;
+use kagero_cluster::metrics::ClusterMetrics;
 use kagero_control::EventFilter;
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::frames::{Backoff, Outbox};
 use kagero_env::network::{Network, PeerRole};
+use kagero_keeping::membership::last_contact::NodeContact;
+use kagero_protocol::dial::{Connection, DialError, dial_node};
+use kagero_protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
+use kagero_protocol::node_messages::{HeldPod, NodeDescription, PodReport, WireMap, WirePod};
+use kagero_protocol::registration::{patch_pod_status, patch_status, remove_pod};
+use kagero_protocol::wire::{FromDialler, ToLeader, ToNode};
 use kagero_raft::{ClusterId, PeerId, Term};
 use kagero_resource::{ObjectKey, Reply, Request, Status, limits};
 use listening::listen;
@@ -32,13 +39,6 @@ use tokio::time::Instant;
 use super::clocks::ClockSkewMonitor;
 use super::node_status::{Machine, UsageMeter};
 use super::usage::PodUsageMeter;
-use crate::membership::last_contact::NodeContact;
-use crate::metrics::ClusterMetrics;
-use crate::protocol::dial::{Connection, DialError, dial_node};
-use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::protocol::node_messages::{HeldPod, NodeDescription, PodReport, WireMap, WirePod};
-use crate::protocol::registration::{patch_pod_status, patch_status, remove_pod};
-use crate::protocol::wire::{FromDialler, ToLeader, ToNode};
 
 mod addresses;
 pub(super) mod all_pods;
@@ -55,8 +55,6 @@ mod termination_notice;
 #[cfg(test)]
 mod tests;
 
-/// How often the node is polled for its description.
-pub(crate) const POLL_MS: u64 = 2_000;
 /// A node that is silent for this long is NotReady.
 pub(super) const SILENCE_NOT_READY_MS: u64 = 10_000;
 /// Pause before reports that could not be written are tried again.

@@ -8,16 +8,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_cluster::metrics::{QuotaMetrics, RefusedWrites};
+use kagero_cluster::periodic::every;
+use kagero_cluster::raft::state_quota::ALARM_NAMESPACE;
 use kagero_control::{EventSource, Level, event};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
-
-use crate::metrics::{QuotaMetrics, RefusedWrites};
-use crate::periodic::every;
-use crate::protocol::messages::{
+use kagero_protocol::messages::{
     Applied, BecameLeader, LostLeadership, STATE_FULL_PERCENT, Submit,
 };
-use crate::raft::state_quota::ALARM_NAMESPACE;
 
 /// How often the leader checks the size of the state.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -144,6 +143,7 @@ impl Handler<LostLeadership> for StateAlarm {
 
 #[cfg(test)]
 mod tests {
+    use kagero_cluster::metrics::RaftMetrics;
     use kagero_env::clock::SystemClock;
     use kagero_resource::{Reply, Status, Verb};
     use kagero_store::View;
@@ -153,7 +153,6 @@ mod tests {
     use tokio::time::{advance, sleep};
 
     use super::*;
-    use crate::metrics::RaftMetrics;
 
     /// Receives Events, and sends the `reason` field of each Event to a channel.
     struct EventRecorder(mpsc::UnboundedSender<String>);

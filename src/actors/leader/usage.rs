@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
+use kagero_protocol::node_messages::NodeDescription;
 use kagero_resource::cache::usage::{NodeUsage, ResourceUsage};
 use tokio::time::Instant;
-
-use crate::protocol::node_messages::NodeDescription;
 
 /// The window over which CPU usage is averaged. It is the same as in Kubernetes' metrics-server.
 const WINDOW: Duration = Duration::from_secs(15);

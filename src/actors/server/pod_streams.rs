@@ -10,19 +10,18 @@ use std::task::Poll;
 
 use actix::Addr;
 use futures::FutureExt;
+use kagero_api::logs::serve_log;
+use kagero_api::streams::serve_stream;
 use kagero_env::clock::Clock;
 use kagero_env::exec::{ExecError, ExecOutput};
 use kagero_env::frames::{Inbox, Outbox};
 use kagero_env::memory::{Class, Memory, STREAM_BYTES};
 use kagero_env::weak_map::WeakMap;
+use kagero_machine::worker::agent::NodeAgent;
+use kagero_protocol::messages::OpenLog;
+use kagero_protocol::streams::{FromPod, OpenStream};
+use kagero_protocol::wire::{FromDialler, FromListener};
 use kagero_resource::Status;
-
-use crate::api::logs::serve_log;
-use crate::api::streams::serve_stream;
-use crate::protocol::messages::OpenLog;
-use crate::protocol::streams::{FromPod, OpenStream};
-use crate::protocol::wire::{FromDialler, FromListener};
-use crate::worker::agent::NodeAgent;
 
 /// Each pod may have this many streams even above the node's limit. So the clients of one pod cannot block the others,
 /// such as a webhook's pod.

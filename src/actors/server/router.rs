@@ -4,34 +4,37 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_api::store_service::{
+    GetClusterView, GetStatusIfLeading, GetUsageIfLeading, StoreService,
+};
+use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_cluster::raft::peer::{Propose, RaftPeer};
+use kagero_cluster::raft::state_quota::WriteOrigin;
+use kagero_cluster::rpc::{RpcClient, RpcError, RpcRequest};
 use kagero_env::network::PeerRole;
+use kagero_keeping::follow::service::FollowerService;
+use kagero_keeping::history::History;
+use kagero_keeping::membership::admission::Admit;
+use kagero_keeping::membership::formation::VETO_CODE;
+use kagero_keeping::membership::joiner::standing::GetStanding;
+use kagero_keeping::membership::joiner::{
+    Bootstrap, BootstrapRefused, GetJoinState, JoinState, Joiner,
+};
+use kagero_keeping::membership::voters::Membership;
+use kagero_keeping::membership::workers::WorkerService;
+use kagero_keeping::recovery;
+use kagero_keeping::recovery::{GetRecoveryReport, RecoveryCoordinator};
+use kagero_keeping::registry::image_service::ImageService;
+use kagero_machine::worker::agent::NodeAgent;
+use kagero_machine::worker::session::{GetCurrentLeader, LeaderSession};
+use kagero_protocol::commit::Commit;
+use kagero_protocol::errors;
+use kagero_protocol::wire::{Answer, Call, Contact, Identity};
 use kagero_raft::{ClusterId, PeerId};
 use kagero_resource::Status;
 use tokio::time::{Instant, timeout};
 
 use super::PodStreams;
-use crate::api::store_service::{
-    GetClusterView, GetStatusIfLeading, GetUsageIfLeading, StoreService,
-};
-use crate::follow::service::FollowerService;
-use crate::history::History;
-use crate::membership::admission::Admit;
-use crate::membership::formation::VETO_CODE;
-use crate::membership::joiner::standing::GetStanding;
-use crate::membership::joiner::{Bootstrap, BootstrapRefused, GetJoinState, JoinState, Joiner};
-use crate::membership::voters::Membership;
-use crate::membership::workers::WorkerService;
-use crate::protocol::client::{RpcClient, RpcError, RpcRequest};
-use crate::protocol::commit::Commit;
-use crate::protocol::errors;
-use crate::protocol::wire::{Answer, Call, Contact, Identity};
-use crate::raft::cluster_view::ClusterView;
-use crate::raft::peer::{Propose, RaftPeer};
-use crate::raft::state_quota::WriteOrigin;
-use crate::recovery::{self, GetRecoveryReport, RecoveryCoordinator};
-use crate::registry::image_service::ImageService;
-use crate::worker::agent::NodeAgent;
-use crate::worker::session::{GetCurrentLeader, LeaderSession};
 
 /// Timeout of a join request that this node forwards to the leader.
 const FORWARD_JOIN_TIMEOUT_MS: u64 = 4_000;
@@ -172,14 +175,22 @@ impl PeerRouter {
                 Ok(Answer::Agreed)
             }
             Call::Promise(promise) => {
-                let promised =
-                    recovery::promise_locally(&self.peer, &self.leader_session, promise).await;
+                let promised = recovery::promise_locally(
+                    &self.peer,
+                    &self.leader_session.clone().recipient(),
+                    promise,
+                )
+                .await;
                 promised.map(Answer::Promised)
             }
             Call::BeginEpoch(begin) => {
-                let revision =
-                    recovery::begin_locally(&self.peer, &self.leader_session, &self.joiner, begin)
-                        .await;
+                let revision = recovery::begin_locally(
+                    &self.peer,
+                    &self.leader_session.clone().recipient(),
+                    &self.joiner,
+                    begin,
+                )
+                .await;
                 revision.map(Answer::EpochBegun)
             }
         }

@@ -3,7 +3,7 @@
 //! A unique pod runs only while this node holds a *lease*, a permission from the leader that expires. The pod is killed
 //! when the lease ends. The pod starts only if no other node can still be running it.
 //!
-//! `actors/protocol/lease.rs` decides how long a lease lasts and how it is renewed. In this file, a lease is only an
+//! `protocol/lease.rs` decides how long a lease lasts and how it is renewed. In this file, a lease is only an
 //! end time on the agent's clock. A pod that is not unique needs no lease.
 
 use std::time::Duration;

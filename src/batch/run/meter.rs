@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use kagero_client::client::{Client, ClientError};
 use kagero_client::cost;
-use kagero_control::machines::Ledger;
+use kagero_records::ledger::Ledger;
 use tokio::time::{Instant, sleep};
 
 use super::Run;

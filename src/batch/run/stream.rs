@@ -7,7 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use bytes::{Buf, BytesMut};
 use kagero_client::client::Client;
-use kagero_env::entropy::Entropy;
+use kagero_io::entropy::Entropy;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};

@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kagero_client::output::print_stderr;
-use kagero_env::volumes::run_blocking;
+use kagero_io::task::run_blocking;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::ReadHalf;

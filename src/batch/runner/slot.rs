@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Context;
-use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, waitpgid};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
@@ -138,7 +137,7 @@ impl Slot {
             fs::write(self.directory.join(INPUT_FILE), &case.input)?;
         }
         // A file, as with `< input`: fast solvers map their input, or ask for its size.
-        let input = File::from(memfd_create("input", MemfdFlags::CLOEXEC)?);
+        let input = unnamed_file()?;
         input.write_all_at(&case.input, 0)?;
         let mut command = Command::new(program);
         command
@@ -221,4 +220,15 @@ async fn collect(pipe: &mut (dyn AsyncRead + Unpin), output: &mut Vec<u8>) -> io
         )));
     }
     Ok(())
+}
+
+/// A file in memory, so that a case's input causes no write to a disk.
+#[cfg(target_os = "linux")]
+fn unnamed_file() -> std::io::Result<File> {
+    Ok(rustix::fs::memfd_create("input", rustix::fs::MemfdFlags::CLOEXEC)?.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn unnamed_file() -> std::io::Result<File> {
+    tempfile::tempfile()
 }

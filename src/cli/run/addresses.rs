@@ -5,9 +5,9 @@ use std::str::FromStr;
 
 use anyhow::Context;
 use clap::Args;
-use kagero_actors::addresses::AddressOptions;
 use kagero_client::addresses::is_loopback;
 use kagero_env::data_plane::moving::KernelNetwork;
+use kagero_machine::addresses::AddressOptions;
 use kagero_pod_network::moving::Subnet;
 use kagero_resource::cache::addresses::{Settings, Span};
 

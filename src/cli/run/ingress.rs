@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use clap::Args;
-use kagero_actors::ingress::acme::AcmeOptions;
-use kagero_actors::ingress::{AddressRanges, IngressOptions};
+use kagero_machine::ingress::acme::AcmeOptions;
+use kagero_machine::ingress::{AddressRanges, IngressOptions};
 
 /// Where Ingresses are served, and where their certificates come from.
 #[derive(Args, Clone, Debug)]

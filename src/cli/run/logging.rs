@@ -29,6 +29,44 @@ const ALIASES: [(&str, &[&str]); 5] = [
     ("kagero::node", &["kagero_node"]),
 ];
 
+/// A filter may also name a module as an earlier release logs it: (its parent there, its crate, the modules).
+const FORMER_PARENTS: [(&str, &str, &str); 6] = [
+    (
+        "kagero_actors",
+        "kagero_cluster",
+        "epoch metrics raft replica",
+    ),
+    (
+        "kagero_actors",
+        "kagero_keeping",
+        "archive backup disk follow history membership recovery registry",
+    ),
+    (
+        "kagero_actors",
+        "kagero_leader",
+        "account_secrets certificates",
+    ),
+    (
+        "kagero_actors",
+        "kagero_machine",
+        "addresses dns_command ingress policies services worker",
+    ),
+    (
+        "kagero_actors::worker",
+        "kagero_keeping",
+        "folders moves volume_support",
+    ),
+    ("kagero_env", "kagero_io", "frames tls"),
+];
+/// The same for modules with another name: (its path in an earlier release, its path).
+const FORMER_NAMES: [(&str, &str); 5] = [
+    ("kagero_actors::api", "kagero_api"),
+    ("kagero_actors::leader", "kagero_leader"),
+    ("kagero_actors::protocol", "kagero_protocol"),
+    ("kagero_actors::protocol::client", "kagero_cluster::rpc"),
+    ("kagero_env::cloud", "kagero_cloud"),
+];
+
 /// Checks a log filter. Each part without `=` must be a log level. [`Targets`] alone would read a mistyped level, such
 /// as `inof`, as a module's name, and would then log only that module.
 pub(super) fn check_filter(filter: &str) -> Result<(), String> {
@@ -76,7 +114,28 @@ fn parse(filter: &str) -> Result<Targets, ParseError> {
             }
         }
     }
-    Ok(targets)
+    // Two names may lead to one module. The longer name must win, so it comes last.
+    let mut named: Vec<_> = targets.clone().into_iter().collect();
+    named.sort_by_key(|(module, _)| module.len());
+    for (module, level) in named {
+        targets.extend(successors(&module).map(|successor| (successor, level)));
+    }
+    Ok(targets.with_targets(written))
+}
+
+/// The modules that `name` selects in an earlier release, as far as their own paths do not begin with it.
+fn successors(name: &str) -> impl Iterator<Item = String> {
+    let children = FORMER_PARENTS.iter().flat_map(|(former, parent, modules)| {
+        let paths = move |module| (format!("{former}::{module}"), format!("{parent}::{module}"));
+        modules.split(' ').map(paths)
+    });
+    let renamed = FORMER_NAMES.map(|(former, path)| (former.to_owned(), path.to_owned()));
+    children
+        .chain(renamed)
+        .filter_map(move |(former, path)| match name.strip_prefix(&former) {
+            Some(rest) => Some(path + rest),
+            None => (former.starts_with(name) && !path.starts_with(name)).then_some(path),
+        })
 }
 
 #[cfg(test)]
@@ -88,9 +147,14 @@ mod tests {
     #[test]
     fn a_module_is_selected_by_its_crate_or_by_its_path_below_kagero() {
         for (written, module) in [
-            ("kagero", "kagero_actors::raft"),
-            ("kagero_actors::raft", "kagero_actors::raft::peer"),
-            ("kagero::actors::raft", "kagero_actors::raft::peer"),
+            ("kagero", "kagero_cluster::raft"),
+            ("kagero_cluster::raft", "kagero_cluster::raft::peer"),
+            ("kagero_actors", "kagero_leader::session"),
+            ("kagero_actors::worker", "kagero_keeping::moves"),
+            ("kagero::actors::leader::session", "kagero_leader::session"),
+            ("kagero::env", "kagero_cloud::aws"),
+            ("kagero_actors::raft", "kagero_cluster::raft::peer"),
+            ("kagero::actors::raft", "kagero_cluster::raft::peer"),
             ("kagero::env::docker", "kagero_host::docker"),
             ("kagero::http::watch", "kagero_http::objects::watch"),
             ("kagero::cli::run", "kagero::cli::run"),
@@ -100,6 +164,21 @@ mod tests {
             assert!(!targets.would_enable(module, &Level::TRACE), "{written}");
             assert!(targets.would_enable("h2", &Level::WARN), "{written}");
             assert!(!targets.would_enable("h2", &Level::INFO), "{written}");
+        }
+    }
+
+    #[test]
+    fn the_longest_name_of_a_module_sets_its_level() {
+        for filter in [
+            "kagero_actors::leader=debug,kagero_actors=warn",
+            "kagero::actors=warn,kagero::actors::leader=debug",
+            "kagero_leader=debug,kagero_actors=warn",
+            "kagero=warn,kagero_leader=debug",
+        ] {
+            let targets = parse(filter).unwrap();
+            let debugs = |module| targets.would_enable(module, &Level::DEBUG);
+            assert!(debugs("kagero_leader::session"), "{filter}");
+            assert!(!debugs("kagero_cluster::raft"), "{filter}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use anyhow::Context;
-use kagero_actors::leader::manifests::tree;
+use kagero_apply::manifests::tree;
 use kagero_client::addresses::ip;
 use kagero_env::cloud::detect::Provider;
 use kagero_env::runtime::RuntimeOptions;

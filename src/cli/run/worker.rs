@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use kagero_actors::membership::certificate::CertificateRenewer;
 use kagero_client::text_file;
 use kagero_env::Env;
+use kagero_keeping::membership::certificate::CertificateRenewer;
 use kagero_trust::{JoinRequest, JoinToken};
 
 use super::RunArgs;

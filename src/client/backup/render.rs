@@ -1,7 +1,7 @@
 //! The output of `kagero backup` for people.
 
 use jiff::Timestamp;
-use kagero_actors::backup::{BackupList, RestoreReport, SnapshotContent};
+use kagero_records::backups::{BackupList, RestoreReport, SnapshotContent};
 
 use super::save::Saved;
 use crate::output::table;

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use anyhow::{Context, bail, ensure};
 use hyper::Uri;
 use hyper_util::client::proxy::matcher::Intercept;
-use kagero_env::network::{BoxStream, Network};
-use kagero_env::tcp::Tcp;
-use kagero_env::tls::TlsClient;
+use kagero_io::network::{BoxStream, Network};
+use kagero_io::tcp::Tcp;
+use kagero_io::tls::TlsClient;
 use kagero_outbound::ProxyRule;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use kagero_actors::protocol::messages::ClusterStatus;
+use kagero_protocol::messages::ClusterStatus;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -4,12 +4,13 @@
 use std::cell::RefCell;
 use std::io;
 
-use super::*;
 use async_trait::async_trait;
-use kagero_env::network::{BoxStream, Listener};
+use kagero_io::network::{BoxStream, Listener};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::task::LocalSet;
+
+use super::*;
 
 /// A network with one connection. The test holds the server's end of that connection.
 struct SingleConnectionNetwork(RefCell<Option<DuplexStream>>);

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use flate2::read::GzDecoder;
-use kagero_actors::leader::manifests::tree::Tree;
+use kagero_apply::manifests::tree::Tree;
 
 use super::TOTAL_BYTES_MAX;
 use super::location::normal_path;

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use kagero_actors::leader::manifests::{Manifest, file};
+use kagero_apply::manifests::{Manifest, file};
 
 use super::TOTAL_BYTES_MAX;
 use super::files::has_manifest_name;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kagero_actors::leader::manifests::follow::{FetchError, Source};
-use kagero_actors::leader::manifests::tree::Tree;
-use kagero_env::clock::{Clock, SystemClock};
+use kagero_apply::manifests::source::{FetchError, Source};
+use kagero_apply::manifests::tree::Tree;
+use kagero_io::clock::{Clock, SystemClock};
 use kagero_outbound::{ProxyRule, client_builder, retry_after};
 use reqwest::header::{AUTHORIZATION, ETAG, HeaderValue, IF_NONE_MATCH};
 use reqwest::{Client, Response, StatusCode};

@@ -69,7 +69,7 @@ fn bearer(text: &str) -> Result<HeaderValue, String> {
 
 #[cfg(test)]
 mod tests {
-    use kagero_env::cloud::vault::fake;
+    use kagero_cloud::vault::fake;
 
     use super::*;
 

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail, ensure};
-use kagero_env::volumes::run_blocking;
-use kagero_images::Package;
+use kagero_image_format::Package;
+use kagero_io::task::run_blocking;
 
 const ENGINES: [&str; 2] = ["docker", "podman"];
 const ARCHIVE_ENDINGS: [&str; 4] = [".tar", ".tar.gz", ".tgz", ".tar.zst"];

@@ -6,10 +6,11 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use kagero_actors::protocol::images::BLOB_CHUNK_BYTES;
-use kagero_actors::protocol::push::{self, Offer, PATH, PROTOCOL, Reply, STALL_TIMEOUT};
 use kagero_backoff::Backoff;
-use kagero_images::{Digest, Package};
+use kagero_image_format::{Digest, Package};
+use kagero_protocol::images::BLOB_CHUNK_BYTES;
+use kagero_protocol::push;
+use kagero_protocol::push::{Offer, PATH, PROTOCOL, Reply, STALL_TIMEOUT};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, split};
 use tokio::time::{sleep, timeout};
 

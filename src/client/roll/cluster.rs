@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use k8s_openapi::api::core::v1::Node;
-use kagero_actors::protocol::messages::ClusterStatus;
-use kagero_actors::protocol::registration::read_registration;
+use kagero_protocol::messages::ClusterStatus;
+use kagero_protocol::registration::read_registration;
 use kagero_resource::cache::nodes::{
     TERMINATION_NOTICE, TerminationNotice, address_of, announced_termination_of, is_ready,
 };

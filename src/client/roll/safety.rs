@@ -1,6 +1,6 @@
 //! Decides whether a node may be restarted now. This file does no I/O.
 
-use kagero_actors::protocol::messages::{ClusterStatus, MemberStatus};
+use kagero_protocol::messages::{ClusterStatus, MemberStatus};
 
 use super::cluster::NodeState;
 
@@ -79,7 +79,7 @@ pub(super) fn problem(
 
 #[cfg(test)]
 mod tests {
-    use kagero_actors::protocol::messages::SnapshotStatus;
+    use kagero_protocol::messages::SnapshotStatus;
     use serde_json::json;
 
     use super::*;

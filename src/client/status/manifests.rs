@@ -1,6 +1,6 @@
 //! The lines of `kagero status` about the repository that the cluster follows.
 
-use kagero_actors::leader::manifests::record::{PATH, PAUSED, Record};
+use kagero_apply::manifests::record::{PATH, PAUSED, Record};
 
 use crate::client::{Client, ClientError};
 

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use kagero_actors::protocol::wire::Contact;
-use kagero_env::data_plane::mode::{PodNetworkMode, is_public, transport};
-use kagero_env::data_plane::{OVERLAY_PORT, WIREGUARD_PORT};
-use kagero_pod_network::Transport;
+use kagero_protocol::wire::Contact;
+use kagero_records::pod_network::{
+    OVERLAY_PORT, PodNetworkMode, TransportKind, WIREGUARD_PORT, is_public, transport_kind,
+};
 use kagero_resource::cache::nodes::CONTACT;
 use serde_json::Value;
 
@@ -29,9 +29,8 @@ pub(super) fn describe(nodes: &[Value]) -> String {
     let machines = || machine_groups.values().flatten().copied();
     let pairs = machines().flat_map(|one| machines().map(move |other| [one, other]));
     let pairs = pairs.filter(|[(_, address), (_, other_address)]| address != other_address);
-    let wireguard_key = None; // the key does not affect the text
     let lines: BTreeSet<_> = pairs
-        .map(|pair| transport_line(transport(pair, wireguard_key)))
+        .map(|pair| transport_line(transport_kind(pair)))
         .collect();
     lines.into_iter().collect()
 }
@@ -49,14 +48,16 @@ fn mode_and_address(node: &Value) -> Option<(PodNetworkMode, IpAddr)> {
     Some((mode, address["address"].as_str()?.parse().ok()?))
 }
 
-fn transport_line(transport: Transport) -> String {
+fn transport_line(transport: TransportKind) -> String {
     let firewall_hint = "firewalls must let it through";
     let description = match transport {
-        Transport::Overlay => format!("by UDP port {OVERLAY_PORT}, not encrypted; {firewall_hint}"),
-        Transport::WireGuard(_) => {
+        TransportKind::Overlay => {
+            format!("by UDP port {OVERLAY_PORT}, not encrypted; {firewall_hint}")
+        }
+        TransportKind::WireGuard => {
             format!("by UDP port {WIREGUARD_PORT}, encrypted by WireGuard; {firewall_hint}")
         }
-        Transport::Direct => "by plain routes, not encrypted".to_owned(),
+        TransportKind::Direct => "by plain routes, not encrypted".to_owned(),
     };
     format!("between machines: pods' packets go {description}\n")
 }
@@ -70,7 +71,7 @@ mod tests {
     #[test]
     fn each_transport_in_use_is_listed_once() {
         let lines_for_addresses = |addresses: &[&str]| {
-            let mut contact = kagero_actors::testing::host::contact(1);
+            let mut contact = kagero_protocol::testing::contact(1);
             contact.pod_network.mode = PodNetworkMode::Auto;
             let annotations = json!({CONTACT: String::from_utf8_lossy(&contact.encode())});
             let node = |address| {
@@ -80,8 +81,8 @@ mod tests {
             describe(&addresses.iter().map(node).collect::<Vec<_>>())
         };
         let (overlay_line, wireguard_line) = (
-            transport_line(Transport::Overlay),
-            transport_line(Transport::WireGuard(None)),
+            transport_line(TransportKind::Overlay),
+            transport_line(TransportKind::WireGuard),
         );
         assert_eq!(
             lines_for_addresses(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]),

@@ -11,7 +11,7 @@ use super::output::{dns_label, short_hash};
 use super::pod::Target;
 use super::tree::{self, ROOT};
 use super::{Content, Entry, Field, Input, Output, Pod, Tree};
-use crate::fill;
+use crate::init_words;
 
 /// What fits into a ConfigMap or a Secret of 1 MiB, beside the keys.
 const OBJECT_BYTES_MAX: usize = 1_000_000;
@@ -160,7 +160,7 @@ impl<'a> Files<'a> {
             Ok(archive) if archive.len() <= OBJECT_BYTES_MAX => {
                 let name = self.store(&[(ARCHIVE_KEY.to_owned(), &archive)], origin, output);
                 let from = pod.volume(source(self.is_secret, &name, Value::Null));
-                pod.fill(fill::FROM_ARCHIVE, &from, ARCHIVE_KEY, volume);
+                pod.fill(init_words::FROM_ARCHIVE, &from, ARCHIVE_KEY, volume);
             }
             Ok(archive) => origin.refuse(format!(
                 "{} has {} bytes when compressed, and the cluster stores {OBJECT_BYTES_MAX}; {}",

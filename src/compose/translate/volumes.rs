@@ -6,7 +6,7 @@ use super::binds::Binds;
 use super::output::{annotate, dns_label, quantity};
 use super::pod::Target;
 use super::{Field, Output, Pod, Service};
-use crate::fill;
+use crate::init_words;
 
 const CLAIM: &str = "PersistentVolumeClaim";
 /// A claim must name a size. The default StorageClass does not enforce it.
@@ -61,7 +61,7 @@ fn volume(target: &Target<'_>, pod: &mut Pod<'_>, output: &mut Output) {
     if !options.get("nocopy").is_true() && sub_path.is_none() {
         let image = json!({"reference": pod.container["image"], "pullPolicy": pod.container["imagePullPolicy"]});
         let image = pod.volume(json!({"image": image}));
-        pod.fill(fill::FROM_IMAGE, &image, &target.path, &volume);
+        pod.fill(init_words::FROM_IMAGE, &image, &target.path, &volume);
     }
     pod.mount(target, &volume, sub_path);
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, NodeSpec, Pod};
+use kagero_records::ledger::read_entry;
 use kagero_resource::cache::Partial;
 use kagero_resource::cache::pods::{Requests, requests};
 use kagero_resource::cache::taints::{MANAGED_TAINT_KEYS, taints};
@@ -15,7 +16,6 @@ use kagero_resource::{Cache, ObjectKey, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::ledger::read_entry;
 use super::{
     Fleet, FleetSnapshot, LEDGER_NAME, LEDGER_NAMESPACE, MachineOptions, NodeRef, PoolMachine,
     Power, WRITER,

@@ -9,11 +9,11 @@
 //! |---|---|---|
 //! | the last pod that uses the volume has ended | `node_lifecycle/notice.rs` | |
 //! | no pod may use the volume | this file | `leaving` on the volume |
-//! | the volume's folder is in the object store | the old node (`actors/worker/moves.rs`) | `saved` on the volume |
+//! | the volume's folder is in the object store | the old node (`actors/keeping/moves.rs`) | `saved` on the volume |
 //! | the saved copy is the only valid copy | this file | `restore` on the claim |
 //! | the volume is deleted, and the claim waits for a node | this file | |
 //! | the claim has a new volume with the same data | the new node | `restore` and `awaits-snapshot` on the new volume |
-//! | a snapshot in the object store has the new volume | `actors/archive/snapshots.rs` | no `awaits-snapshot` |
+//! | a snapshot in the object store has the new volume | `actors/keeping/archive/snapshots.rs` | no `awaits-snapshot` |
 //! | the claim is bound, and the move is complete | this file | no `restore` on the claim |
 //!
 //! If the folder is not saved in time, the volume stays on its node, like a volume without `kagero.dev/follow`.
@@ -32,10 +32,9 @@ use serde_json::{Value, json};
 
 use super::super::Level;
 use super::super::patches::version_precondition;
-use super::WRITER;
 use super::claims::ClaimReconciler;
 use super::found::volume_generation;
-use super::local_path;
+use super::{WRITER, local_path};
 
 /// How often to check whether the pods that use a volume have ended. Polling is needed because a pod can end without
 /// being deleted, and only a pod's deletion triggers a reconciliation of the claim.

@@ -5,7 +5,7 @@
 //! Kubernetes' volume controller and volume protection.
 //!
 //! A volume of the StorageClass `local-path` is a folder on one node. That node creates and removes the folder
-//! (`actors/worker/folders.rs`). The module [`local_path`] builds the API requests that the node sends.
+//! (`actors/keeping/folders.rs`). The module [`local_path`] builds the API requests that the node sends.
 
 mod attach;
 #[cfg(test)]
@@ -22,16 +22,14 @@ mod lost;
 mod tests;
 mod volume;
 
+pub use claims::VolumeClaims;
+pub use ephemeral::EphemeralVolumes;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use rand::RngCore;
-
-pub use claims::VolumeClaims;
-pub use ephemeral::EphemeralVolumes;
-pub use volume::Volumes;
-
 use kagero_resource::{Request, Writer};
+use rand::RngCore;
+pub use volume::Volumes;
 
 use super::{EventSource, Level, event};
 

@@ -15,17 +15,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use async_trait::async_trait;
-use kagero_pod_network::{DnsService, NameUpdate, PeerRanges, Restrictions, ServiceName};
-use tokio::sync::watch;
-
 pub use kagero_pod_network::{AllowRule, Backends, Binding, Peers, PodPolicy, PortRange, Protocol};
+use kagero_pod_network::{DnsService, NameUpdate, PeerRanges, Restrictions, ServiceName};
+pub use kagero_records::pod_network::{OVERLAY_PORT, WIREGUARD_PORT};
 pub use kernel::{KernelDataPlane, KernelOptions};
 use mode::PodNetworkInfo;
-
-/// The UDP port of the VXLAN overlay, which carries pods' packets between machines.
-pub const OVERLAY_PORT: u16 = 7443;
-/// The UDP port for encrypted packets. WireGuard's usual port is left free for the machine's owner.
-pub const WIREGUARD_PORT: u16 = 7444;
+use tokio::sync::watch;
 
 /// The new endpoints of Services, by address, protocol and port. A Service without endpoints refuses connections.
 pub type ServiceChanges = BTreeMap<Binding, Backends>;

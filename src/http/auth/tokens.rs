@@ -10,7 +10,7 @@ use actix_web::http::StatusCode;
 use actix_web::{HttpResponse, web};
 use jiff::Timestamp;
 use k8s_openapi::api::authentication::v1::{TokenRequestSpec, TokenReviewSpec};
-use kagero_actors::protocol::messages::Consistency;
+use kagero_protocol::messages::Consistency;
 use kagero_resource::Status;
 use kagero_resource::account_token::{
     Claims, ISSUER, LIFETIME_SECONDS_DEFAULT, TokenParams, common_audiences,

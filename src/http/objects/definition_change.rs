@@ -8,7 +8,7 @@ use std::future::{pending, ready};
 use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
-use kagero_actors::protocol::messages::Consistency;
+use kagero_protocol::messages::Consistency;
 use kagero_resource::Status;
 use kagero_resource::custom::{DEFINITIONS, load_definition};
 use kagero_resource::kinds::registry::AnyKind;

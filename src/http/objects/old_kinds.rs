@@ -1,7 +1,7 @@
 //! Two deprecated resources that clients still use: `bindings` and `componentstatuses`. Their objects are never stored.
 
 use actix_web::HttpResponse;
-use kagero_actors::protocol::messages::Consistency;
+use kagero_protocol::messages::Consistency;
 use kagero_resource::Status;
 use kagero_resource::kinds::registry::{self, AnyKind};
 use kagero_resource::plan::codec;

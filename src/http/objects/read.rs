@@ -1,7 +1,7 @@
 //! Reads one object, or its subresource `status` or `scale`.
 
 use actix_web::HttpResponse;
-use kagero_actors::protocol::messages::Consistency;
+use kagero_protocol::messages::Consistency;
 use kagero_resource::{Status, scale_of};
 use kagero_store::{Record, Revision, View};
 use serde_json::Value;

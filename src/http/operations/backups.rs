@@ -4,9 +4,10 @@
 //! not enough: the client must be allowed to do everything.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use kagero_actors::backup::{Backups, NO_STORE, RestoreRequest};
-use kagero_actors::protocol::messages::Consistency;
 use kagero_env::lanes::OnLane;
+use kagero_keeping::backup::{Backups, NO_STORE};
+use kagero_protocol::messages::Consistency;
+use kagero_records::backups::RestoreRequest;
 use kagero_resource::Status;
 use kagero_resource::rbac::Access;
 

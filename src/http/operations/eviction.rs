@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use k8s_openapi::api::core::v1::Node;
-use kagero_actors::protocol::messages::{Consistency, EVICT_MS_MAX, Evict, Evicted};
-use kagero_actors::protocol::registration::{announce_termination, read_registration};
+use kagero_protocol::messages::{Consistency, EVICT_MS_MAX, Evict, Evicted};
+use kagero_protocol::registration::{announce_termination, read_registration};
 use kagero_resource::cache::nodes::{TerminationNotice, termination_notice_of};
 use kagero_resource::{Request, Status};
 

@@ -2,8 +2,8 @@
 
 use actix_web::http::header::USER_AGENT;
 use actix_web::{HttpRequest, HttpResponse, web};
-use kagero_actors::protocol::former_names::for_client;
-use kagero_actors::protocol::messages::DescribeCluster;
+use kagero_protocol::former_names::for_client;
+use kagero_protocol::messages::DescribeCluster;
 use kagero_resource::Status;
 use prometheus::TextEncoder;
 

@@ -1,5 +1,5 @@
 //! `/kagero/v1/images`: the route behind `kagero image push`. It authorizes the client, and passes its connection to
-//! `actors/registry`.
+//! `actors/keeping/registry`.
 //!
 //! Whoever may create pods in a namespace already chooses what runs there, and so may push images for it.
 
@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use actix_web::http::header::UPGRADE;
 use actix_web::{HttpMessage, HttpRequest, web};
-use kagero_actors::protocol::push::PROTOCOL;
 use kagero_env::memory::Class;
+use kagero_protocol::push::PROTOCOL;
 use kagero_resource::Status;
 use kagero_resource::limits::truncated;
 use kagero_resource::rbac::Access;

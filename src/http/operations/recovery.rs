@@ -5,8 +5,8 @@
 
 use actix_web::http::header::USER_AGENT;
 use actix_web::{HttpRequest, HttpResponse, web};
-use kagero_actors::protocol::former_names::for_client;
-use kagero_actors::protocol::messages::Recover;
+use kagero_protocol::former_names::for_client;
+use kagero_protocol::messages::Recover;
 use kagero_resource::Status;
 
 use crate::context::{Context, ask};

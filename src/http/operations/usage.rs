@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 
 use actix_web::http::Method;
-use actix_web::web;
-use actix_web::{HttpRequest, HttpResponse};
+use actix_web::{HttpRequest, HttpResponse, web};
 use jiff::Timestamp;
-use kagero_actors::protocol::messages::{Consistency, MeasureCluster};
+use kagero_protocol::messages::{Consistency, MeasureCluster};
 use kagero_resource::Status;
 use kagero_resource::cache::nodes::NO_RUNTIME;
 use kagero_resource::cache::usage::{ClusterUsage, NodeUsage, ResourceUsage};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use actix_web::http::Method;
 use actix_web::http::header::{ACCEPT, HeaderMap, HeaderName, USER_AGENT};
 use actix_web::{HttpMessage, HttpRequest, web};
-use kagero_actors::protocol::messages::Consistency;
+use kagero_protocol::messages::Consistency;
 use kagero_resource::plan::may_need_webhooks;
 use kagero_resource::{self as resource, Options, Request, Status};
 use kagero_store::View;

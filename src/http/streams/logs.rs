@@ -8,7 +8,7 @@ use actix_web::HttpResponse;
 use bytes::Bytes;
 use futures::future::Abortable;
 use futures::stream;
-use kagero_actors::protocol::messages::{LogOptions, LogStream, OpenLog};
+use kagero_protocol::messages::{LogOptions, LogStream, OpenLog};
 use kagero_resource::Status;
 use kagero_resource::limits::truncated;
 use serde_json::Value;
@@ -242,8 +242,9 @@ fn check_has_log(pod: &Value, container: &str, previous: bool) -> Result<(), Sta
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn pod(containers: &[&str], init: &[&str]) -> Value {
         let list = |names: &[&str]| {

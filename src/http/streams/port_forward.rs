@@ -11,10 +11,10 @@ use std::io;
 
 use actix_web::{HttpResponse, web};
 use bytes::Bytes;
-use kagero_actors::api::ports::open_stream_message;
-use kagero_actors::protocol::streams::{OpenStream, StreamTarget};
+use kagero_api::ports::open_stream_message;
 use kagero_env::exec::{Exec, ExecOutput};
 use kagero_env::network::BoxStream;
+use kagero_protocol::streams::{OpenStream, StreamTarget};
 use kagero_resource::Status;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

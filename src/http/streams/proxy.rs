@@ -15,15 +15,14 @@ use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use actix_web::http::{Method, StatusCode, Uri};
 use actix_web::{HttpMessage, HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
-use futures::stream::LocalBoxStream;
-use futures::stream::{self, StreamExt};
+use futures::stream::{self, LocalBoxStream, StreamExt};
 use futures::{FutureExt, TryFutureExt};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Body, Frame};
-use kagero_actors::api::ports::into_stream;
-use kagero_actors::protocol::messages::Consistency;
+use kagero_api::ports::into_stream;
 use kagero_env::network::Stream;
 use kagero_outbound::http1_handshake;
+use kagero_protocol::messages::Consistency;
 use kagero_resource::Status;
 use serde_json::json;
 

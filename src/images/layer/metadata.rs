@@ -4,13 +4,12 @@ use std::ffi::OsStr;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 
+use kagero_image_format::layer::archive::Entry;
 use rustix::fs::{
     AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags, fchmod, fchown,
     fsetxattr, futimens, openat, statat,
 };
 use rustix::io::Errno;
-
-use super::archive::Entry;
 
 /// Sets all metadata of a file or directory, except for its modification time. The owner is set first, because changing
 /// the owner clears the setuid bit and the capabilities.

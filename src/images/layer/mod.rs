@@ -3,26 +3,20 @@
 //!
 //! All functions block, so call them on a separate thread.
 
-mod archive;
-mod decode;
-mod fields;
 mod free_space;
 mod metadata;
-mod pax;
-mod sparse;
 mod unpack;
 
 use std::cell::Cell;
 use std::io::{self, BufRead, Read};
 use std::path::{Path, PathBuf};
 
-pub(crate) use archive::{Archive, EntryKind};
-pub(crate) use decode::{decode, is_compressed};
 pub(crate) use free_space::FreeSpace;
+use kagero_image_format::digest::{Digest, Hasher};
+pub(crate) use kagero_image_format::layer::{Archive, EntryKind, decode};
 pub(crate) use unpack::{DEPTH_MAX, LayerSummary, OPAQUE_ATTRIBUTE, unpack as unpack_uncompressed};
 
 use crate::ImageError;
-use crate::digest::{Digest, Hasher};
 
 /// Layers up to this unpacked size may have any compression ratio. Unpacking this much takes about ten seconds.
 const RATIO_EXEMPT_BYTES: u64 = 8 << 30;
@@ -81,8 +75,7 @@ pub(crate) fn unpack(
             bytes: &compressed_bytes,
         };
         let mut decompressed = HashingReader {
-            from: decode::decode(counting_reader)
-                .map_err(|error| LayerError::from_read_error(&error))?,
+            from: decode(counting_reader).map_err(|error| LayerError::from_read_error(&error))?,
             hasher: Hasher::sha256(),
             free_bytes_left: space.free_bytes(),
             bytes: 0,
@@ -105,7 +98,7 @@ pub(crate) fn unpack(
 /// target `formats` uses this.
 pub fn list_layer(from: impl Read) -> io::Result<Vec<PathBuf>> {
     let mut archive = Archive::new(from);
-    let entries = std::iter::from_fn(|| archive.next().transpose());
+    let entries = std::iter::from_fn(|| archive.next_entry().transpose());
     entries.map(|entry| Ok(entry?.path)).collect()
 }
 

@@ -12,6 +12,8 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 
+use kagero_image_format::layer::archive::{Archive, Entry, EntryKind};
+use kagero_image_format::layer::sparse::Segment;
 use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, ResolveFlags, XattrFlags, chmodat, chownat, fchmod, fsetxattr,
     futimens, linkat, makedev, mkdirat, mknodat, open, openat, openat2, readlink, readlinkat,
@@ -20,10 +22,8 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::LayerError;
-use super::archive::{Archive, Entry, EntryKind};
 use super::free_space::FreeSpace;
 use super::metadata::{owner, set_metadata, set_metadata_of_link, set_time, to_timestamps};
-use super::sparse::Segment;
 
 /// The attribute that makes a directory opaque. If it is `y`, overlayfs hides the directory's content in lower layers.
 pub(crate) const OPAQUE_ATTRIBUTE: &str = "trusted.overlay.opaque";
@@ -106,7 +106,7 @@ pub(crate) fn unpack(
     layer.summary.implicit_dirs.insert(PathBuf::new());
     let mut archive = Archive::new(archive);
     while let Some(entry) = archive
-        .next()
+        .next_entry()
         .map_err(|error| LayerError::from_read_error(&error))?
     {
         layer.space.consume(0)?; // counts the entry's inode, even if it has no content

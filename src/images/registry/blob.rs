@@ -4,6 +4,7 @@
 use std::io::{self, BufRead, Read};
 
 use bytes::{Buf, Bytes};
+use kagero_image_format::digest::{Digest, Hasher};
 use reqwest::header::CONTENT_RANGE;
 use reqwest::{Method, Response, StatusCode};
 use tokio::sync::mpsc;
@@ -11,7 +12,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Failure, Registry, Retries, transport_error};
 use crate::ImageError;
-use crate::digest::{Digest, Hasher};
 
 /// The maximum number of chunks buffered between download and unpacking. A larger buffer would use more memory without
 /// saving time.

@@ -15,19 +15,19 @@ mod tls;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use access::AuthState;
+pub(crate) use blob::pipe;
+use kagero_image_format::digest::Digest;
+use redirect::Redirects;
 use reqwest::header::{ACCEPT, AUTHORIZATION, RANGE};
 use reqwest::{Method, Response, StatusCode, Url};
+use retry::{Failure, Retries};
 use serde::Deserialize;
+pub(crate) use source::Source;
 use tokio::sync::Mutex;
 
 use crate::ImageError;
 use crate::credentials::{Credentials, Login};
-use crate::digest::Digest;
-use access::AuthState;
-pub(crate) use blob::pipe;
-use redirect::Redirects;
-use retry::{Failure, Retries};
-pub(crate) use source::Source;
 
 /// The maximum size of a document: a manifest, an index or an image's configuration. Registries have the same limit for
 /// manifests.

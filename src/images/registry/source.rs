@@ -4,12 +4,12 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use kagero_image_format::name::DOCKER_HUB;
 use kagero_outbound::{ProxyRule, client_builder};
 use reqwest::Url;
 
 use super::tls;
 use crate::ImageError;
-use crate::name::DOCKER_HUB;
 
 /// Where Docker Hub serves its images.
 const DOCKER_HUB_HOST: &str = "registry-1.docker.io";

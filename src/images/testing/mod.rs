@@ -8,9 +8,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use kagero_image_format::digest::Digest;
 use tempfile::TempDir;
-
-use crate::digest::Digest;
 
 /// Builds the bytes of a tar archive. It also allows invalid and hostile entries.
 #[derive(Default)]

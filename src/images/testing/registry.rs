@@ -8,11 +8,11 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use kagero_image_format::digest::Digest;
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::{Tar, run};
-use crate::digest::Digest;
 pub(crate) use crate::docker_registry::DockerRegistry;
 
 /// An image in the form in which a registry stores it.

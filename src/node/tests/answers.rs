@@ -9,10 +9,11 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
-use kagero_actors::testing::host::{env, eventually, peer_address, retry_until_ok};
 use kagero_client::client::{Client, ClientError};
+use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::network::{BoxStream, Listener, Network};
 use kagero_env::testing::network::TestNet;
+use kagero_protocol::testing::peer_address;
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::{JoinHandle, spawn_local};

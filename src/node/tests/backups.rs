@@ -1,13 +1,13 @@
 //! Tests of `kagero backup` against whole nodes: older snapshots, and the restore of objects into the living cluster.
 //! `tests/cluster/backup.rs` tests the data of volumes.
 
-use kagero_actors::backup::{BackupList, Outcome, RestoreReport};
-use kagero_actors::testing::host::retry_until_ok;
 use kagero_client::backup::save::save;
 use kagero_client::backup::{CONTENT_PATH, LIST_PATH, RESTORE_PATH};
 use kagero_client::client::{Client, Patch};
+use kagero_cluster::testing::host::retry_until_ok;
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
+use kagero_records::backups::{BackupList, Outcome, RestoreReport};
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 

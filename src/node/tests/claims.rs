@@ -4,10 +4,11 @@
 //!
 //! The tests check which cluster owns the archive, and what happens if an epoch is claimed but never begins.
 
-use kagero_actors::testing::host::{env, eventually, peer_address, retry_until_ok};
 use kagero_client::client::Client;
+use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
+use kagero_protocol::testing::peer_address;
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 

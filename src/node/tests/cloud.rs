@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use async_trait::async_trait;
-use kagero_actors::testing::host::{env, eventually};
+use kagero_cluster::testing::host::{env, eventually};
 use kagero_control::machines::PoolSize;
 use kagero_env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Power, StartAnswer};
 use kagero_env::testing::network::TestNet;

@@ -1,12 +1,13 @@
 //! Tests of whole nodes on an in-memory network: the nodes form a cluster, serve the API, and survive failures.
 
 use actix::prelude::*;
-use kagero_actors::protocol::client::{RpcClient, RpcRequest};
-use kagero_actors::protocol::wire::{Answer, Call};
-use kagero_actors::testing::host::{contact, env, eventually, peer_address, retry_until_ok};
 use kagero_client::client::{Client, Patch};
+use kagero_cluster::rpc::{RpcClient, RpcRequest};
+use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
+use kagero_protocol::testing::{contact, peer_address};
+use kagero_protocol::wire::{Answer, Call};
 use kagero_raft::{ClusterId, Configuration, PeerId};
 use serde_json::{Value, json};
 use tokio::time::{Duration, Instant, sleep};

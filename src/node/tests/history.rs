@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use async_trait::async_trait;
 use jiff::Timestamp;
-use kagero_actors::testing::host::{env, eventually, retry_until_ok};
+use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_control::machines::{LEDGER_NAME, LEDGER_NAMESPACE};
 use kagero_env::clock::{Clock, SystemClock};
 use kagero_env::network::{BoxStream, Listener, Network};

@@ -5,12 +5,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use kagero_actors::testing::host::{contact, env, peer_address};
 use kagero_client::client::Client;
+use kagero_cluster::testing::host::env;
 use kagero_control::machines::MachineOptions;
 use kagero_env::Env;
 use kagero_env::objects::Objects;
 use kagero_env::testing::network::TestNet;
+use kagero_protocol::testing::{contact, peer_address};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet};
 

@@ -1,7 +1,7 @@
 //! Tests of what a node needs if its cloud answers late: a warning that arrives, and a harmless restart with a new id.
 
 use futures::future::join_all;
-use kagero_actors::testing::host::eventually;
+use kagero_cluster::testing::host::eventually;
 use kagero_env::testing::network::TestNet;
 use tokio::time::{Duration, Instant, timeout};
 

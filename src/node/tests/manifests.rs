@@ -5,13 +5,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use kagero_actors::leader::manifests::follow::{FetchError, Repository, Source};
-use kagero_actors::leader::manifests::record::{PATH, PAUSED, Record};
-use kagero_actors::leader::manifests::tree::Tree;
-use kagero_actors::leader::manifests::{Manifest, file};
-use kagero_actors::testing::host::{env, retry_until_ok};
+use kagero_apply::manifests::record::{PATH, PAUSED, Record};
+use kagero_apply::manifests::source::{FetchError, Source};
+use kagero_apply::manifests::tree::Tree;
+use kagero_apply::manifests::{Manifest, file};
 use kagero_client::client::{Client, Patch};
+use kagero_cluster::testing::host::{env, retry_until_ok};
 use kagero_env::testing::network::TestNet;
+use kagero_leader::manifests::follow::Repository;
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 

@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use kagero_actors::testing::host::{env, eventually, retry_until_ok};
 use kagero_client::client::Client;
 use kagero_client::status::items;
+use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::runtime::NoRuntime;
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;

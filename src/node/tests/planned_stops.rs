@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use async_trait::async_trait;
 use jiff::Timestamp;
-use kagero_actors::testing::host::env;
 use kagero_client::client::Client;
+use kagero_cluster::testing::host::env;
 use kagero_env::clock::Clock;
 use kagero_env::cloud::{Cloud, CloudError, InstanceStatus, Notice};
 use kagero_env::testing::network::TestNet;

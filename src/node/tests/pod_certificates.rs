@@ -1,11 +1,11 @@
 //! Tests that a node gets certificates for its own pods, but not for the pods of other nodes. Node n1 is a member of
 //! the Raft cluster. Node n4 is a worker, which only runs pods.
 
-use kagero_actors::protocol::wire::Call;
-use kagero_actors::protocol::workers::{PodCertificateCall, PodName};
-use kagero_actors::testing::host::retry_until_ok;
 use kagero_client::client::{Client, Patch};
+use kagero_cluster::testing::host::retry_until_ok;
 use kagero_env::testing::network::TestNet;
+use kagero_protocol::wire::Call;
+use kagero_protocol::workers::{PodCertificateCall, PodName};
 use kagero_resource::pod_certificate::Source;
 use kagero_trust::{PodKey, certificate_pem};
 use serde_json::{Value, json};

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use futures::future::join_all;
-use kagero_actors::archive::Archive;
-use kagero_actors::testing::host::{env, eventually, peer_address, retry_until_ok};
+use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::network::PeerRole;
 use kagero_env::sealed::SealedObjects;
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
+use kagero_keeping::archive::Archive;
+use kagero_protocol::testing::peer_address;
 use kagero_trust::ClusterSecret;
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};

@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 
 use actix::prelude::*;
-use kagero_actors::protocol::client::{RpcClient, RpcRequest};
-use kagero_actors::protocol::dial::{Connection, dial, receive_hello};
-use kagero_actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
-use kagero_actors::protocol::wire::{Answer, Call, FromDialler, FromListener, ToNode};
-use kagero_actors::testing::host::{eventually, peer_address, retry_until_ok};
 use kagero_client::client::{Client, ClientError};
+use kagero_cluster::rpc::{RpcClient, RpcRequest};
+use kagero_cluster::testing::host::{eventually, retry_until_ok};
 use kagero_env::testing::network::TestNet;
+use kagero_protocol::dial::{Connection, dial, receive_hello};
+use kagero_protocol::recovery::{BeginEpoch, MakePromise, Promise};
+use kagero_protocol::testing::peer_address;
+use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener, ToNode};
 use kagero_raft::{ClusterId, PeerId, RecoveryReport, Role};
 use serde_json::{Value, json};
 use tokio::time::{Duration, Instant, sleep};

@@ -1,6 +1,6 @@
 //! Tests that each node serves its own reports for monitoring programs, at its port and through `nodes/proxy`.
 
-use kagero_actors::testing::host::retry_until_ok;
+use kagero_cluster::testing::host::retry_until_ok;
 use kagero_env::testing::network::TestNet;
 
 use super::workers::{start_member_and_worker, wait_for_worker_node};

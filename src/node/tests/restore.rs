@@ -4,12 +4,12 @@
 //! Each restore begins a new epoch (a generation of the cluster). A node first reserves the epoch by writing a claim to
 //! the archive's folder `generations/`. Seeds are the nodes that form a new cluster.
 
-use kagero_actors::archive::{Header, decode};
-use kagero_actors::leader::manifests::Manifest;
-use kagero_actors::testing::host::{env, eventually, retry_until_ok};
+use kagero_apply::manifests::Manifest;
 use kagero_client::client::{Client, Patch};
+use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
+use kagero_keeping::archive::{Header, decode};
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 

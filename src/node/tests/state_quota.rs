@@ -1,6 +1,6 @@
 //! Fills a node's state up to its quota through the API, and checks what the client and the operator see.
 
-use kagero_actors::testing::host::retry_until_ok;
+use kagero_cluster::testing::host::retry_until_ok;
 use kagero_env::testing::network::TestNet;
 use serde_json::json;
 

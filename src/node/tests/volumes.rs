@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use kagero_actors::testing::host::{env, eventually, retry_until_ok};
 use kagero_client::client::{Client, Patch};
+use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
 use kagero_env::testing::runtime::IdleRuntime;

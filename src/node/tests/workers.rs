@@ -6,25 +6,26 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use actix::Actor;
-use kagero_actors::archive::ListedNode;
-use kagero_actors::membership::workers::WorkerService;
-use kagero_actors::protocol::client::{RpcClient, RpcError, RpcRequest};
-use kagero_actors::protocol::commit::Commit;
-use kagero_actors::protocol::dial::{Connection, dial, dial_node, receive_hello};
-use kagero_actors::protocol::images::{ImageCall, PushedImage};
-use kagero_actors::protocol::messages::{LogOptions, OpenLog};
-use kagero_actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
-use kagero_actors::protocol::standing::{AskBacking, Backing, HandOver};
-use kagero_actors::protocol::streams::ToPod;
-use kagero_actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity, ToNode};
-use kagero_actors::protocol::workers::{
-    CertificateRequest, PodCertificateCall, PodName, Topic, TopicRequest,
-};
-use kagero_actors::testing::host::{contact, env, eventually, peer_address, retry_until_ok};
 use kagero_client::client::Client;
+use kagero_cluster::rpc::{RpcClient, RpcError, RpcRequest};
+use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::clock::{Clock, SystemClock};
 use kagero_env::network::{Network, PeerRole};
 use kagero_env::testing::network::TestNet;
+use kagero_keeping::archive::ListedNode;
+use kagero_keeping::membership::workers::WorkerService;
+use kagero_protocol::commit::Commit;
+use kagero_protocol::dial::{Connection, dial, dial_node, receive_hello};
+use kagero_protocol::images::{ImageCall, PushedImage};
+use kagero_protocol::messages::{LogOptions, OpenLog};
+use kagero_protocol::recovery::{BeginEpoch, MakePromise, Promise};
+use kagero_protocol::standing::{AskBacking, Backing, HandOver};
+use kagero_protocol::streams::ToPod;
+use kagero_protocol::testing::{contact, peer_address};
+use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener, Identity, ToNode};
+use kagero_protocol::workers::{
+    CertificateRequest, PodCertificateCall, PodName, Topic, TopicRequest,
+};
 use kagero_raft::{ClusterId, Configuration, PeerId};
 use kagero_resource::cache::nodes::INCARNATION;
 use kagero_resource::{ResourceName, Status, Writer};

@@ -6,7 +6,7 @@
 //! | the [`Settings`] in force | the Lease [`settings_key`] | `control/addresses` |
 //! | [`Assignment`] | a Lease for each address | `control/addresses` |
 //!
-//! The candidates of an address elect its holder on their own network (`actors/addresses`), so that needs no leader.
+//! The candidates of an address elect its holder on their own network (`actors/machine/addresses`), so that needs no leader.
 
 mod span;
 

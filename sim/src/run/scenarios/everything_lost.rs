@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kagero_actors::archive::{Header, decode};
-use kagero_actors::leader::manifests::Manifest;
+use kagero_apply::manifests::Manifest;
+use kagero_keeping::archive::{Header, decode};
 use kagero_store::Revision;
 use serde_json::{Value, json};
 

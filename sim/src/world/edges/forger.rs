@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use async_trait::async_trait;
-use kagero_actors::protocol::node_messages::{PodEvent, PodReport};
-use kagero_actors::protocol::wire::{FromListener, ToLeader};
 use kagero_env::network::{BoxStream, Listener, Network, PeerRole, Remote};
+use kagero_protocol::node_messages::{PodEvent, PodReport};
+use kagero_protocol::wire::{FromListener, ToLeader};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 

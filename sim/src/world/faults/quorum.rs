@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use kagero_actors::raft::peer::SoftState;
+use kagero_cluster::raft::peer::SoftState;
 use kagero_raft::{Configuration, PeerId, Term};
 
 use crate::world::World;

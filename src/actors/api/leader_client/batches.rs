@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::{Actor, Addr};
+use kagero_cluster::cancellation::Cancellable;
+use kagero_cluster::raft::peer::{Propose, ProposeAll, RaftPeer};
 use kagero_env::task::spawn;
+use kagero_protocol::messages::GetView;
 use kagero_resource::Status;
 use kagero_store::View;
 use tokio::sync::{mpsc, oneshot};
@@ -12,9 +15,6 @@ use tokio::time::timeout;
 
 use super::LeaderClient;
 use super::commit::Outcomes;
-use crate::cancellation::Cancellable;
-use crate::protocol::messages::GetView;
-use crate::raft::peer::{Propose, ProposeAll, RaftPeer};
 
 /// A batch waits for the previous one to end, but no longer than this. So a slow network has many under way.
 const WAIT_MAX: Duration = Duration::from_millis(2);

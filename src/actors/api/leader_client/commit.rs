@@ -16,6 +16,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use kagero_cluster::raft::cluster_view::ClusterView;
+pub(super) use kagero_cluster::raft::peer::Outcomes;
+use kagero_cluster::raft::peer::Propose;
+use kagero_cluster::raft::state_quota::WriteOrigin;
+use kagero_protocol::commit::{Commit, ProposeError};
+use kagero_protocol::errors::{is_not_leader, is_outcome_unknown, no_leader, outcome_unknown};
+use kagero_protocol::parts::split_by_size;
+use kagero_protocol::wire::{Answer, Call};
 use kagero_raft::{PeerId, Rejected};
 use kagero_resource::Status;
 use kagero_store::{Operation, Outcome, ProposalId, Revision, Transaction};
@@ -24,14 +32,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::write::Committer;
 use super::{LeaderClient, LeaderLocation, deadline_in, unexpected_answer};
-use crate::protocol::commit::{Commit, ProposeError};
-use crate::protocol::errors::{is_not_leader, is_outcome_unknown, no_leader, outcome_unknown};
-use crate::protocol::parts::split_by_size;
-use crate::protocol::wire::{Answer, Call};
-use crate::raft::cluster_view::ClusterView;
-pub(super) use crate::raft::peer::Outcomes;
-use crate::raft::peer::Propose;
-use crate::raft::state_quota::WriteOrigin;
 
 /// The first sequence number in the ids of the transactions that a node sends to the leader. The Raft peer numbers its
 /// own proposals from 1, so the two ranges do not overlap.

@@ -1,13 +1,13 @@
 //! Finds out which webhooks must be called for a write. To do so, it plans the write (computes its changes to the
 //! store), but commits nothing.
 
+use kagero_protocol::messages::{Consistency, GetWebhookCalls};
 use kagero_resource::external_calls::Question;
 use kagero_resource::plan::questions;
 use kagero_resource::{PlanInputs, Status};
 use kagero_store::View;
 
 use super::LeaderClient;
-use crate::protocol::messages::{Consistency, GetWebhookCalls};
 
 impl LeaderClient {
     /// Returns the webhook calls (questions) that the write still needs.

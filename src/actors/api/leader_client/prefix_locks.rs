@@ -19,6 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ResourceQuota;
+use kagero_cluster::replica::StoreHandle;
 use kagero_env::weak_map::WeakMap;
 use kagero_resource::cache::Cached;
 use kagero_resource::plan::charged_namespace;
@@ -30,7 +31,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::LeaderClient;
 use super::commit::Outcomes;
-use crate::replica::StoreHandle;
 
 /// A held lock.
 pub(super) struct Lock {

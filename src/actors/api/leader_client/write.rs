@@ -11,8 +11,11 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use kagero_cluster::cancellation::finish_if_dropped;
 use kagero_env::memory::Reservation;
 use kagero_env::worker_threads::catch_panic;
+use kagero_protocol::commit::ProposeError;
+use kagero_protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
 use kagero_raft::{Rejected, Term};
 use kagero_resource::plan::{Batch, charged_namespace};
 use kagero_resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
@@ -23,9 +26,6 @@ use super::commit_window::{replication_busy_error, window_bytes};
 use super::plan_memory::{plan_bytes, reply_bytes, reserve};
 use super::prefix_locks::{Lock, object_to_lock};
 use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in, leading_term};
-use crate::cancellation::finish_if_dropped;
-use crate::protocol::commit::ProposeError;
-use crate::protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
 
 /// The maximum number of consecutive planning rounds in which no request is written because all transactions conflict
 /// with other writes. The cluster as a whole still makes progress in such a round, because each conflict means that a

@@ -3,9 +3,9 @@
 
 use kagero_env::frames;
 use kagero_env::testing::network::TestNet;
+use kagero_protocol::messages::LogOptions;
 
 use super::*;
-use crate::protocol::messages::LogOptions;
 
 /// The connection's end on the node that requested the log.
 type ReaderEnd = (Outbox<FromDialler>, Inbox<FromListener>);

@@ -4,16 +4,16 @@
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_cluster::raft::peer::removed::StopElections;
+use kagero_cluster::raft::peer::{Published, SoftState};
+use kagero_cluster::replica::StoreHandle;
+use kagero_keeping::membership::removed::is_removed;
+use kagero_protocol::wire::Contact;
 use kagero_raft::{ClusterId, PeerId, Role};
 
 use super::StoreService;
-use crate::api::feed::Update;
-use crate::membership::removed::is_removed;
-use crate::protocol::wire::Contact;
-use crate::raft::cluster_view::ClusterView;
-use crate::raft::peer::removed::StopElections;
-use crate::raft::peer::{Published, SoftState};
-use crate::replica::StoreHandle;
+use crate::feed::Update;
 
 /// If a replica has had no leader for this long, it asks other nodes whether it is still a member of the cluster. The
 /// time is longer than any election.

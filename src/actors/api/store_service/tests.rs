@@ -8,8 +8,16 @@ mod window;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kagero_cluster::raft::peer::{Published, SoftState, StartRaft};
+use kagero_cluster::testing::host::env;
+use kagero_cluster::testing::peer::{recorded_peer, silent_peer};
+use kagero_cluster::testing::seed::serve_identity;
 use kagero_env::network::Listener;
 use kagero_env::testing::network::TestNet;
+use kagero_protocol::dial::{AcceptedConnection, receive_hello};
+use kagero_protocol::messages::WATCH_BACKLOG_BYTES_MAX;
+use kagero_protocol::testing::{contact, peer_address};
+use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
 use kagero_raft::{ClusterId, Configuration, PeerId, Role};
 use kagero_resource::{Deletion, Options, ResourceName, Verb};
 use kagero_store::{
@@ -20,13 +28,6 @@ use tokio::time::{Instant, timeout};
 
 use super::source::*;
 use super::*;
-use crate::protocol::dial::{AcceptedConnection, receive_hello};
-use crate::protocol::messages::WATCH_BACKLOG_BYTES_MAX;
-use crate::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
-use crate::raft::peer::{Published, SoftState, StartRaft};
-use crate::testing::host::{contact, env, peer_address};
-use crate::testing::peer::{recorded_peer, silent_peer};
-use crate::testing::seed::serve_identity;
 
 fn service(net: &TestNet) -> (Addr<StoreService>, watch::Receiver<Option<ClusterView>>) {
     start_service_with_peer(net, silent_peer())
@@ -385,7 +386,7 @@ async fn a_write_fails_with_the_leaders_name_if_the_leader_runs_an_older_version
     tokio::time::pause();
     let (service, _) = service(&TestNet::default());
     let mut publication = published(&[1, 2], Some(2));
-    let old_version_contact = crate::protocol::wire::Contact {
+    let old_version_contact = kagero_protocol::wire::Contact {
         supports_commit: false,
         ..contact(2)
     };

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use kagero_control::Outcome;
 use kagero_control::replica_set::failure_condition_patch;
+use kagero_protocol::messages::SUBMIT_REQUESTS_MAX;
 use kagero_resource::{Cache, Reply, Request, Status, Verb};
 
 use super::pace::KeyWork;
-use crate::protocol::messages::SUBMIT_REQUESTS_MAX;
 
 /// Describes the writes of one reconciliation of one key. The requests themselves are in [`Batch::requests`].
 pub(super) struct KeyWrites {

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_protocol::messages::Submit;
 
 use super::ControllerHost;
-use crate::protocol::messages::Submit;
 
 /// The usual time between two sweeps. Events expire after an hour.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(60);

@@ -10,6 +10,10 @@ use std::mem::{Discriminant, discriminant};
 
 use actix::prelude::*;
 use futures::stream::{self, StreamExt};
+use kagero_api::admission::Admission;
+use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_cluster::replica::StoreHandle;
+use kagero_protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use kagero_resource::plan::may_need_webhooks;
 use kagero_resource::schema::json::memory_bytes;
 use kagero_resource::{Reply, Request, ResourceName, Status, Verb};
@@ -18,10 +22,6 @@ use tokio::sync::watch;
 
 use super::batch::{Batch, KeyWrites};
 use super::{ControllerHost, Duration, WORK_SHARE};
-use crate::api::admission::Admission;
-use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::raft::cluster_view::ClusterView;
-use crate::replica::StoreHandle;
 
 /// The maximum number of keys that are reconciled in a row, however quick they are.
 const KEYS_PER_ROUND_MAX: usize = 4_096;

@@ -1,15 +1,15 @@
 //! Adopts the pods that a node runs but the store has lost: writes them back, and reports the result in Events.
 
 use actix::prelude::*;
+use kagero_cluster::raft::peer::Propose;
+use kagero_cluster::raft::state_quota::WriteOrigin;
 use kagero_control::{EventSource, Level, event};
+use kagero_protocol::messages::Submit;
 use kagero_resource::request::time;
 
 use super::{AdoptionFinished, Dispatcher};
-use crate::leader::adoption::{Adoption, adoptions, missing_namespace_writes};
-use crate::leader::session::notifications::SessionReady;
-use crate::protocol::messages::Submit;
-use crate::raft::peer::Propose;
-use crate::raft::state_quota::WriteOrigin;
+use crate::adoption::{Adoption, adoptions, missing_namespace_writes};
+use crate::session::notifications::SessionReady;
 
 impl Dispatcher {
     /// Writes the pods that a node has but the store does not, and then sends the node all its pods.

@@ -9,9 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kagero_protocol::lease::DELETION_DELAY;
 use kagero_store::Revision;
-
-use crate::protocol::lease::DELETION_DELAY;
 
 /// The leases of all nodes. Times are from the leader's monotonic clock.
 /// Invariant: once the release of a pod has begun, its node gets no lease until the node has been sent the deletion.

@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeSpec, Secret};
+use kagero_protocol::node_messages::WireMap;
 use kagero_resource::cache::reads::ReadTarget;
 use kagero_resource::cache::storage::{LOGIN_ATTRIBUTE_PREFIX, bound_volume, login_secret};
 use kagero_resource::cache::{Cached, Partial};
 use kagero_resource::{Cache, ObjectKey};
-
-use crate::protocol::node_messages::WireMap;
 
 /// The maximum size of a volume's *login Secret*, which holds the credentials for mounting the volume. The size is in
 /// bytes of JSON, and a larger Secret counts as missing. The limit is needed because thousands of volumes may name one

@@ -3,18 +3,18 @@
 
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::Node;
+use kagero_protocol::dial::slowdown_for;
+use kagero_protocol::registration::read_registration;
+use kagero_protocol::wire::Contact;
 use kagero_raft::PeerId;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::nodes::termination_notice_of;
 
 use super::readers::SentObjects;
 use super::{Dispatcher, is_stored_as_ready};
-use crate::leader::node_status::Machine;
-use crate::leader::session::readiness::StoredReadinessChanged;
-use crate::leader::session::{CloseSession, NodeSession, SessionDependencies, SessionTarget};
-use crate::protocol::dial::slowdown_for;
-use crate::protocol::registration::read_registration;
-use crate::protocol::wire::Contact;
+use crate::node_status::Machine;
+use crate::session::readiness::StoredReadinessChanged;
+use crate::session::{CloseSession, NodeSession, SessionDependencies, SessionTarget};
 
 /// The dispatcher's handle to one session.
 pub(super) struct SessionHandle {

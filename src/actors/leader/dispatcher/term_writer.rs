@@ -4,10 +4,9 @@
 //! granted leases in between.
 
 use actix::prelude::*;
+use kagero_protocol::messages::{Submit, SubmitInTerm};
 use kagero_raft::Term;
 use kagero_resource::{Reply, Status};
-
-use crate::protocol::messages::{Submit, SubmitInTerm};
 
 /// The actor. It ends with the last session of its term.
 pub(super) struct TermWriter {

@@ -12,17 +12,17 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_cluster::raft::peer::{GetStatus, ReadIndex};
+use kagero_protocol::errors::{not_leader, too_early_to_delete};
+use kagero_protocol::messages::Submit;
+use kagero_protocol::node_messages::{WireMap, WirePod};
 use kagero_raft::Term;
 use kagero_resource::cache::pods::{is_unique, node_name};
 use kagero_resource::{Cache, ObjectKey, Reply, Request, Status, Verb};
 
 use super::{Dispatcher, LeaderState};
-use crate::leader::session::notifications::NodeReplied;
-use crate::leader::session::{Assign, GrantLease};
-use crate::protocol::errors::{not_leader, too_early_to_delete};
-use crate::protocol::messages::Submit;
-use crate::protocol::node_messages::{WireMap, WirePod};
-use crate::raft::peer::{GetStatus, ReadIndex};
+use crate::session::notifications::NodeReplied;
+use crate::session::{Assign, GrantLease};
 
 /// Time limit for a quorum to confirm that this node leads. Nodes send a new reply every two seconds.
 const CONFIRM_TIMEOUT_MS: u64 = 1_000;
@@ -89,7 +89,7 @@ impl LeaderState {
 }
 
 /// Whether this request deletes a pod without waiting for its node.
-pub(in crate::leader) fn is_forced_pod_deletion(request: &Request) -> bool {
+pub(crate) fn is_forced_pod_deletion(request: &Request) -> bool {
     matches!(&request.verb, Verb::Delete(deletion) if deletion.grace_period_seconds == Some(0))
         && request.resource.plural == "pods"
         && request.subresource.is_none()

@@ -155,11 +155,11 @@ fn object_count(json: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use kagero_cluster::testing::store;
     use kagero_store::Store;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::testing::store;
 
     fn change(revision: Revision, old: Option<&Value>, new: &Value) -> Event {
         let record = |object: &Value| {

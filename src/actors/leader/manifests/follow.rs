@@ -11,21 +11,23 @@ use std::time::Duration;
 
 use actix::Recipient;
 use async_trait::async_trait;
+use kagero_api::admission::Admission;
+use kagero_apply::manifests::record::{Record, path_hash, path_hashes, version_name};
+pub use kagero_apply::manifests::source::{FetchError, Source};
+use kagero_apply::manifests::tree::Tree;
+use kagero_apply::manifests::{MARKER_NAMESPACE, NAMESPACE_DEFAULT};
 use kagero_apply::{Action, InProcess, Member};
 use kagero_backoff::Backoff;
 use kagero_control::Level;
 use kagero_env::worker_threads::WorkerThreads;
+use kagero_protocol::messages::{Consistency, GetView};
 use kagero_resource::limits::without_middle;
 use kagero_resource::request::{MANIFESTS_USER, time};
 use kagero_resource::{Reply, Request, Status};
 use kagero_store::{Revision, View};
 use tokio::time::{Instant, sleep};
 
-use super::record::{Record, path_hash, path_hashes, version_name};
-use super::tree::Tree;
-use super::{Dependencies, MARKER_NAMESPACE, NAMESPACE_DEFAULT};
-use crate::api::admission::Admission;
-use crate::protocol::messages::{Consistency, GetView};
+use super::Dependencies;
 
 /// How often an unchanged commit is applied again, to undo changes by hand.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
@@ -36,34 +38,6 @@ const NAMESPACES_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The record is for people to read, so its lists and texts are cut.
 const LISTED_MAX: usize = 20;
 const TEXT_BYTES_MAX: usize = 1_000;
-
-/// Where the files come from.
-#[async_trait(?Send)]
-pub trait Source {
-    /// The URL, without credentials.
-    fn name(&self) -> String;
-    /// Gets the newest files, within a limit of time and of size.
-    async fn fetch(&self) -> Result<Arc<Tree>, FetchError>;
-}
-
-/// Why a [`Source`] has no files.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{message}")]
-pub struct FetchError {
-    /// The cause and the remedy, without credentials.
-    pub message: String,
-    /// For how long the server wants no request.
-    pub retry_after: Duration,
-}
-
-impl From<String> for FetchError {
-    fn from(message: String) -> Self {
-        Self {
-            message,
-            retry_after: Duration::ZERO,
-        }
-    }
-}
 
 /// What the cluster follows.
 #[derive(Clone)]

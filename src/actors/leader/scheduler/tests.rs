@@ -9,12 +9,12 @@ use actix::prelude::*;
 use k8s_openapi::api::core::v1::Pod;
 use kagero_env::clock::SystemClock;
 use kagero_env::entropy::Entropy;
+use kagero_protocol::messages::Submit;
 use kagero_resource::cache::storage::{LOCAL_PATH, SELECTED_NODE};
 use kagero_resource::{ObjectKey, Writer};
 use serde_json::{Value, json};
 
 use super::{Preemption, SUBMITS_IN_FLIGHT_MAX, Scheduler, VICTIMS_PER_PLAN_MAX, first_victims};
-use crate::protocol::messages::Submit;
 use crate::test_leader::LeaderHandle;
 
 fn start_scheduler(leader: &LeaderHandle) -> Addr<Scheduler> {

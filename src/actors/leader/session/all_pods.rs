@@ -4,28 +4,28 @@
 use actix::prelude::*;
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_protocol::node_messages::{WireMap, WirePod};
 use kagero_resource::cache::pods::has_finished_without_containers;
 use kagero_resource::{Cache, ObjectKey};
 
 use super::{Assign, NodeSession, PART_BYTES};
-use crate::protocol::node_messages::{WireMap, WirePod};
 
 /// Sends the node all its pods, like an [`Assign`] with `full`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(in crate::leader) struct AssignAll {
+pub(crate) struct AssignAll {
     /// The cache that contains the pods.
-    pub(in crate::leader) cache: Cache,
+    pub(crate) cache: Cache,
     /// Each pod's key, and whether it is certain that no node has run the pod.
-    pub(in crate::leader) pods: Vec<(ObjectKey, bool)>,
+    pub(crate) pods: Vec<(ObjectKey, bool)>,
     /// The objects that the pods read, such as ConfigMaps and Secrets.
-    pub(in crate::leader) maps: Vec<WireMap>,
+    pub(crate) maps: Vec<WireMap>,
     /// Whether to poll the node at once, because pods wait for a lease.
-    pub(in crate::leader) poll: bool,
+    pub(crate) poll: bool,
 }
 
 /// Encodes a pod for its node. `never_ran` means that it is certain that no node has run the pod.
-pub(in crate::leader) fn encode_pod(pod: &Pod, never_ran: bool) -> WirePod {
+pub(crate) fn encode_pod(pod: &Pod, never_ran: bool) -> WirePod {
     let json = serde_json::to_vec(pod).expect("API objects have only string keys");
     WirePod {
         uid: pod.metadata.uid.clone().unwrap_or_default(),

@@ -2,11 +2,11 @@
 //! description is not written.
 
 use actix::prelude::*;
+use kagero_protocol::node_messages::NodeDescription;
 use serde_json::json;
 
 use super::NodeSession;
-use crate::leader::node_status::{node_status, set_condition_times};
-use crate::protocol::node_messages::NodeDescription;
+use crate::node_status::{node_status, set_condition_times};
 
 impl NodeSession {
     /// Writes the node's description to the store, if it has changed.

@@ -4,11 +4,10 @@
 use std::rc::Rc;
 
 use kagero_env::frames::{Outbox, SendError};
+use kagero_protocol::node_messages::{WireMap, WirePod};
+use kagero_protocol::parts::split_by_size;
+use kagero_protocol::wire::{FromDialler, ToNode};
 use tokio::sync::mpsc;
-
-use crate::protocol::node_messages::{WireMap, WirePod};
-use crate::protocol::parts::split_by_size;
-use crate::protocol::wire::{FromDialler, ToNode};
 
 /// The size of one part of an assignment, in bytes. This is far below the size limit of a frame, so that heartbeats
 /// never wait long behind a part.

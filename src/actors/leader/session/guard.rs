@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use kagero_env::network::{Network, PeerRole};
+use kagero_protocol::node_messages::{HeldPod, NodeDescription, WirePod};
+use kagero_protocol::wire::ToLeader;
 use kagero_resource::ObjectKey;
 use kagero_trust::Seals;
 use serde::Deserialize;
@@ -13,8 +15,6 @@ use serde::de::IgnoredAny;
 
 use super::SessionTarget;
 use super::addresses::AddressFilter;
-use crate::protocol::node_messages::{HeldPod, NodeDescription, WirePod};
-use crate::protocol::wire::ToLeader;
 
 /// The size limit of a pod's status. A pod with the maximum of 256 containers needs about 200 KB.
 const STATUS_BYTES_MAX: usize = 256 << 10;
@@ -287,11 +287,11 @@ fn entry_count(message: &ToLeader) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use kagero_protocol::node_messages::{PodEvent, PodReport};
     use kagero_trust::ClusterSecret;
     use serde_json::json;
 
     use super::*;
-    use crate::protocol::node_messages::{PodEvent, PodReport};
 
     fn guard(node: &str) -> WorkerGuard {
         let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use actix::Addr;
 use kagero_env::frames::Inbox;
+use kagero_protocol::wire::{FromListener, ToLeader};
 use tokio::time::{Instant, sleep_until};
 
 use super::{ConnectionClosed, NodeSession, Received};
-use crate::protocol::wire::{FromListener, ToLeader};
 
 /// The rate limit for a worker's messages. Starting a pod causes about five messages.
 const MESSAGES_PER_SECOND: u32 = 250;

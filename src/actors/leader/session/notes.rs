@@ -4,10 +4,10 @@
 use actix::prelude::*;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::{EventSource, Level, event};
+use kagero_protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
+use kagero_protocol::node_messages::PodEvent;
 
 use super::NodeSession;
-use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::protocol::node_messages::PodEvent;
 
 impl NodeSession {
     /// Writes the Events. They are rate-limited for each pod, and Events above the limit are dropped. So are those

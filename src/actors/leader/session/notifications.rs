@@ -2,9 +2,8 @@
 //! pods to run.
 
 use actix::prelude::*;
+use kagero_protocol::node_messages::HeldPod;
 use kagero_raft::PeerId;
-
-use crate::protocol::node_messages::HeldPod;
 
 /// A session has opened, so its node must receive all its pods.
 #[derive(Message)]

@@ -19,7 +19,7 @@ const WRITERS_MAX: usize = 128;
 
 /// Clones share the queues.
 #[derive(Clone)]
-pub(in crate::leader) struct Queues {
+pub(crate) struct Queues {
     dials: Arc<Semaphore>,
     writes: Arc<Semaphore>,
 }

@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_cluster::periodic::every;
+use kagero_protocol::node_messages::POLL_MS;
+use kagero_protocol::wire::ToNode;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{NodeSession, POLL_MS, SILENCE_NOT_READY_MS};
-use crate::periodic::every;
-use crate::protocol::wire::ToNode;
+use super::{NodeSession, SILENCE_NOT_READY_MS};
 
 /// If polls are not answered for this long, the connection is replaced, because the node may be using another
 /// connection. This timeout is shorter than [`SILENCE_NOT_READY_MS`].

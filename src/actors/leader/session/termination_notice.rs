@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use jiff::{SignedDuration, Timestamp};
+use kagero_protocol::messages::Submit;
+use kagero_protocol::registration::announce_termination;
 use kagero_resource::Request;
 use kagero_resource::cache::nodes::TerminationNotice;
 
 use super::{NodeSession, RETRY_DELAY_MS, may_succeed_unchanged};
-use crate::protocol::messages::Submit;
-use crate::protocol::registration::announce_termination;
 
 /// Two deadlines count as equal if they differ by less than this tolerance. A node reports only the remaining time, so
 /// the computed deadline varies with the delay of the message.

@@ -6,15 +6,15 @@ use kagero_env::clock::SystemClock;
 use kagero_env::frames::FRAME_BYTES_MAX;
 use kagero_env::network::Listener;
 use kagero_env::testing::network::TestNet;
+use kagero_protocol::dial::{AcceptedConnection, receive_hello};
+use kagero_protocol::wire::{FromDialler, FromListener};
 use kagero_resource::cache::reads::ReadTarget;
 use prometheus::Registry;
 use serde_json::json;
 
 use super::frames::FRAMES_BETWEEN_POLLS;
 use super::*;
-use crate::leader::controllers::ControllerHost;
-use crate::protocol::dial::{AcceptedConnection, receive_hello};
-use crate::protocol::wire::{FromDialler, FromListener};
+use crate::controllers::ControllerHost;
 use crate::test_leader::LeaderHandle;
 
 const ADDRESS: &str = "[fd00::1]:7443";

@@ -56,13 +56,3 @@ async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
         }
     }
 }
-
-#[test]
-fn only_chinese_regions_have_the_chinese_domain() {
-    let china = super::ecr_region("1.dkr.ecr.cn-north-1.amazonaws.com.cn");
-    assert_eq!(china, Some("cn-north-1"));
-    assert_eq!(
-        super::ecr_region("1.dkr.ecr.us-east-1.amazonaws.com.cn"),
-        None
-    );
-}

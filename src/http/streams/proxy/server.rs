@@ -1,10 +1,8 @@
 //! [`Server`]: the pod and port to which a proxy request goes. The request's path names a pod or a Service, in the form
 //! `[https:|http:]NAME[:PORT]`.
 
-use kagero_actors::api::ports::{
-    Backend, open_stream_message, port_number, read_object, service_endpoint,
-};
-use kagero_actors::protocol::streams::{OpenStream, StreamTarget};
+use kagero_api::ports::{Backend, open_stream_message, port_number, read_object, service_endpoint};
+use kagero_protocol::streams::{OpenStream, StreamTarget};
 use kagero_resource::Status;
 use kagero_resource::schema::json::items;
 use kagero_store::View;

@@ -1,12 +1,13 @@
 //! The annotations that the built-in Ingress serves. These tables drive the warnings at `kubectl apply`, the Events,
-//! what `actors/ingress` reads, and the page deploy/docs/reference/ingress-annotations.md.
+//! what `actors/machine/ingress` reads, and the page deploy/docs/reference/ingress-annotations.md.
 
-use super::NGINX_PREFIX;
-use super::syntax::{Syntax, parse_flag, trimmed};
 use Syntax::{
     Attribute, Flag, Line, Location, Names, Number, OneOf, Origins, Path, Pattern, Ranges, Seconds,
     SetHeaders, Size, Template, Token, Url,
 };
+
+use super::NGINX_PREFIX;
+use super::syntax::{Syntax, parse_flag, trimmed};
 
 /// The longest value, in bytes. Some values are copied for each path or request, and a variable in them may expand to
 /// kilobytes.

@@ -1,9 +1,9 @@
 //! What a lane sees when it reads its feed late.
 
 use futures::FutureExt;
+use kagero_cluster::testing::store::write;
 
 use super::*;
-use crate::testing::store::write;
 
 /// A commit of `bytes` in the term in which peer 1 leads, or while it does not lead.
 fn commit(store: &mut Store, leading_term: Option<Term>, bytes: usize) -> Update {

@@ -4,10 +4,15 @@
 use std::rc::Rc;
 
 use k8s_openapi::api::core::v1::ConfigMap;
+use kagero_cluster::metrics::ClusterMetrics;
+use kagero_cluster::testing::host::env;
+use kagero_cluster::testing::peer::silent_peer;
 use kagero_control::PodCleanup;
 use kagero_env::clock::SystemClock;
 use kagero_env::entropy::Entropy;
 use kagero_env::testing::network::TestNet;
+use kagero_keeping::membership::last_contact::NodeContact;
+use kagero_protocol::lease::DELETION_DELAY;
 use kagero_resource::cache::{Cached, Partial};
 use kagero_resource::{Deletion, Options, ResourceName};
 use prometheus::Registry;
@@ -15,14 +20,9 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::leader::controllers::ControllerHost;
-use crate::leader::relay::Relay;
-use crate::membership::last_contact::NodeContact;
-use crate::metrics::ClusterMetrics;
-use crate::protocol::lease::DELETION_DELAY;
+use crate::controllers::ControllerHost;
+use crate::relay::Relay;
 use crate::test_leader::LeaderHandle;
-use crate::testing::host::env;
-use crate::testing::peer::silent_peer;
 
 /// A pod that is bound to the node `gone`, which does not exist.
 fn pod(name: &str, owners: &Value) -> Value {

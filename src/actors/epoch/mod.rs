@@ -1,7 +1,0 @@
-//! Records how an epoch began, and with which state. An epoch is one generation of a cluster: it lasts from a
-//! bootstrap, restore or recovery until the next one.
-
-pub(crate) mod initial_state;
-pub mod migration;
-pub(crate) mod record;
-pub(crate) mod recovery_record;

@@ -1,0 +1,218 @@
+//! [`ArchiveOwner`] checks that the archive (the object store for snapshots) belongs to this node's cluster, and claims
+//! epochs there.
+//!
+//! An epoch is one generation of a cluster, and a claim is an object in the archive that reserves an epoch. A leader
+//! claims its cluster's epoch before it saves any data. If another cluster is later given the same archive, that
+//! cluster sees that the archive is in use.
+//!
+//! `archive/claim.rs` decides what claims mean. This file does the I/O. It queries the node that made a claim, and the
+//! claim's *seeds*: the peer addresses at which the claim's cluster can be found. If their reports show that the
+//! claimed epoch never began, the claim is marked as *void* and no longer counts.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::prelude::*;
+use futures::future::join_all;
+use kagero_cluster::raft::peer::RaftPeer;
+use kagero_cluster::raft::peer::recovery::GetRaftSummary;
+use kagero_cluster::rpc as client;
+use kagero_cluster::rpc::RpcClient;
+use kagero_env::clock::Clock;
+use kagero_protocol::wire::{Answer, Call, Contact};
+use kagero_raft::{ClusterId, PeerId, ProcessInfo, RecoveryPlan, RecoveryReport};
+use kagero_resource::Status;
+use kagero_resource::request::time;
+use tokio::time::Instant;
+
+use super::{Archive, ArchiveError, Claim, ClaimRefused, Purpose};
+
+/// How long another node may take to report its Raft state. This is twice the timeout for connecting.
+const REPORT_TIMEOUT_MS: u64 = 2_000;
+
+/// Why this node may not save to the archive.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OwnershipError {
+    /// The archive did not answer.
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    /// The archive belongs to another cluster or epoch.
+    #[error("the cluster's state is not saved: {0}")]
+    ClaimRefused(#[from] ClaimRefused),
+}
+
+/// The archive, together with everything that a node needs to claim epochs in it. Cheap to clone.
+#[derive(Clone)]
+pub struct ArchiveOwner {
+    /// The archive.
+    pub archive: Archive,
+    /// Sends requests to other nodes.
+    pub rpc_client: Addr<RpcClient>,
+    /// Reports this node's own Raft state.
+    pub peer: Addr<RaftPeer>,
+    /// The Raft id of this process.
+    pub id: PeerId,
+    /// This node's addresses.
+    pub contact: Contact,
+    /// The peer addresses that the operator configured for finding the cluster.
+    pub seeds: Vec<String>,
+    /// Provides the timestamps of claims.
+    pub clock: Rc<dyn Clock>,
+}
+
+impl ArchiveOwner {
+    /// Makes sure that the archive belongs to this cluster, and that the cluster's present epoch is claimed.
+    pub async fn ensure_ownership(&self, cluster: ClusterId) -> Result<(), OwnershipError> {
+        let epoch_claims = self.archive.epoch_claims().await?;
+        for epoch in epoch_claims.after(cluster.epoch) {
+            let claim = self.archive.claim_of(epoch).await?;
+            ensure_same_cluster(&claim, cluster)?;
+            if !self.epoch_never_began(&claim).await? {
+                // A later epoch was started by a restore or a recovery. That epoch has replaced this node's epoch, so
+                // this node must no longer save its state to the archive.
+                return Err(claim.superseded_error().into());
+            }
+            self.archive.make_void(&claim).await?;
+            let (epoch, node) = (claim.epoch, &claim.node);
+            tracing::warn!(epoch, node, "made a claim void: its epoch never began");
+        }
+        let newest_first = epoch_claims.valid.iter().rev();
+        let mut epochs_up_to_own = newest_first.filter(|epoch| **epoch <= cluster.epoch);
+        if let Some(epoch) = epochs_up_to_own.next() {
+            ensure_same_cluster(&self.archive.claim_of(*epoch).await?, cluster)?;
+            if *epoch == cluster.epoch {
+                return Ok(());
+            }
+        }
+        let winner = self
+            .archive
+            .claim(&self.claim_for_running_epoch(cluster))
+            .await?;
+        Ok(ensure_same_cluster(&winner, cluster)?)
+    }
+
+    /// The epoch that a planned recovery may claim. This is `plan.epoch`, or a later epoch if failed attempts have left
+    /// their claims behind. If the archive belongs to another cluster, the claims are ignored, because this cluster is
+    /// never restored from that archive.
+    pub async fn next_recovery_epoch(&self, plan: &RecoveryPlan) -> Result<u64, Status> {
+        let unavailable_error =
+            |error: ArchiveError| Status::unavailable(format!("no recovery was started: {error}"));
+        let epoch_claims = self
+            .archive
+            .epoch_claims()
+            .await
+            .map_err(unavailable_error)?;
+        let survivors = plan.survivors().map(|(id, ..)| id).collect();
+        for epoch in epoch_claims.after(plan.from.epoch) {
+            let claim = self
+                .archive
+                .claim_of(epoch)
+                .await
+                .map_err(unavailable_error)?;
+            if claim.cluster != plan.from.id {
+                return Ok(plan.epoch);
+            }
+            let is_void = claim.is_aborted_recovery(&survivors)
+                || self
+                    .epoch_never_began(&claim)
+                    .await
+                    .map_err(unavailable_error)?;
+            if !is_void {
+                return Err(Status::new(
+                    409,
+                    "Conflict",
+                    claim.superseded_error().to_string(),
+                ));
+            }
+        }
+        let first_unclaimed = epoch_claims.latest.map_or(0, |latest| latest + 1);
+        Ok(plan.epoch.max(first_unclaimed))
+    }
+
+    /// Claims the epoch of a recovery. Does nothing if the archive belongs to another cluster, because this cluster is
+    /// never restored from that archive.
+    pub async fn claim_recovery(&self, new_claim: &Claim) -> Result<(), OwnershipError> {
+        if let Some(latest_epoch) = self.archive.epoch_claims().await?.latest {
+            let latest_claim = self.archive.claim_of(latest_epoch).await?;
+            if let Err(error) = ensure_same_cluster(&latest_claim, new_claim.cluster()) {
+                tracing::warn!(%error, "did not claim the recovery's epoch: the archive is another cluster's");
+                return Ok(());
+            }
+        }
+        let winner = self.archive.claim(new_claim).await?;
+        let has_won = winner.claimant == new_claim.claimant && winner.purpose == new_claim.purpose;
+        if has_won || winner.cluster != new_claim.cluster {
+            return Ok(());
+        }
+        Err(winner.superseded_error().into())
+    }
+
+    /// Whether the epoch of a claim certainly never began and never will. Asks the claim's seeds and the node that made
+    /// the claim.
+    pub async fn epoch_never_began(&self, claim: &Claim) -> Result<bool, ArchiveError> {
+        // Ask the nodes first, and then the archive. In the opposite order, an epoch that begins between the two
+        // queries would be missed.
+        let reports = self.collect_reports(claim).await;
+        let has_archived_data = self.archive.has_data_since(claim.epoch).await?;
+        Ok(claim.epoch_never_began(&reports, has_archived_data))
+    }
+
+    async fn collect_reports(&self, claim: &Claim) -> BTreeMap<String, RecoveryReport> {
+        let own_address = &self.contact.address;
+        let mut reports = BTreeMap::new();
+        let mut addresses = claim.addresses();
+        // This node builds its own report without a request. Its Raft peer fails to answer only while it is stopping.
+        if addresses.remove(own_address)
+            && let Ok(summary) = self.peer.send(GetRaftSummary).await
+        {
+            let report = RecoveryReport {
+                id: self.id,
+                process: ProcessInfo {
+                    name: self.contact.name.clone(),
+                    machine: self.contact.machine_id.clone(),
+                    address: own_address.clone(),
+                },
+                contact: self.contact.encode(),
+                is_coordinating: false,
+                summary,
+            };
+            reports.insert(own_address.clone(), report);
+        }
+        let queries = addresses.into_iter().map(async |address| {
+            let request = client::RpcRequest {
+                address: address.clone(),
+                call: Call::GetRecoveryReport,
+                deadline: Instant::now() + Duration::from_millis(REPORT_TIMEOUT_MS),
+            };
+            match self.rpc_client.send(request).await {
+                Ok(Ok(Answer::RecoveryReport(report))) => Some((address, report)),
+                _ => None,
+            }
+        });
+        reports.extend(join_all(queries).await.into_iter().flatten());
+        reports
+    }
+
+    /// Builds the claim for an epoch that is already running.
+    fn claim_for_running_epoch(&self, cluster: ClusterId) -> Claim {
+        Claim {
+            cluster: cluster.id,
+            epoch: cluster.epoch,
+            purpose: Purpose::AlreadyRunning,
+            claimant: self.id,
+            node: self.contact.name.clone(),
+            address: self.contact.address.clone(),
+            machine: self.contact.machine_id.clone(),
+            seeds: self.seeds.iter().cloned().collect(),
+            time: time::text(self.clock.wall_time()),
+        }
+    }
+}
+
+fn ensure_same_cluster(claim: &Claim, cluster: ClusterId) -> Result<(), ClaimRefused> {
+    if claim.cluster == cluster.id {
+        return Ok(());
+    }
+    Err(claim.other_cluster_error())
+}

@@ -1,0 +1,94 @@
+//! [`Schedule`]: what the annotations of a claim ask for.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_records::backups::{INTERVAL, KEEP};
+use kagero_resource::cache::storage::annotation;
+
+/// Each backup freezes the volume's pods, and uploads the whole volume.
+const INTERVAL_MIN: SignedDuration = SignedDuration::from_mins(1);
+const INTERVAL_MAX: SignedDuration = SignedDuration::from_hours(365 * 24);
+const KEEP_DEFAULT: usize = 24;
+/// Bounds the storage, and the length of listings.
+const KEEP_MAX: usize = 200;
+/// A new volume is first backed up after this time, or after its interval if that is shorter. A backup of the empty
+/// folder would pass for the claim's data.
+const FIRST_DELAY: SignedDuration = SignedDuration::from_mins(5);
+
+/// When a claim is backed up, and how many of its backups stay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Schedule {
+    pub(super) interval: SignedDuration,
+    pub(super) keep: usize,
+}
+
+impl Schedule {
+    /// The error names the annotation, and says what is expected.
+    pub(super) fn of(claim: &ObjectMeta) -> Result<Self, String> {
+        let text = annotation(claim, INTERVAL).unwrap_or_default();
+        let days = text.strip_suffix('d').and_then(|n| n.parse::<u16>().ok());
+        let days = days.map(|days| SignedDuration::from_hours(i64::from(days) * 24));
+        let interval = days.or_else(|| text.parse().ok());
+        let interval = interval.filter(|interval| (INTERVAL_MIN..=INTERVAL_MAX).contains(interval));
+        let interval = interval.ok_or_else(|| {
+            format!("{INTERVAL}: {text:.40} is not a time from 1m to 365d, such as 30m, 6h or 1d")
+        })?;
+        let Some(text) = annotation(claim, KEEP) else {
+            let keep = KEEP_DEFAULT;
+            return Ok(Self { interval, keep });
+        };
+        match text.parse::<usize>() {
+            Ok(keep @ 1..=KEEP_MAX) => Ok(Self { interval, keep }),
+            _ => Err(format!(
+                "{KEEP}: {text:.40} is not a number from 1 to {KEEP_MAX}"
+            )),
+        }
+    }
+
+    /// When the next backup is due, for a volume that was made at `created` and last backed up at `last`.
+    pub(super) fn next(self, created: Timestamp, last: Option<Timestamp>) -> Timestamp {
+        let next = match last {
+            Some(last) => last.checked_add(self.interval),
+            None => created.checked_add(self.interval.min(FIRST_DELAY)),
+        };
+        next.unwrap_or(Timestamp::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn schedule(interval: &str, keep: Option<&str>) -> Result<Schedule, String> {
+        let keep = keep.map(|keep| (KEEP.to_owned(), keep.to_owned()));
+        let interval = [(INTERVAL.to_owned(), interval.to_owned())];
+        Schedule::of(&ObjectMeta {
+            annotations: Some(interval.into_iter().chain(keep).collect()),
+            ..ObjectMeta::default()
+        })
+    }
+
+    #[test]
+    fn bad_annotations_are_named() {
+        for (text, minutes) in [("1m", 1), ("1h30m", 90), ("2d", 2_880)] {
+            assert_eq!(schedule(text, None).unwrap().interval.as_mins(), minutes);
+        }
+        for text in ["", "true", "60", "59s", "-1h", "0d", "366d", "daily"] {
+            let error = schedule(text, None).unwrap_err();
+            assert!(error.starts_with("kagero.dev/backup: "), "{error}");
+        }
+        assert_eq!(schedule("1h", Some("3")).unwrap().keep, 3);
+        for text in ["", "0", "-1", "201", "all"] {
+            let error = schedule("1h", Some(text)).unwrap_err();
+            assert!(error.starts_with("kagero.dev/backup-keep: "), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_first_backup_comes_early_and_the_others_follow_the_last() {
+        let at = |minutes: i64| Timestamp::from_second(minutes * 60).unwrap();
+        let hourly = schedule("1h", None).unwrap();
+        assert_eq!(hourly.next(at(10), None), at(15));
+        assert_eq!(hourly.next(at(10), Some(at(20))), at(80));
+    }
+}

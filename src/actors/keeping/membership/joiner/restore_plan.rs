@@ -1,0 +1,545 @@
+//! [`RestorePlanner`] does the slow steps of a restore outside of the joiner's actor. It loads the newest snapshot from
+//! the archive (an object store) or from this node's disk, asks other nodes whether they have a newer state, and claims the next epoch
+//! (generation of the cluster).
+//!
+//! Loading may take minutes, so it comes first. Then the planner asks the nodes that the archive lists, and after them
+//! the seeds (the nodes in `--seeds`). Claiming (reserving the epoch in the archive) comes last, so that a claimed
+//! epoch is almost always started. If the archive cannot be read, the planner fails instead of starting with an empty
+//! state, because waiting loses no data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use actix::prelude::*;
+use futures::future::join_all;
+use kagero_cluster::epoch::migration;
+use kagero_cluster::raft::start_epoch::StartEpoch;
+use kagero_cluster::rpc::RpcClient;
+use kagero_env::clock::Clock;
+use kagero_env::cloud::Cloud;
+use kagero_env::entropy::Entropy;
+use kagero_protocol::standing::{AskBacking, Backing};
+use kagero_protocol::wire::{Call, Identity};
+use kagero_raft::{BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId};
+use kagero_resource::request::time;
+use kagero_store::Store;
+use rand::RngCore;
+
+use super::super::cloud::gone_members;
+use super::super::formation::{call, first_configuration};
+use super::JoinerConfig;
+use super::reunion::{Reunion, memory_of, waiting_for};
+use super::survivors::find_survivor;
+use crate::archive::{
+    Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, ListedNode, Purpose, SnapshotName,
+    listed_nodes, restore_record,
+};
+use crate::disk::{Disk, position_of};
+
+/// The epoch that this node starts after a successful claim.
+#[derive(Debug)]
+pub(super) enum NewEpoch {
+    /// Epoch 0, because the archive is empty.
+    First(ClusterId),
+    /// A later epoch. This node begins it alone, and the other seeds join afterwards.
+    Later(Box<StartEpoch>),
+}
+
+/// Why no cluster can be started from the archive.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RestorePlanError {
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error("no cluster is formed: {0}")]
+    ClaimRefused(#[from] ClaimRefused),
+    #[error("no cluster is formed: none of its seeds may vote")]
+    NoVoter,
+    #[error(
+        "no cluster is formed: no seed has a copy of the state, and --require-init forbids an empty one. Bring back the \
+         disks or --snapshots; to begin anew, start one node with --init"
+    )]
+    InitRequired,
+    #[error("no cluster is formed yet: the archive has changed meanwhile, so it is read again")]
+    ArchiveChanged,
+    #[error(
+        "no cluster is formed: {node} still holds the archived cluster's state, perhaps a later one; run \
+         `kagero recover` to continue from there, or stop that node's process to give its state up"
+    )]
+    SurvivorFound { node: String },
+    #[error(
+        "no cluster is formed: {node} claimed epoch {epoch} at the same time; if it is gone for good, start \
+         this node again"
+    )]
+    ClaimLost { node: String, epoch: u64 },
+    #[error("no cluster is formed yet: this node has just agreed to a restore by another node")]
+    OtherAttempt,
+    #[error("no cluster is formed: {0}")]
+    VotersSilent(String),
+    #[error("no cluster is formed yet: {node} does not agree to a restore by this node: {reason}")]
+    NotBacked { node: String, reason: String },
+    #[error(
+        "no cluster is formed: the newest copy of its state cannot be read ({}). If the secret has changed, add the \
+         former one as a further line of the secret's file; to give these copies up, run `kagero reset` on each node",
+        .0.join("; ")
+    )]
+    NoReadableCopy(Vec<String>),
+    #[error(
+        "no cluster is formed: the nodes' disks hold cluster {on_disk:016x}, but {url} holds cluster {archived:016x}. To \
+         keep the first, set another --snapshots; to restore the second, run `kagero reset` on each node"
+    )]
+    OtherClusterArchived {
+        on_disk: u64,
+        archived: u64,
+        url: String,
+    },
+}
+
+/// What the archive and the disk contained before this node claimed anything.
+#[derive(Debug, Default)]
+pub(super) struct LoadedArchive {
+    /// The latest claim, even if it is void (its epoch never started).
+    latest_claim: Option<Claim>,
+    /// The newest snapshot's name, even if that snapshot could not be read.
+    newest_name: Option<SnapshotName>,
+    /// The newest snapshot that could be read.
+    snapshot: Option<FoundSnapshot>,
+    /// Where `snapshot` is from, or was looked for.
+    url: String,
+    /// The cluster that the disks remember, with the epoch whose voters were proven dead.
+    remembered: Option<ClusterId>,
+}
+
+fn dead_epoch(reunion: &Reunion) -> ClusterId {
+    ClusterId {
+        id: reunion.latest.id,
+        epoch: reunion.dead_epoch,
+    }
+}
+
+impl LoadedArchive {
+    /// Whether there is no state to restore.
+    pub(super) fn is_empty(&self) -> bool {
+        self.snapshot.is_none()
+    }
+
+    /// Whether this was loaded, and checked, for the same restore.
+    pub(super) fn is_for(&self, reunion: Option<&Reunion>) -> bool {
+        self.remembered == reunion.map(dead_epoch)
+    }
+
+    /// The latest epoch in the archive and on the disks.
+    fn cluster(&self) -> Option<ClusterId> {
+        let claimed = self.latest_claim.as_ref().map(Claim::cluster);
+        let saved = self
+            .snapshot
+            .as_ref()
+            .map(|snapshot| snapshot.header.cluster());
+        let clusters = [claimed, saved, self.remembered].into_iter().flatten();
+        clusters.max_by_key(|cluster| cluster.epoch)
+    }
+}
+
+/// Reads the archive, asks other nodes, and claims an epoch.
+pub(super) struct RestorePlanner {
+    pub(super) archive: Option<Archive>,
+    pub(super) disk: Option<Disk>,
+    pub(super) cloud: Option<Rc<dyn Cloud>>,
+    pub(super) clock: Rc<dyn Clock>,
+    pub(super) entropy: Entropy,
+    pub(super) config: JoinerConfig,
+    pub(super) rpc_client: Addr<RpcClient>,
+}
+
+impl RestorePlanner {
+    /// Loads the newest snapshot: the archive's, or the disk's if the nodes remember a cluster.
+    pub(super) async fn load(
+        &self,
+        reunion: Option<&Reunion>,
+    ) -> Result<LoadedArchive, RestorePlanError> {
+        if !self.config.contact.may_vote {
+            return Err(RestorePlanError::NoVoter);
+        }
+        let mut loaded = match &self.archive {
+            Some(archive) => self.load_archive(archive, reunion).await?,
+            None => LoadedArchive::default(),
+        };
+        let (Some(reunion), Some(disk)) = (reunion, &self.disk) else {
+            return Ok(loaded);
+        };
+        let on_disk = reunion.latest.id;
+        if let Some(archived) = loaded
+            .cluster()
+            .map(|cluster| cluster.id)
+            .filter(|id| *id != on_disk)
+        {
+            let url = loaded.url;
+            return Err(RestorePlanError::OtherClusterArchived {
+                on_disk,
+                archived,
+                url,
+            });
+        }
+        loaded.remembered = Some(dead_epoch(reunion));
+        let (copy, skipped) = disk.read_newest_copy().await.map_err(ArchiveError::from)?;
+        let copy = copy.filter(|copy| copy.header.cluster == on_disk);
+        let position = |snapshot: &Option<FoundSnapshot>| {
+            snapshot.as_ref().map(|found| position_of(&found.header))
+        };
+        // A copy that only lacks its secret is intact. To go on from an older state would be a rollback.
+        let is_outdated = position(&copy) >= position(&loaded.snapshot)
+            || position(&loaded.snapshot)
+                .is_some_and(|archived| archived.epoch < reunion.dead_epoch);
+        if is_outdated && skipped.lacks_secret {
+            return Err(RestorePlanError::NoReadableCopy(skipped.lines));
+        }
+        if position(&copy) >= position(&loaded.snapshot) {
+            (loaded.snapshot, loaded.url) = (copy, disk.url().to_owned());
+        }
+        if loaded.snapshot.is_none() && !reunion.unreadable.is_empty() {
+            return Err(RestorePlanError::NoReadableCopy(reunion.unreadable.clone()));
+        }
+        Ok(loaded)
+    }
+
+    /// Checks that this node may use the archive, and loads its newest snapshot.
+    async fn load_archive(
+        &self,
+        archive: &Archive,
+        reunion: Option<&Reunion>,
+    ) -> Result<LoadedArchive, RestorePlanError> {
+        let claims = archive.epoch_claims().await?;
+        let latest_claim = match claims.latest {
+            Some(epoch) => Some(archive.claim_of(epoch).await?),
+            None => None,
+        };
+        if let Some(epoch) = claims.valid.last().filter(|_| !self.config.init) {
+            self.ensure_is_over(archive, &archive.claim_of(*epoch).await?, reunion)
+                .await?;
+        }
+        let newest_name = archive.newest_snapshot_name().await?;
+        let claimed = latest_claim.as_ref().map(|claim| claim.cluster);
+        let has_copy = self
+            .disk
+            .as_ref()
+            .is_some_and(|disk| disk.memory().copy.is_some());
+        let snapshot = match archive.newest_snapshot(claimed).await {
+            Err(error @ ArchiveError::NoReadableSnapshot { .. })
+                if reunion.is_some() && has_copy =>
+            {
+                tracing::warn!(%error, "restoring from this node's own copy");
+                None
+            }
+            snapshot => snapshot?,
+        };
+        Ok(LoadedArchive {
+            latest_claim,
+            newest_name,
+            snapshot,
+            url: archive.url().to_owned(),
+            remembered: None,
+        })
+    }
+
+    /// Checks that the claimed epoch no longer runs. Its seeds may have changed since the claim, so it is also enough that
+    /// its voters are proven dead, or that today's seeds are all of its nodes.
+    async fn ensure_is_over(
+        &self,
+        archive: &Archive,
+        claim: &Claim,
+        reunion: Option<&Reunion>,
+    ) -> Result<(), RestorePlanError> {
+        let (seeds, own) = (&self.config.seeds, &self.config.contact.address);
+        let Err(refusal) = claim.check_may_bootstrap(seeds, own) else {
+            return Ok(());
+        };
+        // For another cluster's archive, `load` has a better message.
+        if reunion.is_some_and(|reunion| {
+            reunion.latest.id != claim.cluster || reunion.latest.epoch >= claim.epoch
+        }) {
+            return Ok(());
+        }
+        let node_list = archive.newest_node_list(claim.cluster).await?;
+        let has_only_seeds = node_list.is_some_and(|list| {
+            list.epoch >= claim.epoch
+                && list
+                    .nodes
+                    .values()
+                    .all(|node| seeds.contains(&node.address))
+        });
+        if has_only_seeds {
+            Ok(())
+        } else {
+            Err(refusal.into())
+        }
+    }
+
+    /// Checks that the archive has not changed since it was loaded, and that no node that the snapshot or the archive
+    /// lists still has a newer state.
+    pub(super) async fn survey(&self, loaded: &LoadedArchive) -> Result<(), RestorePlanError> {
+        let snapshot = loaded.snapshot.as_ref();
+        let view = snapshot.map(|snapshot| snapshot.store.view());
+        let mut nodes = view
+            .map(|view| listed_nodes(&view, std::iter::empty()))
+            .unwrap_or_default();
+        if let Some(archive) = &self.archive {
+            let claims = archive.epoch_claims().await?;
+            let loaded_epoch = loaded.latest_claim.as_ref().map(|claim| claim.epoch);
+            if claims.latest != loaded_epoch
+                || archive.newest_snapshot_name().await? != loaded.newest_name
+            {
+                return Err(RestorePlanError::ArchiveChanged);
+            }
+            if let Some(cluster) = loaded.cluster() {
+                let node_list = archive.newest_node_list(cluster.id).await?;
+                nodes.extend(node_list.into_iter().flat_map(|node_list| node_list.nodes));
+            }
+        }
+        let Some(cluster) = loaded.cluster() else {
+            return Ok(());
+        };
+        // A former member keeps its old log. Once the voters are proven dead, such a log matters only if it is newer.
+        let saved = snapshot
+            .filter(|_| loaded.remembered.is_some())
+            .map(|found| position_of(&found.header));
+        match find_survivor(&self.rpc_client, self.config.id, (cluster.id, saved), nodes).await {
+            Some(node) => Err(RestorePlanError::SurvivorFound { node }),
+            None => Ok(()),
+        }
+    }
+
+    /// Claims the next epoch, from the nodes that remember the cluster and in the archive. Returns its initial state.
+    pub(super) async fn claim(
+        mut self,
+        loaded: LoadedArchive,
+        seeds: &BTreeMap<String, Identity>,
+        reunion: Option<&Reunion>,
+    ) -> Result<NewEpoch, RestorePlanError> {
+        let mut claim = self.next_claim(&loaded, seeds);
+        if let Some(reunion) = reunion {
+            claim.epoch = claim.epoch.max(reunion.latest.epoch.saturating_add(1));
+            self.ensure_gone(&reunion.unproven).await?;
+            self.collect_backing(claim.epoch, seeds).await?;
+        }
+        if let Some(archive) = &self.archive {
+            Self::claim_in(archive, &claim).await?;
+        }
+        tracing::info!(claim.epoch, "claimed an epoch");
+        Ok(if loaded.cluster().is_none() {
+            NewEpoch::First(claim.cluster())
+        } else {
+            NewEpoch::Later(Box::new(self.start_epoch_message(&claim, loaded, reunion)))
+        })
+    }
+
+    async fn ensure_gone(&self, voters: &[ListedNode]) -> Result<(), RestorePlanError> {
+        let by_name = voters
+            .iter()
+            .map(|voter| (voter.name.clone(), voter.clone()));
+        let gone = match &self.cloud {
+            Some(cloud) => gone_members(&**cloud, by_name).await,
+            None => BTreeSet::new(),
+        };
+        let silent: Vec<_> = voters
+            .iter()
+            .filter(|voter| !gone.contains(&voter.name))
+            .collect();
+        if silent.is_empty() {
+            return Ok(());
+        }
+        Err(RestorePlanError::VotersSilent(waiting_for(silent)))
+    }
+
+    /// Gets the backing of every node that has reported its memory, this one included.
+    async fn collect_backing(
+        &self,
+        epoch: u64,
+        answers: &BTreeMap<String, Identity>,
+    ) -> Result<(), RestorePlanError> {
+        let backing = Backing {
+            epoch,
+            founder: self.config.id,
+            node: self.config.contact.clone().into(),
+        };
+        // A node may have answered at several addresses.
+        let backers = answers.iter().filter_map(|(address, identity)| {
+            Some((identity.id, (address, identity, memory_of(identity)?)))
+        });
+        let backers: BTreeMap<_, _> = backers.collect();
+        let requests = backers
+            .into_values()
+            .map(async |(address, identity, memory)| {
+                if let Some(disk) = self.disk.as_ref().filter(|_| identity.id == self.config.id) {
+                    let recorded = disk.back(memory.remembered.backing.as_ref(), backing.clone());
+                    recorded.ok_or(RestorePlanError::OtherAttempt)?.await;
+                    return Ok(());
+                }
+                let request = Call::Back(Box::new(AskBacking {
+                    to: identity.id,
+                    replaces: memory.remembered.backing.clone(),
+                    backing: backing.clone(),
+                }));
+                let answer = call(&self.rpc_client, address, request).await;
+                answer
+                    .map(drop)
+                    .map_err(|error| RestorePlanError::NotBacked {
+                        node: identity.contact.name.clone(),
+                        reason: error.to_string(),
+                    })
+            });
+        join_all(requests).await.into_iter().collect()
+    }
+
+    async fn claim_in(archive: &Archive, claim: &Claim) -> Result<(), RestorePlanError> {
+        let stored_claim = archive.claim(claim).await?;
+        if stored_claim.claimant == claim.claimant && stored_claim != *claim {
+            // The stored claim is from an earlier attempt that this process abandoned. The claim must not be used:
+            // other nodes may have seen that this node was not starting the epoch, and claimed the next one.
+            return Err(RestorePlanError::ArchiveChanged);
+        }
+        if stored_claim.claimant != claim.claimant {
+            return Err(RestorePlanError::ClaimLost {
+                node: stored_claim.node,
+                epoch: stored_claim.epoch,
+            });
+        }
+        Ok(())
+    }
+
+    /// Builds a claim of the next epoch of the archived cluster, or of epoch 0 of a new cluster if the archive is
+    /// empty.
+    fn next_claim(
+        &mut self,
+        loaded: &LoadedArchive,
+        identities: &BTreeMap<String, Identity>,
+    ) -> Claim {
+        let (cluster, epoch) = match loaded.cluster() {
+            Some(latest) => (latest.id, latest.epoch.saturating_add(1)),
+            None => (self.entropy.next_u64(), 0),
+        };
+        let config = &self.config;
+        let contact = &config.contact;
+        let mut seeds: BTreeSet<_> = config.seeds.iter().cloned().collect();
+        // Before another node claims a later epoch, it must ask the seeds in this claim. So this node must be one of
+        // them.
+        if !identities.values().any(|identity| identity.id == config.id) {
+            seeds.insert(contact.address.clone());
+        }
+        Claim {
+            cluster,
+            epoch,
+            purpose: Purpose::Bootstrap,
+            claimant: config.id,
+            node: contact.name.clone(),
+            address: contact.address.clone(),
+            machine: contact.machine_id.clone(),
+            seeds,
+            time: time::text(self.clock.wall_time()),
+        }
+    }
+
+    fn start_epoch_message(
+        &mut self,
+        claim: &Claim,
+        LoadedArchive { snapshot, url, .. }: LoadedArchive,
+        reunion: Option<&Reunion>,
+    ) -> StartEpoch {
+        let now = self.clock.wall_time();
+        let mut record = restore_record::describe(claim, snapshot.as_ref(), &url, now);
+        if let Some(reunion) = reunion {
+            record
+                .skipped
+                .retain(|line| !reunion.unreadable.contains(line));
+            record.skipped.extend_from_slice(&reunion.unreadable);
+            // A copy that could be read at the start may have been damaged since.
+            let is_newest =
+                snapshot.as_ref().map(|found| position_of(&found.header)) >= reunion.newest_copy;
+            if reunion.is_lossless && is_newest {
+                "nothing: the nodes had stopped cleanly".clone_into(&mut record.may_be_lost);
+            }
+        }
+        tracing::warn!(
+            record.epoch,
+            record.source,
+            record.age_seconds,
+            record.may_be_lost,
+            "beginning an epoch from a snapshot"
+        );
+        let mut operations = restore_record::config_map_writes(&record, &mut self.entropy);
+        let own_seed = (self.config.id, self.config.contact.clone());
+        let empty_state = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM, Store::new());
+        let (index, term, store) = snapshot.map_or(empty_state, |snapshot| {
+            (snapshot.header.index, snapshot.header.term, snapshot.store)
+        });
+        operations.extend(restore_record::removals(&store.view(), claim.epoch));
+        operations.extend(migration::writes(&store.view(), now, &mut self.entropy));
+        StartEpoch {
+            cluster: claim.cluster(),
+            configuration: first_configuration([own_seed].into(), 1),
+            store,
+            index,
+            term,
+            record: operations,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kagero_env::clock::SystemClock;
+    use kagero_env::testing::network::TestNet;
+    use kagero_env::testing::objects::MemoryObjectStore;
+    use kagero_protocol::testing::contact;
+    use kagero_raft::PeerId;
+
+    use super::*;
+
+    fn planner(bucket: &MemoryObjectStore) -> RestorePlanner {
+        let config = JoinerConfig {
+            id: PeerId(1),
+            contact: contact(1),
+            seeds: vec![contact(1).address],
+            init: false,
+            voters_wanted: 3,
+        };
+        RestorePlanner {
+            archive: Some(Archive::new(bucket.as_objects())),
+            disk: None,
+            cloud: None,
+            clock: Rc::new(SystemClock::new()),
+            entropy: Entropy::from_seed(1),
+            config,
+            rpc_client: RpcClient::new(TestNet::default().network()).start(),
+        }
+    }
+
+    fn empty_archive() -> LoadedArchive {
+        LoadedArchive::default()
+    }
+
+    /// The object store creates the claim long after the node has abandoned the attempt.
+    #[actix::test]
+    async fn the_claim_of_an_abandoned_attempt_starts_no_epoch() {
+        let bucket = MemoryObjectStore::default();
+        let abandoned_claim = planner(&bucket).next_claim(&empty_archive(), &BTreeMap::new());
+        let time = "2026-11-22T00:00:00Z".to_owned();
+        let archive = Archive::new(bucket.as_objects());
+        archive
+            .claim(&Claim {
+                time,
+                ..abandoned_claim
+            })
+            .await
+            .unwrap();
+        let retry = planner(&bucket);
+        let claimed = retry.claim(empty_archive(), &BTreeMap::new(), None).await;
+        assert!(
+            matches!(claimed, Err(RestorePlanError::ArchiveChanged)),
+            "{claimed:?}"
+        );
+        let planner_with_empty_archive = planner(&MemoryObjectStore::default());
+        let claimed = planner_with_empty_archive
+            .claim(empty_archive(), &BTreeMap::new(), None)
+            .await;
+        assert!(matches!(claimed, Ok(NewEpoch::First(_))), "{claimed:?}");
+    }
+}

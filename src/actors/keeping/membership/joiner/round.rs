@@ -1,0 +1,100 @@
+//! One round of questions to the seeds, and to the members that this node or those who answer remember.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actix::Addr;
+use futures::future::join_all;
+use kagero_cluster::rpc::{RpcClient, RpcError};
+use kagero_protocol::standing::Remembered;
+use kagero_protocol::wire::Identity;
+
+use super::super::formation::try_ask_identity;
+use super::reunion::memory_of;
+
+/// How often the answers may name further nodes. Each step follows one node that knows a later configuration.
+const STEPS_MAX: usize = 8;
+
+/// The result of a round, by the address that was asked.
+#[derive(Debug, Default)]
+pub(super) struct Answers {
+    pub(super) identities: BTreeMap<String, Identity>,
+    pub(super) errors: BTreeMap<String, RpcError>,
+}
+
+/// Whom a node asks.
+#[derive(Clone)]
+pub(super) struct Round {
+    pub(super) rpc_client: Addr<RpcClient>,
+    /// Any cluster at one of these addresses is the node's cluster.
+    pub(super) seeds: BTreeSet<String>,
+    /// What its own disk says.
+    pub(super) remembered: Remembered,
+    /// What it would answer itself. Its own disk counts even if it cannot reach its own address.
+    pub(super) own: Identity,
+}
+
+impl Round {
+    pub(super) async fn ask(self) -> Answers {
+        let mut answers = Answers::default();
+        let mut clusters: BTreeSet<u64> = self.remembered.cluster.into_iter().collect();
+        let mut to_ask = &self.seeds | &self.remembered.addresses;
+        to_ask.extend(
+            self.remembered
+                .backing
+                .iter()
+                .map(|backing| backing.node.address.clone()),
+        );
+        let mut has_members = self.remembered.members.is_some();
+        let mut asked = BTreeSet::new();
+        for _ in 0..STEPS_MAX {
+            to_ask.retain(|address| asked.insert(address.clone()));
+            let results = join_all(
+                to_ask
+                    .iter()
+                    .map(|address| try_ask_identity(&self.rpc_client, address)),
+            )
+            .await;
+            for (address, result) in std::mem::take(&mut to_ask).into_iter().zip(results) {
+                match result {
+                    Ok(identity) => {
+                        if let Some(remembered) =
+                            memory_of(&identity).map(|memory| &memory.remembered)
+                        {
+                            clusters.extend(remembered.cluster);
+                            has_members |= remembered.members.is_some();
+                            to_ask.extend(remembered.addresses.iter().cloned());
+                            to_ask.extend(
+                                remembered
+                                    .backing
+                                    .iter()
+                                    .map(|backing| backing.node.address.clone()),
+                            );
+                        }
+                        answers.identities.insert(address, identity);
+                    }
+                    Err(error) => {
+                        answers.errors.insert(address, error);
+                    }
+                }
+            }
+        }
+        if has_members
+            && answers
+                .identities
+                .values()
+                .all(|other| other.id != self.own.id)
+        {
+            answers
+                .identities
+                .insert(self.own.contact.address.clone(), self.own);
+        }
+        // A remembered address may serve another cluster today. And only seeds take part in a new cluster.
+        answers.identities.retain(|address, identity| {
+            let is_ours = identity
+                .cluster
+                .map_or(has_members, |cluster| clusters.contains(&cluster.id));
+            is_ours || self.seeds.contains(address)
+        });
+        answers
+    }
+}

@@ -1,0 +1,81 @@
+//! Whether a node is ready (`/readyz`): it serves requests, and the next node may be restarted.
+
+use std::time::Duration;
+
+use actix::Recipient;
+use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_raft::{ClusterId, MembershipLimits};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::joiner::apis::FindReplicas;
+
+/// How long a node waits for the replica that it is due. The leader adds no node with a termination notice, for example.
+const REPLICA_WAIT: Duration = Duration::from_secs(10);
+/// The pause between two questions to the members meanwhile.
+const ASK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Why the node `name` is not ready, if so.
+pub fn check(cluster_view: Option<&ClusterView>, name: &str) -> Result<(), String> {
+    let cluster_view = cluster_view.ok_or("not yet part of a cluster")?;
+    let soft_state = &cluster_view.soft_state;
+    if soft_state.leader.is_none() {
+        return Err("the cluster has no leader".to_owned());
+    }
+    let configuration = &soft_state.configuration;
+    let mut others = configuration.members().filter(|id| *id != soft_state.id);
+    let may_vote = cluster_view
+        .contact(soft_state.id)
+        .is_some_and(|own| own.may_vote);
+    let is_earlier_voter = |id| {
+        configuration.is_voter(id)
+            && cluster_view
+                .contact(id)
+                .is_some_and(|voter| voter.name == name)
+    };
+    if may_vote && others.any(is_earlier_voter) {
+        return Err("this node's earlier process still counts as a voter".to_owned());
+    }
+    Ok(())
+}
+
+/// Follows `cluster`, but later if the node at `address` is about to get a replica. A node that has a cluster and no
+/// replica passes its API on to a member, whose `/readyz` says nothing about this node.
+pub fn cluster_once_settled(
+    mut cluster: watch::Receiver<Option<ClusterId>>,
+    mut cluster_view: watch::Receiver<Option<ClusterView>>,
+    find_replicas: Recipient<FindReplicas>,
+    address: String,
+    voters_wanted: usize,
+) -> watch::Receiver<Option<ClusterId>> {
+    let members_max = voters_wanted + MembershipLimits::default().standbys_max;
+    let (sender, settled) = watch::channel(None);
+    kagero_env::task::spawn(async move {
+        if cluster.wait_for(Option::is_some).await.is_err() {
+            return;
+        }
+        let wait_for_replica = async {
+            while timeout(ASK_INTERVAL, cluster_view.wait_for(Option::is_some))
+                .await
+                .is_err()
+            {
+                let members = find_replicas.send(FindReplicas).await.unwrap_or_default();
+                if members.len() >= members_max && !members.contains(&address) {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = wait_for_replica => {}
+            () = sleep(REPLICA_WAIT) => {}
+        }
+        loop {
+            sender.send_replace(*cluster.borrow_and_update());
+            if cluster.changed().await.is_err() {
+                return;
+            }
+        }
+    });
+    settled
+}

@@ -1,0 +1,124 @@
+//! The member's side of `kagero image push` (`protocol/push.rs`). The API has authorized the client for the namespace.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::rc::Rc;
+
+use futures::stream::{self, StreamExt};
+use kagero_env::volumes::run_blocking;
+use kagero_images::Digest;
+use kagero_protocol::images::BLOB_CHUNK_BYTES;
+use kagero_protocol::push;
+use kagero_protocol::push::{Offer, Reply, STALL_TIMEOUT};
+use kagero_resource::Status;
+use kagero_resource::cache::nodes::NO_RUNTIME;
+use kagero_store::View;
+use serde::Deserialize;
+use tokio::io::{AsyncReadExt, DuplexStream, copy, sink};
+use tokio::time::timeout;
+
+use super::{Registry, invalid, retention};
+
+impl Registry {
+    /// Receives the image `name`, and tells the client the result.
+    pub async fn receive(
+        self: Rc<Self>,
+        namespace: String,
+        name: String,
+        mut client: DuplexStream,
+    ) {
+        let reply = match self.receive_image(&namespace, &name, &mut client).await {
+            Ok(image) => Reply::Stored(image),
+            Err(Status { code, message, .. }) => Reply::Failed { code, message },
+        };
+        let told = in_time(async {
+            push::send(&mut client, &reply).await?;
+            // Closing a connection with unread data resets it, and the client could miss the reply.
+            copy(&mut client, &mut sink()).await
+        });
+        if let Err(error) = told.await {
+            tracing::debug!(%error, ?reply, "the client of a push has gone");
+        }
+    }
+
+    async fn receive_image(
+        self: &Rc<Self>,
+        namespace: &str,
+        name: &str,
+        client: &mut DuplexStream,
+    ) -> Result<String, Status> {
+        let offer: Offer = in_time(push::receive(client)).await?;
+        let image = push::name_for_pods(namespace, name, &offer.digest);
+        let image = image.map_err(|error| invalid(&error))?;
+        let (view, checked) = (self.service.view().await?, image.clone());
+        let architectures = run_blocking(move || {
+            retention::owner(&view, &checked)?;
+            retention::check_room(&view, &checked)?;
+            Ok::<_, Status>(architectures(&view))
+        });
+        let architectures = architectures.await?;
+        let mut missing = BTreeSet::new();
+        for blob in offer.sizes.keys() {
+            if self.renew(blob).await.is_err() && self.copy(blob).await.is_err() {
+                missing.insert(blob.clone());
+            }
+        }
+        let wanted = Reply::Wanted {
+            blobs: missing.clone(),
+            architectures,
+        };
+        in_time(push::send(client, &wanted)).await?;
+        // The client's consent. It may leave instead, having seen the nodes' processors.
+        in_time(push::receive::<()>(client)).await?;
+        for blob in &missing {
+            self.receive_blob(blob, offer.sizes[blob], client).await?;
+        }
+        self.publish_image(image.clone(), offer.digest).await?;
+        if let Err(error) = self.service.remove_older_than(&image).await {
+            tracing::warn!(image, %error, "cannot remove older images; the next push tries again");
+        }
+        Ok(image)
+    }
+
+    async fn receive_blob(
+        &self,
+        digest: &Digest,
+        size: u64,
+        client: &mut DuplexStream,
+    ) -> Result<(), Status> {
+        let chunks = stream::try_unfold((client, size), async |(client, left)| {
+            if left == 0 {
+                return Ok(None);
+            }
+            let length = left.min(BLOB_CHUNK_BYTES);
+            let mut chunk = vec![0; length as usize];
+            in_time(client.read_exact(&mut chunk)).await?;
+            Ok(Some((chunk.into(), (client, left - length))))
+        });
+        self.write(digest, chunks.boxed_local()).await
+    }
+}
+
+async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> Result<T, Status> {
+    let result = timeout(STALL_TIMEOUT, step).await;
+    result
+        .unwrap_or_else(|elapsed| Err(elapsed.into()))
+        .map_err(|error| invalid(&format!("the push broke off: {error}")))
+}
+
+/// The processors of the nodes that run pods.
+fn architectures(view: &View) -> BTreeSet<String> {
+    #[derive(Deserialize)]
+    struct Node {
+        metadata: Metadata,
+    }
+    #[derive(Deserialize)]
+    struct Metadata {
+        labels: BTreeMap<String, String>,
+    }
+    view.range("nodes//")
+        .filter_map(|(_, record)| serde_json::from_slice(&record.value).ok())
+        .filter(|node: &Node| !node.metadata.labels.contains_key(NO_RUNTIME))
+        .filter_map(|mut node| node.metadata.labels.remove("kubernetes.io/arch"))
+        .collect()
+}

@@ -1,0 +1,239 @@
+//! Reads the certificates of Ingresses from TLS Secrets in the store. A Secret is parsed again only when it changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use k8s_openapi::ByteString;
+use k8s_openapi::api::networking::v1::Ingress;
+use kagero_ingress::{CertificateError, Certificates, parse_certificate};
+use kagero_resource::ObjectKey;
+use kagero_store::{Revision, View};
+use rustls::sign::CertifiedKey;
+use serde::Deserialize;
+
+use super::routes::oldest_first;
+use super::secrets::{revision, store_key};
+
+/// The part of a TLS Secret that matters here.
+#[derive(Deserialize)]
+struct TlsSecret {
+    #[serde(default)]
+    data: BTreeMap<String, ByteString>,
+}
+
+/// The key pair parsed from a Secret, and the Secret's revision (0 if the Secret does not exist).
+struct CachedKeyPair {
+    revision: Revision,
+    /// `None` if the Secret is missing or unusable.
+    key: Option<Arc<CertifiedKey>>,
+}
+
+/// A cache of the TLS Secrets that Ingresses refer to.
+pub(super) struct TlsSecretCache {
+    /// The self-signed certificate for all hosts that have none of their own.
+    default_certificate: Arc<CertifiedKey>,
+    cache: BTreeMap<ObjectKey, CachedKeyPair>,
+}
+
+/// A Secret that does not contain a certificate and its key.
+#[derive(Debug)]
+pub(super) struct UnusableSecret {
+    pub(super) secret: ObjectKey,
+    /// An Ingress that refers to the Secret.
+    pub(super) ingress: ObjectKey,
+    pub(super) reason: String,
+}
+
+/// The TLS Secrets that an Ingress refers to, each with the hosts that it is used for. A TLS entry without hosts
+/// applies to the hosts of all rules.
+pub(super) fn tls_secrets_of(
+    key: &ObjectKey,
+    ingress: &Ingress,
+) -> Vec<(ObjectKey, BTreeSet<String>)> {
+    let Some(spec) = &ingress.spec else {
+        return Vec::new();
+    };
+    let rules = spec.rules.iter().flatten();
+    let rule_hosts: Vec<&String> = rules.filter_map(|rule| rule.host.as_ref()).collect();
+    let tls = spec.tls.iter().flatten().filter_map(|tls| {
+        let name = tls.secret_name.as_ref().filter(|name| !name.is_empty())?;
+        let tls_hosts = tls.hosts.iter().flatten();
+        let tls_hosts: Vec<&String> = tls_hosts.collect();
+        let hosts = if tls_hosts.is_empty() {
+            &rule_hosts
+        } else {
+            &tls_hosts
+        };
+        let hosts = hosts.iter().map(|host| host.to_ascii_lowercase());
+        Some((ObjectKey::new(&key.namespace, name), hosts.collect()))
+    });
+    tls.collect()
+}
+
+impl TlsSecretCache {
+    /// Creates an empty cache.
+    pub(super) fn new() -> Result<Self, CertificateError> {
+        Ok(Self {
+            default_certificate: kagero_ingress::self_signed()?,
+            cache: BTreeMap::new(),
+        })
+    }
+
+    /// Whether one of these Secrets has changed since it was cached. Secrets that are not cached are ignored.
+    pub(super) fn has_stale_entry(&self, view: &View, secrets: &BTreeSet<ObjectKey>) -> bool {
+        secrets.iter().any(|key| {
+            let entry = self.cache.get(key);
+            entry.is_some_and(|entry| revision(view, key) != entry.revision)
+        })
+    }
+
+    /// Returns the certificates for these Ingresses, and the Secrets that were newly found to be unusable.
+    pub(super) fn certificates<'a>(
+        &mut self,
+        view: &View,
+        ingresses: impl Iterator<Item = (&'a ObjectKey, &'a Arc<Ingress>)>,
+    ) -> (Certificates, Vec<UnusableSecret>) {
+        let (mut key_pairs_by_host, mut unusable) = (BTreeMap::new(), Vec::new());
+        let mut old_cache = std::mem::take(&mut self.cache);
+        // If several Ingresses name the same host, the oldest one provides its certificate.
+        for (ingress_key, ingress) in oldest_first(ingresses.collect()) {
+            for (secret, secret_hosts) in tls_secrets_of(ingress_key, ingress) {
+                let current_revision = revision(view, &secret);
+                let cached = old_cache
+                    .remove(&secret)
+                    .filter(|entry| entry.revision == current_revision);
+                let entry = self.cache.entry(secret.clone()).or_insert_with(|| {
+                    cached.unwrap_or_else(|| {
+                        let key = match load_key_pair(view, &secret) {
+                            Ok(key) => key,
+                            Err(reason) => {
+                                let (secret, ingress) = (secret.clone(), ingress_key.clone());
+                                unusable.push(UnusableSecret {
+                                    secret,
+                                    ingress,
+                                    reason,
+                                });
+                                None
+                            }
+                        };
+                        CachedKeyPair {
+                            revision: current_revision,
+                            key,
+                        }
+                    })
+                });
+                if let Some(key) = &entry.key {
+                    for name in secret_hosts {
+                        key_pairs_by_host.entry(name).or_insert_with(|| key.clone());
+                    }
+                }
+            }
+        }
+        (
+            Certificates::new(key_pairs_by_host, self.default_certificate.clone()),
+            unusable,
+        )
+    }
+}
+
+/// Reads the certificate and key in a Secret. Returns `None` if the Secret does not exist.
+fn load_key_pair(view: &View, secret: &ObjectKey) -> Result<Option<Arc<CertifiedKey>>, String> {
+    let Some(record) = view.get(&store_key(secret)) else {
+        return Ok(None);
+    };
+    let tls_secret: TlsSecret =
+        serde_json::from_slice(&record.value).map_err(|error| error.to_string())?;
+    let field = |name: &str| {
+        let field = tls_secret.data.get(name).map(|bytes| bytes.0.as_slice());
+        field.ok_or_else(|| format!("it has no {name}"))
+    };
+    let key = parse_certificate(field("tls.crt")?, field("tls.key")?);
+    key.map(Some).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use kagero_cluster::testing::store::write;
+    use kagero_store::Store;
+    use serde_json::json;
+
+    use super::*;
+
+    fn put_secret(store: &mut Store, value: &serde_json::Value) {
+        let value = value.to_string();
+        write(store, "secrets/default/cert", Some(&value));
+    }
+
+    #[test]
+    fn the_oldest_ingress_takes_precedence() {
+        let ingress_created_at = |name: &str, time: &str| {
+            let spec = json!({"tls": [{"hosts": ["a"], "secretName": "cert"}]});
+            let object = json!({"metadata": {"creationTimestamp": time}, "spec": spec});
+            let ingress: Ingress = serde_json::from_value(object).unwrap();
+            (ObjectKey::new("default", name), Arc::new(ingress))
+        };
+        let old_and_new = [
+            ingress_created_at("new", "2026-02-01T00:00:00Z"),
+            ingress_created_at("old", "2026-01-01T00:00:00Z"),
+        ];
+        let (mut store, mut secrets) = (Store::new(), TlsSecretCache::new().unwrap());
+        // The Secret is unusable, so the report shows which Ingress was handled first.
+        put_secret(&mut store, &json!({}));
+        let view = store.view();
+        let ingresses = old_and_new.iter().map(|(key, ingress)| (key, ingress));
+        let (_, unusable) = secrets.certificates(&view, ingresses);
+        assert_eq!(unusable[0].ingress.name, "old");
+    }
+
+    #[test]
+    fn a_secret_without_a_key_pair_is_reported_once_per_change() {
+        let spec = json!({"rules": [{"host": "a"}], "tls": [{"secretName": "cert"}, {"hosts": ["B"], "secretName": "cert"}]});
+        let ingress = Arc::new(
+            serde_json::from_value::<Ingress>(json!({"metadata": {}, "spec": spec})).unwrap(),
+        );
+        let key = ObjectKey::new("default", "web");
+        let hosts = tls_secrets_of(&key, &ingress);
+        let hosts: Vec<Vec<&str>> = hosts
+            .iter()
+            .map(|(_, h)| h.iter().map(String::as_str).collect())
+            .collect();
+        assert_eq!(hosts, [["a"], ["b"]]);
+
+        let (mut store, mut secrets) = (Store::new(), TlsSecretCache::new().unwrap());
+        // Returns whether the Secret has changed, and the newly reported problems.
+        let mut refresh = |store: &Store| {
+            let changed =
+                secrets.has_stale_entry(&store.view(), &[ObjectKey::new("default", "cert")].into());
+            let ingresses = std::iter::once((&key, &ingress));
+            let view = store.view();
+            let (_, unusable) = secrets.certificates(&view, ingresses);
+            (
+                changed,
+                unusable
+                    .into_iter()
+                    .map(|unusable| unusable.reason)
+                    .collect::<Vec<_>>(),
+            )
+        };
+        assert_eq!(
+            refresh(&store),
+            (false, vec![]),
+            "a missing Secret should not be reported"
+        );
+        put_secret(&mut store, &json!({"data": {"tls.crt": "eA=="}}));
+        assert_eq!(
+            refresh(&store),
+            (true, vec!["it has no tls.key".to_owned()])
+        );
+        assert_eq!(refresh(&store), (false, vec![]));
+        put_secret(
+            &mut store,
+            &json!({"data": {"tls.crt": "eA==", "tls.key": "eA=="}}),
+        );
+        let (changed, reasons) = refresh(&store);
+        assert!(
+            changed && reasons[0].contains("no certificate"),
+            "{reasons:?}"
+        );
+    }
+}

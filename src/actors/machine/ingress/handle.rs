@@ -1,0 +1,67 @@
+//! [`Handle`] lets a node that leaves wait for the visitors of its Ingress server.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use kagero_cluster::metrics::IngressMetrics;
+use kagero_ingress::Observer;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// After this time without a response, the visitors count as gone.
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
+
+/// A node's Ingress server. The default stands for a node without one.
+#[derive(Clone, Default)]
+pub struct Handle {
+    /// The server holds the only receiver until it has stopped.
+    pub(super) stop: watch::Sender<()>,
+    has_responded: Arc<AtomicBool>,
+    last_seen_busy: Rc<Cell<Option<Instant>>>,
+}
+
+impl Handle {
+    /// Whether requests still arrive. They do for as long as clients remember the node's address, so the machine should
+    /// not go before its time. The caller must poll: the quiet period begins at the call that notices a response.
+    pub fn has_visitors(&self) -> bool {
+        if self.has_responded.swap(false, Ordering::Relaxed) {
+            self.last_seen_busy.set(Some(Instant::now()));
+        }
+        self.last_seen_busy
+            .get()
+            .is_some_and(|time| time.elapsed() < QUIET_PERIOD)
+    }
+
+    /// Frees the ports, and waits a few seconds at most for the requests in flight.
+    pub async fn stop(&self) {
+        self.stop.send_replace(());
+        self.stop.closed().await;
+    }
+
+    pub(super) fn observer(&self, metrics: IngressMetrics) -> Arc<dyn Observer> {
+        let has_responded = self.has_responded.clone();
+        Arc::new(Responses {
+            metrics,
+            has_responded,
+        })
+    }
+}
+
+#[derive(Debug)]
+struct Responses {
+    metrics: IngressMetrics,
+    has_responded: Arc<AtomicBool>,
+}
+
+impl Observer for Responses {
+    fn on_response(&self, code: u16, latency: Duration) {
+        // Threads can share a cache line that they only read.
+        if !self.has_responded.load(Ordering::Relaxed) {
+            self.has_responded.store(true, Ordering::Relaxed);
+        }
+        self.metrics.on_response(code, latency);
+    }
+}

@@ -1,0 +1,49 @@
+//! [`Picked`] follows the few objects of a kind that matter to the Ingress server, and keeps nothing of the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kagero_cluster::replica::StateUpdate;
+use kagero_cluster::task_budget::spend;
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::split_key;
+
+/// What a reader has picked from the objects under a key prefix.
+pub(super) struct Picked<T> {
+    prefix: &'static str,
+    pub(super) by_key: BTreeMap<ObjectKey, T>,
+}
+
+impl<T: PartialEq> Picked<T> {
+    pub(super) fn new(prefix: &'static str) -> Self {
+        let by_key = BTreeMap::new();
+        Self { prefix, by_key }
+    }
+
+    /// Calls `pick` with the JSON of each changed object. Returns the keys whose results have changed.
+    pub(super) async fn update(
+        &mut self,
+        state_update: &StateUpdate,
+        pick: impl Fn(&[u8]) -> Option<T>,
+    ) -> BTreeSet<ObjectKey> {
+        let mut changed = BTreeSet::new();
+        let records: Vec<_> = if let Some(changes) = state_update.changes_under(self.prefix) {
+            changes.collect()
+        } else {
+            changed.extend(std::mem::take(&mut self.by_key).into_keys());
+            let all = state_update.view.range(self.prefix);
+            all.map(|(key, record)| (key, Some(record))).collect()
+        };
+        for (key, record) in records {
+            let new = record.and_then(|record| pick(&record.value));
+            if let Some((_, key)) = split_key(key)
+                && self.by_key.get(&key) != new.as_ref()
+            {
+                self.by_key.remove(&key);
+                self.by_key.extend(new.map(|new| (key.clone(), new)));
+                changed.insert(key);
+            }
+            spend(record.map_or(0, |record| record.value.len())).await;
+        }
+        changed
+    }
+}

@@ -1,0 +1,153 @@
+//! [`Record`]: what the cluster has made of its repository. It is a ConfigMap, so every leader and client can read it.
+
+use std::collections::BTreeSet;
+
+use kagero_resource::fnv;
+use kagero_store::View;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{MARKER_NAMESPACE, Manifest, marker_key};
+
+/// The ConfigMap's path in the API.
+pub const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kagero-manifests";
+const NAME: &str = "kagero-manifests";
+/// With this annotation on the ConfigMap nothing is applied, so that a repair by hand stays.
+pub const PAUSED: &str = "kagero.dev/paused";
+/// A key inside the status, which every leader replaces whole. So it never outlives its problem.
+const PARTIAL: &str = "partial";
+
+/// The last commit that was applied in full, and what has gone wrong since.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    /// The URL, without credentials.
+    pub source: String,
+    /// The commit; "" if the source has none.
+    pub commit: String,
+    /// When it was applied; "" if nothing was.
+    pub time: String,
+    /// The number of its objects.
+    pub objects: usize,
+    /// Files that are not manifests.
+    pub skipped: Vec<String>,
+    /// Objects that have left the repository, but hold data.
+    pub kept: Vec<String>,
+    /// The API's warnings.
+    pub warnings: Vec<String>,
+    /// Why the cluster does not have the newest commit; "" if it has.
+    pub problem: String,
+    /// Whether the ConfigMap has [`PAUSED`].
+    pub paused: bool,
+    /// A hash of the path of each manifest, and of each folder above one.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub path_hashes: String,
+}
+
+impl Record {
+    /// Reads the ConfigMap. Data that somebody has damaged counts as absent, so the leader writes it anew.
+    pub fn of(config_map: &Value) -> Self {
+        let text = |key: &str| config_map["data"][key].as_str().unwrap_or_default();
+        let paused = config_map["metadata"]["annotations"][PAUSED].as_str();
+        Self {
+            paused: paused.is_some_and(|value| value != "false"),
+            path_hashes: text("paths").to_owned(),
+            ..serde_json::from_str(text("status")).unwrap_or_default()
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn find(view: &View) -> Option<Self> {
+        let stored = view.get(&marker_key(NAME))?;
+        Some(Self::of(&serde_json::from_slice(&stored.value).ok()?))
+    }
+
+    #[doc(hidden)]
+    pub fn to_manifest(&self, is_partial: bool) -> Manifest {
+        let mut status = json!(self);
+        if !self.problem.is_empty() {
+            status[PARTIAL] = is_partial.into();
+        }
+        let object = json!({
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": { "name": NAME, "namespace": MARKER_NAMESPACE },
+            "data": { "status": status.to_string(), "paths": self.path_hashes },
+        });
+        Manifest::new(String::new(), object).expect("a ConfigMap is served")
+    }
+
+    /// For example `commit 51897ac, 42 objects`.
+    pub fn summary(&self) -> String {
+        let plural = if self.objects == 1 { "" } else { "s" };
+        format!(
+            "{}, {} object{plural}",
+            version_name(&self.commit),
+            self.objects
+        )
+    }
+}
+
+/// Whether the problem in this ConfigMap arose after the checks, so that a part of the commit is applied.
+#[doc(hidden)]
+pub fn is_applied_in_part(config_map: &Value) -> bool {
+    let status = config_map["data"]["status"].as_str().unwrap_or_default();
+    let status: Value = serde_json::from_str(status).unwrap_or_default();
+    status[PARTIAL]
+        .as_bool()
+        .unwrap_or_else(|| is_partial_by_former_text(&status))
+}
+
+/// Version 0.1.0 tells it only in these words, which are frozen.
+fn is_partial_by_former_text(status: &Value) -> bool {
+    status["problem"]
+        .as_str()
+        .is_some_and(|problem| problem.contains(" is applied in part: "))
+}
+
+/// The hashes of these paths and of the folders above them, as a record stores them.
+pub fn path_hashes(manifests: &[String]) -> String {
+    let mut hashes = BTreeSet::new();
+    for path in manifests {
+        hashes.insert(path_hash(path));
+        hashes.extend(
+            path.match_indices('/')
+                .map(|(end, _)| path_hash(&path[..end])),
+        );
+    }
+    hashes.into_iter().collect::<Vec<_>>().join(" ")
+}
+
+/// One of [`path_hashes`].
+pub fn path_hash(path: &str) -> String {
+    format!("{:x}", fnv::hash(fnv::INITIAL_STATE, path.as_bytes()))
+}
+
+/// How messages name the files of this commit, which may be "".
+pub fn version_name(commit: &str) -> String {
+    if commit.is_empty() {
+        return "a version without a commit".to_owned();
+    }
+    format!("commit {commit:.7}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_words_of_a_problem_count_only_in_a_former_record() {
+        for (problem, was_partial) in [("commit 1 is applied in part: a", true), ("no", false)] {
+            let record = Record {
+                problem: problem.to_owned(),
+                ..Record::default()
+            };
+            let former = json!({"data": {"status": json!(record).to_string()}});
+            assert_eq!(is_applied_in_part(&former), was_partial);
+            let stored = record.to_manifest(!was_partial);
+            assert_eq!(is_applied_in_part(stored.object()), !was_partial);
+            assert_eq!(Record::of(stored.object()), record);
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Connects nodes: the dialling node opens a connection and sends a [`Hello`] with its protocol version, then both
+//! sides exchange frames. One deadline covers connecting and the hello.
+//!
+//! A *member* is a node that has the cluster's secret. A *worker* is a less trusted node that joined with a token.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kagero_io::frames;
+use kagero_io::frames::{Budget, Inbox, Outbox, probe_first_version, read_hello, write_hello};
+pub use kagero_io::frames::{ConnectionError, Incompatibility};
+use kagero_io::network::{BoxStream, Network, PeerRole};
+use kagero_raft::PeerId;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::wire::{FromDialler, FromListener};
+
+/// While the cluster's secret is being rotated, no call is sent on a connection that is older than this.
+pub const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The timeout for connecting to a node. Within one continent, connecting takes about 50 ms.
+const DIAL_TIMEOUT_MS: u64 = 1_000;
+/// The maximum number of values (numbers, strings, lists and so on) to decode from one message of a worker. A worker
+/// with 1,000 pods, each with three containers, sends about 25,000 values.
+const WORKER_VALUES_MAX: usize = 1 << 16;
+
+/// The first message on a connection.
+#[derive(Debug, Serialize, Deserialize)]
+struct Hello {
+    /// The protocol version. It changes when the meaning of a frame changes, but not when fields or frames are added.
+    protocol: u32,
+    /// The id and the address of the dialling Raft peer. A receiver without a Raft configuration needs them to reply.
+    from: Option<PeerIntroduction>,
+    /// Whether the dialling node can read a slowdown ([`Outbox::slow_down`]).
+    #[serde(default)]
+    slows: bool,
+}
+
+/// The id of a Raft peer that dials, and how it is reached.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerIntroduction {
+    /// The peer's Raft id. Each process of a node has a new id.
+    pub id: PeerId,
+    /// The peer's `Contact` (its name and addresses), encoded.
+    pub contact: Bytes,
+}
+
+const PROTOCOL_VERSION: u32 = 1;
+
+/// How many times less often a worker's connections check each other in a cluster with this many nodes. So 5,000 idle
+/// nodes cost the members no more than 1,000.
+pub fn slowdown_for(node_count: usize) -> u32 {
+    (node_count.div_ceil(1_000) as u32).clamp(1, frames::SLOWDOWN_MAX)
+}
+
+/// Why a node could not be reached.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DialError {
+    /// The connection could not be opened, or broke at once.
+    #[error(transparent)]
+    Connection(#[from] ConnectionError),
+    /// Connecting took too long.
+    #[error("no connection within {DIAL_TIMEOUT_MS} ms")]
+    TimedOut,
+    /// The handshake succeeded, but the remote node is not the expected node.
+    #[error("another node answers there")]
+    OtherNode,
+}
+
+/// The two halves of a connection to another node.
+pub type Connection = (Outbox<FromDialler>, Inbox<FromListener>);
+
+/// Connects to the member at `address`. Fails if the node there is not a member. Must be called inside a `LocalSet`.
+pub async fn dial(
+    network: &dyn Network,
+    address: &str,
+    from: Option<PeerIntroduction>,
+) -> Result<Connection, DialError> {
+    match dial_any_role(network, address, from).await? {
+        (connection, PeerRole::Member) => Ok(connection),
+        _ => Err(io_error("the node there has no cluster secret")),
+    }
+}
+
+/// Like [`dial`], but succeeds only if the remote node is the expected one: a worker with this name and token, or a
+/// member if `token` is `None`.
+///
+/// The check stops two attacks. A worker that has taken over another node's address does not receive that node's data.
+/// A worker that registers with a member's address cannot make the leader send the worker's pods to that member.
+pub async fn dial_node(
+    network: &dyn Network,
+    address: &str,
+    node: &str,
+    token: Option<&str>,
+) -> Result<(Connection, PeerRole), DialError> {
+    let (connection, peer_role) = dial_any_role(network, address, None).await?;
+    match &peer_role {
+        PeerRole::Member if token.is_none() => Ok((connection, peer_role)),
+        PeerRole::Worker(worker) if worker.node == node && token == Some(worker.token.as_str()) => {
+            Ok((connection, peer_role))
+        }
+        PeerRole::Unauthenticated => Err(io_error("no node of this cluster answers there")),
+        _ => Err(DialError::OtherNode),
+    }
+}
+
+fn io_error(reason: &str) -> DialError {
+    ConnectionError::Io(reason.to_owned()).into()
+}
+
+/// Like [`dial`], but the remote node need not be a member. Also returns the role of the remote node.
+pub async fn dial_any_role(
+    network: &dyn Network,
+    address: &str,
+    from: Option<PeerIntroduction>,
+) -> Result<(Connection, PeerRole), DialError> {
+    let connecting = async {
+        let (mut stream, peer_role) = network
+            .connect_to_any(address)
+            .await
+            .map_err(ConnectionError::from)?;
+        write_hello(
+            &mut stream,
+            &Hello {
+                protocol: PROTOCOL_VERSION,
+                from,
+                slows: true,
+            },
+        )
+        .await?;
+        let (outbox, mut inbox): Connection = frames::open(stream);
+        if peer_role != PeerRole::Member {
+            inbox.limit_values(WORKER_VALUES_MAX);
+        }
+        Ok::<_, ConnectionError>(((outbox, inbox), peer_role))
+    };
+    let connected = timeout(Duration::from_millis(DIAL_TIMEOUT_MS), connecting).await;
+    let connected = connected.map_err(|_| DialError::TimedOut)?;
+    if matches!(connected, Err(ConnectionError::Gone(kind)) if kind != ErrorKind::ConnectionRefused)
+        && let Some(incompatibility) = probe_first_version(network, address).await
+    {
+        incompatibility.log_once(address);
+        return Err(ConnectionError::Incompatible(incompatibility).into());
+    }
+    Ok(connected?)
+}
+
+/// An incoming connection from another node, after the hello was read.
+pub struct AcceptedConnection {
+    /// Sends to the dialling node.
+    pub outbox: Outbox<FromListener>,
+    /// Receives from the dialling node.
+    pub inbox: Inbox<FromDialler>,
+    /// The Raft peer that dialled; `None` if the connection does not carry Raft messages.
+    pub from: Option<PeerIntroduction>,
+}
+
+/// Sets up an incoming connection: reads the dialling node's hello, and checks its protocol version.
+pub async fn receive_hello(stream: BoxStream) -> Result<AcceptedConnection, ConnectionError> {
+    receive_hello_with_budget(stream, &Budget::default()).await
+}
+
+/// Like [`receive_hello`], but the connection shares a memory budget with other connections.
+pub async fn receive_hello_with_budget(
+    mut stream: BoxStream,
+    budget: &Budget,
+) -> Result<AcceptedConnection, ConnectionError> {
+    let hello: Hello = read_hello(&mut stream).await?;
+    if hello.protocol != PROTOCOL_VERSION {
+        let incompatibility = Incompatibility::of_messages(hello.protocol, PROTOCOL_VERSION);
+        return Err(incompatibility.refuse(&mut stream).await);
+    }
+    let (outbox, inbox) = frames::open_with_budget(stream, budget);
+    if hello.slows {
+        outbox.allow_slowdown();
+    }
+    Ok(AcceptedConnection {
+        outbox,
+        inbox,
+        from: hello.from,
+    })
+}
+
+impl DialError {
+    /// Whether a Kagero of an incompatible version answers at the address. Dialling does not wait for the listener, so
+    /// a refusal may also arrive as the first item of the connection's [`Inbox`].
+    pub fn is_incompatible(&self) -> bool {
+        matches!(self, Self::Connection(error) if error.is_incompatible())
+    }
+
+    /// Whether the remote machine reported that no process listens at the address.
+    #[doc(hidden)]
+    pub fn is_gone(&self) -> bool {
+        matches!(self, Self::Connection(error) if error.is_gone())
+    }
+}

@@ -1,0 +1,24 @@
+//! The messages between nodes and between actors, their format on the wire, their errors, and the connections that
+//! carry them.
+
+pub mod commit;
+pub mod current_leader;
+pub mod dial;
+pub mod errors;
+pub mod former_names;
+pub mod images;
+pub mod lease;
+pub mod machine;
+pub mod messages;
+pub mod node_messages;
+pub mod parts;
+pub mod push;
+pub mod recovery;
+pub mod registration;
+pub mod roles;
+pub mod standing;
+pub mod streams;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod wire;
+pub mod workers;

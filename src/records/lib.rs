@@ -1,0 +1,8 @@
+//! Kagero's own records: what a node stores or reports, and a command or another node reads. No I/O.
+
+pub mod backups;
+pub mod ledger;
+pub mod machines;
+pub mod pod_network;
+pub mod traffic;
+pub mod usage;
