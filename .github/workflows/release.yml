@@ -1,4 +1,4 @@
-# Publishes the packages of deploy/package.sh when a tag such as v0.1.0 is pushed. The tag must name the version in Cargo.toml.
+# Publishes the packages of deploy/package.sh when a tag such as v0.2.0 is pushed. The tag must name the version in Cargo.toml.
 name: Release
 
 on:
