@@ -28,7 +28,6 @@ use kagero_machine::worker::session::{
     LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded, SessionOpened, SessionSlowed,
 };
 use kagero_protocol::dial::{AcceptedConnection, receive_hello_with_budget};
-use kagero_protocol::messages::OpenLog;
 use kagero_protocol::roles::Role;
 use kagero_protocol::streams::ToPod;
 use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener, ToLeader, ToNode};
@@ -417,13 +416,6 @@ fn not_allowed(peer_role: &PeerRole) -> Status {
         _ => "only nodes of this cluster may ask this".to_owned(),
     };
     Status::new(403, "Forbidden", reason)
-}
-
-impl OpenLog {
-    /// The container's name in error messages.
-    pub(super) fn container_path(&self) -> String {
-        format!("{}/{}/{}", self.namespace, self.pod, self.container)
-    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Tests which archives become packages, and what their digests depend on.
 
 use std::fs;
+use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 
 use serde_json::{Value, json};

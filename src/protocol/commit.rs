@@ -1,6 +1,7 @@
 //! [`Commit`] carries a node's transactions to the leader, which proposes them to Raft. [`ProposeError`] says why a
 //! proposal was not executed, or why its outcome is unknown.
 
+use kagero_io::memory::MemoryUsage;
 use kagero_raft::{Rejected, Term};
 use kagero_resource::Status;
 use kagero_store::{ProposalId, Revision, Transaction};
@@ -91,6 +92,12 @@ pub enum Refused {
     /// The leader has not decoded earlier writes for its scheduler and controllers yet.
     #[error("the leader is still busy with earlier writes of large objects; try again in a second")]
     CacheBehind,
+}
+
+impl From<MemoryUsage> for Refused {
+    fn from(MemoryUsage { resident, limit }: MemoryUsage) -> Self {
+        Self::NoMemory { resident, limit }
+    }
 }
 
 impl Refused {

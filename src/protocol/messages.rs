@@ -132,6 +132,14 @@ pub struct OpenLog {
     pub options: LogOptions,
 }
 
+impl OpenLog {
+    /// The container's name in error messages.
+    #[doc(hidden)]
+    pub fn container_path(&self) -> String {
+        format!("{}/{}/{}", self.namespace, self.pod, self.container)
+    }
+}
+
 /// `PodLogOptions`, decoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogOptions {

@@ -62,6 +62,7 @@ pub fn pack(tree: &Tree) -> io::Result<Vec<u8>> {
     archive.into_inner()?.finish()
 }
 
+#[cfg_attr(not(feature = "in-pod"), allow(dead_code))]
 pub fn unpack(archive: &[u8]) -> io::Result<Tree> {
     let mut tree = Tree::new();
     for entry in Archive::new(GzDecoder::new(archive)).entries()? {

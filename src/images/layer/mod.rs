@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 pub(crate) use free_space::FreeSpace;
 use kagero_image_format::digest::{Digest, Hasher};
-pub(crate) use kagero_image_format::layer::{Archive, EntryKind, decode};
+pub(crate) use kagero_image_format::layer::{Archive, decode};
 pub(crate) use unpack::{DEPTH_MAX, LayerSummary, OPAQUE_ATTRIBUTE, unpack as unpack_uncompressed};
 
 use crate::ImageError;

@@ -66,20 +66,6 @@ impl ProposalIds {
     }
 }
 
-impl Propose {
-    /// The proposal of the transactions of a [`Commit`].
-    pub(crate) fn of(commit: Commit, origin: WriteOrigin) -> Self {
-        let transactions = commit.transactions.into_iter();
-        Self {
-            time_ms: commit.time_ms,
-            term: Some(commit.term),
-            retry_planned_at: commit.retry_planned_at,
-            origin,
-            transactions: transactions.map(|(id, t)| (Some(id), t)).collect(),
-        }
-    }
-}
-
 impl LeaderClient {
     /// Commits transactions that were planned on the state of revision `planned_at`. A returned `Err` applies to all
     /// transactions.

@@ -30,10 +30,10 @@ pub struct EpochTransition<'a> {
     /// The number of the new epoch.
     pub epoch: u64,
     /// The last revision that was certainly committed.
-    pub(crate) committed: Revision,
+    pub committed: Revision,
     /// A recovery continues the Raft log of one survivor. These are that log's changes after `committed`. Other nodes
     /// may have committed different changes at these revisions.
-    pub(crate) tail: &'a [Event],
+    pub tail: &'a [Event],
     /// The state after all these changes.
     pub state: &'a View,
 }

@@ -20,7 +20,7 @@ const RECORD_KEY: &str = "record.json";
 
 /// The kind of a record: "restore" or "recovery".
 #[derive(Clone, Copy, Debug)]
-pub struct RecordKind(pub(crate) &'static str);
+pub struct RecordKind(pub &'static str);
 
 impl RecordKind {
     /// Returns the writes that store the record when the epoch begins. `data` holds further ConfigMap entries, which

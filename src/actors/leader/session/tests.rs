@@ -7,6 +7,7 @@ use kagero_env::frames::FRAME_BYTES_MAX;
 use kagero_env::network::Listener;
 use kagero_env::testing::network::TestNet;
 use kagero_protocol::dial::{AcceptedConnection, receive_hello};
+use kagero_protocol::node_messages::POLL_MS;
 use kagero_protocol::wire::{FromDialler, FromListener};
 use kagero_resource::cache::reads::ReadTarget;
 use prometheus::Registry;

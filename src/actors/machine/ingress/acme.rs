@@ -20,7 +20,7 @@ use kagero_backoff::Backoff;
 use kagero_cluster::replica::{Objects, Replica, StoreHandle};
 use kagero_control::{EventSource, Level, event};
 use kagero_protocol::messages::Submit;
-use kagero_records::traffic::challenges_key;
+use kagero_records::traffic::{ACME_NAMESPACE as NAMESPACE, CHALLENGES_CONFIG_MAP, challenges_key};
 use kagero_resource::cache::ingress_hosts::HostOwners;
 use kagero_resource::limits::shorten_message;
 use kagero_resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb, Writer};
@@ -36,7 +36,6 @@ use super::hosts::permitted_part;
 use super::sources::{served_ingresses, trim_ingress};
 use super::validity::validity;
 use super::{COMPONENT, Dependencies};
-use kagero_records::traffic::{ACME_NAMESPACE as NAMESPACE, CHALLENGES_CONFIG_MAP};
 
 /// How often the leader looks for certificates that must be ordered or renewed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

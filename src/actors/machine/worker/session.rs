@@ -81,7 +81,7 @@ pub struct SessionEnded {
 /// The leader polls this many times less often on this connection, because the cluster is large.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct SessionSlowed(pub(crate) SessionId, pub(crate) u32);
+pub struct SessionSlowed(#[doc(hidden)] pub SessionId, #[doc(hidden)] pub u32);
 
 /// A leader polls its nodes regularly. A leader that has sent nothing for this long may have lost its leadership.
 const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_millis(2 * POLL_MS);

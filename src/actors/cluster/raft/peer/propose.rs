@@ -3,7 +3,7 @@
 //! Nothing is retried here. The caller decides about retries, and gives an id to each transaction that it may retry.
 
 use actix::prelude::*;
-use kagero_protocol::commit::ProposeError;
+use kagero_protocol::commit::{Commit, ProposeError};
 use kagero_raft::{Rejected, Term};
 use kagero_store::{Command, Outcome, ProposalId, RecallResult, Revision, Transaction};
 use tokio::sync::oneshot;
@@ -35,6 +35,21 @@ pub struct Propose {
     /// The transactions. Each succeeds or fails independently. A transaction with an id is executed at most once, even if
     /// it is retried.
     pub transactions: Vec<(Option<ProposalId>, Transaction)>,
+}
+
+impl Propose {
+    /// The proposal of the transactions of a [`Commit`].
+    #[doc(hidden)]
+    pub fn of(commit: Commit, origin: WriteOrigin) -> Self {
+        let transactions = commit.transactions.into_iter();
+        Self {
+            time_ms: commit.time_ms,
+            term: Some(commit.term),
+            retry_planned_at: commit.retry_planned_at,
+            origin,
+            transactions: transactions.map(|(id, t)| (Some(id), t)).collect(),
+        }
+    }
 }
 
 /// The outcome of each transaction, in order.

@@ -8,7 +8,6 @@
 //! the same objects as this leader, and so will need the same amount of memory.
 
 use kagero_env::memory::{Memory, MemoryUsage, STATE_PERCENT};
-use kagero_protocol::commit::Refused;
 
 /// Above [`STATE_PERCENT`] of its memory limit, the process rejects writes that make the state larger.
 /// Above this percentage, the process rejects most updates by clients too. Without this second limit, a
@@ -24,12 +23,6 @@ pub(super) struct MemoryMonitor {
     memory: Memory,
     /// Bytes written in the current interval of [`CHECK_INTERVAL_BYTES`].
     bytes_since_check: u64,
-}
-
-impl From<MemoryUsage> for Refused {
-    fn from(MemoryUsage { resident, limit }: MemoryUsage) -> Self {
-        Self::NoMemory { resident, limit }
-    }
 }
 
 impl MemoryMonitor {
