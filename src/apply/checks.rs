@@ -268,9 +268,10 @@ impl Checker<'_> {
     async fn require_free_ports(&self, service: &Target<'_>) -> Result<(), Status> {
         let mut request = dry_run(service.creation());
         request.namespace = Some("default".to_owned());
+        let is_range_coming = self.coming_action(service, "ServiceCIDR").is_some();
         match self.api.write(request).await {
             Err(status)
-                if status.refuses_cluster_ip()
+                if (status.refuses_cluster_ip() && !is_range_coming)
                     || status.refuses_node_port()
                     || is_outage(&status) =>
             {

@@ -122,6 +122,9 @@ impl<'a> Pass<'a> {
             .entries()
             .filter(|entry| (set.is_spared)(&entry.object));
         self.staying = spared.map(|entry| entry.object.identity()).collect();
+        // A leader of 0.1.0 applies every hook, so it would run a pruned one again.
+        let hooks = set.skipped().iter().filter_map(|hook| hook.object.as_ref());
+        self.staying.extend(hooks.map(Reference::identity));
         self.report.warnings = set.skipped().to_vec();
         let mut forecast = self.report.clone();
         for (target, action) in &checked.steps {

@@ -18,13 +18,13 @@ use reqwest::header::{CONTENT_LENGTH, HeaderMap, HeaderValue};
 use reqwest::{Client, ClientBuilder, RequestBuilder, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use throttle::Throttle;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use url::Position;
 
 use super::CloudError;
 use super::calls::Call;
-use throttle::Throttle;
 
 /// Timeout for connecting. It is short, because metadata services run on the machine's own physical host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -110,7 +110,10 @@ pub struct Web {
 impl Web {
     /// A client that uses the network.
     pub fn new() -> Result<Self, CloudError> {
-        Self::from_builder(client_builder(ProxyRule::from_env().only_for_https()), None)
+        Self::from_builder(
+            client_builder(ProxyRule::from_env().without_socks().only_for_https()),
+            None,
+        )
     }
 
     /// Creates a client that sends all requests to `handler`.

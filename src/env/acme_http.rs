@@ -34,7 +34,7 @@ pub struct AcmeHttp {
 impl AcmeHttp {
     /// Creates a client that trusts the machine's certificate authorities.
     pub fn new() -> Result<Self, instant_acme::Error> {
-        let builder = client_builder(ProxyRule::from_env());
+        let builder = client_builder(ProxyRule::from_env().without_socks());
         let client = builder.https_only(true).http1_only().build();
         Ok(Self {
             client: client.map_err(|error| instant_acme::Error::Other(with_cause(&error)))?,

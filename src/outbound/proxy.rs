@@ -79,6 +79,15 @@ impl ProxyRule {
         Self { http: None, ..self }
     }
 
+    /// Connects directly where the proxy is one of SOCKS, through which a node's request could only fail.
+    #[must_use]
+    pub fn without_socks(mut self) -> Self {
+        for proxy in [&mut self.http, &mut self.https] {
+            proxy.take_if(|url| url.starts_with("socks"));
+        }
+        self
+    }
+
     /// The proxy for `target`, for a caller that opens the tunnel itself. `None` means a direct connection.
     pub fn intercept(&self, target: &Uri) -> Option<Intercept> {
         parse_proxy(self.proxy_url(target)?)

@@ -20,6 +20,13 @@ fn proxy_for<'a>(rule: &'a ProxyRule, target: &str) -> Option<&'a str> {
     rule.proxy_url(&target.parse().unwrap())
 }
 
+#[test]
+fn only_a_socks_proxy_is_left_out() {
+    let rule = rule(&[("ALL_PROXY", "socks5://a:1"), ("HTTP_PROXY", "http://b:1")]).without_socks();
+    assert_eq!(proxy_for(&rule, "https://example.com"), None);
+    assert_eq!(proxy_for(&rule, "http://example.com"), Some("http://b:1"));
+}
+
 /// A server or proxy that records the head of each request, and refuses it.
 struct Mock {
     address: SocketAddr,

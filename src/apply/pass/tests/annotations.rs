@@ -62,3 +62,12 @@ async fn an_object_that_another_tool_would_keep_is_not_pruned() {
         assert_eq!(cluster.apply(&[SHOP]).await, [change], "{annotation}");
     }
 }
+
+#[tokio::test]
+async fn a_skipped_hook_that_exists_stays_until_it_leaves_the_set() {
+    let cluster = Cluster::with(&[SHOP, SETTINGS]).await;
+    let hook = annotated("helm.sh/hook: pre-delete");
+    cluster.apply(&[SHOP, &hook]).await;
+    assert!(cluster.stored("configmaps/shop/settings").is_object());
+    assert_eq!(cluster.apply(&[SHOP]).await, ["Deleted ConfigMap"]);
+}
