@@ -1,4 +1,4 @@
-//! Types for running commands in containers ([`ContainerRuntime::exec`](kagero_env::runtime::ContainerRuntime::exec)), and
+//! Types for running commands in containers (`ContainerRuntime::exec`), and
 //! the bounded channels that connect a client to such a command.
 //!
 //! A slow client causes backpressure: first the channel fills up, then the command's pipe fills up, and then the
