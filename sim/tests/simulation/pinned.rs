@@ -157,3 +157,9 @@ fn the_checker_ignores_a_paused_leader_of_an_earlier_term() {
 fn a_replacement_pod_is_surplus_when_the_lost_machine_returns() {
     assert_passes_without(&[], "noticed_storm", 1_300_201);
 }
+
+/// Every node was ready while a vanished machine still had its vote, so the operator destroyed a second voter.
+#[test]
+fn the_gate_stays_closed_while_a_vanished_machine_has_a_vote() {
+    assert_passes_without(&[], "operators", 192);
+}

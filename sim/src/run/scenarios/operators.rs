@@ -133,7 +133,7 @@ impl Operator {
         items[self.world.random_range(0..=items.len() as u64 - 1) as usize].clone()
     }
 
-    /// Waits until each node is ready for the next restart, and each application writes to its volume.
+    /// Waits until each node is ready, and each application writes to its volume.
     async fn wait_until_all_is_well(&mut self) -> Result<(), String> {
         let world = self.world.clone();
         wait_for(&world, "the cluster and its applications", async || {

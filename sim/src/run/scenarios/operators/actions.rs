@@ -5,8 +5,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use tokio::time::sleep;
 
-use super::{MACHINES_MAX, Operator, wait_for};
-use crate::run::scenarios::steps::{leader, living_voters};
+use super::{MACHINES_MAX, Operator};
 use crate::world::DriverAction;
 
 /// The shortest notice that the clouds give.
@@ -34,6 +33,22 @@ enum Action {
     Shrink,
     Redeploy,
     Install,
+}
+
+impl Action {
+    /// Whether it may begin by taking the chosen machine away from the others.
+    fn takes_one_machine(self) -> bool {
+        matches!(
+            self,
+            Self::Restart
+                | Self::Reboot
+                | Self::Crash
+                | Self::Partition
+                | Self::Evict
+                | Self::Replace
+                | Self::Shrink
+        )
+    }
 }
 
 impl Operator {
@@ -78,10 +93,8 @@ impl Operator {
         self.world.count(&counter, 1);
         self.world
             .trace_line(&format!("{counter} ({name} of {machines:?})"));
-        if matches!(action, Action::Crash | Action::Replace)
-            && machines.len() >= FAULT_TOLERANT_SIZE
-        {
-            self.wait_until_all_voters_live().await?;
+        if action.takes_one_machine() {
+            self.wait_at_gate(&name).await?;
         }
         match action {
             Action::Restart => self.restart(&name).await?,
@@ -124,6 +137,7 @@ impl Operator {
             Action::Replace => {
                 self.add_machine().await?;
                 self.wait_until_all_is_well().await?;
+                self.wait_at_gate(&name).await?;
                 self.remove_machine(&name).await?;
             }
             Action::Grow => self.add_machine().await?,
@@ -134,23 +148,11 @@ impl Operator {
         Ok(())
     }
 
-    /// A machine that has vanished keeps its vote for some seconds. To lose another in that time is to lose the majority,
-    /// which has scenarios of its own.
-    async fn wait_until_all_voters_live(&self) -> Result<(), String> {
-        wait_for(&self.world, "living voters", async || {
-            let voters = leader(&self.world).and_then(|name| living_voters(&self.world, &name));
-            match voters.ok_or("there is no leader")? {
-                (living, count) if living.len() == count => Ok(()),
-                (living, count) => Err(format!("of {count} voters, only {living:?} live")),
-            }
-        })
-        .await
-    }
-
-    /// Restarts or reboots one machine after the other. Waits only for `/readyz` of the last one.
+    /// Restarts or reboots one machine after the other. Waits only for the gate.
     async fn roll(&self, machines: &[String]) -> Result<(), String> {
         let should_reboot = self.one_in(3);
         for name in machines {
+            self.wait_at_gate(name).await?;
             if should_reboot {
                 self.shut_down(name).await?;
                 self.world.sleep_random(1_000..=3_000).await;
@@ -158,7 +160,6 @@ impl Operator {
             } else {
                 self.restart(name).await?;
             }
-            self.wait_until_ready(name).await?;
         }
         Ok(())
     }

@@ -68,8 +68,23 @@ impl Operator {
             .await;
     }
 
+    /// Waits until the gate says that the cluster can spare this machine.
+    pub(super) async fn wait_at_gate(&self, name: &str) -> Result<(), String> {
+        let (api, path) = (
+            self.world.client(name),
+            format!("/kagero/v1/gate?node={name}"),
+        );
+        wait_for(&self.world, &format!("the gate for {name}"), async || {
+            let answer = api.text(&path).await;
+            answer
+                .map(drop)
+                .map_err(|error| format!("{name} must not stop: {error}"))
+        })
+        .await
+    }
+
     /// Waits until `/readyz` of this machine says yes.
-    pub(super) async fn wait_until_ready(&self, name: &str) -> Result<(), String> {
+    async fn wait_until_ready(&self, name: &str) -> Result<(), String> {
         let description = format!("{name} ready");
         wait_for(&self.world, &description, async || {
             readiness(&self.world, name).await
