@@ -34,6 +34,12 @@ def positive(text: str) -> int:
     return int(text)
 
 
+def program(text: str) -> Path:
+    if not Path(text).is_file() or not os.access(text, os.X_OK):
+        raise argparse.ArgumentTypeError(f"{text} is no program")
+    return Path(text).resolve()
+
+
 def parser(description: str | None) -> argparse.ArgumentParser:
     result = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     result.add_argument("--only-kagero", action="store_true", help="leave Kubernetes out, to compare two builds")
