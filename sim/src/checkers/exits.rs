@@ -2,8 +2,9 @@
 //! supervisor restarts the process.
 //!
 //! An epoch is a generation of the cluster. A new epoch begins when the cluster recovers from the loss of a majority. A
-//! process may exit in three cases: its epoch can never elect a leader; the cluster continued in a later epoch without
-//! the process; or the process promised during a recovery to leave its epoch.
+//! process may exit in four cases: its epoch can never elect a leader; the cluster continued in a later epoch without
+//! the process; the process promised during a recovery to leave its epoch; or its epoch has lost its leader, and the
+//! process makes way for a restore.
 //!
 //! The process must report one of the known reasons, and the reason must be true.
 
@@ -17,6 +18,8 @@ use kagero_raft::PeerId;
 pub struct ExitChecker {
     /// Epochs that had a leader.
     epochs_with_leader: BTreeSet<u64>,
+    /// Epochs that have one now.
+    led_epochs: BTreeSet<u64>,
     /// The epoch of each process's replica. For a process without a replica, the newest epoch at the time when the
     /// process was first seen.
     epoch_by_process: BTreeMap<PeerId, u64>,
@@ -32,13 +35,16 @@ pub enum ExitReason {
     PromiseObsolete,
     /// A later process took over the node name of this process (`admission.rs`).
     Superseded,
+    /// The cluster has lost its majority, and a new process has found a newer state (`recovery/continuation.rs`).
+    SteppedAside,
 }
 
 /// For each reason, a phrase from the message that the process prints when it exits.
-const REASONS: [(&str, ExitReason); 3] = [
+const REASONS: [(&str, ExitReason); 4] = [
     ("died before it had a leader", ExitReason::NeverHadLeader),
     ("a later epoch than", ExitReason::PromiseObsolete),
     ("this one is superseded", ExitReason::Superseded),
+    ("another node's newer state", ExitReason::SteppedAside),
 ];
 
 impl ExitReason {
@@ -54,6 +60,7 @@ impl ExitReason {
             Self::NeverHadLeader => "ended itself: in a cluster that was never led",
             Self::PromiseObsolete => "ended itself: it promised what was overtaken",
             Self::Superseded => "ended itself: superseded",
+            Self::SteppedAside => "ended itself: for a newer state",
         }
     }
 }
@@ -96,6 +103,12 @@ impl ExitChecker {
         self.epoch_by_process.entry(id).or_insert(newest_epoch);
     }
 
+    /// Records which epochs have a leader at the moment of an exit.
+    pub fn observe_leaders<'a>(&mut self, views: impl Iterator<Item = &'a ClusterView>) {
+        let leaders = views.filter(|view| view.soft_state.is_leading);
+        self.led_epochs = leaders.map(|view| view.soft_state.cluster.epoch).collect();
+    }
+
     fn newest_epoch(&self) -> Option<u64> {
         self.epochs_with_leader.last().copied()
     }
@@ -125,6 +138,9 @@ impl ExitChecker {
             )),
             ExitReason::Superseded if self.newest_epoch() <= Some(epoch) => {
                 Err(unjustified("but no later epoch had a leader"))
+            }
+            ExitReason::SteppedAside if self.led_epochs.contains(&epoch) => {
+                Err(unjustified("which still has a leader"))
             }
             parsed_reason => Ok(parsed_reason),
         }
@@ -162,6 +178,18 @@ mod tests {
                 "{message}"
             );
         }
+    }
+
+    #[test]
+    fn a_process_may_step_aside_only_without_a_leader() {
+        let (mut checker, message) = (ExitChecker::default(), "another node's newer state");
+        checker.record_epoch(PROCESS_1, 0, FOLLOWER);
+        assert_eq!(
+            checker.check("n1", PROCESS_1, message),
+            Ok(ExitReason::SteppedAside)
+        );
+        checker.led_epochs.insert(0);
+        assert!(checker.check("n1", PROCESS_1, message).is_err());
     }
 
     #[test]

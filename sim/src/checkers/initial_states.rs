@@ -2,8 +2,9 @@
 //! restore from a snapshot, and with each recovery from the logs of surviving nodes. The cluster then writes a record
 //! that describes the epoch's initial state. This checker compares the whole store with that description, key by key.
 //!
-//! After **a restore**, the store must have the state at the record's revision. A copy from a clean stop has its node's
-//! whole log, so it may end with changes that no replica applied. Those are checked like part 3 below.
+//! After **a restore**, the store must have the state at the record's revision. A disk or a journal has its node's
+//! whole log, so it may end with changes that no replica applied. Those are checked like part 3 below. A snapshot in the
+//! object store has none.
 //!
 //! After **a recovery**, the store must have the state that results from the winner's log. The winner is the survivor
 //! whose log was chosen. That log has up to three parts:
@@ -17,6 +18,7 @@
 
 use std::collections::BTreeSet;
 
+use kagero_env::state_files::{JournalFolder, MemoryJournal};
 use kagero_protocol::messages::{RecoveryRecord, RestoreRecord};
 use kagero_store::Revision;
 
@@ -24,12 +26,10 @@ use crate::clients::contenders::MARK_KEY;
 use crate::history::applied::{AppliedHistory, Content, WATCHED_PREFIX};
 use crate::history::epochs::{
     EpochStart, Fingerprint, Origin, StoreFingerprints, epoch_of, first_revision,
-    is_written_at_epoch_start,
+    is_removed_at_epoch_start, is_written_at_epoch_start,
 };
 use crate::history::{Answer, Operation, Request};
-
-/// The end of the name of a copy that a node has written at a clean stop.
-const FINAL_COPY_SUFFIX: &str = "-final.kagero";
+use crate::world::edges::Disk;
 
 /// An epoch began with a wrong state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -147,9 +147,14 @@ fn find_base(
     Ok(base)
 }
 
+/// Whether the restored state was read from a journal.
+pub fn is_from_journal(record: &RestoreRecord) -> bool {
+    record.source.starts_with(&MemoryJournal::default().place())
+}
+
 /// The state from which an epoch must continue after this restore.
 fn restore_base(applied_history: &AppliedHistory, record: &RestoreRecord) -> Base {
-    let revision = if record.source.ends_with(FINAL_COPY_SUFFIX) {
+    let revision = if record.source.starts_with(Disk::URL) || is_from_journal(record) {
         applied_history.newest_up_to(record.revision)
     } else {
         record.revision
@@ -294,7 +299,8 @@ impl EpochChecker<'_> {
         let mut unused_entries =
             last_possible_revision - up_to - uncommitted_revisions.len() as u64;
         for key in expected.keys() {
-            if self.beginning.store.contains_key(key) {
+            if self.beginning.store.contains_key(key) || is_removed_at_epoch_start(key, self.epoch)
+            {
                 continue;
             }
             if unused_entries == 0 || !self.was_deletion_requested(key, up_to) {

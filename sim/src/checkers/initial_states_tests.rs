@@ -171,11 +171,21 @@ fn a_restored_state_must_match_its_record_exactly() {
 }
 
 #[test]
-fn a_copy_from_a_clean_stop_may_end_with_a_requested_change_that_no_replica_applied() {
-    let check_final_copy = |operations: &[Operation], objects: Objects<'_>| {
+fn a_disk_or_a_journal_may_end_with_a_requested_change_that_no_replica_applied() {
+    for source in [
+        "sim://disk/snapshots/1-final.kagero",
+        "sim://disk/changes/1",
+        "memory://journal/1",
+    ] {
+        assert_only_requested_changes_follow(source);
+    }
+}
+
+fn assert_only_requested_changes_follow(source: &str) {
+    let check_whole_log = |operations: &[Operation], objects: Objects<'_>| {
         let mut start = beginning(restore(6), objects);
         if let Origin::Restore(record) = &mut start.origins[0] {
-            record.source = format!("copy{FINAL_COPY_SUFFIX}");
+            source.clone_into(&mut record.source);
         }
         check_epoch_start(applied_history(), operations, start)
     };
@@ -192,16 +202,13 @@ fn a_copy_from_a_clean_stop_may_end_with_a_requested_change_that_no_replica_appl
         request,
         answer: Answer::Unknown,
     };
+    assert_eq!(check_whole_log(&[create], &[a, c]), Ok(StartKind::Restored));
     assert_eq!(
-        check_final_copy(&[create], &[a, c]),
-        Ok(StartKind::Restored)
-    );
-    assert_eq!(
-        check_final_copy(&[], &[a, c]),
+        check_whole_log(&[], &[a, c]),
         error_with("no client asked for this write")
     );
     assert_eq!(
-        check_final_copy(&[], &[("a", 2, "1")]),
+        check_whole_log(&[], &[("a", 2, "1")]),
         error_with("this key has a wrong value")
     );
     assert_eq!(

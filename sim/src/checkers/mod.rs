@@ -40,6 +40,7 @@ use self::bounded::Bounds;
 use crate::history::History;
 use crate::history::applied::AppliedHistory;
 use crate::history::epochs::AppliedProgress;
+use crate::world::machine::Stop;
 use crate::world::{Process, World};
 
 /// Replicas are compared only once in this many steps and at the end, because a comparison reads the whole store. The
@@ -192,6 +193,13 @@ impl Checks {
         }
         let views = world.cluster_views();
         for (machine, stop) in container_stops {
+            // A machine that shuts down stops the pods that stay on it.
+            if world
+                .machine(&machine)
+                .with(|contents| contents.stop_request == Some(Stop::Machine))
+            {
+                continue;
+            }
             // A unique pod must never run on two machines. So a node stops such a pod, even if it is healthy, when the
             // node's lease from the leader ends. Only these stops are counted here. If the leader no longer wants the
             // pod, the stop has another cause.
@@ -225,6 +233,7 @@ impl Checks {
         self.leaders.observe(cluster_view)?;
         if world.plan().has_disks {
             self.forks.observe(node, cluster_view)?;
+            world.stops().observe(world.plan(), cluster_view);
         }
         self.exits.observe(cluster_view);
         self.revisions.observe(node, cluster_view)?;
@@ -265,6 +274,7 @@ impl Checks {
             self.exits.observe_process(*id);
         }
         for (machine, message) in exits {
+            self.exits.observe_leaders(world.cluster_views().values());
             let id = raft_id_by_machine.get(&machine);
             let id =
                 id.expect("an exited process stays listed until the driver starts its successor");

@@ -21,6 +21,8 @@ const EPOCH_BEGAN_PREFIX: &str = "kagero-generation-began/";
 const KNOWN_PODS_PREFIX: &str = "kagero-known-pods/";
 /// Key prefix of the recovery and restore records, followed by their kind and epoch.
 const ORIGIN_RECORD_PREFIX: &str = "configmaps/kube-system/kagero-";
+/// A restore keeps the restore records of this many epochs.
+const RESTORE_RECORDS_KEPT: u64 = 10;
 
 /// The first revision of an epoch.
 pub fn first_revision(epoch: u64) -> Revision {
@@ -122,6 +124,13 @@ pub fn is_written_at_epoch_start(key: &str, epoch: u64) -> bool {
         || key == format!("{EPOCH_BEGAN_PREFIX}{epoch}")
         || is_origin_record("restore")
         || is_origin_record("recovery")
+}
+
+/// Whether an epoch may remove this key when it begins: the record of an old restore.
+pub fn is_removed_at_epoch_start(key: &str, epoch: u64) -> bool {
+    let name = key.strip_prefix(ORIGIN_RECORD_PREFIX);
+    let restored = name.and_then(|name| name.strip_prefix("restore-")?.parse::<u64>().ok());
+    restored.is_some_and(|restored| restored + RESTORE_RECORDS_KEPT <= epoch)
 }
 
 /// How far a replica had applied its log at some moment.

@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
@@ -32,6 +33,7 @@ use crate::world::edges::{
 };
 use crate::world::faults::injector::Injector;
 use crate::world::faults::links::Links;
+use crate::world::machine::Machine;
 use crate::world::{API_PORT, CLIENT_HOST, DriverAction, Plan, Process, StormPhase, World};
 
 /// Minimum and maximum one-way latency between hosts. They are typical of a data centre and of a continent.
@@ -161,17 +163,10 @@ async fn run_node(
         options.seeds = peer_addresses(&seeds);
     }
     let certificate_renewer = enable_tls(&world, &mut env, &options).await?;
-    let disk = plan.has_disks.then(|| {
-        let files = machine.disk().open(env.entropy.clone());
-        let (network, entropy) = (env.network.clone(), env.entropy.clone());
-        let accepts_unencrypted = true;
-        Rc::new(SealedObjects::new(
-            files,
-            network,
-            entropy,
-            accepts_unencrypted,
-        )) as Rc<dyn Objects>
-    });
+    let (disk, keeping) = plan
+        .has_disks
+        .then(|| open_disk(plan, &machine, &env))
+        .unzip();
     let addresses = plan.moving_addresses.clone().map(|settings| {
         let (world, machine) = (world.clone(), name.clone());
         let network = Box::new(Ethernet { world, machine });
@@ -184,7 +179,7 @@ async fn run_node(
         keeps_history: true,
         ..node::Setup::default()
     };
-    let mut node = node::start_with(env, options, setup).await?;
+    let mut node = node::start_keeping(env, options, setup, keeping.unwrap_or_default()).await?;
     if let Some(certificate_renewer) = certificate_renewer {
         certificate_renewer.spawn_renewal(node.find_replicas.clone());
     }
@@ -215,6 +210,22 @@ async fn run_node(
     }
     std::future::pending::<()>().await;
     Ok(())
+}
+
+/// Opens a machine's disk and its journal for a new process.
+fn open_disk(plan: &Plan, machine: &Machine, env: &Env) -> (Rc<dyn Objects>, node::Keeping) {
+    let files = machine.disk().open(env.entropy.clone());
+    let journal = machine.with(|contents| contents.journal.clone());
+    let keeping = node::Keeping {
+        journal: Some(Arc::new(journal)),
+        reserved: Some(files.clone()),
+        sync_writes: plan.sync_writes,
+        ..node::Keeping::default()
+    };
+    let (network, entropy) = (env.network.clone(), env.entropy.clone());
+    let accepts_unencrypted = true;
+    let sealed = SealedObjects::new(files, network, entropy, accepts_unencrypted);
+    (Rc::new(sealed), keeping)
 }
 
 /// Gives a node real TLS if the plan requires it. Every worker (a node that may not vote) then acts as if it were
@@ -371,6 +382,8 @@ impl FaultDriver {
                 // `bounce` is turmoil's word for restarting a host.
                 sim.bounce(name.as_str());
             }
+            // The power has failed in the step in which the process exited.
+            DriverAction::StartNextProcess(name) if links.lost.contains(name) => {}
             DriverAction::RestartProcess(name) | DriverAction::StartNextProcess(name) => {
                 world.set_process(name, None);
                 sim.bounce(name.as_str());

@@ -11,7 +11,7 @@ use crate::checkers::{
     acknowledged, budgets, compacted, judge_history, liveness, orphans, replicas, watches,
 };
 use crate::clients::CONFIG_MAPS;
-use crate::run::scenarios::steps::{member_roles, nodes_in_role, ready_nodes};
+use crate::run::scenarios::steps::{member_roles, ready_nodes};
 use crate::run::scenarios::wait_until;
 use crate::world::World;
 
@@ -114,17 +114,7 @@ async fn check_membership(world: &World, replicas_wanted: usize) -> Option<()> {
             roles.len()
         ));
         let has_all_voters = voters_wanted.is_none_or(|wanted| voters == wanted);
-        // A dead voter keeps its place until a machine replaces it (`raft/membership_plan.rs`).
-        let unreplaced = if voters_wanted.is_some() {
-            0
-        } else {
-            let voters = nodes_in_role(&api, &["voter"]).await?;
-            voters
-                .iter()
-                .filter(|name| !machines.contains(name))
-                .count()
-        };
-        return (has_all_voters && roles.len() == replicas_wanted + unreplaced).then_some(());
+        return (has_all_voters && roles.len() == replicas_wanted).then_some(());
     }
     None
 }

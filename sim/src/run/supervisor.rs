@@ -9,8 +9,6 @@ use crate::world::edges::EdgeBug;
 use crate::world::machine::Stop;
 use crate::world::{DriverAction, World};
 
-/// How long pods get to leave a machine that shuts down, as in `kagero run`.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often the process looks for a request to stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -28,7 +26,7 @@ pub(super) async fn supervise(world: &World, name: &str, node: &mut Node) {
         sleep(POLL_INTERVAL).await;
     };
     if request == Some(Stop::Machine) {
-        node.drain(DRAIN_TIMEOUT).await;
+        node.stop_pods().await;
     }
     if world.plan().edge_bug == Some(EdgeBug::DropsLastCopy) {
         machine.disk().drop_changes();

@@ -1,5 +1,5 @@
 //! [`Machine`]: a simulated machine. Its containers, its clocks and its checkpoint (the data that one Kagero process
-//! leaves for the next) survive a restart of the process. The containers and the checkpoint are gone when the machine
+//! leaves for the next) survive a restart of the process. So does its journal. All but the clocks are gone when the machine
 //! is lost. Its disk, with the node's settings, its copies of the state and the volumes' folders, survives that too.
 
 use std::cell::RefCell;
@@ -15,6 +15,7 @@ use kagero_agent::{
 };
 use kagero_env::checkpoint::Checkpoint;
 use kagero_env::data_plane::{Backends, Binding, MachineRoutes, PodPolicies};
+use kagero_env::state_files::MemoryJournal;
 
 use crate::world::API_PORT;
 use crate::world::edges::{
@@ -84,6 +85,8 @@ pub struct Contents {
     pub lost_unique_pods: Vec<(String, String)>,
     /// The checkpoint that a process leaves for the next process. It does not survive a reboot.
     pub checkpoint: Option<Vec<u8>>,
+    /// The journal, in runs with disks. It does not survive a reboot.
+    pub journal: MemoryJournal,
     /// The node's own address in its pod range. Its pods use this address as their gateway.
     pub gateway: Option<Ipv4Addr>,
     /// The device with the addresses that move between machines.
@@ -157,6 +160,7 @@ impl Machine {
             contents.routes.clear();
             contents.policies = None;
             contents.checkpoint = None;
+            contents.journal = MemoryJournal::default();
             contents.gateway = None;
             contents.device.switch_off();
             contents.boot_number += 1;

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use kagero_apply::manifests::Manifest;
+use kagero_cluster::disk_link::SyncWrites;
 use kagero_control::machines::MachineOptions;
 use kagero_raft::Config;
 use kagero_resource::cache::addresses::Settings;
@@ -29,8 +30,10 @@ pub struct Plan {
     pub machine_count: usize,
     /// Number of further machines, which are off until the scenario puts them into service.
     pub spare_machine_count: usize,
-    /// Whether nodes keep copies of the state on their machines' disks, and stop as `kagero run` does.
+    /// Whether nodes keep a journal, keep the state on their machines' disks, and stop as `kagero run` does.
     pub has_disks: bool,
+    /// The `sync-writes` of all nodes with disks.
+    pub sync_writes: SyncWrites,
     /// A bug that the run plants in the simulated disks or runtimes.
     pub edge_bug: Option<EdgeBug>,
     /// Number of seed nodes (unrelated to the random `seed`). Every node gets their addresses, to join the cluster. The
@@ -83,6 +86,7 @@ impl Plan {
             machine_count,
             spare_machine_count: 0,
             has_disks: false,
+            sync_writes: SyncWrites::Auto,
             edge_bug: None,
             seed_nodes: machine_count.min(3),
             voters: machine_count.min(3),
@@ -102,6 +106,15 @@ impl Plan {
             measures_outages: false,
             consensus: Config::default(),
             watch_history: HistoryBounds::default(),
+        }
+    }
+
+    /// Whether a cluster with so many voters must sync each change before it answers.
+    pub fn promises_sync(&self, voter_count: usize) -> bool {
+        match self.sync_writes {
+            SyncWrites::Auto => voter_count < 3,
+            SyncWrites::Always => true,
+            SyncWrites::Never => false,
         }
     }
 

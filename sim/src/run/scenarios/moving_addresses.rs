@@ -29,7 +29,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "fault: deaf",
     "fault: notice",
     "fault: lose",
-    "fault: clean stop",
+    "fault: process ended",
     LOST_LEADER,
 ];
 

@@ -1,26 +1,29 @@
-//! An operator's ordinary days on 1 to 7 machines with disks: random restarts, reboots, power cuts, evictions, and
+//! An operator's ordinary days on 1 to 7 machines with disks: random restarts, reboots, crashes, power cuts, evictions, and
 //! machines that are added, replaced and removed. In half of the seeds the cluster has an object store.
 //!
 //! After each action, the cluster and its applications must come back without a command. Then the checker `stops`
 //! judges the writes that are lost. The checkers `volume_data`, `volume_writers` and `forks` run all the time.
 
+mod accidents;
 mod actions;
 mod apps;
+mod losses;
 mod machines;
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kagero_cluster::disk_link::SyncWrites;
 use kagero_store::Revision;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use tokio::time::sleep;
 
 use self::apps::App;
 use super::steps::{leader, wait_for_cluster};
-use crate::checkers::initial_states;
+use crate::checkers::stops::PowerCut;
 use crate::world::{Plan, World};
-
-const WRITES_LOST: &str = "stops: writes lost in a power cut";
-const RESTORED_WHOLE: &str = "stops: restored without a loss";
 
 /// Coverage counters that must not be zero after a batch of runs.
 pub(super) const REQUIRED_COVERAGE: &[&str] = &[
@@ -38,10 +41,25 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "operator: shrink",
     "operator: redeploy",
     "operator: install",
+    "operator: destroy",
+    "operator: kill processes",
+    "operator: one of two fails",
+    "operator: three become two",
+    "operator: power cut while votes move",
+    "operator: stalled disks",
+    "operator: full disk",
     machines::OLD_DISK_RETURNS,
     apps::DATA_GIVEN_UP,
-    WRITES_LOST,
-    RESTORED_WHOLE,
+    losses::WRITES_LOST,
+    losses::RESTORED_WHOLE,
+    losses::SYNCED_KEPT,
+    losses::LEASE_WRITTEN,
+    losses::FROM_JOURNAL,
+    losses::FROM_SURVIVOR,
+    accidents::CHANGE_INTERRUPTED,
+    accidents::WRITE_DID_NOT_WAIT,
+    accidents::WRITE_WAITED,
+    "ended itself: for a newer state",
     "disk: write torn",
     "volumes: data found on another machine",
     "judged: a restored state",
@@ -61,6 +79,12 @@ pub(super) fn plan(seed: u64) -> Plan {
     let machine_count = 1 + (seed % MACHINES_MAX as u64) as usize;
     Plan {
         has_disks: true,
+        // The divisor shares no factor with those for the size and the object store.
+        sync_writes: match seed % 9 {
+            2 | 5 => SyncWrites::Always,
+            4 => SyncWrites::Never,
+            _ => SyncWrites::Auto,
+        },
         spare_machine_count: SPARE_MACHINES.min(MACHINES_MAX + 1 - machine_count),
         // The defaults of `kagero run`.
         voters: 3,
@@ -76,6 +100,8 @@ pub(super) fn plan(seed: u64) -> Plan {
 /// What the operator knows.
 struct Operator {
     world: World,
+    /// Draws the operator's choices. The world's generator also serves the clients, so its numbers depend on all timing.
+    rng: RefCell<StdRng>,
     /// The machines that the setting `seeds` names.
     seeds: Vec<String>,
     /// The spare machines that have been in service, and still have their disks.
@@ -83,8 +109,8 @@ struct Operator {
     apps: Vec<App>,
     /// The UIDs of the claims whose data the operator has given up.
     abandoned_claims: BTreeSet<String>,
-    /// When all machines first lost their power during the current action.
-    power_cut_at: Option<Duration>,
+    /// The first time that all voters lost their power during the current action.
+    power_cut: Option<PowerCut>,
     /// The first revision of the last epoch that was judged.
     judged_up_to: Revision,
 }
@@ -97,26 +123,24 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         retired: BTreeSet::new(),
         apps: Vec::new(),
         abandoned_claims: BTreeSet::new(),
-        power_cut_at: None,
+        power_cut: None,
+        rng: RefCell::new(StdRng::seed_from_u64(world.plan().seed)),
         judged_up_to: 0,
         world: world.clone(),
     };
     operator.add_app();
     operator.add_app();
     operator.wait_until_all_is_well().await?;
-    for _ in 0..ACTION_COUNT {
-        // Most actions follow each other quickly. After a long pause, a power cut must keep the earlier writes.
-        let is_long_pause = operator.one_in(12);
-        let pause_ms = if is_long_pause {
-            60_000..=90_000
+    let story = actions::pinned_story(world.plan().seed);
+    for index in 0..ACTION_COUNT {
+        if let Some(story) = story {
+            operator.act_on_voter(story[index]).await?;
         } else {
-            0..=4_000
-        };
-        world.sleep_random(pause_ms).await;
+            operator.pause().await?;
+            operator.act().await?;
+        }
         operator.wait_until_all_is_well().await?;
-        operator.act().await?;
-        operator.wait_until_all_is_well().await?;
-        operator.power_cut_at = None;
+        operator.power_cut = None;
     }
     world.record_able_to_serve();
     Ok(())
@@ -125,12 +149,12 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 impl Operator {
     /// True with a probability of one in `count`.
     fn one_in(&self, count: u64) -> bool {
-        self.world.random_range(1..=count) == 1
+        self.rng.borrow_mut().random_range(1..=count) == 1
     }
 
     /// A random one of these items.
     fn choose<T: Clone>(&self, items: &[T]) -> T {
-        items[self.world.random_range(0..=items.len() as u64 - 1) as usize].clone()
+        items[self.rng.borrow_mut().random_range(0..items.len())].clone()
     }
 
     /// Waits until each node is ready, and each application writes to its volume.
@@ -149,22 +173,20 @@ impl Operator {
             self.delete_retired_nodes(&api).await?;
             self.tend_apps(&api).await.map(Ok)
         })
-        .await?
+        .await??;
+        // An epoch may have begun during the last poll.
+        self.judge_new_epochs()
     }
 
-    /// Checks which writes the new epochs have lost. The final checks then do not miss these writes.
-    fn judge_new_epochs(&mut self) -> Result<(), String> {
-        let world = &self.world;
-        let bases = initial_states::bases_after(&world.applied_history(), self.judged_up_to);
-        for (start, base) in bases.map_err(|error| error.to_string())? {
-            let verdict = world.stops().check_epoch(base, start, self.power_cut_at);
-            let lost_count = verdict.map_err(|error| error.to_string())?;
-            world.count(WRITES_LOST, lost_count);
-            world.count(RESTORED_WHOLE, u64::from(self.power_cut_at.is_none()));
-            world.acknowledged().allow_loss_between(base, start);
-            self.judged_up_to = start;
-        }
-        Ok(())
+    /// Most actions follow each other quickly. After a long pause, a power cut must keep the earlier writes.
+    async fn pause(&mut self) -> Result<(), String> {
+        let pause_ms = if self.one_in(12) {
+            60_000..=90_000
+        } else {
+            0..=4_000
+        };
+        self.world.sleep_random(pause_ms).await;
+        self.wait_until_all_is_well().await
     }
 }
 

@@ -3,7 +3,8 @@
 /// A bug in the surroundings of a node. For clients and pods, it has the same effect as a bug in the node would have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EdgeBug {
-    /// While a process stops, its disk confirms each change to the copies of the state, but makes none.
+    /// While a process stops, its disk confirms each write and deletion, but makes none. So the process gives up its
+    /// journal for nothing.
     DropsLastCopy,
     /// After a boot, a volume's folder has the content that it had at the boot before.
     ReturnsOldFolders,

@@ -20,7 +20,7 @@ pub use bugs::EdgeBug;
 pub use clock::{CORRECT_RATE_PERCENT, START_UNIX_SECONDS, SimClock};
 pub use cloud::{POOL, SimCloud};
 pub use data_plane::FakeDataPlane;
-pub use disk::Disk;
+pub use disk::{Disk, OpenDisk};
 pub use ethernet::{Device, Ethernet};
 pub use folders::{SimFolders, VolumeWrite, VolumeWriter};
 pub(crate) use forger::{FORGED_REASON, Forger};

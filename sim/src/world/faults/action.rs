@@ -23,7 +23,7 @@ pub enum DriverAction {
     RestartProcess(String),
     /// The machine's process has exited by itself, and its supervisor starts a new process.
     StartNextProcess(String),
-    /// The machine's process has stopped on request, and exits. Its containers keep running.
+    /// The machine's process ends, after a clean stop or without one, and no other starts. Its containers keep running.
     EndProcess(String),
     /// Cuts the machine off from all other machines. Clients still reach it.
     CutOff(String),
@@ -68,7 +68,7 @@ impl DriverAction {
             Self::AnnounceTermination(..) => "fault: notice",
             Self::LoseMachine(_) => "fault: lose",
             Self::RestartProcess(_) => "fault: restart",
-            Self::EndProcess(_) => "fault: clean stop",
+            Self::EndProcess(_) => "fault: process ended",
             Self::CutOff(_) => "fault: cut-off",
             Self::Mute(_) => "fault: mute",
             Self::Deafen(_) => "fault: deaf",

@@ -5,20 +5,18 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use tokio::time::sleep;
 
-use super::{MACHINES_MAX, Operator};
+use super::{ACTION_COUNT, MACHINES_MAX, Operator, wait_for};
 use crate::world::DriverAction;
 
 /// The shortest notice that the clouds give.
 const NOTICE: Duration = Duration::from_secs(30);
 /// The smallest cluster that keeps its majority when a machine fails without a clean stop.
-const FAULT_TOLERANT_SIZE: usize = 3;
+pub(super) const FAULT_TOLERANT_SIZE: usize = 3;
 /// The maximum number of applications.
 const APPS_MAX: usize = 4;
-/// A member that serves clients writes to its disk within this time.
-const DISK_WRITE_TIMEOUT: Duration = Duration::from_secs(65);
 
-#[derive(Clone, Copy, Debug)]
-enum Action {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
     Restart,
     Reboot,
     Roll,
@@ -33,6 +31,20 @@ enum Action {
     Shrink,
     Redeploy,
     Install,
+    Destroy,
+    KillProcesses,
+    OneOfTwoFails,
+    ThreeBecomeTwo,
+    CutWhileVotesMove,
+    StallDisks,
+    FillDisk,
+}
+
+/// The actions of a seed in `tests/simulation/pinned.rs`, which must not change with the table of actions. They follow
+/// each other without a pause, and each hits a voter.
+pub(super) fn pinned_story(seed: u64) -> Option<[Action; ACTION_COUNT]> {
+    use Action::{Destroy, Grow, PowerCut};
+    (seed == 192).then_some([PowerCut, PowerCut, Destroy, Destroy, Grow])
 }
 
 impl Action {
@@ -45,7 +57,8 @@ impl Action {
                 | Self::Crash
                 | Self::Partition
                 | Self::Evict
-                | Self::Replace
+                | Self::Destroy
+                | Self::ThreeBecomeTwo
                 | Self::Shrink
         )
     }
@@ -68,10 +81,22 @@ impl Operator {
             (Action::Partition, "partition", 1, is_tolerant),
             (Action::Evict, "evict", 2, true),
             (Action::Replace, "replace", 2, has_spare),
+            (Action::Destroy, "destroy", 1, has_spare && is_tolerant),
             (Action::Grow, "grow", 2, has_spare && size < MACHINES_MAX),
             (Action::Shrink, "shrink", 2, size > 1),
             (Action::Redeploy, "redeploy", 1, true),
             (Action::Install, "install", 1, self.apps.len() < APPS_MAX),
+            (Action::KillProcesses, "kill processes", 5, true),
+            (Action::OneOfTwoFails, "one of two fails", 6, size == 2),
+            (Action::ThreeBecomeTwo, "three become two", 4, size == 3),
+            (
+                Action::CutWhileVotesMove,
+                "power cut while votes move",
+                2,
+                size > 1,
+            ),
+            (Action::StallDisks, "stalled disks", 2, true),
+            (Action::FillDisk, "full disk", 1, true),
         ];
         let possible = table.into_iter().filter(|(.., is_possible)| *is_possible);
         possible
@@ -81,7 +106,7 @@ impl Operator {
 
     /// Carries out a random action.
     pub(super) async fn act(&mut self) -> Result<(), String> {
-        let (action, action_name) = self.choose(&self.possible_actions());
+        let action = self.choose(&self.possible_actions());
         let machines = self.world.machines_in_service();
         // A machine with a volume is the more interesting target.
         let name = if self.one_in(2) {
@@ -89,6 +114,25 @@ impl Operator {
         } else {
             self.choose(&machines)
         };
+        self.carry_out(action, name).await
+    }
+
+    /// Carries out this action on a machine that has a vote.
+    pub(super) async fn act_on_voter(&mut self, action: Action) -> Result<(), String> {
+        let mut voters = wait_for(&self.world, "the voters", async || self.voters().await).await?;
+        voters.retain(|voter| self.world.machines_in_service().contains(voter));
+        let mut possible = self.possible_actions().into_iter();
+        let named = possible.find(|(other, _)| *other == action);
+        let named = named.ok_or_else(|| format!("{action:?} is not possible"))?;
+        self.carry_out(named, self.choose(&voters)).await
+    }
+
+    async fn carry_out(
+        &mut self,
+        (action, action_name): (Action, &str),
+        name: String,
+    ) -> Result<(), String> {
+        let machines = self.world.machines_in_service();
         let counter = format!("operator: {action_name}");
         self.world.count(&counter, 1);
         self.world
@@ -96,6 +140,7 @@ impl Operator {
         if action.takes_one_machine() {
             self.wait_at_gate(&name).await?;
         }
+        self.write_lease().await;
         match action {
             Action::Restart => self.restart(&name).await?,
             Action::Reboot => {
@@ -107,7 +152,7 @@ impl Operator {
                 try_join_all(machines.iter().map(|name| self.restart(name))).await?;
             }
             Action::RebootAll => self.reboot_all(&machines).await?,
-            Action::PowerCut => self.power_cut(&machines).await,
+            Action::PowerCut => self.black_out(&machines).await,
             Action::Crash if self.one_in(2) => {
                 self.inject(DriverAction::RestartProcess, &[name]).await;
             }
@@ -128,10 +173,8 @@ impl Operator {
                 }
                 self.switch_on_later(&[name]).await;
             }
-            Action::Replace if machines.len() >= FAULT_TOLERANT_SIZE && self.one_in(2) => {
-                self.cut_power(&name).await;
-                self.give_up_all_data(&name);
-                self.retire(&name, false);
+            Action::Destroy => {
+                self.destroy(&name).await;
                 self.add_machine().await?;
             }
             Action::Replace => {
@@ -144,6 +187,12 @@ impl Operator {
             Action::Shrink => self.remove_machine(&name).await?,
             Action::Redeploy => self.redeploy().await?,
             Action::Install => self.install(&machines).await,
+            Action::KillProcesses => self.kill_processes(&name, &machines).await?,
+            Action::OneOfTwoFails => self.fail_one_of_two(name).await?,
+            Action::ThreeBecomeTwo => self.become_two(&name).await?,
+            Action::CutWhileVotesMove => self.cut_power_while_votes_move(&machines).await?,
+            Action::StallDisks => self.stall_disks(&machines).await?,
+            Action::FillDisk => self.fill_disk(&name, &machines).await?,
         }
         Ok(())
     }
@@ -180,32 +229,11 @@ impl Operator {
         Ok(())
     }
 
-    /// All machines lose their power at once: often while one writes to its disk, and sometimes a second time while the
-    /// cluster comes back.
-    async fn power_cut(&mut self, machines: &[String]) {
-        if self.one_in(2) {
-            self.wait_for_disk_write(machines).await;
-        }
-        self.cut_all_power(machines).await;
-        if self.one_in(4) {
-            self.world.sleep_random(0..=10_000).await;
-            self.cut_all_power(machines).await;
-        }
-    }
-
-    async fn cut_all_power(&mut self, machines: &[String]) {
-        self.power_cut_at.get_or_insert(self.world.elapsed());
-        self.inject(DriverAction::LoseMachine, machines).await;
-        self.switch_on_later(machines).await;
-    }
-
-    async fn wait_for_disk_write(&self, machines: &[String]) {
-        let world = &self.world;
-        let deadline = world.elapsed() + DISK_WRITE_TIMEOUT;
-        let is_writing = |name: &String| world.machine(name).disk().is_writing();
-        while !machines.iter().any(is_writing) && world.elapsed() < deadline {
-            sleep(world.plan().step).await;
-        }
+    /// A machine dies for good, with its disk.
+    pub(super) async fn destroy(&mut self, name: &str) {
+        self.cut_power(name).await;
+        self.give_up_all_data(name);
+        self.retire(name, false);
     }
 
     /// Installs another application. Sometimes the power fails while the application gets its volume.
@@ -219,7 +247,7 @@ impl Operator {
     }
 
     /// Switches machines on after some seconds, in random order.
-    async fn switch_on_later(&self, machines: &[String]) {
+    pub(super) async fn switch_on_later(&self, machines: &[String]) {
         // Longer than a client's request may take, so that no client sees the state both before and after a loss.
         let off_ms_max = self.choose(&[5_000, 5_000, 40_000]);
         self.world.sleep_random(3_000..=off_ms_max).await;
@@ -258,6 +286,6 @@ impl Operator {
     }
 }
 
-fn announce(name: String) -> DriverAction {
+pub(super) fn announce(name: String) -> DriverAction {
     DriverAction::AnnounceTermination(name, NOTICE)
 }

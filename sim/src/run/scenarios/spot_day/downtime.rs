@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{MACHINES, POD_COUNT, POLL_INTERVAL, leader, running_pod_count};
 use crate::checkers::initial_states;
+use crate::checkers::stops::PowerCut;
 use crate::measure::availability::{LEADERLESS_MS, NO_POD_MS, SOME_POD_MISSING_MS};
 use crate::run::scenarios::everything_lost::RESTORE_TIMEOUT;
 use crate::world::World;
@@ -88,7 +89,10 @@ impl Blackout {
         world.record_able_to_serve();
         let bases = initial_states::bases_after(&world.applied_history(), self.epoch_start)?;
         for (start, base) in bases {
-            let lost_count = world.stops().check_epoch(base, start, Some(last_led_at))?;
+            let lost_count =
+                world
+                    .stops()
+                    .check_epoch(base, start, Some(PowerCut::new(last_led_at)))?;
             world.count(
                 "spot: acknowledged writes lost with all machines",
                 lost_count,
