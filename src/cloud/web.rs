@@ -13,9 +13,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use hyper::{Request, Response};
-use kagero_outbound::{ProxyRule, client_builder, retry_after};
+use kagero_outbound::{Client, ProxyRule, client_builder, retry_after};
 use reqwest::header::{CONTENT_LENGTH, HeaderMap, HeaderValue};
-use reqwest::{Client, ClientBuilder, RequestBuilder, StatusCode};
+use reqwest::{RequestBuilder, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use throttle::Throttle;
@@ -110,29 +110,19 @@ pub struct Web {
 impl Web {
     /// A client that uses the network.
     pub fn new() -> Result<Self, CloudError> {
-        Self::from_builder(
-            client_builder(ProxyRule::from_env().without_socks().only_for_https()),
-            None,
-        )
+        Self::build(Some(ProxyRule::from_env().only_for_https()), None)
     }
 
     /// Creates a client that sends all requests to `handler`.
     pub fn without_network(handler: RequestHandler) -> Result<Self, CloudError> {
-        // Loading CA certificates takes milliseconds, and a handler does not need them.
-        Self::from_builder(
-            client_builder(ProxyRule::default()).tls_certs_only([]),
-            Some(handler),
-        )
+        Self::build(None, Some(handler))
     }
 
     /// Creates a client that sends all requests to a port on loopback. The headers `x-test-origin` and `x-test-call` say
     /// where each was meant to go, and which call it is.
     #[cfg(feature = "testing")]
     pub fn to_recorder(port: u16) -> Result<Self, CloudError> {
-        let mut web = Self::from_builder(
-            client_builder(ProxyRule::default()).tls_certs_only([]),
-            None,
-        )?;
+        let mut web = Self::build(None, None)?;
         web.recorder_port = Some(port);
         Ok(web)
     }
@@ -156,14 +146,14 @@ impl Web {
         request
     }
 
-    fn from_builder(
-        builder: ClientBuilder,
-        handler: Option<RequestHandler>,
-    ) -> Result<Self, CloudError> {
-        let client = builder
-            .http1_only()
-            .connect_timeout(CONNECT_TIMEOUT)
-            .build();
+    /// Only a client that calls a real cloud has a `rule`.
+    fn build(rule: Option<ProxyRule>, handler: Option<RequestHandler>) -> Result<Self, CloudError> {
+        let builder = match rule {
+            Some(rule) => client_builder(rule),
+            // Loading CA certificates takes milliseconds.
+            None => client_builder(ProxyRule::default()).tls_certs_only([]),
+        };
+        let client = Client::build(builder.http1_only().connect_timeout(CONNECT_TIMEOUT));
         let client = client.map_err(|error| CloudError(error.to_string()))?;
         Ok(Self {
             client,
@@ -246,7 +236,7 @@ impl Web {
         time_limit: Duration,
     ) -> Result<Answer, CloudError> {
         let request =
-            RequestBuilder::from_parts(self.client.clone(), with_length_if_empty(request));
+            RequestBuilder::from_parts((*self.client).clone(), with_length_if_empty(request));
         let mut response = match &self.handler {
             None => request
                 .timeout(time_limit)

@@ -13,8 +13,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::header::RETRY_AFTER;
 use hyper::{Request, Response};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
-use kagero_outbound::{ProxyRule, client_builder, retry_after};
-use reqwest::Client;
+use kagero_outbound::{Client, ProxyRule, client_builder, retry_after};
 
 /// The most bytes in the bodies of all responses together. Let's Encrypt allows 100 hosts, and each needs a few KiB.
 const ORDER_BYTES_MAX: usize = 2 << 20;
@@ -34,8 +33,8 @@ pub struct AcmeHttp {
 impl AcmeHttp {
     /// Creates a client that trusts the machine's certificate authorities.
     pub fn new() -> Result<Self, instant_acme::Error> {
-        let builder = client_builder(ProxyRule::from_env().without_socks());
-        let client = builder.https_only(true).http1_only().build();
+        let builder = client_builder(ProxyRule::from_env());
+        let client = Client::build(builder.https_only(true).http1_only());
         Ok(Self {
             client: client.map_err(|error| instant_acme::Error::Other(with_cause(&error)))?,
             received_bytes: Arc::default(),

@@ -9,10 +9,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero_outbound::{ProxyRule, client_builder};
+use kagero_outbound::{Client, ProxyRule, client_builder};
 use kagero_resource::limits::shorten_message;
 use kagero_trust::{IssuerKeys, VerifyError};
-use reqwest::{Certificate, Client};
+use reqwest::Certificate;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
@@ -87,7 +87,7 @@ impl Issuer {
         }
         let server = Server {
             url: url.to_owned(),
-            client: client.build().map_err(|error| error.to_string())?,
+            client: Client::build(client).map_err(|error| error.to_string())?,
         };
         Ok(Self::of(server, clock))
     }

@@ -14,7 +14,7 @@ use object_store::{ClientConfigKey, ClientOptions, Error};
 
 use crate::ProxyRule;
 use crate::clients::install_tls_provider;
-use crate::proxy::ALL_HOSTS;
+use crate::proxy::{ALL_HOSTS, with_remote_names};
 
 /// For `with_http_connector` of a store's builder.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl HttpConnector for BucketConnector {
         let client = |url: &str, exempt_hosts| {
             let options = options
                 .clone()
-                .with_proxy_url(url)
+                .with_proxy_url(with_remote_names(url))
                 .with_proxy_excludes(exempt_hosts);
             ReqwestConnector::default().connect(&options)
         };

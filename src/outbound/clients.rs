@@ -2,10 +2,12 @@
 //! their caller, as to a pod or a webhook, and know no proxy.
 #![expect(
     clippy::disallowed_methods,
+    clippy::disallowed_types,
     reason = "the one place that makes clients"
 )]
 
 use std::error::Error;
+use std::ops::Deref;
 
 use hyper::body::Body;
 use hyper::client::conn::http1::{Builder, Connection, SendRequest};
@@ -15,6 +17,27 @@ use reqwest::{ClientBuilder, Proxy};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::ProxyRule;
+use crate::proxy::with_remote_names;
+
+/// Holds what [`client_builder`] has built. Clippy cannot forbid one type's `Default`, so it forbids naming reqwest's
+/// client and its builder at all.
+#[derive(Clone, Debug)]
+pub struct Client(reqwest::Client);
+
+impl Client {
+    /// Finishes a client.
+    pub fn build(builder: ClientBuilder) -> reqwest::Result<Self> {
+        builder.build().map(Self)
+    }
+}
+
+impl Deref for Client {
+    type Target = reqwest::Client;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
 
 /// Begins a client for servers outside the cluster. It follows no redirect: only the caller knows which hosts may get
 /// its credentials.
@@ -22,7 +45,7 @@ pub fn client_builder(rule: ProxyRule) -> ClientBuilder {
     install_tls_provider();
     let proxy = Proxy::custom(move |url| {
         rule.proxy_url(&url.as_str().parse().ok()?)
-            .map(str::to_owned)
+            .map(with_remote_names)
     });
     ClientBuilder::new().proxy(proxy).redirect(Policy::none())
 }

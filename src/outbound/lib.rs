@@ -18,7 +18,7 @@ mod unverified_tls;
 #[cfg(feature = "buckets")]
 pub use bucket::BucketConnector;
 pub use causes::is_untrusted_certificate;
-pub use clients::{client_builder, http1_handshake, http2_builder};
+pub use clients::{Client, client_builder, http1_handshake, http2_builder};
 pub use host::has_only_host_characters;
 pub use proxy::ProxyRule;
 pub use public_key::certified_key;

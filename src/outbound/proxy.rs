@@ -79,15 +79,6 @@ impl ProxyRule {
         Self { http: None, ..self }
     }
 
-    /// Connects directly where the proxy is one of SOCKS, through which a node's request could only fail.
-    #[must_use]
-    pub fn without_socks(mut self) -> Self {
-        for proxy in [&mut self.http, &mut self.https] {
-            proxy.take_if(|url| url.starts_with("socks"));
-        }
-        self
-    }
-
     /// The proxy for `target`, for a caller that opens the tunnel itself. `None` means a direct connection.
     pub fn intercept(&self, target: &Uri) -> Option<Intercept> {
         parse_proxy(self.proxy_url(target)?)
@@ -126,6 +117,15 @@ impl ProxyRule {
 impl fmt::Debug for ProxyRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ProxyRule").finish_non_exhaustive()
+    }
+}
+
+/// A proxy's URL for reqwest. As in Go's programs, a SOCKS5 proxy resolves the server's name, because the machine may
+/// be unable to. reqwest would resolve it first.
+pub(crate) fn with_remote_names(url: &str) -> String {
+    match url.strip_prefix("socks5://") {
+        Some(rest) => format!("socks5h://{rest}"),
+        None => url.to_owned(),
     }
 }
 

@@ -5,9 +5,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
+
+const REFUSAL: &[u8] = b"HTTP/1.1 403 No\r\nConnection: close\r\n\r\n";
 
 fn rule(variables: &[(&str, &str)]) -> ProxyRule {
     ProxyRule::from_variables(|wanted| {
@@ -20,11 +22,12 @@ fn proxy_for<'a>(rule: &'a ProxyRule, target: &str) -> Option<&'a str> {
     rule.proxy_url(&target.parse().unwrap())
 }
 
-#[test]
-fn only_a_socks_proxy_is_left_out() {
-    let rule = rule(&[("ALL_PROXY", "socks5://a:1"), ("HTTP_PROXY", "http://b:1")]).without_socks();
-    assert_eq!(proxy_for(&rule, "https://example.com"), None);
-    assert_eq!(proxy_for(&rule, "http://example.com"), Some("http://b:1"));
+async fn read_head(stream: &mut TcpStream) -> String {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        head.push(stream.read_u8().await.unwrap().into());
+    }
+    head
 }
 
 /// A server or proxy that records the head of each request, and refuses it.
@@ -43,15 +46,9 @@ impl Mock {
         let heads = mock.heads.clone();
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
-                let mut head = String::new();
-                while !head.ends_with("\r\n\r\n") {
-                    head.push(stream.read_u8().await.unwrap().into());
-                }
+                let head = read_head(&mut stream).await;
                 heads.lock().unwrap().push_str(&head);
-                stream
-                    .write_all(b"HTTP/1.1 403 No\r\nConnection: close\r\n\r\n")
-                    .await
-                    .unwrap();
+                stream.write_all(REFUSAL).await.unwrap();
             }
         });
         mock
@@ -145,6 +142,40 @@ async fn a_client_logs_in_at_the_proxy_unless_the_server_is_exempt() {
         assert!(!head.contains("Basic"), "{head}");
     }
     assert_eq!(proxy.take_heads(), "");
+}
+
+#[tokio::test]
+async fn a_socks_proxy_gets_the_login_and_the_servers_name() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let url = format!("socks5://a:b@{address}");
+    let builder = client_builder(rule(&[("ALL_PROXY", &url)])).resolve("far.test", address);
+    let client = Client::build(builder.tls_certs_only([])).unwrap();
+    let serve = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let dialogue: [(&[u8], &[u8]); 3] = [
+            (&[5, 1, 2], &[5, 2]),
+            (b"\x01\x01a\x01b", &[1, 0]),
+            (
+                b"\x05\x01\0\x03\x08far.test\0\x50",
+                &[5, 0, 0, 1, 0, 0, 0, 0, 0, 0],
+            ),
+        ];
+        for (request, reply) in dialogue {
+            for byte in request {
+                assert_eq!(stream.read_u8().await.unwrap(), *byte, "{request:?}");
+            }
+            stream.write_all(reply).await.unwrap();
+        }
+        let head = read_head(&mut stream).await;
+        stream.write_all(REFUSAL).await.unwrap();
+        head
+    };
+    let get = async { client.get("http://far.test").send().await.unwrap() };
+    let (response, head) = tokio::join!(get, serve);
+    assert_eq!(response.status(), 403);
+    assert!(head.starts_with("GET / "), "{head}");
+    assert!(!head.contains("Basic"), "{head}");
 }
 
 #[cfg(feature = "buckets")]

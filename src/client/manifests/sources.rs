@@ -9,9 +9,9 @@ use async_trait::async_trait;
 use kagero_apply::manifests::source::{FetchError, Source};
 use kagero_apply::manifests::tree::Tree;
 use kagero_io::clock::{Clock, SystemClock};
-use kagero_outbound::{ProxyRule, client_builder, retry_after};
+use kagero_outbound::{Client, ProxyRule, client_builder, retry_after};
 use reqwest::header::{AUTHORIZATION, ETAG, HeaderValue, IF_NONE_MATCH};
-use reqwest::{Client, Response, StatusCode};
+use reqwest::{Response, StatusCode};
 use tokio::time::{sleep, timeout};
 use url::Url;
 
@@ -195,7 +195,7 @@ fn client_for(url: &Url) -> reqwest::Result<Client> {
     if is_local(url) {
         builder = builder.tls_certs_only([]);
     }
-    builder.connect_timeout(CONNECT_TIMEOUT).build()
+    Client::build(builder.connect_timeout(CONNECT_TIMEOUT))
 }
 
 fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> {

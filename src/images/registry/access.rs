@@ -82,7 +82,7 @@ impl AuthState {
     /// refused authorization. After `Ok`, the caller should retry the request.
     pub async fn renew(
         &mut self,
-        http: &reqwest::Client,
+        http: &kagero_outbound::Client,
         response: &Response,
         sent_generation: u64,
         timeout: Duration,
@@ -251,7 +251,7 @@ impl TokenRequest<'_> {
     /// Fetches a token, and returns it as an `Authorization` header.
     async fn fetch_token(
         &self,
-        http: &reqwest::Client,
+        http: &kagero_outbound::Client,
         login: Option<&Login>,
     ) -> Result<HeaderValue, Failure> {
         if let Some(Login::Token(token)) = login {

@@ -67,7 +67,7 @@ impl Default for Timeouts {
 
 /// A client for one repository of a registry or a mirror.
 pub(crate) struct Registry {
-    http: reqwest::Client,
+    http: kagero_outbound::Client,
     source: Source,
     repository: String,
     /// For the registries that `source` redirects to.

@@ -1,8 +1,9 @@
 //! Follows redirects. reqwest's own way is not used: it sends `Authorization` again once two hops are on one host, and it
 //! cannot log in at a host on the way.
 
+use kagero_outbound::Client;
 use reqwest::header::{AUTHORIZATION, LOCATION};
-use reqwest::{Client, Request, Response, Url};
+use reqwest::{Request, Response, Url};
 
 use super::transport_error;
 use crate::ImageError;

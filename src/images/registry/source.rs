@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use kagero_image_format::name::DOCKER_HUB;
-use kagero_outbound::{ProxyRule, client_builder};
+use kagero_outbound::{Client, ProxyRule, client_builder};
 use reqwest::Url;
 
 use super::tls;
@@ -128,7 +128,7 @@ impl Source {
         format!("{}/v2/{repository}/{path}{query}", self.base_url)
     }
 
-    pub fn client(&self, connect_timeout: Duration) -> Result<reqwest::Client, ImageError> {
+    pub fn client(&self, connect_timeout: Duration) -> Result<Client, ImageError> {
         let tls_config = match tls::client_config() {
             // A machine without certificate authorities can still pull from its own node.
             Err(_) if self.base_url.starts_with("http://") => tls::trusting_nobody(),
@@ -149,8 +149,7 @@ impl Source {
             .no_brotli()
             .no_zstd()
             .no_deflate();
-        let client = builder.build();
-        client.map_err(|error| {
+        Client::build(builder).map_err(|error| {
             ImageError::Unavailable(format!("cannot create an HTTP client: {error}"))
         })
     }
