@@ -167,7 +167,11 @@ impl Dependencies {
                 }
             }
         }
-        tracing::info!(applied, refused, "the manifests are applied");
+        if refused > 0 {
+            tracing::warn!(applied, refused, "not all manifests are applied");
+        } else if !self.manifests.is_empty() {
+            tracing::info!(applied, refused, "the manifests are applied");
+        }
         let object = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",

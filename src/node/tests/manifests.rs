@@ -106,6 +106,26 @@ async fn value(client: &Client) -> Value {
 }
 
 #[actix::test]
+async fn the_record_names_each_hook_once() {
+    let (_host, client, forge) = start(&TestNet::default()).await;
+    let hook = |moment: &str| {
+        let metadata = format!("name: {moment}, annotations: {{helm.sh/hook: {moment}}}");
+        MAP.replace("name: a", &metadata)
+    };
+    forge.push(&[&hook("pre-delete"), &hook("pre-install")]);
+    let record = settled(&client).await;
+    for (list, name) in [
+        (&record.skipped, "pre-delete"),
+        (&record.warnings, "pre-install"),
+    ] {
+        assert!(
+            matches!(&list[..], [one] if one.contains(name)),
+            "{record:?}"
+        );
+    }
+}
+
+#[actix::test]
 async fn a_commit_is_applied_in_full_or_not_at_all() {
     let (_host, client, forge) = start(&TestNet::default()).await;
     forge.push(&[MAP, WEB, GADGET]);

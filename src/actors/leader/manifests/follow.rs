@@ -209,7 +209,14 @@ impl Follower {
         };
         if is_new {
             record.time = time::text(deps.clock.wall_time());
-            record.warnings = listed(&report.warnings);
+            let warnings = report.warnings.iter();
+            let not_skipped = warnings.filter(|warning| !contents.set.skipped().contains(warning));
+            record.warnings = listed(&not_skipped.collect::<Vec<_>>());
+        }
+        if is_new || record.skipped != before.skipped {
+            for warning in listed(&report.warnings) {
+                tracing::warn!("--manifests: {warning}");
+            }
         }
         Ok(record)
     }
@@ -238,7 +245,7 @@ impl Dependencies {
     /// Stores a changed record, with an Event. Returns whether that has worked.
     async fn save(&mut self, record: &Record, is_partial: bool) -> bool {
         let (level, reason, message) = if record.problem.is_empty() {
-            tracing::info!(skipped = ?record.skipped, kept = ?record.kept, warnings = ?record.warnings, "--manifests: {}", record.summary());
+            tracing::info!(skipped = ?record.skipped, kept = ?record.kept, "--manifests: {}", record.summary());
             (Level::Normal, "ManifestsApplied", record.summary())
         } else {
             tracing::warn!("--manifests: {}", record.problem);
