@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::networking::v1::Ingress;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::ports::{EXCLUDED_LABEL, POOL_LABEL};
-use kagero_resource::validate::ingress::served::NGINX;
+use kagero_resource::validate::ingress::served::{NGINX, Values};
 
 /// The label with a Node's zone.
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -18,6 +18,31 @@ pub const ADDRESS_LEASES_PREFIX: &str = "leases.coordination.k8s.io/kube-system/
 pub const ACME_NAMESPACE: &str = "kube-system";
 /// The ConfigMap with the responses to the ACME server's challenges.
 pub const CHALLENGES_CONFIG_MAP: &str = "kagero-acme-challenges";
+
+/// Where the users and passwords for basic authentication are stored.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BasicAuthSettings {
+    /// The name of a Secret in the Ingress' namespace.
+    pub secret: String,
+    /// If true, the Secret has one key per user. If false, the Secret's key `auth` holds an `htpasswd` file.
+    pub has_key_per_user: bool,
+    /// The text that browsers show when they ask for the password.
+    pub realm: String,
+}
+
+/// The basic authentication that the annotations of an Ingress ask for.
+pub fn basic_auth(values: &Values) -> Option<BasicAuthSettings> {
+    // If `auth-type` is set without `auth-secret`, the Secret's name is empty. Loading that Secret fails later, and the
+    // failure closes the Ingress.
+    let secret = values
+        .text("auth-secret")
+        .or(values.text("auth-type").map(|_| ""))?;
+    Some(BasicAuthSettings {
+        secret: secret.to_owned(),
+        has_key_per_user: values.text("auth-secret-type") == Some("auth-map"),
+        realm: values.parsed("auth-realm").unwrap_or_default(),
+    })
+}
 
 /// The key of the challenge responses in the store.
 pub fn challenges_key() -> String {
@@ -36,8 +61,8 @@ pub fn named_secrets(ingress: &Ingress) -> BTreeSet<ObjectKey> {
     let mut secrets: BTreeSet<_> = names.map(|name| ObjectKey::new(&namespace, name)).collect();
     let entries = ingress.metadata.annotations.iter().flatten();
     let values = NGINX.read(entries.map(|(key, value)| (key.as_str(), value.as_str())));
-    if let Some(secret) = values.text("auth-secret") {
-        secrets.extend(users_secret(&namespace, secret).ok());
+    if let Some(settings) = basic_auth(&values) {
+        secrets.extend(users_secret(&namespace, &settings.secret).ok());
     }
     secrets
 }

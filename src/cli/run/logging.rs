@@ -6,65 +6,36 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use super::log_lines::EscapingWriter;
 
-/// A filter may name a module by its path below `kagero`. These are the places where the modules of each path log.
-const ALIASES: [(&str, &[&str]); 5] = [
-    ("kagero::actors", &["kagero_actors"]),
-    ("kagero::cli", &["kagero_client"]),
-    ("kagero::env", &["kagero_env", "kagero_host"]),
-    (
-        "kagero::http",
-        &[
-            "kagero_http",
-            "kagero_http::auth",
-            "kagero_http::catalog",
-            "kagero_http::limits",
-            "kagero_http::objects",
-            "kagero_http::operations",
-            "kagero_http::request",
-            "kagero_http::response",
-            "kagero_http::streams",
-            "kagero_http::transport",
-        ],
-    ),
-    ("kagero::node", &["kagero_node"]),
-];
-
-/// A filter may also name a module as an earlier release logs it: (its parent there, its crate, the modules).
-const FORMER_PARENTS: [(&str, &str, &str); 6] = [
-    (
-        "kagero_actors",
-        "kagero_cluster",
-        "epoch metrics raft replica",
-    ),
-    (
-        "kagero_actors",
-        "kagero_keeping",
-        "archive backup disk follow history membership recovery registry",
-    ),
-    (
-        "kagero_actors",
-        "kagero_leader",
-        "account_secrets certificates",
-    ),
-    (
-        "kagero_actors",
-        "kagero_machine",
-        "addresses dns_command ingress policies services worker",
-    ),
-    (
-        "kagero_actors::worker",
-        "kagero_keeping",
-        "folders moves volume_support",
-    ),
+/// A filter may name a module by its path below `kagero`, or as an earlier release logs it. A row has such a name, what
+/// it stands for, and the modules below it for which that holds ("" for all). Rows also apply to the results of earlier rows.
+#[rustfmt::skip]
+const ALIASES: &[(&str, &str, &str)] = &[
+    ("kagero::actors", "kagero_actors", ""),
+    ("kagero::cli", "kagero_client", ""),
+    ("kagero::env", "kagero_env", ""),
+    ("kagero::env", "kagero_host", ""),
+    ("kagero::http", "kagero_http", ""),
+    ("kagero::http", "kagero_http::auth", ""),
+    ("kagero::http", "kagero_http::catalog", ""),
+    ("kagero::http", "kagero_http::limits", ""),
+    ("kagero::http", "kagero_http::objects", ""),
+    ("kagero::http", "kagero_http::operations", ""),
+    ("kagero::http", "kagero_http::request", ""),
+    ("kagero::http", "kagero_http::response", ""),
+    ("kagero::http", "kagero_http::streams", ""),
+    ("kagero::http", "kagero_http::transport", ""),
+    ("kagero::node", "kagero_node", ""),
+    ("kagero_actors", "kagero_cluster", "epoch metrics raft replica"),
+    ("kagero_actors", "kagero_keeping", "archive backup disk follow history membership recovery registry"),
+    ("kagero_actors", "kagero_leader", "account_secrets certificates"),
+    ("kagero_actors", "kagero_machine", "addresses dns_command ingress policies services worker"),
+    ("kagero_actors::worker", "kagero_keeping", "folders moves volume_support"),
     ("kagero_env", "kagero_io", "frames tls"),
-];
-/// The same for modules with another name: (its path in an earlier release, its path).
-const FORMER_NAMES: [(&str, &str); 5] = [
-    ("kagero_actors::api", "kagero_api"),
-    ("kagero_actors::leader", "kagero_leader"),
-    ("kagero_actors::protocol", "kagero_protocol"),
-    ("kagero_actors::protocol::client", "kagero_cluster::rpc"),
-    ("kagero_env::cloud", "kagero_cloud"),
+    ("kagero_actors::api", "kagero_api", ""),
+    ("kagero_actors::leader", "kagero_leader", ""),
+    ("kagero_actors::protocol", "kagero_protocol", ""),
+    ("kagero_actors::protocol::client", "kagero_cluster::rpc", ""),
+    ("kagero_env::cloud", "kagero_cloud", ""),
 ];
 
 /// Checks a log filter. Each part without `=` must be a log level. [`Targets`] alone would read a mistyped level, such
@@ -107,35 +78,32 @@ fn parse(filter: &str) -> Result<Targets, ParseError> {
     let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
     let written: Targets = parts.join(",").parse()?;
     let mut targets = written.clone();
-    for (module, level) in &written {
-        for (alias, places) in ALIASES {
-            if let Some(rest) = module.strip_prefix(alias) {
-                targets.extend(places.iter().map(|place| (format!("{place}{rest}"), level)));
-            }
-        }
-    }
     // Two names may lead to one module. The longer name must win, so it comes last.
-    let mut named: Vec<_> = targets.clone().into_iter().collect();
-    named.sort_by_key(|(module, _)| module.len());
-    for (module, level) in named {
-        targets.extend(successors(&module).map(|successor| (successor, level)));
+    let mut named: Vec<_> = written.iter().collect();
+    named.sort_by_key(|(name, _)| name.len());
+    for (name, level) in named {
+        targets.extend(paths_of(name).into_iter().map(|path| (path, level)));
     }
     Ok(targets.with_targets(written))
 }
 
-/// The modules that `name` selects in an earlier release, as far as their own paths do not begin with it.
-fn successors(name: &str) -> impl Iterator<Item = String> {
-    let children = FORMER_PARENTS.iter().flat_map(|(former, parent, modules)| {
-        let paths = move |module| (format!("{former}::{module}"), format!("{parent}::{module}"));
-        modules.split(' ').map(paths)
-    });
-    let renamed = FORMER_NAMES.map(|(former, path)| (former.to_owned(), path.to_owned()));
-    children
-        .chain(renamed)
-        .filter_map(move |(former, path)| match name.strip_prefix(&former) {
-            Some(rest) => Some(path + rest),
-            None => (former.starts_with(name) && !path.starts_with(name)).then_some(path),
-        })
+/// The starts of the paths of all modules that `name` selects.
+fn paths_of(name: &str) -> Vec<String> {
+    let mut paths = vec![name.to_owned()];
+    for (alias, place, modules) in ALIASES {
+        for module in modules.split(' ') {
+            let colons = if module.is_empty() { "" } else { "::" };
+            let [alias, place] = [alias, place].map(|parent| format!("{parent}{colons}{module}"));
+            for path in paths.clone() {
+                if let Some(rest) = path.strip_prefix(&alias) {
+                    paths.push(format!("{place}{rest}"));
+                } else if alias.starts_with(&path) && !place.starts_with(&path) {
+                    paths.push(place.clone());
+                }
+            }
+        }
+    }
+    paths
 }
 
 #[cfg(test)]

@@ -12,6 +12,8 @@ use std::time::Duration;
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
 use kagero_ingress::{AddressRanges, Affinity, AuthOptions, CanaryRule, Cors, Protocol, Redirect};
+pub(super) use kagero_records::traffic::BasicAuthSettings;
+use kagero_records::traffic::basic_auth;
 use kagero_resource::validate::ingress::is_unenforced_access_rule;
 use kagero_resource::validate::ingress::served::{BadValue, Dialect, NGINX, Values};
 use kagero_resource::validate::ingress::syntax::{
@@ -71,17 +73,6 @@ impl AnnotationSettings {
 pub(super) struct CanarySettings {
     pub(super) rule: Arc<CanaryRule>,
     pub(super) inherits_affinity: bool,
-}
-
-/// Where the users and passwords for basic authentication are stored.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct BasicAuthSettings {
-    /// The name of a Secret in the Ingress' namespace.
-    pub(super) secret: String,
-    /// If true, the Secret has one key per user. If false, the Secret's key `auth` holds an `htpasswd` file.
-    pub(super) has_key_per_user: bool,
-    /// The text that browsers show when they ask for the password.
-    pub(super) realm: String,
 }
 
 /// The server that decides whether a request may pass. The fields are the arguments of
@@ -184,19 +175,6 @@ fn values_of<'a>(
 ) -> Values<'a> {
     let entries = annotations.into_iter().flatten();
     dialect.read(entries.map(|(key, value)| (key.as_str(), value.as_str())))
-}
-
-fn basic_auth(values: &Values) -> Option<BasicAuthSettings> {
-    // If `auth-type` is set without `auth-secret`, the Secret's name is empty. Loading that Secret fails later, and the
-    // failure closes the Ingress.
-    let secret = values
-        .text("auth-secret")
-        .or(values.text("auth-type").map(|_| ""))?;
-    Some(BasicAuthSettings {
-        secret: secret.to_owned(),
-        has_key_per_user: values.text("auth-secret-type") == Some("auth-map"),
-        realm: values.parsed("auth-realm").unwrap_or_default(),
-    })
 }
 
 fn external_auth(values: &Values) -> Option<ExternalAuthSettings> {
