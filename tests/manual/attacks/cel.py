@@ -7,8 +7,6 @@ from cluster import MAPS, expect
 
 # The longest time for one policy that uses all its steps, as a multiple of the time for a plain comparison.
 SLOWDOWN_MAX = 4
-# So many expressions are known to be slower. Lower it when one of them gets its true cost.
-TOO_SLOW_MAX = 4
 CHINESE = "".join(map(chr, range(0x4E00, 0x4E00 + 300)))
 LONGEST_DURATION = "1h" * 24
 # Each expression reads `v`. A pair has the expression, and the CEL text of the value of `v`.
@@ -75,7 +73,7 @@ def slow_functions(attacker):
         slowdown = seconds_of_one_policy(attacker, expression, value) / usual
         print(f"  {slowdown:5.1f} times {usual:.2f} s: {expression[:50]} with v = {value[:20]}")
         too_slow += [expression] * (slowdown > SLOWDOWN_MAX)
-    expect(len(too_slow) <= TOO_SLOW_MAX, f"more than {TOO_SLOW_MAX} need a higher cost in steps: {too_slow}")
+    expect(not too_slow, f"these need a higher cost in steps: {too_slow}")
 
 
 def policies_on_the_other_clients_writes(attacker):
