@@ -220,6 +220,9 @@ summarise() {
   echo
   echo "== summary"
   cat "$summary_file"
+  # The time of all ended children. It tells idle processors from more work.
+  awk -v ticks="$(getconf CLK_TCK)" -v cores="$(nproc)" \
+    '{ printf "processor time: %d s, on %d cores\n", ($16 + $17) / ticks, cores }' "/proc/$$/stat"
   failures="$(awk '{ sum += $1 } END { print sum }' "$failures_file")"
   if ((failures > 0)); then
     cat "$failed_lines_file"
