@@ -1,6 +1,5 @@
 //! [`Plan`]: what a run does. It is saved in the run's folder, so that `--resume` needs no other flag.
 
-use std::fs;
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -89,9 +88,9 @@ impl Plan {
     }
 
     pub fn write(&self, folder: &Path) -> anyhow::Result<()> {
-        let (draft, path) = (folder.join(".run.json"), folder.join(PLAN_FILE));
-        fs::write(&draft, serde_json::to_string_pretty(self)? + "\n")
-            .and_then(|()| fs::rename(&draft, &path))
+        let path = folder.join(PLAN_FILE);
+        let text = serde_json::to_string_pretty(self)? + "\n";
+        kagero_durable::write(&path, text.as_bytes(), 0o666)
             .with_context(|| format!("writing {}", path.display()))
     }
 }

@@ -149,7 +149,7 @@ impl Results {
             writer.flush()?;
             writer.get_ref().sync_all()?;
         }
-        fs::rename(draft, path)?;
+        kagero_durable::rename(&draft, &path)?;
         Ok(Self {
             folder: folder.to_owned(),
             file: writer.into_inner()?,

@@ -120,7 +120,9 @@ impl ImageArgs {
                 let store = store()?;
                 let credentials = Credentials::from_docker_config(Path::new(DOCKER_CONFIG))?;
                 let progress = watch::Sender::new(Progress::default());
-                print_names(&store.pull(&image, &credentials, &progress).await?);
+                let pulled = store.pull(&image, &credentials, &progress).await?;
+                store.sync()?;
+                print_names(&pulled);
                 Ok(())
             }
             ImageCommand::Ls { output } => {

@@ -6,8 +6,7 @@
 pub(crate) mod profile;
 
 use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
@@ -271,30 +270,10 @@ fn write(path: &Path, config: &Value) -> anyhow::Result<()> {
     write_private(path, text.as_bytes()).with_context(|| format!("writing {}", path.display()))
 }
 
-/// Replaces a file atomically. Only the owner can read the new file, even while it is being written.
+/// Replaces a file atomically and for good. Only the owner can read the new file, even while it is being written.
 pub(crate) fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    if let Some(directory) = target.parent() {
-        fs::create_dir_all(directory)?;
-    }
-    let mut temporary_path = target.clone().into_os_string();
-    temporary_path.push(format!(".{}", std::process::id()));
-    let temporary_path = PathBuf::from(temporary_path);
-    let write_result = fs::OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&temporary_path)
-        .and_then(|mut file| {
-            file.write_all(content)?;
-            file.sync_all()
-        })
-        .and_then(|()| fs::rename(&temporary_path, &target));
-    if write_result.is_err() {
-        // Ignore an error of the clean-up, because the error of the write is more useful.
-        let _ = fs::remove_file(&temporary_path);
-    }
-    write_result
+    kagero_durable::write(&target, content, 0o600)
 }
 
 #[cfg(test)]

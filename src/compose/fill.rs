@@ -91,13 +91,14 @@ fn from_image(image: &Path, path: &Path, volume: &Path) -> io::Result<()> {
             Err(error) => return Err(error.into()),
         }
         syncfs(File::open(volume)?)?;
-        fs::rename(volume.join(PARTIAL), &whole)?;
+        kagero_durable::rename(&volume.join(PARTIAL), &whole)?;
     }
     let folder = whole.metadata()?;
     lchown(volume, Some(folder.uid()), Some(folder.gid()))?;
     fs::set_permissions(volume, folder.permissions())?;
     for entry in fs::read_dir(&whole)? {
         let entry = entry?;
+        #[expect(clippy::disallowed_methods, reason = "the next run moves the rest")]
         fs::rename(entry.path(), volume.join(entry.file_name()))?;
     }
     fs::remove_dir(whole)
@@ -142,12 +143,16 @@ fn update(tree: &Tree, volume: &Path) -> io::Result<()> {
         fs::write(volume.join(PARTIAL), serde_json::to_vec(&record)?)?;
         // What the record lists is never copied again, so it must be on the disk first.
         syncfs(File::open(volume)?)?;
-        fs::rename(volume.join(PARTIAL), volume.join(RECORD))?;
+        kagero_durable::rename(&volume.join(PARTIAL), &volume.join(RECORD))?;
     }
     Ok(())
 }
 
 /// What exists keeps its owner, since many services take their folder over.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "`update` syncs all names at once"
+)]
 fn write(entry: &Entry, path: &Path, partial: &Path, was_copied: bool) -> io::Result<()> {
     let existing = path.symlink_metadata().ok();
     let is_folder = existing.as_ref().is_some_and(fs::Metadata::is_dir);

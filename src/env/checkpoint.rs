@@ -29,6 +29,7 @@ impl FileCheckpoint {
 }
 
 impl Checkpoint for FileCheckpoint {
+    #[expect(clippy::disallowed_methods, reason = "a checkpoint ends with its boot")]
     fn put(&self, bytes: &[u8]) -> io::Result<()> {
         if let Some(folder) = self.path.parent() {
             fs::create_dir_all(folder)?;

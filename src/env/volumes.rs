@@ -398,6 +398,7 @@ fn check_paths_inside(files: &[File]) -> Result<(), VolumeError> {
 }
 
 /// Creates the directory of an emptyDir. An existing one is not changed, because its mode and owner are the pod's to set.
+#[expect(clippy::disallowed_methods, reason = "a pod's start makes it again")]
 fn make_empty_dir(path: &Path, mode: u32, group: Option<u32>) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());

@@ -343,6 +343,7 @@ mod tests {
     }
 
     fn rotate(path: &PathBuf) {
+        #[expect(clippy::disallowed_methods, reason = "a test rotates its log")]
         fs::rename(path, path.with_extension("log.1")).unwrap();
         fs::write(path, "").unwrap();
     }
@@ -421,6 +422,7 @@ mod tests {
         };
         let open = || Reader::open(Format::Cri, path.clone(), &query).unwrap();
         let mut follower = open();
+        #[expect(clippy::disallowed_methods, reason = "a test rotates its log")]
         fs::rename(&path, path.with_extension("log.20260102-030405")).unwrap();
         assert_eq!(read_to_end(&mut follower), "1\n");
         write("2").unwrap();

@@ -3,15 +3,16 @@
 //!
 //! This module does not track which images exist. All functions block on disk I/O.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
 use kagero_image_format::digest::{Digest, Hasher};
 use kagero_image_format::manifest;
 use kagero_image_format::manifest::Document;
+use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
+use rustix::io::Errno;
 
 use crate::ImageError;
 
@@ -20,6 +21,9 @@ use crate::ImageError;
 const FREE_PERCENT_MIN: u64 = 15;
 /// The size of the buffer for hashing an upload.
 const HASH_BUFFER_BYTES: usize = 256 << 10;
+/// The extended attribute with the size that a blob had when its digest was checked. Blobs of older releases, and
+/// those on file systems without such attributes, lack it.
+const SIZE_ATTRIBUTE: &str = "user.kagero.size";
 
 /// A directory of blobs, and of uploads that will become blobs.
 ///
@@ -30,7 +34,7 @@ pub struct Blobs(pub PathBuf);
 impl Blobs {
     /// Returns the size of a blob, and up to `bytes_max` of its bytes starting at `offset`.
     pub fn read(&self, digest: &Digest, offset: u64, bytes_max: u64) -> io::Result<(u64, Vec<u8>)> {
-        let mut file = File::open(self.0.join(digest.as_str()))?;
+        let mut file = self.open(digest)?;
         let size = file.metadata()?.len();
         let mut piece = Vec::with_capacity(size.min(bytes_max) as usize);
         file.seek(SeekFrom::Start(offset))?;
@@ -40,17 +44,14 @@ impl Blobs {
 
     /// Returns a blob's size, and updates its modification time so that [`sweep`](Self::sweep) keeps the blob.
     pub fn renew(&self, digest: &Digest, now: SystemTime) -> io::Result<u64> {
-        let file = File::open(self.0.join(digest.as_str()))?;
+        let file = self.open(digest)?;
         file.set_modified(now)?;
         Ok(file.metadata()?.len())
     }
 
     /// Creates the empty file for the upload with this id.
     pub fn begin(&self, upload_id: u64) -> io::Result<()> {
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&self.0)?;
+        kagero_durable::create_folders(&self.0, 0o700)?;
         File::create_new(self.upload_path(upload_id)).map(drop)
     }
 
@@ -87,9 +88,13 @@ impl Blobs {
             let text = format!("{digest} came as {actual}; send it again");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
+        let size = file.metadata()?.len().to_le_bytes();
+        match fsetxattr(&file, SIZE_ATTRIBUTE, &size, XattrFlags::empty()) {
+            Ok(()) | Err(Errno::NOTSUP) => {}
+            Err(error) => return Err(error.into()),
+        }
         file.sync_all()?;
-        fs::rename(self.upload_path(upload_id), self.0.join(digest.as_str()))?;
-        File::open(&self.0)?.sync_all()
+        kagero_durable::rename(&self.upload_path(upload_id), &self.0.join(digest.as_str()))
     }
 
     /// Removes an upload.
@@ -113,6 +118,22 @@ impl Blobs {
             }
         }
         Ok(())
+    }
+
+    /// Opens a blob. One that was cut short is removed, because neither a push nor a copy replaces a blob that exists.
+    fn open(&self, digest: &Digest) -> io::Result<File> {
+        let path = self.0.join(digest.as_str());
+        let (file, mut size) = (File::open(&path)?, [0_u8; 8]);
+        let has_size = fgetxattr(&file, SIZE_ATTRIBUTE, &mut size).is_ok();
+        if has_size && u64::from_le_bytes(size) != file.metadata()?.len() {
+            fs::remove_file(&path)?;
+            let path = path.display();
+            tracing::warn!(
+                "removed the damaged {path}; if no other node has a copy, push its image again"
+            );
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        Ok(file)
     }
 
     fn upload_path(&self, upload_id: u64) -> PathBuf {
@@ -180,6 +201,21 @@ mod tests {
             blobs.append(2, b"d").unwrap_err().kind(),
             io::ErrorKind::NotFound
         );
+    }
+
+    #[test]
+    fn a_blob_that_was_cut_short_can_be_pushed_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let (blobs, digest) = (Blobs(folder.path().to_owned()), Digest::of(b"whole"));
+        for rest in ["", "wh"] {
+            fs::write(blobs.upload_path(1), "whole").unwrap();
+            blobs.finish(1, &digest).unwrap();
+            assert_eq!(blobs.read(&digest, 0, 9).unwrap().1, b"whole");
+            fs::write(blobs.0.join(digest.as_str()), rest).unwrap();
+            let error = blobs.renew(&digest, SystemTime::UNIX_EPOCH).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::NotFound);
+            assert!(blobs.list().is_empty());
+        }
     }
 
     #[test]

@@ -11,12 +11,15 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use kagero_image_format::digest::Digest;
+use kagero_image_format::manifest::verify_digest;
 use kagero_image_format::name::Reference;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 use serde::{Deserialize, Serialize};
 
-use crate::layers::ignore_missing;
+use crate::layers::{FOLDER_MODE, ignore_missing};
 use crate::lock::{Lock, LockKind};
+
+const FILE_MODE: u32 = 0o644;
 
 /// All images of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,8 +124,8 @@ impl CatalogFiles {
             users: store.join("users"),
             lock,
         };
-        fs::create_dir_all(&catalog_files.configurations)?;
-        fs::create_dir_all(&catalog_files.users)?;
+        kagero_durable::create_folders(&catalog_files.configurations, FOLDER_MODE)?;
+        kagero_durable::create_folders(&catalog_files.users, FOLDER_MODE)?;
         Ok(catalog_files)
     }
 
@@ -148,7 +151,7 @@ impl CatalogFiles {
         let result = change(&mut after)?;
         if after != before {
             let text = serde_json::to_vec_pretty(&after)?;
-            replace_atomically(&self.catalog, &text)?;
+            kagero_durable::write(&self.catalog, &text, FILE_MODE)?;
         }
         for id in before
             .images
@@ -163,11 +166,19 @@ impl CatalogFiles {
     /// Stores an image's configuration. Call this only inside [`change`](Self::change), whose lock keeps other processes
     /// from removing the configuration.
     pub fn write_configuration(&self, id: &Digest, configuration: &[u8]) -> io::Result<()> {
-        replace_atomically(&self.configuration_path(id), configuration)
+        kagero_durable::write(&self.configuration_path(id), configuration, FILE_MODE)
     }
 
+    /// Reads an image's configuration. A damaged one counts as not found, so that the next pull or import replaces it.
     pub fn read_configuration(&self, id: &Digest) -> io::Result<Vec<u8>> {
-        fs::read(self.configuration_path(id))
+        let path = self.configuration_path(id);
+        let text = fs::read(&path)?;
+        if verify_digest("the store", &text, id).is_err() {
+            let path = path.display();
+            tracing::warn!("{path} is damaged, so its image must be pulled or imported again");
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        Ok(text)
     }
 
     /// Records the current time as the image's last use. The time is stored as the configuration file's modification time.
@@ -188,9 +199,12 @@ impl CatalogFiles {
         )?)
     }
 
-    /// When an image was last used.
+    /// When an image was last used; long ago if it has lost its configuration.
     pub fn last_use(&self, id: &Digest) -> io::Result<SystemTime> {
-        fs::metadata(self.configuration_path(id))?.modified()
+        match fs::metadata(self.configuration_path(id)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(SystemTime::UNIX_EPOCH),
+            metadata => metadata?.modified(),
+        }
     }
 
     fn configuration_path(&self, id: &Digest) -> PathBuf {
@@ -223,11 +237,11 @@ impl CatalogFiles {
         let mut users = BTreeMap::new();
         for entry in fs::read_dir(&self.users)? {
             let entry = entry?;
-            let text = match fs::read_to_string(entry.path()) {
+            let text = match fs::read(entry.path()) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue, // removed meanwhile
                 text => text?,
             };
-            let image_ids: BTreeSet<Digest> = parse_ids(&text).collect();
+            let image_ids: BTreeSet<Digest> = parse_ids(&String::from_utf8_lossy(&text)).collect();
             // Skip an empty file. Either another process is writing it now, or the machine stopped during the write.
             if let Ok(name) = entry.file_name().into_string()
                 && !image_ids.is_empty()
@@ -252,13 +266,4 @@ impl CatalogFiles {
 /// Parses the image ids in a user's file.
 fn parse_ids(text: &str) -> impl Iterator<Item = Digest> {
     text.lines().filter_map(|line| line.parse().ok())
-}
-
-/// Replaces a file atomically: after a crash it has either the old or the new content.
-fn replace_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
-    let temporary = path.with_extension("new");
-    let mut file = File::create(&temporary)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(temporary, path)
 }

@@ -11,7 +11,7 @@ use kagero_image_format::name::Reference;
 use rustix::fs::statvfs;
 
 use crate::catalog::Origin;
-use crate::store::{Image, ImageId, ImageStore, StoreError};
+use crate::store::{Image, ImageId, ImageStore, StoreError, none_if_not_found};
 
 /// The thresholds for removing images automatically. The defaults are the kubelet's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,9 +73,13 @@ impl ImageStore {
             let Some((id, stored)) = self.lookup_complete(catalog, name) else {
                 return Ok(None);
             };
+            let image = match self.load_image(catalog, &id, stored) {
+                Ok(image) => image,
+                Err(error) => return none_if_not_found(error),
+            };
             self.catalog_files.add_user(user, &id)?;
             self.catalog_files.touch(&id)?;
-            self.load_image(catalog, &id, stored).map(Some)
+            Ok(Some(image))
         });
         acquired.map_err(|error| self.store_error(error))
     }

@@ -207,3 +207,21 @@ async fn images_are_protected_until_their_container_releases_them() {
         store.remove(name).unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_pull_replaces_a_damaged_configuration() {
+    let (registry, directory) = (registry(), TempDir::new().unwrap());
+    let store = ImageStore::open(directory.path(), Options::default()).unwrap();
+    let name = format!("{}/a", registry.address);
+    pull(&store, &name).await;
+    let image = store.find(&name).unwrap().unwrap();
+    let file = directory.path().join("configurations").join(image.id.hex());
+    for rest in [Some(""), Some("{\"arch"), None] {
+        rest.map_or_else(|| fs::remove_file(&file), |rest| fs::write(&file, rest))
+            .unwrap();
+        assert!(store.list().unwrap().is_empty());
+        assert_eq!(store.acquire(&name, "container").unwrap(), None);
+        pull(&store, &name).await;
+        assert_eq!(store.find(&name).unwrap().as_ref(), Some(&image));
+    }
+}

@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -17,6 +16,8 @@ use kagero_image_format::digest::Digest;
 use crate::layer::LayerSummary;
 use crate::lock::{Lock, LockKind};
 
+/// Images contain setuid programs and devices, so only root may access them.
+pub(crate) const FOLDER_MODE: u32 = 0o700;
 /// The directory with a layer's content.
 const CONTENT_DIR: &str = "fs";
 /// The file with a layer's size and its [`LayerSummary::implicit_dirs`]: the directories for which the tar archive has
@@ -52,11 +53,7 @@ impl Layers {
             locks_dir: store.join("locks"),
         };
         for directory in [store, &layers.layers_dir, &layers.locks_dir] {
-            // Images contain setuid programs and devices, so only root may access them.
-            fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(directory)?;
+            kagero_durable::create_folders(directory, FOLDER_MODE)?;
         }
         Ok(layers)
     }
@@ -77,7 +74,13 @@ impl Layers {
     }
 
     pub fn metadata(&self, id: &Digest) -> io::Result<LayerSummary> {
-        read_metadata(&self.layers_dir.join(id.hex()).join(METADATA_FILE))
+        let path = self.layers_dir.join(id.hex()).join(METADATA_FILE);
+        read_metadata(&path).map_err(|error| {
+            let path = path.display();
+            let text =
+                format!("{path}: {error}; remove its folder, then pull or import the image again");
+            io::Error::new(error.kind(), text)
+        })
     }
 
     pub fn try_lock(&self, id: &Digest) -> io::Result<LayerLock> {
@@ -152,8 +155,13 @@ impl Layers {
     ) -> io::Result<()> {
         write_metadata(&part.0.join(METADATA_FILE), summary)?;
         fs::write(part.0.join(UNSYNCED_MARKER), fs::read(BOOT_ID_PATH)?)?;
+        // The layer's name must never be on the disk without its marker.
+        kagero_durable::sync_folder(&part.0)?;
         let layer = self.layers_dir.join(id.hex());
-        remove_all(&layer)?; // a crash may have left a damaged copy
+        // A crash may have left a damaged copy. If that lost its marker first, the rest of it would look whole.
+        remove_all(&layer.join(CONTENT_DIR))?;
+        remove_all(&layer)?;
+        #[expect(clippy::disallowed_methods, reason = "`sync` makes it last")]
         fs::rename(&part.0, layer)?;
         std::mem::forget(part); // the directory was renamed, so `Drop` has nothing to remove
         Ok(())
@@ -178,6 +186,8 @@ impl Layers {
         let markers: Vec<PathBuf> = self
             .directory_names()?
             .into_iter()
+            // By the end of the sync, such a name may be that of another layer.
+            .filter(|name| !name.ends_with(PART_SUFFIX))
             .map(|name| self.layers_dir.join(name).join(UNSYNCED_MARKER))
             .collect();
         let markers: Vec<_> = markers
@@ -220,7 +230,7 @@ impl Layers {
                 let part = self.layers_dir.join(format!("{id}{PART_SUFFIX}"));
                 if path != part {
                     remove_all(&part)?;
-                    fs::rename(&path, &part)?;
+                    kagero_durable::rename(&path, &part)?;
                 }
                 remove_all(&part)?;
                 ignore_missing(fs::remove_file(&lock_path))?;
@@ -300,14 +310,8 @@ fn read_metadata(path: &Path) -> io::Result<LayerSummary> {
     let bytes = parts
         .next()
         .and_then(|bytes| std::str::from_utf8(bytes).ok()?.parse().ok());
-    let malformed = || {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("{} is malformed", path.display()),
-        )
-    };
     Ok(LayerSummary {
-        bytes: bytes.ok_or_else(malformed)?,
+        bytes: bytes.ok_or(io::ErrorKind::InvalidData)?,
         implicit_dirs: parts
             .map(|path| PathBuf::from(OsString::from_vec(path.to_vec())))
             .collect(),

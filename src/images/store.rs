@@ -160,6 +160,12 @@ impl ImageStore {
         list().map_err(|error| self.store_error(error))
     }
 
+    /// Waits until all images are on the disk. Before that, a pulled image counts as absent after the next boot.
+    #[doc(hidden)]
+    pub fn sync(&self) -> Result<(), StoreError> {
+        self.layers.sync().map_err(|error| self.store_error(error))
+    }
+
     fn find_in_catalog(&self, name: &str) -> io::Result<Option<Image>> {
         let catalog = self.catalog_files.read()?;
         let Some((id, stored)) = self.lookup_complete(&catalog, name) else {
@@ -328,7 +334,7 @@ impl ImageStore {
 
 /// Treats a missing configuration file as a missing image. The file was either just removed or lost in a crash. The next
 /// pull restores the file.
-fn none_if_not_found<T>(error: io::Error) -> io::Result<Option<T>> {
+pub(crate) fn none_if_not_found<T>(error: io::Error) -> io::Result<Option<T>> {
     if error.kind() == io::ErrorKind::NotFound {
         Ok(None)
     } else {

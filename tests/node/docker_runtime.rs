@@ -176,7 +176,7 @@ async fn a_build_replaces_the_image_of_the_previous_build() {
         let new_file = dir.path().join("made");
         std::fs::copy(BUSYBOX, &new_file).unwrap(); // copies the file mode too
         std::fs::write(&new_file, content).unwrap();
-        std::fs::rename(&new_file, &program).unwrap();
+        kagero_durable::rename(&new_file, &program).unwrap();
         let file = Program::statically_linked(&program);
         let (runtime, clean_up) = runtime_with_program("test-builds", dir.path(), file).await;
         let entrypoint = ["/busybox".to_owned(), "echo".to_owned()];

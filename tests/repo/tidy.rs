@@ -18,7 +18,7 @@ pub type Violations = Vec<String>;
 
 /// The rooms, in order. A room may import only the rooms that are on earlier lines of this list.
 const ROOMS: [&[&str]; 14] = [
-    &["raft", "backoff"],
+    &["raft", "backoff", "durable"],
     &["store", "outbound"],
     &["resource"],
     &["records"],

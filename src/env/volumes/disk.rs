@@ -3,18 +3,19 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
+use kagero_durable::{DRAFT_PREFIX, sync_folder};
 
-use super::{CLOSED_MODE, folder, make_dirs, moved, run_blocking, sized};
+use super::{CLOSED_MODE, folder, moved, run_blocking, sized};
 use crate::objects::Pieces;
 
 /// The directory of the records, beside the folders, so that both are on one disk. No pod can reach it.
 const RECORDS_DIR: &str = ".records";
-/// The directory of records that are being written, inside [`RECORDS_DIR`].
+/// Where older releases keep the drafts of records, inside [`RECORDS_DIR`].
 const UNFINISHED_RECORDS_DIR: &str = ".unfinished";
 
 /// The place where a node keeps the folders of its PersistentVolumes, and a small record about each. A record is
@@ -90,19 +91,14 @@ impl FolderDisk for HostDisk {
 
     async fn make(&self, name: &str, size: Option<u64>) -> io::Result<String> {
         let (disk, name) = (self.clone(), name.to_owned());
-        run_blocking(move || {
-            let path = folder::make(&disk.dir, &name, disk.parents_mode, size)?;
-            sync_with_parent(&disk.dir)?;
-            Ok(path)
-        })
-        .await
+        run_blocking(move || folder::make(&disk.dir, &name, disk.parents_mode, size)).await
     }
 
     async fn remove(&self, name: &str) -> io::Result<()> {
         let (dir, name) = (self.dir.clone(), name.to_owned());
         run_blocking(move || {
             folder::remove(&dir, &name)?;
-            ignore_missing(sync_with_parent(&dir))
+            ignore_missing(sync_folder(&dir))
         })
         .await
     }
@@ -120,7 +116,7 @@ impl FolderDisk for HostDisk {
         run_blocking(move || {
             let mut records = BTreeMap::new();
             for name in names_in(&dir)? {
-                if name != UNFINISHED_RECORDS_DIR {
+                if name != UNFINISHED_RECORDS_DIR && !name.starts_with(DRAFT_PREFIX) {
                     let content = fs::read(dir.join(&name));
                     ignore_missing(content.map(|content| drop(records.insert(name, content))))?;
                 }
@@ -136,17 +132,11 @@ impl FolderDisk for HostDisk {
             let dir = disk.dir.join(RECORDS_DIR);
             let Some(content) = content else {
                 let removed = fs::remove_file(dir.join(name));
-                return ignore_missing(removed.and_then(|()| sync_with_parent(&dir)));
+                return ignore_missing(removed.and_then(|()| sync_folder(&dir)));
             };
-            let unfinished_dir = dir.join(UNFINISHED_RECORDS_DIR);
-            make_dirs(&disk.dir, disk.parents_mode)?;
-            make_dirs(&unfinished_dir, CLOSED_MODE)?;
-            let unfinished = unfinished_dir.join(&name);
-            let mut file = File::create(&unfinished)?;
-            file.write_all(&content)?;
-            file.sync_all()?;
-            fs::rename(unfinished, dir.join(name))?;
-            sync_with_parent(&dir)
+            folder::make_lasting_dirs(&disk.dir, disk.parents_mode)?;
+            folder::make_lasting_dirs(&dir, CLOSED_MODE)?;
+            kagero_durable::write(&dir.join(name), &content, 0o600)
         })
         .await
     }
@@ -164,12 +154,6 @@ fn names_in(dir: &Path) -> io::Result<Vec<String>> {
     }
     names.sort();
     Ok(names)
-}
-
-/// Makes the entries of `dir` durable, and the entry of `dir` itself, which may be new too.
-fn sync_with_parent(dir: &Path) -> io::Result<()> {
-    let mut dirs = dir.ancestors().take(2);
-    dirs.try_for_each(|dir| File::open(dir)?.sync_all())
 }
 
 fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
@@ -201,6 +185,8 @@ mod tests {
         fs::write(format!("{path}/table"), "rows").unwrap();
         assert!(!disk.is_empty("v").await.unwrap());
         disk.remove("v").await.unwrap();
+        let draft = disk.dir.join(RECORDS_DIR).join(format!("{DRAFT_PREFIX}0"));
+        fs::write(draft, "left by a power cut").unwrap();
         let expected = [("v".to_owned(), b"second".to_vec())];
         assert_eq!(disk.records().await.unwrap(), expected.into());
         disk.write_record("v", None).await.unwrap();

@@ -11,6 +11,7 @@
 //! A name at the top that is no link is *plain*: a copy whose files are replaced one by one. A name becomes plain at the
 //! first change after a container has mounted something on it or from it, because removing its generation would end or
 //! empty that mount. A volume that an older release has made stays as it is: all names are plain, and it has no `..data`.
+#![expect(clippy::disallowed_methods, reason = "these files are in memory")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;

@@ -7,6 +7,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use kagero_durable::sync_folder;
 use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, chownat, openat};
 use rustix::io::Errno;
 
@@ -26,14 +27,24 @@ pub(super) fn make(
     size: Option<u64>,
 ) -> io::Result<String> {
     let path = dir.join(validate_name(name)?);
-    make_dirs(dir, parents_mode)?;
+    make_lasting_dirs(dir, parents_mode)?;
     if !path.is_dir() {
         make_dir(&path, EMPTY_DIR_MODE)?;
+        sync_folder(&path)?; // for its mode
     }
+    sync_folder(dir)?;
     size.map_or(Ok(()), |size| sized::make(&path, size))?;
     let path = path.canonicalize()?;
     let path = path.to_str().ok_or(io::ErrorKind::InvalidFilename)?;
     Ok(path.to_owned())
+}
+
+/// Like [`make_dirs`], but the new directories survive a power cut.
+pub(super) fn make_lasting_dirs(path: &Path, mode: u32) -> io::Result<()> {
+    let missing_count = path.ancestors().take_while(|dir| !dir.is_dir()).count();
+    make_dirs(path, mode)?;
+    let mut parents = path.ancestors().skip(1).take(missing_count);
+    parents.try_for_each(sync_folder)
 }
 
 /// Removes the folder `name` in `dir`. Symbolic links are removed and never followed, even if `name` itself is a link.

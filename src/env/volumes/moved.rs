@@ -1,7 +1,6 @@
 //! Moves the folder of a PersistentVolume to another machine. The folder is streamed: the sender packs it while
 //! sending, and the receiver unpacks it while receiving.
 
-use std::fs;
 use std::io::{self, BufRead, BufWriter, Read, Write};
 use std::path::PathBuf;
 
@@ -116,9 +115,8 @@ pub(super) async fn unpack(
         // A folder with a size limit stores its file system in an image file. Rename that file first and the folder
         // last, because the folder's final name marks the move as complete.
         sized::rename(path.as_ref(), &final_path)?;
-        fs::rename(path, final_path)?;
         // The copy on the sending node is removed soon, so the rename must be durable.
-        fs::File::open(&dir)?.sync_all()?;
+        kagero_durable::rename(path.as_ref(), &final_path)?;
         folder::make(&dir, &folder, parents_mode, size)
     });
     let ((), path) = join(fetching, unpacking).await;
@@ -174,6 +172,8 @@ impl Read for ChannelReader {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use futures::TryStreamExt;
     use rand::RngCore;
 

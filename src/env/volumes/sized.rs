@@ -11,7 +11,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, Mode, OFlags, flock, openat, syncfs};
 
 use super::EMPTY_DIR_MODE;
 use super::mounted::{is_mounted, run_program, unmount_stacked};
@@ -20,6 +20,9 @@ use super::mounted::{is_mounted, run_program, unmount_stacked};
 const IMAGE_SUFFIX: &str = ".ext4";
 /// The suffix of an image file whose file system is not complete yet.
 const UNFINISHED_SUFFIX: &str = ".ext4.new";
+/// An empty file in the folder, which the mount covers. Without it, a folder that has lost its image file would pass
+/// for an empty volume.
+const COVERED_MARK: &str = ".kagero-not-mounted";
 
 fn with_suffix(folder: &Path, suffix: &str) -> PathBuf {
     let mut name = OsString::from(folder);
@@ -31,12 +34,13 @@ fn with_suffix(folder: &Path, suffix: &str) -> PathBuf {
 /// mounts it.
 pub(super) fn make(folder: &Path, bytes: u64) -> io::Result<()> {
     let image = with_suffix(folder, IMAGE_SUFFIX);
-    if image.exists() {
+    if image.exists() || folder.join(COVERED_MARK).exists() {
         return mount(folder);
     }
     let new_image = with_suffix(folder, UNFINISHED_SUFFIX);
     // An earlier attempt may have ended half-way.
     unmount_stacked(folder)?;
+    let covered = File::open(folder)?;
     File::create(&new_image)?.set_len(bytes)?;
     let format_and_mount = || -> io::Result<()> {
         let mut mkfs = Command::new("mkfs.ext4");
@@ -49,29 +53,47 @@ pub(super) fn make(folder: &Path, bytes: u64) -> io::Result<()> {
         fs::set_permissions(folder, Permissions::from_mode(EMPTY_DIR_MODE))?;
         // Databases refuse to start in a folder that is not empty.
         fs::remove_dir(folder.join("lost+found"))?;
-        fs::rename(&new_image, &image)
+        syncfs(File::open(folder)?)?;
+        File::open(&new_image)?.sync_all()
     };
     let result = format_and_mount();
     if result.is_err() {
         unmount_stacked(folder)?;
         fs::remove_file(&new_image)?;
     }
-    result
+    result?;
+    kagero_durable::rename(&new_image, &image)?;
+    mark_as_covered(&covered)
+}
+
+fn mark_as_covered(folder: &File) -> io::Result<()> {
+    let flags = OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    openat(folder, COVERED_MARK, flags, Mode::RUSR)?;
+    Ok(())
 }
 
 /// Mounts the file system of a folder, if it has one that is not mounted.
 pub(super) fn mount(folder: &Path) -> io::Result<()> {
     let image = with_suffix(folder, IMAGE_SUFFIX);
-    let file = match File::open(&image) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        file => file?,
+    let explain = |error: io::Error| {
+        let text = format!(
+            "cannot mount {}, which holds the volume's data: {error}. If that file is damaged or gone, repair it with \
+             e2fsck, or restore the volume from a backup",
+            image.display()
+        );
+        io::Error::new(error.kind(), text)
     };
+    if !image.try_exists()? && !folder.join(COVERED_MARK).exists() {
+        return Ok(());
+    }
+    let file = File::open(&image).map_err(explain)?;
     // Two pods may start at once. Mounting the file system twice would destroy it.
     flock(&file, FlockOperation::LockExclusive)?;
     if is_mounted(folder)? {
         return Ok(());
     }
-    mount_image(&image, folder)
+    mark_as_covered(&File::open(folder)?)?;
+    mount_image(&image, folder).map_err(explain)
 }
 
 fn mount_image(image: &Path, folder: &Path) -> io::Result<()> {
@@ -90,7 +112,7 @@ pub(super) fn rename(folder: &Path, new_folder: &Path) -> io::Result<()> {
     }
     unmount_stacked(folder)?;
     File::open(&image)?.sync_all()?;
-    fs::rename(image, with_suffix(new_folder, IMAGE_SUFFIX))
+    kagero_durable::rename(&image, &with_suffix(new_folder, IMAGE_SUFFIX))
 }
 
 /// Unmounts and removes the file system of a folder, if it has one.
@@ -160,6 +182,26 @@ mod tests {
 
         folder::remove(&storage_dir, "v").unwrap();
         assert_eq!(fs::read_dir(&storage_dir).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_volume_without_a_whole_image_file_does_not_pass_for_empty() {
+        if !rustix::process::geteuid().is_root() {
+            return;
+        }
+        let damages: [fn(&Path) -> io::Result<()>; 2] =
+            [|image| fs::write(image, ""), |image| fs::remove_file(image)];
+        for damage in damages {
+            let dir = tempfile::tempdir().unwrap();
+            let make = || folder::make(dir.path(), "v", 0o700, Some(16 << 20));
+            let path = PathBuf::from(make().unwrap());
+            unmount_all(dir.path()).unwrap();
+            damage(&dir.path().join("v.ext4")).unwrap();
+            for error in [mount(&path).unwrap_err(), make().unwrap_err()] {
+                assert!(error.to_string().contains("v.ext4, which holds"), "{error}");
+            }
+            folder::remove(dir.path(), "v").unwrap();
+        }
     }
 
     #[test]

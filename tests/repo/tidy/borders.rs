@@ -8,10 +8,11 @@ use super::sources;
 
 const COMMANDS: [&str; 5] = ["client", "ui", "batch", "compose", "tenant"];
 /// The crates that commands share with nodes. All build on macOS (suite `client-targets`).
-const SHARED: [&str; 13] = [
+const SHARED: [&str; 14] = [
     "apply",
     "backoff",
     "cloud",
+    "durable",
     "images/format",
     "images/reference",
     "io",

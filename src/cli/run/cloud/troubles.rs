@@ -46,6 +46,7 @@ impl Troubles {
     }
 
     /// Passes the reason and the message of each trouble that is not told yet to `write_event`.
+    #[expect(clippy::disallowed_methods, reason = "at worst, it is told twice")]
     pub(super) async fn tell(&self, write_event: impl AsyncFn(&str, &str) -> Result<(), Status>) {
         for reason in [INSTALL_TROUBLE, METADATA_LATE] {
             let file = self.0.join(reason);
