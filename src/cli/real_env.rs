@@ -24,15 +24,17 @@ use kagero_env::probe::NetworkProber;
 pub use kagero_env::runtime::IMAGE_DIR;
 use kagero_env::runtime::{ContainerRuntime, NoRuntime, RuntimeOptions};
 use kagero_env::tcp::Tcp;
+use kagero_env::volumes::VolumeStore;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_host::docker::{DockerOptions, DockerRuntime, Program, is_engine_local};
+use kagero_host::late::LateRuntime;
 use kagero_host::native::{self, NativeRuntime};
 use kagero_host::node_network::{had_range, has_network_capabilities, is_local_address};
 use kagero_host::process::{ProcessRuntime, WEB_IMAGE};
 use kagero_node::StartError;
 use kagero_pod_network::{DnsRecords, Ranges, RouteOptions, Upstream, WireGuardKey, check_range};
 use serde_json::{Value, json};
-use tracing::info;
+use tracing::{info, warn};
 
 use super::RuntimeChoice;
 use super::directory::ClusterDirectory;
@@ -172,7 +174,7 @@ pub async fn node_env(
     network_options: &NetworkOptions,
 ) -> anyhow::Result<Env> {
     let runtime = match choice {
-        Some(choice) => runtime(choice, options).await?,
+        Some(choice) => node_runtime(choice, options).await?,
         None => Rc::new(NoRuntime::default()),
     };
     Ok(Env {
@@ -274,34 +276,84 @@ async fn probe_native() -> anyhow::Result<()> {
 
 /// Resolves `--runtime auto` for a node. Prefers Kagero's own runtime. Chooses Docker if Kagero's runtime does not
 /// work, or if this node already has containers in Docker. Never chooses plain processes: only an operator can select
-/// them.
-async fn auto_runtime(options: &RuntimeOptions) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
-    let docker = match connect_docker(options).await {
-        Err(error) => Err(error),
-        Ok(docker) => {
-            let containers = docker.list().await?.containers.len();
-            if containers > 0 {
-                info!(
-                    containers,
-                    "using --runtime docker, because this node has containers there; drain it before you choose another"
-                );
-                return Ok(Rc::new(docker));
-            }
-            Ok(docker)
-        }
-    };
-    match probe_native().await {
-        Ok(()) => {
-            drop(docker); // the Docker runtime may hold host ports of the node's pods
-            info!("using --runtime kagero, because it works on this machine");
-            Ok(Rc::new(open_native(options).await?))
-        }
-        Err(reason) => {
-            let reason = format!("--runtime kagero does not work here: {reason:#}");
-            info!(reason, "using --runtime docker");
-            Ok(Rc::new(docker.context(reason)?))
+/// them. If neither works, the node stays with the one that it has used.
+async fn resolve_node_runtime(
+    choice: RuntimeChoice,
+    options: &RuntimeOptions,
+) -> anyhow::Result<RuntimeChoice> {
+    if choice != RuntimeChoice::Auto {
+        return Ok(choice);
+    }
+    let native_count = native::container_count(options);
+    let has_used_docker = native_count.is_none() && options.data_dir.join("pods").exists();
+    // It is dropped at the return, because it may hold host ports of the node's pods.
+    let docker = connect_docker(options).await;
+    if let Ok(docker) = &docker {
+        let listed = tokio::time::timeout(ENGINE_TIMEOUT, docker.list()).await;
+        let has_containers = match listed {
+            Ok(Ok(inventory)) => !inventory.containers.is_empty(),
+            Ok(Err(_)) | Err(_) => has_used_docker,
+        };
+        if has_containers {
+            info!(
+                "using --runtime docker, because this node has containers there; drain it before you choose another"
+            );
+            return Ok(RuntimeChoice::Docker);
         }
     }
+    let Err(reason) = probe_native().await else {
+        info!("using --runtime kagero, because it works on this machine");
+        return Ok(RuntimeChoice::Kagero);
+    };
+    let reason = format!("--runtime kagero does not work here: {reason:#}");
+    if native_count.is_some_and(|count| count > 0 || docker.is_err()) {
+        warn!(
+            reason,
+            "staying with --runtime kagero, which this node has used"
+        );
+        return Ok(RuntimeChoice::Kagero);
+    }
+    info!(reason, "using --runtime docker");
+    if !has_used_docker {
+        docker.context(reason)?;
+    }
+    Ok(RuntimeChoice::Docker)
+}
+
+/// Like [`runtime`], but fails only for a wrong setting. After any other failure, it opens the runtime in the background.
+async fn node_runtime(
+    choice: RuntimeChoice,
+    options: &RuntimeOptions,
+) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
+    let choice = resolve_node_runtime(choice, options).await?;
+    let name = match choice {
+        RuntimeChoice::Kagero => native::check_settings(options).map(|()| "kagero")?,
+        RuntimeChoice::Docker => "docker",
+        // Plain processes need only their --run-dir.
+        RuntimeChoice::Process | RuntimeChoice::Auto => return runtime(choice, options).await,
+    };
+    let volumes = VolumeStore::new(&options.run_dir, &options.data_dir);
+    let options = options.clone();
+    let open = async move || {
+        let opened = runtime(choice, &options).await;
+        opened.map_err(|error| format!("{error:#}"))
+    };
+    let problem = match open().await {
+        Ok(runtime) => return Ok(runtime),
+        Err(problem) => problem,
+    };
+    warn!(
+        problem,
+        "this node is not ready until its container runtime works"
+    );
+    let late = Rc::new(LateRuntime::new(
+        name,
+        problem,
+        volumes,
+        has_pod_network(choice),
+    ));
+    kagero_env::task::spawn(Rc::clone(&late).keep_opening(open));
+    Ok(late)
 }
 
 /// Opens the container runtime of one node.
@@ -309,7 +361,7 @@ pub async fn runtime(
     choice: RuntimeChoice,
     options: &RuntimeOptions,
 ) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
-    match choice {
+    match resolve_node_runtime(choice, options).await? {
         RuntimeChoice::Process => {
             let clock = Rc::new(SystemClock::new());
             let runtime = ProcessRuntime::new(&options.run_dir, &options.data_dir, clock);
@@ -320,7 +372,7 @@ pub async fn runtime(
         }
         RuntimeChoice::Kagero => Ok(Rc::new(open_native(options).await?)),
         RuntimeChoice::Docker => Ok(Rc::new(connect_docker(options).await?)),
-        RuntimeChoice::Auto => auto_runtime(options).await,
+        RuntimeChoice::Auto => unreachable!("the choice is resolved"),
     }
 }
 

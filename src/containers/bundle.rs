@@ -10,7 +10,7 @@
 //! | `layers/<n>`, `work` | agent | directories of the overlay |
 //! | `upper` | agent | what the container writes: the overlay's top layer `root`, and a directory `<n>` for each `VOLUME` |
 //! | `process.json` | keeper | the container's first process; written once the command was executed |
-//! | `exit.json` | keeper | exit code and time |
+//! | `exit.json` | keeper | exit code, time, and whether memory ran out |
 //! | `stdin` | keeper | a named pipe for the container's standard input, if the input stays open |
 //! | `log`, `log.1` | keeper | the container's output, if it goes to a file; or links, see [`crate::pod_log`] |
 //!
@@ -111,12 +111,19 @@ pub(crate) struct ExitRecord {
     /// keeper had died.
     pub(crate) code: Option<i32>,
     pub(crate) finished_at: Timestamp,
+    /// Whether the container had an OOM kill. Its cgroup knows that only until the next boot. `None` if the writer did
+    /// not look, as keepers of older releases do not.
+    pub(crate) out_of_memory: Option<bool>,
 }
 
 impl ExitRecord {
     pub(crate) fn now(code: Option<i32>) -> Self {
         let finished_at = Timestamp::now();
-        Self { code, finished_at }
+        Self {
+            code,
+            finished_at,
+            out_of_memory: None,
+        }
     }
 }
 
@@ -144,7 +151,11 @@ pub(crate) fn find<T: DeserializeOwned>(directory: &Path, name: &str) -> io::Res
     });
     found.or_else(|error| match error.kind() {
         io::ErrorKind::NotFound => Ok(Found::Missing),
-        kind => Err(io::Error::new(kind, format!("{}: {error}", path.display()))),
+        kind => {
+            let remedy = "if it is damaged, remove it and restart the node";
+            let text = format!("{}: {error}; {remedy}", path.display());
+            Err(io::Error::new(kind, text))
+        }
     })
 }
 

@@ -6,6 +6,7 @@
 
 pub(crate) mod exec;
 mod group;
+mod leftovers;
 mod open;
 mod start;
 
@@ -225,16 +226,17 @@ impl Containers {
             Found::Torn { written_at } => (None, written_at),
             Found::Whole(record) => (Some(record.process.pid), record.started_at),
         };
-        let (code, finished_at) = match (bundle::find::<ExitRecord>(directory, bundle::EXIT)?, pid)
-        {
+        let exit = bundle::find::<ExitRecord>(directory, bundle::EXIT)?;
+        let (code, finished_at, out_of_memory) = match (exit, pid) {
             (Found::Missing, Some(pid)) => return Ok(State::Running { pid, started_at }),
-            (Found::Missing, None) => (None, started_at),
-            (Found::Torn { written_at }, _) => (None, written_at),
-            (Found::Whole(record), _) => (record.code, record.finished_at),
+            (Found::Missing, None) => (None, started_at, None),
+            (Found::Torn { written_at }, _) => (None, written_at, None),
+            (Found::Whole(record), _) => (record.code, record.finished_at, record.out_of_memory),
         };
         Ok(State::Exited(Exit {
             code,
-            out_of_memory: Cgroup::at(&self.cgroup_path(id)).had_oom_kill(),
+            out_of_memory: out_of_memory
+                .unwrap_or_else(|| Cgroup::at(&self.cgroup_path(id)).had_oom_kill()),
             started_at,
             finished_at,
         }))
@@ -345,7 +347,8 @@ impl Containers {
                     .args(self.runtime_options(&directory))
                     .args(["delete", "--force", id]);
                 // Ignore the exit status: the runtime fails if it never created the container. The code below cleans up.
-                delete.stdin(Stdio::null()).output()?;
+                // The runtime may also have been uninstalled since.
+                ignore_absence(delete.stdin(Stdio::null()).output().map(drop))?;
             }
             let cgroup = Cgroup::at(&self.cgroup_path(id));
             // If the container uses the host's pid namespace, its other processes may outlive its first process.

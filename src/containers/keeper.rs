@@ -443,12 +443,20 @@ impl Keeper {
         if child.is_runtime {
             return self.on_runtime_end(child, code);
         }
-        kill_remaining_processes(&child.directory);
+        // If the configuration is missing, the container is being removed. The removal kills the processes.
+        let config = bundle::read::<Config>(&child.directory, bundle::CONFIG).unwrap_or_default();
+        if let Some(config) = &config {
+            kill_remaining_processes(config);
+        }
         child.finish_output();
         if let Some(failure) = child.failure.take() {
             return child.answer(&Answer::Failed(failure));
         }
-        let record = ExitRecord::now(code);
+        let cgroup = config.map(|config| Cgroup::at(&config.linux.cgroups_path));
+        let record = ExitRecord {
+            out_of_memory: cgroup.as_ref().map(Cgroup::had_oom_kill),
+            ..ExitRecord::now(code)
+        };
         let directory = child.directory;
         self.unwritten_exits.insert(directory.clone(), record);
         self.write_exit_files();
@@ -531,11 +539,7 @@ impl Keeper {
 
 /// Kills the processes that remain after a container's first process has ended, because they could disturb the next
 /// start. The kernel does this by itself only if the container has its own pid namespace.
-fn kill_remaining_processes(directory: &Path) {
-    // If the configuration is missing, the container is being removed. The removal kills the processes.
-    let Ok(Some(config)) = bundle::read::<Config>(directory, bundle::CONFIG) else {
-        return;
-    };
+fn kill_remaining_processes(config: &Config) {
     let pid_namespace = config.namespace(NamespaceKind::Pid);
     if pid_namespace.is_none_or(|namespace| namespace.path.is_some()) {
         Cgroup::at(&config.linux.cgroups_path).kill();

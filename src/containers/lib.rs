@@ -24,7 +24,8 @@
 
 #![expect(
     clippy::disallowed_methods,
-    reason = "no simulation runs containers, so this crate uses the host's clock, processes and files directly"
+    reason = "no simulation runs containers, so this crate uses the host's clock, processes and files directly; \
+              none of its files must survive a power cut (see `containers/leftovers.rs`)"
 )]
 
 mod app_armor;

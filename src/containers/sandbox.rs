@@ -265,7 +265,7 @@ impl Sandbox {
 /// Whether a sandbox was fully created and still has its namespaces. A reboot destroys them.
 pub(crate) fn is_alive(directory: &Path) -> io::Result<bool> {
     let uts = directory.join("uts");
-    Ok(directory.join(DESCRIPTION_FILE).exists() && uts.exists() && is_namespace(&uts)?)
+    Ok(uts.exists() && is_namespace(&uts)? && Sandbox::find(directory.to_owned())?.is_some())
 }
 
 /// Whether a namespace is mounted on this file.

@@ -1,10 +1,10 @@
 //! [`Containers::open`]: prepares the state directory, and cleans up after a reboot or after the *agent* (the node's
 //! process) was killed. Then starts the *keeper*, the parent process of all containers.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -14,17 +14,13 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::net::SocketAddrUnix;
-use serde::de::IgnoredAny;
 
 use super::{Containers, PROGRAM_FILE, SANDBOXES_DIR, Settings, list_directories};
-use crate::bundle::{self, ExitRecord};
 use crate::error::{Context, Error};
 use crate::keeper::{self, CONTAINERS_DIR, Request};
 use crate::wire::{self, Wire};
-use crate::{helper, inside, sandbox};
+use crate::{bundle, helper, inside};
 
-/// The file in the state directory that stores the machine's boot id. A different id means that the machine rebooted.
-const BOOT_ID_FILE: &str = "boot";
 /// How long a new agent waits for containers whose start the previous agent requested. A start takes milliseconds,
 /// unless mounting a volume hangs.
 const PENDING_STARTS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,15 +44,12 @@ impl Containers {
     fn prepare(&self) -> io::Result<()> {
         let state = &self.settings.state;
         for name in [CONTAINERS_DIR, SANDBOXES_DIR] {
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(state.join(name))?;
+            // This may create the data directory, which has files that must last.
+            kagero_durable::create_folders(&state.join(name), 0o700)?;
         }
         let lock = self.lock()?;
         self.mount_program()?;
-        self.mark_exited_after_reboot()?;
-        self.remove_unfinished()?;
+        self.clear_leftovers()?;
         drop(lock);
         self.connect()?;
         self.wait_for_pending_starts()
@@ -160,39 +153,6 @@ impl Containers {
             program_mount,
             inside::open_path(&mount_point)?,
         )?)
-    }
-
-    /// If the machine has rebooted, marks all running containers as exited. Their pids may belong to other processes now.
-    fn mark_exited_after_reboot(&self) -> io::Result<()> {
-        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-        let file = self.settings.state.join(BOOT_ID_FILE);
-        if fs::read_to_string(&file).is_ok_and(|stored_id| stored_id == boot_id) {
-            return Ok(());
-        }
-        for directory in list_directories(&self.settings.state.join(CONTAINERS_DIR))? {
-            if directory.join(bundle::PROCESS).exists() && !directory.join(bundle::EXIT).exists() {
-                bundle::write(&directory, bundle::EXIT, &ExitRecord::now(None))?;
-            }
-        }
-        fs::write(file, boot_id)
-    }
-
-    /// Removes containers and sandboxes that a killed agent had only begun to create. The agent recognises its
-    /// containers and sandboxes by their labels. Unfinished ones have no labels yet, so no other code would remove
-    /// them. The same holds if a power cut has torn the file with the labels. Volumes are not in these directories.
-    fn remove_unfinished(&self) -> io::Result<()> {
-        let state = &self.settings.state;
-        for directory in list_directories(&state.join(CONTAINERS_DIR))? {
-            if bundle::read::<IgnoredAny>(&directory, bundle::CONFIG)?.is_none() {
-                fs::remove_dir_all(directory)?;
-            }
-        }
-        for directory in list_directories(&state.join(SANDBOXES_DIR))? {
-            if !sandbox::is_alive(&directory)? {
-                sandbox::remove(&directory)?;
-            }
-        }
-        Ok(())
     }
 }
 

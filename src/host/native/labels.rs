@@ -77,8 +77,11 @@ impl Identity {
 }
 
 /// The id of a pod's sandbox. Starting the same attempt again gives the same id.
-pub(super) fn sandbox_id(spec: &SandboxSpec) -> String {
-    format!("{}.{}", spec.pod.uid, spec.attempt)
+///
+/// Containers outlast their sandbox, at a boot for example, and the next agent then counts attempts from 0 again.
+/// `opening_id` keeps them from passing for containers of the new sandbox, whose init containers would be skipped.
+pub(super) fn sandbox_id(spec: &SandboxSpec, opening_id: u32) -> String {
+    format!("{}.{}-{opening_id:08x}", spec.pod.uid, spec.attempt)
 }
 
 /// The id of a container. Starting the same attempt again gives the same id, so the second start fails and the

@@ -11,11 +11,13 @@ mod own_image;
 pub(super) mod pod_files;
 mod pod_logs;
 mod probe;
+mod settings;
 pub(super) mod start;
 mod stop;
 mod usage;
 mod users;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -34,6 +36,7 @@ use kagero_agent::{
 };
 use kagero_containers::{ContainerInfo, Containers, Settings, State};
 use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
 use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use kagero_env::machine::os_image;
 use kagero_env::runtime::stats::Stats;
@@ -56,6 +59,7 @@ use super::node_network::{self, NodeNetwork};
 
 pub use own_image::import_program;
 pub use probe::probe;
+pub use settings::{check_settings, container_count};
 
 /// Docker's configuration, which may have credentials for registries.
 pub const DOCKER_CONFIG: &str = "/root/.docker/config.json";
@@ -77,6 +81,8 @@ pub struct NativeRuntime {
     credentials: Credentials,
     clock: Rc<dyn Clock>,
     changed: Rc<watch::Sender<u64>>,
+    /// Why the keeper cannot be started. Without it, no container starts, and no exit is noticed.
+    keeper_problem: Rc<RefCell<Option<String>>>,
     tasks: Vec<actix_rt::task::JoinHandle<()>>,
     exec_limiter: exec::ExecLimiter,
     port_limiter: exec::ExecLimiter,
@@ -87,6 +93,8 @@ pub struct NativeRuntime {
 struct Inner {
     /// An id that is different for each node of a machine, and the same after a restart.
     node_id: String,
+    /// Random, and so different each time that the runtime is opened.
+    opening_id: u32,
     settings: Settings,
     containers: Containers,
     images: ImageStore,
@@ -130,8 +138,13 @@ impl NativeRuntime {
         let inner = Arc::new(run_blocking(open).await?);
         let credentials = machine_logins(Path::new(DOCKER_CONFIG));
         let changed = Rc::new(watch::Sender::new(0));
+        let keeper_problem = Rc::default();
         let tasks = vec![
-            kagero_env::task::spawn(watch_exits(Arc::clone(&inner), Rc::clone(&changed))),
+            kagero_env::task::spawn(watch_exits(
+                Arc::clone(&inner),
+                Rc::clone(&changed),
+                Rc::clone(&keeper_problem),
+            )),
             kagero_env::task::spawn(node_network::repair_loop(Arc::clone(&inner.network))),
             kagero_env::task::spawn(image_gc_loop(Arc::clone(&inner), Rc::clone(&clock))),
         ];
@@ -140,6 +153,7 @@ impl NativeRuntime {
             credentials,
             clock,
             changed,
+            keeper_problem,
             tasks,
             exec_limiter: exec::ExecLimiter::default(),
             port_limiter: exec::ExecLimiter::default(),
@@ -170,15 +184,11 @@ fn machine_logins(file: &Path) -> Credentials {
 impl Inner {
     /// `kagero` is the path of the program that is run with [`HELPER_SUBCOMMAND`] to create a container.
     fn open(kagero: PathBuf, options: &RuntimeOptions) -> io::Result<Self> {
-        if !rustix::process::geteuid().is_root() {
-            return Err(io::Error::other(
-                "--runtime kagero needs root; other users can run pods with --runtime docker or --runtime process",
-            ));
-        }
+        check_settings(options)?;
         kagero_containers::vacate_enclosing_cgroup()?;
         let node_id = format!("{:016x}", fingerprint(&options.run_dir));
         let settings = Settings {
-            state: options.data_dir.join("c"),
+            state: options.data_dir.join(settings::STATE_DIR),
             helper: vec![kagero.into(), HELPER_SUBCOMMAND.into()],
             cgroup: format!("{}/{node_id}", limits::root_cgroup()),
             runtime: options.oci_runtime.clone(),
@@ -212,8 +222,11 @@ impl Inner {
             users: UserRanges::new(options, used_ranges.collect()),
             pod_logs: pod_logs::PodLogs::open(options),
             node_id,
+            opening_id: u32::from_le_bytes(Entropy::from_system().bytes()),
         };
-        inner.release_leaked()?;
+        if let Err(error) = inner.release_leaked() {
+            warn!(%error, "cannot free what earlier pods held; the node's next start tries again");
+        }
         Ok(inner)
     }
 
@@ -358,12 +371,19 @@ impl Inner {
 }
 
 /// Increments `changed` whenever a container ends. Restarts the keeper (the containers' parent process) if it ends.
-async fn watch_exits(inner: Arc<Inner>, changed: Rc<watch::Sender<u64>>) {
+async fn watch_exits(
+    inner: Arc<Inner>,
+    changed: Rc<watch::Sender<u64>>,
+    problem: Rc<RefCell<Option<String>>>,
+) {
     loop {
         let thread_inner = Arc::clone(&inner);
         let socket = run_blocking(move || thread_inner.containers.watch());
         let result = match socket.await {
-            Ok(socket) => forward_keeper_events(socket, &changed).await,
+            Ok(socket) => {
+                problem.take();
+                forward_keeper_events(socket, &changed).await
+            }
             Err(error) => Err(io::Error::other(error)),
         };
         if let Err(error) = result {
@@ -380,7 +400,10 @@ async fn watch_exits(inner: Arc<Inner>, changed: Rc<watch::Sender<u64>>) {
         match reopened.await {
             Ok(Some(_)) => {}
             Ok(None) => return,
-            Err(error) => warn!(%error, "cannot start the containers' keeper"),
+            Err(error) => {
+                warn!(%error, "cannot start the containers' keeper");
+                problem.replace(Some(error.to_string()));
+            }
         }
         changed.send_modify(|count| *count += 1);
     }
@@ -454,7 +477,10 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn version(&self) -> Result<RuntimeVersion, VersionError> {
-        Ok(own_version(self.name()))
+        match self.keeper_problem.borrow().clone() {
+            Some(problem) => Err(VersionError::Unsupported(problem)),
+            None => Ok(own_version(self.name())),
+        }
     }
 
     async fn clean_up_after_node(&self) -> Result<(), RemoveError> {

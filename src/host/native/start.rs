@@ -30,7 +30,7 @@ impl Inner {
         spec: &SandboxSpec,
         now: Timestamp,
     ) -> Result<StartedSandbox, SandboxError> {
-        let id = sandbox_id(spec);
+        let id = sandbox_id(spec, self.opening_id);
         // An interrupted start may have left a sandbox with this id.
         self.remove_sandbox(&id).map_err(sandbox_error)?;
         // Computing the host name can fail. Do it before a range of user ids is allocated, so that a failure cannot

@@ -120,7 +120,7 @@ impl ProcessRuntime {
     /// process.
     pub(super) fn supervise(&self, directory: &ContainerDirectory, process: Process) {
         let supervision = Rc::clone(&self.supervision);
-        if directory.exit_file().exists()
+        if directory.has_saved_exit()
             || !supervision
                 .supervised
                 .borrow_mut()

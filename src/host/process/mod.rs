@@ -116,6 +116,7 @@ impl ProcessRuntime {
         let mode = if is_root { PASSABLE_MODE } else { CLOSED_MODE };
         make_dirs(&pods_dir, mode)?;
         fs::set_permissions(&pods_dir, fs::Permissions::from_mode(mode))?;
+        state::forget_earlier_boots(&pods_dir);
         Ok(Self {
             volumes: VolumeStore::new(run_dir, data_dir).for_host_processes(mode),
             dirs_mode: mode,
@@ -207,7 +208,7 @@ impl ProcessRuntime {
 /// A container's process. Returns `None` once the exit is saved, because the pid may then belong to another process.
 fn process_without_saved_exit(directory: &ContainerDirectory) -> Option<Process> {
     let started = directory.started()?;
-    (!directory.exit_file().exists()).then_some(started.process)
+    (!directory.has_saved_exit()).then_some(started.process)
 }
 
 fn file_name(path: &Path) -> String {
@@ -293,6 +294,7 @@ impl ContainerRuntime for ProcessRuntime {
             attempt: spec.attempt,
             created_at: self.clock.wall_time(),
             grace_seconds: spec.grace_seconds,
+            boot_id: state::boot_id(),
         };
         make_dirs(&dir, self.dirs_mode)
             .and_then(|()| save(&dir.join("sandbox.json"), &saved))

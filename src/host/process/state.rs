@@ -3,6 +3,7 @@
 //! The files are `pods/<uid>/sandbox.json` and `pods/<uid>/containers/<name>.<attempt>/{state,env,exit}.json`. A
 //! container's log is in the same directory as its state. Reads and writes block, but on a tmpfs they take only
 //! microseconds.
+#![expect(clippy::disallowed_methods, reason = "these files end with their boot")]
 
 use std::fs;
 use std::io::{self, Write};
@@ -27,6 +28,8 @@ pub(super) struct SavedSandbox {
     pub(super) attempt: u32,
     pub(super) created_at: Timestamp,
     pub(super) grace_seconds: u64,
+    /// The boot in which it was made; `None` if an older release made it.
+    pub(super) boot_id: Option<String>,
 }
 
 /// A container that was started, or is about to be. Its environment is in a separate file.
@@ -119,6 +122,10 @@ impl ContainerDirectory {
         self.dir.join("exit.json")
     }
 
+    pub(super) fn has_saved_exit(&self) -> bool {
+        load::<SavedExit>(&self.exit_file()).is_some()
+    }
+
     /// The file in which the keeper (the parent process of all containers) records the state of the process.
     pub(super) fn keeper_file(&self) -> PathBuf {
         self.dir.join("kept")
@@ -167,6 +174,27 @@ impl ContainerDirectory {
     }
 }
 
+/// The kernel's id of this boot.
+pub(super) fn boot_id() -> Option<String> {
+    fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()
+}
+
+/// Does for a run directory on a disk what a boot does for one in memory: removes the sandboxes of earlier boots, and
+/// their containers. Only a power cut tears a file, so a torn one is of an earlier boot too.
+pub(super) fn forget_earlier_boots(pods_dir: &Path) {
+    let this_boot = boot_id();
+    let is_earlier = |saved: SavedSandbox| saved.boot_id.is_some() && saved.boot_id != this_boot;
+    for pod in paths_in(pods_dir) {
+        let file = pod.join("sandbox.json");
+        if file.exists() && load(&file).is_none_or(is_earlier) {
+            let removed = trees::remove(&pod.join("containers"));
+            if let Err(error) = removed.and(fs::remove_file(file)) {
+                tracing::warn!(%error, "cannot remove what an earlier boot left in {}", pod.display());
+            }
+        }
+    }
+}
+
 /// Reads a file; `None` if it is missing or incomplete.
 pub(super) fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
     serde_json::from_slice(&fs::read(path).ok()?).ok()
@@ -201,6 +229,39 @@ mod tests {
         let pods_dir = Path::new("/pods");
         assert!(ContainerDirectory::parse(pods_dir, "uid.c.0").is_some());
         assert_eq!(ContainerDirectory::parse(pods_dir, "uid.c.0.removed"), None);
+    }
+
+    #[test]
+    fn only_the_pods_of_earlier_boots_are_forgotten() {
+        let pod = PodRef {
+            namespace: "n".into(),
+            name: "p".into(),
+            uid: "u".into(),
+            unique: false,
+        };
+        let of_boot = |boot_id| {
+            let saved = SavedSandbox {
+                pod: pod.clone(),
+                attempt: 0,
+                created_at: Timestamp::UNIX_EPOCH,
+                grace_seconds: 0,
+                boot_id,
+            };
+            serde_json::to_vec(&saved).unwrap()
+        };
+        for (text, entries_left) in [
+            (of_boot(boot_id()), 2),
+            (of_boot(None), 2),
+            (of_boot(Some("earlier".into())), 0),
+            (Vec::new(), 0),
+        ] {
+            let pods_dir = tempfile::tempdir().unwrap();
+            let dir = pods_dir.path().join("u");
+            fs::create_dir_all(dir.join("containers/c.0")).unwrap();
+            fs::write(dir.join("sandbox.json"), text).unwrap();
+            forget_earlier_boots(pods_dir.path());
+            assert_eq!(paths_in(&dir).len(), entries_left);
+        }
     }
 
     #[tokio::test]

@@ -456,9 +456,8 @@ fn no_record_that_a_power_cut_has_torn_keeps_containers_from_starting() {
             let mut bytes = fs::read(&path).unwrap();
             tear(&mut bytes);
             fs::write(path, bytes).unwrap();
-            fs::write(state.join("boot"), "").unwrap();
 
-            let containers = Containers::open(node.settings.clone()).unwrap();
+            let containers = open_after_boot(&node);
             let codes = containers
                 .list()
                 .unwrap()
@@ -470,5 +469,54 @@ fn no_record_that_a_power_cut_has_torn_keeps_containers_from_starting() {
             assert_eq!(codes.collect::<Vec<_>>(), expected, "{file}");
             containers.remove("torn").unwrap();
         }
+    }
+}
+
+fn open_after_boot(node: &Node) -> Containers {
+    let watch = node.containers().watch().unwrap();
+    kill_process(keeper_pid(node), Signal::KILL).unwrap();
+    assert_eq!(rustix::io::read(&watch, &mut [0; 8]), Ok(0));
+    // A dying keeper may still accept a connection.
+    fs::remove_file(node.settings.state.join("keeper.sock")).unwrap();
+    fs::write(node.settings.state.join("boot"), "").unwrap();
+    Containers::open(node.settings.clone()).unwrap()
+}
+
+#[test]
+fn after_a_boot_whatever_cannot_be_understood_is_discarded() {
+    let node = Node::new();
+    let state = &node.settings.state;
+    node.run("whole", &shell("exit 3"));
+    for file in ["config.json", "plan.json", "process.json", "exit.json"] {
+        node.run(file, &shell("exit 7"));
+        fs::write(state.join("containers").join(file).join(file), "17").unwrap();
+    }
+    let error = Containers::open(node.settings.clone()).unwrap_err();
+    assert!(error.to_string().contains("config.json"), "{error}");
+    for stray in ["containers/stray", "sandboxes/stray"] {
+        fs::write(state.join(stray), "").unwrap();
+    }
+    let containers = open_after_boot(&node);
+    let ids = containers.list().unwrap().into_iter().map(|one| one.id);
+    assert_eq!(ids.collect::<Vec<_>>(), ["whole"]);
+    assert!(containers.sandboxes().unwrap().is_empty());
+    assert_eq!(node.run("stray", &shell("exit 4")).0.code, Some(4));
+}
+
+#[test]
+fn damage_within_a_boot_leaves_no_container_running_unseen() {
+    let node = Node::new();
+    let state = &node.settings.state;
+    let running = node.start("whole", &shell("exec sleep 3600"));
+    let files = ["config.json", "process.json"];
+    for file in files {
+        node.start(file, &shell("exec sleep 3600"));
+        fs::write(state.join("containers").join(file).join(file), "").unwrap();
+    }
+    fs::remove_file(state.join("boot")).unwrap();
+    let containers = Containers::open(node.settings.clone()).unwrap();
+    assert_eq!(containers.state("whole").unwrap(), Some(running));
+    for id in files {
+        assert!(containers.pids(id).unwrap().is_empty(), "{id}");
     }
 }

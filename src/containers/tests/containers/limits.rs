@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use kagero_containers::{ContainerDescription, Resources, State, limit_cgroup};
+use kagero_containers::{Cgroup, ContainerDescription, Resources, State, limit_cgroup};
 
 use crate::common::{Node, shell};
 
@@ -60,6 +60,14 @@ fn a_container_without_limits_is_killed_at_the_parents_memory_limit() {
     // The keeper, the process that records exit codes, has the same parent cgroup. A known exit code shows that the
     // keeper was not killed.
     assert_eq!((exit.code, exit.out_of_memory), (Some(137), true));
+    // A boot removes the cgroup.
+    match Cgroup::at(&node.containers().cgroup_path("hog")) {
+        Cgroup::V1([_, _, memory, ..]) | Cgroup::V2(memory) => fs::remove_dir(memory).unwrap(),
+    }
+    assert_eq!(
+        node.containers().state("hog").unwrap(),
+        Some(State::Exited(exit))
+    );
     let state = node.containers().state("modest").unwrap();
     assert!(matches!(state, Some(State::Running { .. })), "{state:?}");
 }
