@@ -1,12 +1,12 @@
 //! `kagero roll`: runs a shell command, such as an upgrade or a reboot, for one node at a time, so that the cluster
 //! keeps its state.
 //!
-//! `kagero roll` uses only the public API. Its only mark in the cluster is the termination notice with which it drains
-//! a node, and it withdraws that notice however it ends. So it can be run again after an interruption.
+//! `kagero roll` uses only the public API. Its only marks in the cluster are the cordon and the termination notice with
+//! which it drains a node, and it removes them however it ends. So it can be run again after an interruption.
 
 mod cluster;
+mod evictions;
 mod interruptions;
-mod safety;
 
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -14,13 +14,16 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::Args;
 use cluster::{Cluster, NodeState};
+use evictions::Evictions;
 use interruptions::Interruptions;
 use kagero_io::clock::{Clock, SystemClock};
+use kagero_protocol::gate::{Budget, Refusal, Stop};
 use kagero_resource::cache::nodes::{TERMINATION_NOTICE, TerminationNotice};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
 use super::cluster_choice::ApiChoice;
+use crate::gate;
 use crate::output::print_stderr;
 
 /// The end of the command's `--help`.
@@ -33,7 +36,8 @@ pub const EXAMPLES: &str = "Examples:
 For each node, the command is run by sh on this machine, with the node's name in $NODE and its address in $ADDRESS. Pods keep
 running while a node's process restarts. They are moved to other nodes first if the command contains the word reboot, shutdown,
 poweroff, halt or kexec, or with --drain. The next node follows when this one is ready with a new process, or if the old process
-still runs after two minutes. No node is processed while its restart could cost the cluster its majority or its state.
+still runs after two minutes. Each node waits until the cluster can spare it (see `kagero gate`), and a drain respects
+disruption budgets.
 
 Exit codes: 0 all nodes are done, 1 refused, failed or interrupted (the other nodes are untouched), 2 bad usage.";
 
@@ -58,8 +62,10 @@ const UNCHANGED_TIMEOUT: Duration = Duration::from_secs(120);
 /// If the command failed and the node is still ready after this time, `kagero roll` assumes that the command had no
 /// effect. The time is long enough for a rebooting machine to stop answering.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait until the cluster can again tolerate the loss of a voter. A new voter must first receive the whole
-/// state.
+/// How long a refusal may last before the first node. A busy voter may be silent for a moment.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait at the gate later. A new voter must first receive the whole state, and an evicted pod's successor
+/// its image.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long to try to withdraw a notice. The cluster may have to elect a leader first.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(20);
@@ -74,11 +80,11 @@ pub struct RollArgs {
     /// Only these nodes [default: all]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub nodes: Vec<String>,
-    /// Move each node's pods to other nodes first; pods without a controller are deleted [default: only if the command
+    /// Move each node's pods to other nodes first; pods that cannot move stay [default: only if the command
     /// reboots the machine, and there is another node]
     #[arg(long)]
     pub drain: bool,
-    /// Move no pods first, even if the command reboots the machine
+    /// Move no pods first and ignore their disruption budgets, even if the command reboots the machine
     #[arg(long, conflicts_with = "drain")]
     pub no_drain: bool,
     /// The cluster.
@@ -93,7 +99,7 @@ impl RollArgs {
         let cluster = Cluster::connect(client)
             .await
             .map_err(|error| self.cluster.explain(error))?;
-        let (status, mut nodes) = cluster.describe().await?;
+        let (_, mut nodes) = cluster.describe().await?;
         for name in &self.nodes {
             if !nodes.iter().any(|node| node.name == *name) {
                 bail!("no node {name:?} in the cluster");
@@ -101,15 +107,11 @@ impl RollArgs {
         }
         let is_selected =
             |node: &NodeState| self.nodes.is_empty() || self.nodes.contains(&node.name);
-        // Refuse before the first node is touched. Later, the cluster gets time to recover from each restart.
-        let mut selected_nodes = nodes.iter().filter(|node| is_selected(node));
-        if let Some(problem) =
-            selected_nodes.find_map(|node| safety::problem(&status, &nodes, node))
-        {
-            bail!("refused: {problem}");
-        }
         let drains = self.drains(nodes.len());
         nodes.retain(is_selected);
+        // Refuse before the first node is touched. Later, the cluster gets time to recover from each restart.
+        let check = gate::wait(START_TIMEOUT, async || check_all(&cluster, &nodes).await);
+        check.await.context("refused")?;
         let mut interruptions = Interruptions::listen()?;
         for node in &nodes {
             self.roll_node(&cluster, &node.name, drains, &mut interruptions)
@@ -127,7 +129,7 @@ impl RollArgs {
         self.drain || (reboots && node_count > 1 && !self.no_drain)
     }
 
-    /// Drains the node if `drains` is set, and restarts it. Withdraws its own notice, whatever has happened.
+    /// Restarts the node, and waits until it has its place again. Removes its own cordon, whatever has happened.
     async fn roll_node(
         &self,
         cluster: &Cluster,
@@ -135,7 +137,43 @@ impl RollArgs {
         drains: bool,
         interruptions: &mut Interruptions,
     ) -> anyhow::Result<()> {
-        let node = interruptions.race(wait_until_safe(cluster, name)).await?;
+        let client = &cluster.client;
+        let mut evictions = Evictions::new(client, name);
+        let restart = async {
+            if drains {
+                evictions.run(interruptions).await?;
+            }
+            self.drain_and_restart(cluster, name, drains, interruptions)
+                .await
+        };
+        let outcome = Box::pin(restart).await;
+        let undoing = gate::wait(WITHDRAW_TIMEOUT, async || evictions.uncordon().await);
+        if let Err(error) = interruptions.race(undoing).await {
+            return Err(still_marked(
+                outcome,
+                name,
+                &error,
+                &format!("uncordon {name}"),
+            ));
+        }
+        outcome?;
+        // Only now, because a node with a notice gets no vote.
+        let has_returned =
+            async || gate::check_return(&gate::facts(client, name, Stop::Process).await?, name);
+        interruptions
+            .race(gate::wait(HEAL_TIMEOUT, has_returned))
+            .await
+    }
+
+    /// Drains the node if `drains` is set, and restarts it. Withdraws its own notice, whatever has happened.
+    async fn drain_and_restart(
+        &self,
+        cluster: &Cluster,
+        name: &str,
+        drains: bool,
+        interruptions: &mut Interruptions,
+    ) -> anyhow::Result<()> {
+        let node = interruptions.race(cluster.node(name)).await?;
         // A notice whose time has passed was left by a `roll` that was killed. Any other notice must stay.
         let now = SystemClock::new().wall_time();
         let has_stale_notice = node.notice.as_ref().is_some_and(|old| old.deadline <= now);
@@ -154,28 +192,26 @@ impl RollArgs {
                     .race(wait_until_drained(cluster, name))
                     .await?;
             }
-            interruptions.race(self.restart(cluster, name)).await
+            let stop = if drains { Stop::Machine } else { Stop::Process };
+            interruptions.race(self.restart(cluster, name, stop)).await
         };
         let outcome = restart.await;
         if gives_notice || (has_stale_notice && outcome.is_ok()) {
             let withdrawal = withdraw_notice(cluster, name, earlier_notice.as_ref());
             if let Err(error) = interruptions.race(withdrawal).await {
-                let before = outcome.err().map(|error| format!("{error:#}. "));
-                bail!(
-                    "{}{name} may still take no pods ({error:#}); to end that: kubectl annotate node {name} {TERMINATION_NOTICE}-",
-                    before.unwrap_or_default()
-                );
+                let remedy = format!("annotate node {name} {TERMINATION_NOTICE}-");
+                return Err(still_marked(outcome, name, &error, &remedy));
             }
         }
-        outcome?;
-        // Only now, because a node with a notice gets no vote.
-        interruptions.race(wait_until_ready(cluster, name)).await
+        outcome
     }
 
     /// Runs the user's command, and waits until the node is back.
-    async fn restart(&self, cluster: &Cluster, name: &str) -> anyhow::Result<()> {
+    async fn restart(&self, cluster: &Cluster, name: &str, stop: Stop) -> anyhow::Result<()> {
         // Another machine may have been lost while the pods were moving, and this node may have restarted by itself.
-        let node = wait_until_safe(cluster, name).await?;
+        let question = async || gate::ask(&cluster.client, name, stop).await;
+        gate::wait(HEAL_TIMEOUT, question).await?;
+        let node = cluster.node(name).await?;
         print_stderr(format_args!("{name}: {}", self.command));
         let exit_status = Command::new("sh")
             .args(["-c", &self.command])
@@ -187,35 +223,48 @@ impl RollArgs {
     }
 }
 
-/// Waits until the node's restart would do no harm. Returns the node.
-async fn wait_until_safe(cluster: &Cluster, name: &str) -> anyhow::Result<NodeState> {
-    let started_at = Instant::now();
-    loop {
-        let problem = match cluster.describe().await {
-            Ok((status, nodes)) => {
-                let node = nodes.iter().find(|node| node.name == name);
-                let node = node.with_context(|| format!("{name} has left the cluster"))?;
-                match safety::problem(&status, &nodes, node) {
-                    None => return Ok(node.clone()),
-                    Some(problem) => problem,
-                }
-            }
-            Err(error) => format!("{error:#}"),
-        };
-        if started_at.elapsed() >= HEAL_TIMEOUT {
-            bail!("refused: {problem}");
-        }
-        sleep(POLL_INTERVAL).await;
+/// Checks that the cluster can spare the process of each of these nodes.
+async fn check_all(cluster: &Cluster, nodes: &[NodeState]) -> anyhow::Result<()> {
+    let Some(first) = nodes.first() else {
+        return Ok(());
+    };
+    // Only the budgets differ from node to node.
+    let facts = gate::facts(&cluster.client, &first.name, Stop::Process).await?;
+    for NodeState { name, .. } in nodes {
+        facts
+            .decide(name)
+            .with_context(|| format!("{name} must not stop now"))?;
     }
+    Ok(())
 }
 
-/// Waits until the node is drained, or until its notice has run out.
+/// The error for a mark that could not be removed. `remedy` has the arguments for kubectl.
+fn still_marked(
+    outcome: anyhow::Result<()>,
+    name: &str,
+    error: &anyhow::Error,
+    remedy: &str,
+) -> anyhow::Error {
+    let before = outcome.err().map(|error| format!("{error:#}. "));
+    anyhow::anyhow!(
+        "{}{name} may still take no pods ({error:#}); to end that: kubectl {remedy}",
+        before.unwrap_or_default()
+    )
+}
+
+/// Waits until the node is drained, or until its notice has run out. Fails if a budget loses pods elsewhere meanwhile,
+/// so that the notice is withdrawn before it ends those on this node.
 async fn wait_until_drained(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     print_stderr(format_args!(
         "{name}: its pods and its leadership move to other nodes"
     ));
     let started_at = Instant::now();
     while started_at.elapsed() < DRAIN_TIMEOUT && !cluster.is_drained(name).await? {
+        let budgets = gate::budgets(&cluster.client, name).await?;
+        if let Some(budget) = budgets.into_iter().find(Budget::is_exceeded) {
+            return Err(Refusal::Budget(budget))
+                .context(format!("the drain of {name} was given up"));
+        }
         sleep(POLL_INTERVAL).await;
     }
     Ok(())
@@ -266,18 +315,6 @@ async fn wait_until_back(
     }
 }
 
-/// Waits until the node's `/readyz` says that the next node may be restarted.
-async fn wait_until_ready(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
-    let started_at = Instant::now();
-    while let Some(problem) = cluster.readiness_problem(name).await {
-        if started_at.elapsed() > HEAL_TIMEOUT {
-            bail!("{name} is back, but not ready: {problem}; the other nodes are untouched");
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
-}
-
 /// Withdraws the notice that drained the node, and puts back the notice that the node had before, if any. Otherwise the
 /// node would take no pods and no vote until its machine reboots.
 async fn withdraw_notice(
@@ -285,13 +322,10 @@ async fn withdraw_notice(
     name: &str,
     earlier_notice: Option<&TerminationNotice>,
 ) -> anyhow::Result<()> {
-    let started_at = Instant::now();
-    while let Err(error) = cluster.set_notice(name, earlier_notice).await {
-        if started_at.elapsed() > WITHDRAW_TIMEOUT {
-            return Err(error);
-        }
-        sleep(POLL_INTERVAL).await;
-    }
+    gate::wait(WITHDRAW_TIMEOUT, async || {
+        cluster.set_notice(name, earlier_notice).await
+    })
+    .await?;
     print_stderr(format_args!("{name}: takes pods again"));
     Ok(())
 }

@@ -129,6 +129,10 @@ fn routes(config: &mut web::ServiceConfig) {
         .service(route_get("/readyz", health::ready).route(to(web::head(), health::ready)))
         .service(resource("/").route(web::get().to(paths::index)))
         .service(route_get("/kagero/v1/status", health::cluster_status))
+        .service(route_get(
+            kagero_protocol::gate::PATH,
+            crate::operations::gate::ask,
+        ))
         .service(route_get("/kagero/v1/history", history::show))
         .service(route_post("/kagero/v1/recovery", recovery::recover))
         .service(route_get("/kagero/v1/backups", backups::list))

@@ -30,7 +30,7 @@ const KUBECONFIG_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3_600);
 struct Target {
     /// The tenant
     name: Name,
-    /// How long a pod may take to become ready
+    /// How long a pod may take to become ready, and a member may wait for the others
     #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = clap::value_parser!(u32).range(1..))]
     timeout: u32,
 }

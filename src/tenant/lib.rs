@@ -1,12 +1,14 @@
 //! `kagero tenant`: gives each tenant a cluster whose control plane runs in pods of another cluster, the *host*.
 //!
 //! There is no controller. A command reads the tenant's `record` and the `host`, merges its `options` into the `plan`,
-//! and applies the `template` and the `network`. `rollout` replaces the members one at a time, and watches their `pods`.
+//! and applies the `template` and the `network`. `rollout` replaces the members one at a time, when the `gate` allows it,
+//! and watches their `pods`.
 
 mod add_ons;
 mod address;
 mod create;
 mod delete;
+mod gate;
 mod host;
 mod list;
 mod network;

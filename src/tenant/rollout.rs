@@ -12,8 +12,9 @@ use kagero_client::output::print_stderr;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use crate::gate::Gate;
 use crate::host::Host;
-use crate::network::{API, Ports};
+use crate::network::Ports;
 use crate::pods::{POLL_INTERVAL, Pods, Progress};
 use crate::record::{Member, Name, ROLE_LABEL, Tenant, found};
 use crate::template::{self, MEMBER, MEMBER_LABEL, PLAN, TRIAL, claim_name, member_name};
@@ -98,15 +99,22 @@ impl Rollout<'_> {
         ready: &[bool],
     ) -> anyhow::Result<()> {
         let new = &wanted.record.members;
+        let gate = Gate::new(self, wanted, ports);
         for step in steps(&current.record.members, new, ready) {
-            if step.iter().any(|index| ready.get(*index) == Some(&true)) {
+            let serving = serving_member(&step, ready);
+            if let Some(index) = serving {
                 let all: Vec<_> = current.record.members.iter().map(|it| &it.pod).collect();
-                let waited = self.wait_until_serving(&all).await;
+                // The host knows sooner than the tenant that it is taking a member away.
+                let waited = self.wait(&all, all.len()).await;
                 waited.context("a member restarts only while all are ready; for a lost machine, use `create --replace`")?;
+                gate.wait_until_spared(index, all.len()).await?;
             }
             self.change(current, ports, &step, new).await?;
             let changed: Vec<_> = step.iter().map(|index| &new[*index].pod).collect();
             self.wait(&changed, changed.len()).await?;
+            if let Some(index) = serving {
+                gate.wait_until_back(index).await?;
+            }
         }
         // Members that an interrupted command has changed were in no step.
         let was_down = !ready.contains(&true);
@@ -156,7 +164,11 @@ impl Rollout<'_> {
             .iter()
             .map(|it| pods.is_ready(&it.pod))
             .collect();
+        let gate = Gate::new(self, current, ports);
         for step in steps(&current.record.members, former, &ready) {
+            if let Some(index) = serving_member(&step, &ready) {
+                gate.wait_until_spared(index, former.len()).await?;
+            }
             self.change(current, ports, &step, former).await?;
             let awaited = step.iter().filter(|index| served[**index]);
             let awaited: Vec<_> = awaited.map(|index| &former[*index].pod).collect();
@@ -174,8 +186,8 @@ impl Rollout<'_> {
         self.make_durable(tenant).await
     }
 
-    /// The host writes its state to its disks at once only when a volume changes. Without this, a power cut within a
-    /// minute would take back an upgrade, or let a member found a cluster again.
+    /// A host that does not sync its writes saves them at once only when a volume changes. Without this, a power cut
+    /// within a minute would take back an upgrade, or let a member found a cluster again.
     async fn make_durable(&self, tenant: &Tenant) -> anyhow::Result<()> {
         let claims = self
             .client
@@ -322,24 +334,6 @@ impl Rollout<'_> {
         }
     }
 
-    /// A pod stays ready when its member loses the leader, so this asks each member too.
-    async fn wait_until_serving(&self, members: &[&Value]) -> anyhow::Result<()> {
-        self.wait(members, members.len()).await?;
-        let deadline = Instant::now() + self.timeout;
-        let pods = Pods::read(self.client, self.name).await?;
-        for pod in members.iter().flat_map(|it| pods.of(it)) {
-            let name = text(&pod["metadata"]["name"]);
-            let path = self
-                .name
-                .path(&format!("pods/https:{name}:{}/proxy/readyz", API.number));
-            while let Err(error) = self.client.text(&path).await {
-                ensure!(Instant::now() < deadline, "pod {name}: {error}");
-                sleep(POLL_INTERVAL).await;
-            }
-        }
-        Ok(())
-    }
-
     /// The end of the log of a pod that runs but is not ready, if there is one. It says what the node waits for.
     async fn last_words(&self, templates: &[&Value]) -> String {
         let log = async {
@@ -408,6 +402,13 @@ pub fn steps(old: &[Member], new: &[Member], ready: &[bool]) -> Vec<Vec<usize>> 
     steps.push((old.len()..new.len()).collect());
     steps.retain(|step| !step.is_empty());
     steps
+}
+
+/// The member of a step that serves. Such a member has a step to itself.
+fn serving_member(step: &[usize], ready: &[bool]) -> Option<usize> {
+    step.iter()
+        .copied()
+        .find(|index| ready.get(*index) == Some(&true))
 }
 
 /// Refuses to give up disks unless the state is somewhere else.

@@ -104,6 +104,7 @@ async fn a_user_without_rights_is_refused_for_every_verb() {
         "/openapi/v3",
         "/kagero/v1/status",
         "/kagero/v1/history",
+        "/kagero/v1/gate",
     ] {
         let answer = send_as(&api, "nobody", TestRequest::get().uri(path)).await;
         answer.assert_fails(403, "Forbidden");

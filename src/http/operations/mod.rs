@@ -2,6 +2,7 @@
 
 pub(crate) mod backups;
 pub(crate) mod eviction;
+pub(crate) mod gate;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod images;

@@ -4,6 +4,7 @@ pub mod admission;
 pub mod certificate;
 pub(crate) mod cloud;
 pub mod formation;
+pub mod gate;
 pub mod hand_over;
 pub mod joiner;
 pub mod last_contact;

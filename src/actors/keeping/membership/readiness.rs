@@ -1,4 +1,5 @@
-//! Whether a node is ready (`/readyz`): it serves requests, and the next node may be restarted.
+//! Whether a node is ready (`/readyz`): it serves requests, and has replaced its earlier process. Whether another node
+//! may stop is a question for the [`gate`](super::gate).
 
 use std::time::Duration;
 
@@ -6,13 +7,11 @@ use actix::Recipient;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_raft::{ClusterId, MembershipLimits};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::joiner::apis::FindReplicas;
 
-/// How long a node waits for the replica that it is due. The leader adds no node with a termination notice, for example.
-const REPLICA_WAIT: Duration = Duration::from_secs(10);
-/// The pause between two questions to the members meanwhile.
+/// The pause between two questions to the members, while a node waits for the replica that it is due.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why the node `name` is not ready, if so.
@@ -39,8 +38,8 @@ pub fn check(cluster_view: Option<&ClusterView>, name: &str) -> Result<(), Strin
     Ok(())
 }
 
-/// Follows `cluster`, but later if the node at `address` is about to get a replica. A node that has a cluster and no
-/// replica passes its API on to a member, whose `/readyz` says nothing about this node.
+/// Follows `cluster`, but not before the node at `address` has a replica, or others have all places. A node that has a
+/// cluster and no replica passes its API on to a member, whose `/readyz` says nothing about this node.
 pub fn cluster_once_settled(
     mut cluster: watch::Receiver<Option<ClusterId>>,
     mut cluster_view: watch::Receiver<Option<ClusterView>>,
@@ -54,21 +53,14 @@ pub fn cluster_once_settled(
         if cluster.wait_for(Option::is_some).await.is_err() {
             return;
         }
-        let wait_for_replica = async {
-            while timeout(ASK_INTERVAL, cluster_view.wait_for(Option::is_some))
-                .await
-                .is_err()
-            {
-                let members = find_replicas.send(FindReplicas).await.unwrap_or_default();
-                if members.len() >= members_max && !members.contains(&address) {
-                    return;
-                }
+        while timeout(ASK_INTERVAL, cluster_view.wait_for(Option::is_some))
+            .await
+            .is_err()
+        {
+            let members = find_replicas.send(FindReplicas).await.unwrap_or_default();
+            if members.len() >= members_max && !members.contains(&address) {
+                break;
             }
-        };
-        tokio::select! {
-            biased;
-            () = wait_for_replica => {}
-            () = sleep(REPLICA_WAIT) => {}
         }
         loop {
             sender.send_replace(*cluster.borrow_and_update());

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use departed::remove_departed;
 use futures::future::{LocalBoxFuture, OptionFuture};
 use k8s_openapi::api::core::v1::Node;
 use kagero_cluster::periodic::{VaryingTimer, every_varying};
@@ -44,6 +45,7 @@ use super::workers::{
     check_unique_wireguard_key,
 };
 
+mod departed;
 mod known_nodes;
 mod token_limit;
 
@@ -96,6 +98,9 @@ pub struct Membership {
     last_contact: LastContact,
     /// The processes that have said that they are about to end.
     stopping: BTreeSet<PeerId>,
+    /// The processes that have started under a termination notice and are no members yet, by name. They get a free place
+    /// all the same, because a node serves no API while it waits for one (`readiness.rs`).
+    newcomers: BTreeMap<String, PeerId>,
 }
 
 impl Membership {
@@ -126,6 +131,7 @@ impl Membership {
             instances: InstanceStatuses::new(cloud),
             last_contact: LastContact::default(),
             stopping: BTreeSet::new(),
+            newcomers: BTreeMap::new(),
         }
     }
 
@@ -165,6 +171,8 @@ impl Membership {
                     // A dead node's Node object stays Ready for a few seconds. The node must not become a member again.
                     proven_dead: self.instances.is_gone(node.id),
                     silent: self.silence(node),
+                    has_notice: node.candidate.has_notice
+                        && self.newcomers.get(&node.contact.name) != Some(&node.id),
                     ..node.candidate.clone()
                 });
         }
@@ -386,13 +394,17 @@ impl Handler<RaftStatusReceived> for Membership {
         self.instances.retain(|id| candidates.contains_key(&id));
         self.last_contact.retain(|id| candidates.contains_key(&id));
         self.stopping.retain(|id| candidates.contains_key(id));
+        self.newcomers
+            .retain(|name, id| self.nodes.has_notice(name) && !status.configuration.is_member(*id));
         self.query_cloud(&status, ctx);
         if self.transfer_leadership(&status, &candidates) {
             return self.finish_check(ctx);
         }
         let wanted = self.voters_wanted;
         let plan = plan_membership(&status, &candidates, wanted, &MembershipLimits::default());
-        let Some(change) = plan else {
+        let may_return = |name: &str| self.nodes.named(name).is_some_and(|it| it.contact.may_vote);
+        let Some(change) = plan.or_else(|| remove_departed(&status, &candidates, may_return))
+        else {
             return self.finish_check(ctx);
         };
         let answer = self.peer.send(Reconfigure(change.clone()));
@@ -417,6 +429,10 @@ impl Handler<Admit> for Membership {
         let Some(view) = self.view.clone() else {
             return Box::pin(async { Err(not_leader()) });
         };
+        if !request.is_rejoin && self.nodes.has_notice(&request.contact.name) {
+            self.newcomers
+                .insert(request.contact.name.clone(), request.id);
+        }
         let nodes = || self.nodes.iter().map(|node| (node.id, &node.contact));
         let uniqueness = check_unique_id(nodes(), &request.contact.name, request.id)
             .and_then(|()| check_unique_wireguard_key(nodes(), &request.contact));

@@ -58,6 +58,10 @@ impl KnownNodes {
         self.0.get(&format!("{NODES_PREFIX}/{name}"))
     }
 
+    pub(super) fn has_notice(&self, name: &str) -> bool {
+        self.named(name).is_some_and(|it| it.candidate.has_notice)
+    }
+
     /// All nodes, in order of key.
     pub(super) fn iter(&self) -> impl Iterator<Item = &KnownNode> {
         self.0.values()
