@@ -38,6 +38,7 @@ mod tests {
             ThisProgram.check_settings(json!({"cloud": "none", key: value}).as_object().unwrap())
         };
         assert_eq!(check("load-balancer-range", "192.0.2.16/28"), Ok(()));
+        assert_eq!(check("sync-writes", "always"), Ok(()));
         for (key, value, cause) in [
             ("audti", "all", "unknown setting `audti`"),
             ("audit", "some", "invalid value 'some'"),

@@ -207,8 +207,8 @@ pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u
             format!("--seeds={seeds}"),
             format!("--voters={}", record.size),
             "--data-dir=/data",
-            // `kubectl drain` refuses a pod with an emptyDir.
-            "--run-dir=/data/run",
+            // The journal must be in memory that outlives the container. `kubectl drain` refuses a pod with an emptyDir.
+            "--run-dir=/dev/shm/kagero",
         ],
         "env": variables,
         "ports": named_ports,
@@ -225,6 +225,7 @@ pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u
     let address = address::lasting(record, ports, API);
     pod["metadata"]["labels"][MEMBER_LABEL] = json!(member_name(index));
     pod["metadata"]["annotations"] = json!({
+        "kagero.dev/shm-size": record.memory,
         "kagero.dev/tenant-address": address.map_or(format!("*:{}", ports.shared(API)), |it| it.to_string()),
         "kagero.dev/tenant-members": record.size.to_string(),
         "kagero.dev/tenant-version": record.version(),

@@ -33,6 +33,11 @@ use super::{ConfigError, Context, field, file_servers};
 const MODE_DEFAULT: i32 = 0o644;
 /// Mode of a token, key or trust bundle if the pod names the user or the group that reads it.
 const MODE_PRIVATE: i32 = 0o600;
+/// Annotation: the size of the pod's `/dev/shm`. An `emptyDir` there does the same, but `kubectl drain` refuses its pod.
+const SHM_SIZE: &str = "kagero.dev/shm-size";
+/// The volume for [`SHM_SIZE`]. The names of a pod's own volumes have no dots.
+const SHM_VOLUME: &str = "kagero.shm";
+const SHM_PATH: &str = "/dev/shm";
 
 /// Renders the volumes that the runtime must create for a pod, or says why that is impossible now. As in Kubernetes, a
 /// volume that no container mounts is left out. Also returns how many bytes were rendered, so that the agent can limit
@@ -78,7 +83,23 @@ fn render_all(
             content: content(context, volume, group, pod_files)?,
         })
     });
-    rendered.collect()
+    let mut rendered = rendered.collect::<Result<Vec<_>, ConfigError>>()?;
+    if let Some(size) = shm_size(context) {
+        let bytes = memory_bytes(Some(&size), pod_files.memory_max(context))?;
+        rendered.push(Volume {
+            name: SHM_VOLUME.to_owned(),
+            group,
+            content: VolumeContent::Memory { bytes },
+        });
+    }
+    Ok(rendered)
+}
+
+/// The value of [`SHM_SIZE`], unless the pod uses the host's `/dev/shm`.
+fn shm_size(context: &Context<'_>) -> Option<ApiQuantity> {
+    let annotations = context.assignment.pod.metadata.annotations.as_ref()?;
+    let size = annotations.get(SHM_SIZE)?;
+    (context.spec().host_ipc != Some(true)).then(|| ApiQuantity(size.clone()))
 }
 
 /// The pod's containers, without ephemeral ones.
@@ -519,6 +540,15 @@ pub(super) fn mounts(
         };
         budget.count_other_bytes(mount.bytes());
         mounts.push(mount);
+    }
+    if shm_size(context).is_some() && mounts.iter().all(|mount| mount.target != SHM_PATH) {
+        mounts.push(Mount {
+            target: SHM_PATH.to_owned(),
+            source: MountSource::Volume(SHM_VOLUME.to_owned()),
+            sub_path: String::new(),
+            read_only: false,
+            propagation: Propagation::None,
+        });
     }
     Ok(mounts)
 }

@@ -106,6 +106,27 @@ fn an_empty_dir_in_memory_is_as_large_as_the_pods_limit() {
 }
 
 #[test]
+fn an_annotation_sizes_the_shared_memory_within_the_pods_limit() {
+    for (size, expected) in [("1Mi", Some(1 << 20)), ("1Gi", Some(2 << 20)), ("x", None)] {
+        let container = json!({"name": "c", "resources": {"limits": {"memory": "2Mi"}}});
+        let pod = json!({"metadata": {"annotations": {SHM_SIZE: size}}, "spec": {"containers": [container]}});
+        let assignment = Assignment {
+            pod: serde_json::from_value(pod).unwrap(),
+            ..Assignment::default()
+        };
+        let (rendered, _) = volumes(&Context {
+            assignment: &assignment,
+            node: &node(),
+            ips: &[],
+        });
+        assert_eq!(
+            rendered.ok().map(|mut all| all.remove(0).content),
+            expected.map(|bytes| VolumeContent::Memory { bytes })
+        );
+    }
+}
+
+#[test]
 fn only_a_privileged_container_passes_mounts_to_the_host() {
     for (privileged, expected) in [
         (true, Propagation::Bidirectional),
