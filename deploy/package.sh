@@ -73,7 +73,8 @@ END
 cat > "$out/root/DEBIAN/prerm" <<'END'
 #!/bin/sh
 set -e
-if [ "$1" = remove ] && [ -d /run/systemd/system ]; then systemctl disable --now kagero; fi
+# An upgrade keeps the pods.
+if [ "$1" = remove ] && [ -d /run/systemd/system ]; then /usr/bin/kagero uninstall --keep-data; fi
 END
 chmod 0755 "$out/root/DEBIAN/postinst" "$out/root/DEBIAN/prerm"
 dpkg-deb --root-owner-group -Zgzip --build "$out/root" "$out/kagero_${version}_$debian.deb" >/dev/null

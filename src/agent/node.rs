@@ -11,6 +11,7 @@
 mod admission;
 mod claims;
 mod definitions;
+mod halt;
 mod pressure;
 mod rounds;
 
@@ -21,7 +22,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
-use kagero_resource::cache::pods::{Requests, has_finished_without_containers, is_unique};
+use kagero_resource::cache::pods::{Requests, has_finished_without_containers, is_tied, is_unique};
 
 use super::bounds::CONTAINERS_PER_TICK_MAX;
 use super::links::ServiceLinks;
@@ -68,6 +69,10 @@ pub struct Agent {
     /// The leases that the previous Kagero process on this node held. They are kept here until the first inventory
     /// shows which pods still run.
     inherited_leases: Leases,
+    /// The same for the pods that were tied.
+    inherited_ties: BTreeSet<Uid>,
+    /// Set once the node stops its pods.
+    halt_deadline: Option<Duration>,
     /// For each resource: until when the node counts as under pressure.
     pressure_until: BTreeMap<Resource, Duration>,
     /// The size of the disk on which containers write; 0 until it was measured.
@@ -105,6 +110,8 @@ impl Agent {
             pods: BTreeMap::new(),
             lease: None,
             inherited_leases: Leases::new(),
+            inherited_ties: BTreeSet::new(),
+            halt_deadline: None,
             pressure_until: BTreeMap::new(),
             disk_bytes: 0,
         }
@@ -126,6 +133,22 @@ impl Agent {
         leases.collect()
     }
 
+    /// Like [`Self::inherit_leases`], for the unique pods that need no lease.
+    #[doc(hidden)]
+    pub fn inherit_ties(&mut self, ties: BTreeSet<Uid>) {
+        self.inherited_ties = ties;
+    }
+
+    /// Like [`Self::leases`], for the unique pods that need no lease.
+    #[doc(hidden)]
+    pub fn ties(&self) -> BTreeSet<Uid> {
+        let tied = self.pods.iter().filter(|(_, pod)| pod.is_tied);
+        tied.map(|(uid, _)| uid)
+            .chain(&self.inherited_ties)
+            .cloned()
+            .collect()
+    }
+
     /// Whether a pod's lease has ended while the pod may still run.
     pub fn has_expired_lease(&self, now: Duration) -> bool {
         let is_expired = |pod: &PodState| {
@@ -140,7 +163,7 @@ impl Agent {
         if !operation.starts_process() {
             return Duration::MAX;
         }
-        let pod = self.pods.get(uid);
+        let pod = self.pods.get(uid).filter(|_| self.halt_deadline.is_none());
         pod.map_or(Duration::ZERO, PodState::start_deadline)
     }
 
@@ -339,6 +362,7 @@ impl Agent {
         self.leader_term = Some(desired.leader_term);
         if desired.full {
             self.full_set_leader = Some(desired.leader_term);
+            self.inherited_ties.clear();
             for state in self.pods.values_mut() {
                 // The new leader has not received any status yet.
                 state.forget_report();
@@ -386,6 +410,7 @@ impl Agent {
             if state.desired.is_none() && !(desired.full && has_started(&wanted.pod)) {
                 new_uids.push(state.pod.uid.clone());
             }
+            state.is_tied = is_tied(&wanted.pod);
             state.on_assigned(unique, wanted.never_ran, now);
             if let Some(lease) = self
                 .lease
@@ -425,6 +450,7 @@ impl Agent {
     fn mark_unwanted(&mut self, uid: &str) {
         if let Some(state) = self.pods.get_mut(uid) {
             state.desired = None;
+            state.is_tied = false;
             state.forget_report();
         }
     }
@@ -467,6 +493,11 @@ impl Agent {
                     state.ran_nowhere_else = true;
                 }
             }
+        }
+        for uid in std::mem::take(&mut self.inherited_ties) {
+            self.pods
+                .entry(uid)
+                .and_modify(|state| state.is_tied = true);
         }
         let mut is_stale = false;
         for (uid, state) in &mut self.pods {
@@ -524,6 +555,7 @@ impl Agent {
             render_limiter: &mut self.render_limiter,
             stopping_writer,
         };
+        state.halt_deadline = self.halt_deadline;
         state.plan(may_kill, &mut step);
         state.emit_events(actions);
         report_status(state, &self.node, wall_time, actions);

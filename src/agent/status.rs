@@ -238,10 +238,11 @@ impl<'a> StatusBuilder<'a> {
         conditions
     }
 
-    /// If the pod was evicted: the condition that informs controllers about the eviction.
+    /// If the node has ended the pod: the condition that informs controllers about it.
     fn eviction_condition(&self) -> Option<PodCondition> {
         let terminal_phase = self.pod_state.terminal_phase.as_ref()?;
-        self.pod_state.is_evicted().then(|| PodCondition {
+        let is_disrupted = self.pod_state.is_evicted() || self.pod_state.was_ended_by_halt();
+        is_disrupted.then(|| PodCondition {
             type_: "DisruptionTarget".to_owned(),
             status: "True".to_owned(),
             reason: Some("TerminationByKubelet".to_owned()),
@@ -313,8 +314,9 @@ impl<'a> StatusBuilder<'a> {
     }
 
     fn unready_containers(&self) -> Vec<String> {
+        let is_halted = self.pod_state.halt_deadline.is_some();
         self.long_running_containers()
-            .filter(|c| !self.slot(c).is_some_and(|slot| slot.is_ready(c)))
+            .filter(|c| is_halted || !self.slot(c).is_some_and(|slot| slot.is_ready(c)))
             .map(|c| c.name.clone())
             .collect()
     }

@@ -15,6 +15,7 @@ use super::*;
 
 mod admission;
 mod assignments;
+mod halt;
 mod limits;
 mod machine_resources;
 mod specs;
@@ -475,10 +476,11 @@ impl World {
         match name {
             // restart-agent [loses-leases]: without the argument, the new agent inherits the leases.
             "restart-agent" => {
-                let leases = self.agent.leases();
+                let (leases, ties) = (self.agent.leases(), self.agent.ties());
                 self.agent = Agent::new(node());
                 if words.word().is_err() {
                     self.agent.inherit_leases(leases);
+                    self.agent.inherit_ties(ties);
                 }
             }
             // wait SECONDS: advances the clock, with one tick each second.

@@ -3,6 +3,7 @@
 //! The cluster notices that the node is gone, and other nodes then run its pods. Volumes on this machine's disk are
 //! lost. Backups (`--snapshots`) stay, because they belong to the cluster.
 
+mod pods;
 pub(super) mod settings;
 
 use std::fs;
@@ -26,10 +27,12 @@ pub(super) const EXAMPLES: &str = "Examples:
   kubectl drain NODE --ignore-daemonsets --delete-emptydir-data      first, if the cluster keeps running
   kagero uninstall                                                   asks, then removes everything
   kagero uninstall --yes                                             for scripts
+  kagero uninstall --keep-data                                       only stops the service and the pods
 
 It stops the service, and removes the node's containers, logs, images, volumes, network rules, configuration and secret,
 and this program or its Debian package. From directories that the configuration names, it removes only what the node created.
 Then `kubectl delete node NAME` makes the cluster forget the node.
+After --keep-data, `systemctl enable --now kagero` brings the node and its pods back.
 
 Exit codes: 0 nothing is left, 1 failed or declined, 2 bad usage.";
 
@@ -58,6 +61,10 @@ pub struct UninstallArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
+    /// Only stop the service and the pods, with their grace periods, and close their ports. Claims' volumes, the cluster's
+    /// state, images, settings and this program stay
+    #[arg(long)]
+    keep_data: bool,
 }
 
 impl UninstallArgs {
@@ -66,7 +73,7 @@ impl UninstallArgs {
         if !rustix::process::geteuid().is_root() {
             bail!("only root can remove a node: use sudo");
         }
-        if !self.yes {
+        if !self.yes && !self.keep_data {
             if !std::io::stdin().is_terminal() {
                 bail!("cannot ask for confirmation without a terminal: use --yes");
             }
@@ -79,10 +86,14 @@ impl UninstallArgs {
         }
         // Read the configuration first, because the following steps delete it.
         let configured_node = configured_node()?;
+        let nodes = local_nodes(configured_node.as_ref());
+        if self.keep_data {
+            return stop_nodes(&nodes).await;
+        }
         stop_service()?;
-        for options in local_nodes(configured_node.as_ref()) {
+        for options in nodes {
             let path_text = options.run_dir.display();
-            let result = remove_pods_and_mounts(&options).await;
+            let result = remove_pods_and_mounts(&options, Grace::None).await;
             let container_count =
                 result.with_context(|| format!("removing the pods of the node in {path_text}"))?;
             print_stderr(format_args!(
@@ -123,6 +134,27 @@ impl UninstallArgs {
         }
         Ok(())
     }
+}
+
+/// The grace period of containers that still run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Grace {
+    None,
+    Whole,
+}
+
+/// `--keep-data`.
+async fn stop_nodes(nodes: &[RuntimeOptions]) -> anyhow::Result<()> {
+    pods::stop_with_service(nodes)?;
+    for options in nodes {
+        let path_text = options.data_dir.display();
+        let result = remove_pods_and_mounts(options, Grace::Whole).await;
+        result.with_context(|| format!("stopping the pods of the node in {path_text}"))?;
+        print_stderr(format_args!(
+            "stopped the node and its pods; the data stays in {path_text}"
+        ));
+    }
+    Ok(())
 }
 
 /// Stops the service, and keeps it from starting again.
@@ -180,7 +212,7 @@ fn local_nodes(configured_node: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> 
 }
 
 /// Removes a node's pods and their kernel resources. Returns how many containers there were.
-async fn remove_pods_and_mounts(options: &RuntimeOptions) -> anyhow::Result<usize> {
+async fn remove_pods_and_mounts(options: &RuntimeOptions, grace: Grace) -> anyhow::Result<usize> {
     fs::create_dir_all(&options.run_dir)?;
     let _lock = options.lock_run_dir()?;
     // Unmount the volumes even if no container runtime works any more. Otherwise, removing the node's directories would
@@ -192,6 +224,9 @@ async fn remove_pods_and_mounts(options: &RuntimeOptions) -> anyhow::Result<usiz
         let Ok(runtime) = real_env::runtime(choice, options).await else {
             continue;
         };
+        if grace == Grace::Whole {
+            pods::stop_remaining(&*runtime).await?;
+        }
         container_count += leftovers::remove_pods(&*runtime).await?;
         runtime.clean_up_after_node().await?;
     }

@@ -96,6 +96,11 @@ pub struct CloudError(pub String);
 pub trait Cloud {
     /// The current notice about this machine, if there is one. Called every second.
     async fn notice(&self) -> Result<Option<Notice>, CloudError>;
+    /// Whether the last notice came from the machine's own operating system, which waits for the pods.
+    #[doc(hidden)]
+    fn is_own_shutdown(&self) -> bool {
+        false
+    }
     /// The status of a machine. `machine_id` and `boot_id` are the ids that the machine's node was started with. No
     /// supported cloud uses `boot_id`, so a machine that was stopped and started again counts as `Exists`.
     ///

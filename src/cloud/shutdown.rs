@@ -3,6 +3,7 @@
 //! Some cloud providers send no notice before they terminate a machine. They only press its virtual power button
 //! (ACPI). systemd then stops all services. Each service gets the stop timeout from its unit file.
 
+use std::cell::Cell;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -22,8 +23,8 @@ use super::{
 
 /// The file in which systemd announces a scheduled shutdown.
 pub const SCHEDULE_PATH: &str = "/run/systemd/shutdown/scheduled";
-/// Timeout for systemd's answer. The timeout is short, because this process may have little time left to stop.
-const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for systemd's answer. It is busy during a shutdown, and without its answer the pods get no grace period.
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Whether this machine is shutting down now. The argument is the name or path of the program `systemctl`.
 pub async fn is_shutting_down(systemctl: &str) -> bool {
@@ -45,6 +46,7 @@ pub struct WithShutdownNotices {
     cloud: Rc<dyn Cloud>,
     clock: Rc<dyn Clock>,
     schedule_path: PathBuf,
+    has_cloud_deadline: Cell<bool>,
 }
 
 impl WithShutdownNotices {
@@ -54,6 +56,7 @@ impl WithShutdownNotices {
             cloud,
             clock,
             schedule_path: schedule_path.to_owned(),
+            has_cloud_deadline: Cell::new(false),
         }
     }
 
@@ -81,9 +84,20 @@ impl Cloud for WithShutdownNotices {
         self.cloud.public_addresses().await
     }
 
+    fn is_own_shutdown(&self) -> bool {
+        !self.has_cloud_deadline.get()
+    }
+
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
         let until_shutdown = self.time_until_shutdown();
-        match (self.cloud.notice().await, until_shutdown) {
+        let answer = self.cloud.notice().await;
+        if let Ok(notice) = &answer {
+            let horizon = until_shutdown.map_or(Duration::MAX, |time| time.max(DRAIN_PERIOD_MAX));
+            let is_near =
+                matches!(notice, Some(Notice::Termination { within }) if *within <= horizon);
+            self.has_cloud_deadline.set(is_near);
+        }
+        match (answer, until_shutdown) {
             (Ok(Some(Notice::Termination { within })), Some(until_shutdown)) => {
                 let within = within.min(until_shutdown);
                 Ok(Some(Notice::Termination { within }))
@@ -160,6 +174,7 @@ mod tests {
             panic!("a planned shutdown must be a notice");
         };
         assert!((290..=300).contains(&within.as_secs()), "{within:?}");
+        assert!(cloud.is_own_shutdown());
         std::fs::remove_file(&file).unwrap();
         assert_eq!(cloud.notice().await, Ok(None));
     }

@@ -28,6 +28,7 @@ mod job;
 mod kinds;
 mod load_balancer;
 pub mod machines;
+mod mobility;
 mod namespace;
 mod node_lifecycle;
 mod notice;

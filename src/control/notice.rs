@@ -3,14 +3,19 @@
 //!
 //! This module writes nothing. `replica_set.rs` replaces pods before they are deleted, and `node_lifecycle/notice.rs`
 //! ensures that every pod is deleted in time.
+//!
+//! Before a [shutdown](kagero_resource::cache::shutdown), only some pods leave. The node stops the others itself.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use kagero_resource::cache::controller_of;
 use kagero_resource::cache::nodes::{TerminationNotice, termination_notice_of};
 use kagero_resource::cache::pods::node_name;
+use kagero_resource::cache::shutdown::shuts_down;
 use kagero_resource::cache::storage::{claims_of, class_of, follows_pods, volume_name};
 use kagero_resource::{Cache, ObjectKey};
+
+use crate::mobility::can_move;
 
 /// Pods must end this long before the notice's deadline, because their last statuses must reach the leader, and the
 /// cloud's clock may differ from the leader's clock.
@@ -20,15 +25,58 @@ const GRACE_SECONDS_MIN: i64 = 1;
 /// Kubernetes' default for `terminationGracePeriodSeconds`. It is only a fallback: every stored pod has this field.
 const GRACE_SECONDS_DEFAULT: i64 = 30;
 
-/// The termination notice of the machine that a pod runs on.
-pub(crate) fn notice_of(cache: &Cache, pod: &Pod) -> Option<TerminationNotice> {
-    let node = cache.get::<Node>(&ObjectKey::new("", node_name(pod)?))?;
-    termination_notice_of(node)
+/// How a pod leaves a machine with a notice.
+pub(crate) struct Departure<'a> {
+    pod: &'a Pod,
+    notice: TerminationNotice,
+    is_shutdown: bool,
+    has_moving_volume: bool,
+}
+
+impl<'a> Departure<'a> {
+    /// `None` if the pod stays.
+    pub(crate) fn of(cache: &Cache, pod: &'a Pod) -> Option<Self> {
+        let node = cache.get::<Node>(&ObjectKey::new("", node_name(pod)?))?;
+        let notice = termination_notice_of(node)?;
+        let is_shutdown = shuts_down(node);
+        let has_moving_volume = has_moving_volume(cache, pod);
+        // A Job's pod may finish meanwhile. If not, its node sees to it that the stop does not count as a success.
+        let works_on = is_managed_by(pod, "Job") && !has_moving_volume;
+        let stays = is_shutdown && (works_on || !can_move(cache, pod));
+        (!stays).then_some(Self {
+            pod,
+            notice,
+            is_shutdown,
+            has_moving_volume,
+        })
+    }
+
+    /// When the pod is deleted at the latest; `None` if only a ready replacement ends it.
+    pub(crate) fn deadline(&self) -> Option<Timestamp> {
+        let awaits_replacement =
+            self.is_shutdown && is_managed_by(self.pod, "ReplicaSet") && !self.has_moving_volume;
+        (!awaits_replacement)
+            .then(|| deletion_deadline(self.pod, &self.notice, self.has_moving_volume))
+    }
+
+    /// The grace period of a deletion at `now`.
+    pub(crate) fn grace_seconds(&self, now: Timestamp) -> i64 {
+        if self.is_shutdown {
+            return configured_grace_period(self.pod)
+                .as_secs()
+                .max(GRACE_SECONDS_MIN);
+        }
+        grace_seconds(self.pod, &self.notice, now, self.has_moving_volume)
+    }
+}
+
+fn is_managed_by(pod: &Pod, kind: &str) -> bool {
+    controller_of(&pod.metadata).is_some_and(|owner| owner.kind == kind)
 }
 
 /// Whether the pod has a volume that moves with the pod to another node. The node uploads such a volume to an object
 /// store, but only after the pod has ended. It does not matter whether the move has begun yet.
-pub(crate) fn has_moving_volume(cache: &Cache, pod: &Pod) -> bool {
+fn has_moving_volume(cache: &Cache, pod: &Pod) -> bool {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let mut claims = claims_of(pod).filter(|claim_use| !claim_use.ephemeral);
     claims.any(|claim_use| {
@@ -48,19 +96,13 @@ pub(crate) fn has_moving_volume(cache: &Cache, pod: &Pod) -> bool {
 /// - A pod with a moving volume is deleted at once.
 /// - A ReplicaSet's pod may run for at least half of the notice period, even if that shortens its grace period.
 /// - Any other pod is deleted early enough to get its whole grace period, if the notice period is long enough.
-pub(crate) fn deletion_deadline(
-    pod: &Pod,
-    notice: &TerminationNotice,
-    has_moving_volume: bool,
-) -> Timestamp {
+fn deletion_deadline(pod: &Pod, notice: &TerminationNotice, has_moving_volume: bool) -> Timestamp {
     if has_moving_volume {
         return notice.since;
     }
     let end = notice.deadline - DEADLINE_MARGIN;
     let notice_period = end.duration_since(notice.since).max(SignedDuration::ZERO);
-    let gets_replacement =
-        controller_of(&pod.metadata).is_some_and(|owner| owner.kind == "ReplicaSet");
-    let grace_max = if gets_replacement {
+    let grace_max = if is_managed_by(pod, "ReplicaSet") {
         notice_period / 2
     } else {
         notice_period
@@ -71,7 +113,7 @@ pub(crate) fn deletion_deadline(
 /// The grace period in seconds for a pod that is deleted now: the pod's own grace period, but at most the time left
 /// before the deadline. A pod with a moving volume gets at most a third of that time; the rest is for uploading the
 /// volume.
-pub(crate) fn grace_seconds(
+fn grace_seconds(
     pod: &Pod,
     notice: &TerminationNotice,
     now: Timestamp,

@@ -24,7 +24,7 @@ use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::claim::{ControllerRefManager, HasSelector, adopters, controlling_owners, may_adopt};
-use super::notice::{grace_seconds, has_moving_volume, notice_of};
+use super::notice::Departure;
 use super::patches::omit_zero;
 use super::pod_control::{
     BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating, workloads_on_node,
@@ -289,7 +289,7 @@ impl Throttle {
     }
 }
 
-/// Creates or deletes pods to reach the desired number. Pods on machines with a termination notice do not count. Such a
+/// Creates or deletes pods to reach the desired number. Pods that leave a machine with a notice do not count. Such a
 /// pod is deleted when a replacement is ready. Returns the keys of the deleted pods.
 fn scale<'a>(
     cache: &Cache,
@@ -301,7 +301,7 @@ fn scale<'a>(
     outcome: &mut Outcome,
 ) -> BTreeSet<&'a ObjectKey> {
     let desired = usize::try_from(desired_pods.replicas).unwrap_or_default();
-    let has_notice = |pod: &Pod| notice_of(cache, pod).is_some();
+    let has_notice = |pod: &Pod| Departure::of(cache, pod).is_some();
     let (pods_with_notice, pods_without_notice): (Vec<_>, Vec<_>) =
         pods.iter().copied().partition(|(_, pod)| has_notice(pod));
     let missing_count = desired.saturating_sub(pods_without_notice.len());
@@ -333,10 +333,9 @@ fn scale<'a>(
     let to_delete = to_delete.chain(pods_to_delete(&pods_without_notice, surplus_count));
     let mut deleted = BTreeSet::new();
     for (pod_key, pod) in to_delete.take(BURST_PODS_MAX) {
-        let notice = notice_of(cache, pod);
+        let departure = Departure::of(cache, pod);
         let deletion = Deletion {
-            grace_period_seconds: notice
-                .map(|notice| grace_seconds(pod, &notice, now, has_moving_volume(cache, pod))),
+            grace_period_seconds: departure.map(|departure| departure.grace_seconds(now)),
             ..Deletion::default()
         };
         control.delete(pod_key, pod, deletion, outcome);

@@ -230,7 +230,8 @@ pub(super) fn watch_termination(
             ingress.has_visitors() || is_voter() || has_unsaved_volumes()
         }),
     };
-    let watcher = TerminationWatcher::new(env.cloud.clone(), collaborators);
+    let watcher = TerminationWatcher::new(env.cloud.clone(), collaborators)
+        .with_shutdowns(leader_session.clone().recipient());
     let planned_stop = PlannedStop {
         node: options.name.clone(),
         deadline: watcher.deadline(),

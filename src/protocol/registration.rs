@@ -10,6 +10,7 @@ use kagero_resource::cache::nodes::{
     CONTACT, INCARNATION, NO_RUNTIME, REGISTRAR, TERMINATION_NOTICE, TerminationNotice,
     announced_termination_of, is_cloud_id,
 };
+use kagero_resource::cache::shutdown::{SHUTDOWN, shuts_down};
 use kagero_resource::{Deletion, ObjectKey, Options, PatchType, Request, ResourceName, Verb};
 use kagero_store::{Revision, View};
 use memchr::memmem;
@@ -19,6 +20,11 @@ use super::wire::Contact;
 
 /// Annotation: when a member's machine plans to stop. It has no effect on the node (`worker/planned_stop.rs`).
 pub const PLANNED_STOP: &str = "kagero.dev/planned-stop";
+/// A node sends a notice with these milliseconds to say that its next notice is a shutdown. For a leader of an earlier
+/// release, that next notice simply replaces this one.
+pub const SHUTDOWN_FOLLOWS_MS: u64 = u64::MAX;
+/// The query with which `/kagero/v1/evictions` announces a shutdown. Earlier releases ignore it.
+pub const SHUTDOWN_QUERY: &str = "shutdown=true";
 /// Pod conditions that a node reports only while they are true.
 const TRANSIENT_CONDITIONS: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
 /// The start of the [`CONTACT`] annotation in the stored JSON of a Node. A search for this text finds registered Nodes
@@ -103,10 +109,12 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
 }
 
 /// The termination notice in the earlier process's Node, if the new process runs on the same boot of the same machine.
+/// A shutdown ends with its process, which may have stopped the pods of a machine that stays on.
 fn inherited_notice(old_node: &Node, contact: &Contact) -> Option<TerminationNotice> {
     let (_, old_contact) = read_registration(old_node)?;
     let boot_of = |contact: &Contact| (contact.machine_id.clone(), contact.boot_id.clone());
-    (boot_of(&old_contact) == boot_of(contact)).then(|| announced_termination_of(old_node))?
+    (boot_of(&old_contact) == boot_of(contact) && !shuts_down(old_node))
+        .then(|| announced_termination_of(old_node))?
 }
 
 /// The write that announces the termination of a node's machine, or withdraws the announcement if `termination_notice`
@@ -116,6 +124,17 @@ pub fn announce_termination(node: &str, termination_notice: Option<&TerminationN
     let patch = json!({ "metadata": { "annotations": { TERMINATION_NOTICE: text } } });
     let verb = Verb::Patch(PatchType::Merge, patch);
     node_request(Some(node.to_owned()), None, verb)
+}
+
+/// The write that announces a [shutdown](kagero_resource::cache::shutdown).
+pub fn announce_shutdown(node: &str, notice: &TerminationNotice) -> Request {
+    let annotations = json!({ TERMINATION_NOTICE: notice.encode(), SHUTDOWN: notice.deadline });
+    let patch = json!({ "metadata": { "annotations": annotations } });
+    node_request(
+        Some(node.to_owned()),
+        None,
+        Verb::Patch(PatchType::Merge, patch),
+    )
 }
 
 /// A merge patch of a Node's status.

@@ -24,6 +24,7 @@ pub mod ports;
 pub mod reads;
 mod release;
 mod revisions;
+pub mod shutdown;
 pub mod storage;
 mod table;
 pub mod taints;

@@ -34,9 +34,12 @@ $(expose web)
 END
 }
 
-# [follow=true] [stop_seconds=N] [pinned_to=N] run_database TEXT: runs the Deployment `db`, and writes the text to its volume.
-# Its page is that text, or "empty" on a new volume.
+# [follow=true] [stop_seconds=N] [last_words=TEXT] [pinned_to=N] run_database TEXT: runs the Deployment `db`, and writes the text to its volume.
+# Its page is that text, or "empty" on a new volume. A stop that is not cut short writes the last words there.
+# With workload=StatefulSet, its pod is unique.
 run_database() {
+  local own="strategy: {type: Recreate}"
+  [[ "${workload:-}" != StatefulSet ]] || own="serviceName: db"
   apply <<END
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -44,10 +47,10 @@ metadata: {name: db, annotations: {kagero.dev/follow: "${follow:-false}"}}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 ---
 apiVersion: apps/v1
-kind: Deployment
+kind: ${workload:-Deployment}
 metadata: {name: db}
 spec:
-  strategy: {type: Recreate}
+  $own
   selector: {matchLabels: {app: db}}
   template:
     metadata: {labels: {app: db}}
@@ -61,7 +64,7 @@ spec:
             - sh
             - -c
             - |
-              trap 'sleep ${stop_seconds:-0}; exit' TERM
+              trap 'sleep ${stop_seconds:-0}; ${last_words:+echo $last_words >/data/index.html; }exit' TERM
               [ -f /data/index.html ] || echo empty >/data/index.html
               httpd -fp 8080 -h /data & wait
           volumeMounts: [{name: data, mountPath: /data}]

@@ -55,6 +55,8 @@ mod termination_notice;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use termination_notice::NoticeKind;
+
 /// A node that is silent for this long is NotReady.
 pub(super) const SILENCE_NOT_READY_MS: u64 = 10_000;
 /// Pause before reports that could not be written are tried again.
@@ -129,7 +131,7 @@ pub(super) struct SessionTarget {
     /// Whether the node has had a unique pod during this session.
     pub(super) needs_lease: bool,
     /// When the node's machine will be terminated, according to the store.
-    pub(super) terminates_at: Option<Timestamp>,
+    pub(super) terminates_at: Option<(Timestamp, NoticeKind)>,
 }
 
 /// The other actors and the parts of the environment that a session uses.
@@ -191,7 +193,8 @@ pub(super) struct NodeSession {
     /// The number of Events whose writes are not answered yet.
     events_in_flight: usize,
     /// When the node's machine will be terminated. This is the value that this session last wrote to the Node object.
-    terminates_at: Option<Timestamp>,
+    terminates_at: Option<(Timestamp, NoticeKind)>,
+    next_notice_kind: NoticeKind,
     /// The task that writes `terminates_at` to the Node object.
     notice_task: Option<SpawnHandle>,
 }
@@ -223,6 +226,7 @@ impl NodeSession {
                 stored: target.ready,
             },
             terminates_at: target.terminates_at,
+            next_notice_kind: NoticeKind::default(),
             target,
             deps,
             outbox: None,

@@ -7,6 +7,7 @@ mod ended;
 mod ephemeral;
 mod evicted;
 mod failures;
+mod halt;
 mod images;
 mod in_flight;
 mod plan;
@@ -78,7 +79,7 @@ pub(super) struct TerminalPhase {
 ///   stop of a container, if that stop sends SIGKILL earlier than the first.
 /// - Once `terminal_phase` is set, nothing starts any more.
 /// - If `gone` is set, neither sandbox nor container is left.
-/// - A unique pod starts no sandbox and no container without a lease (a temporary permission from the leader).
+/// - A unique pod that is not tied starts nothing without a lease (a temporary permission from the leader).
 #[derive(Debug)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -142,6 +143,10 @@ pub(super) struct PodState {
     /// For a unique pod: the pod cannot have run on another node, because this node has held a lease without a gap
     /// since it started the pod.
     pub(super) ran_nowhere_else: bool,
+    /// The pod is unique, but needs no lease (see `unique.rs`).
+    pub(super) is_tied: bool,
+    /// Set once the node stops its pods (see `halt.rs`): when the containers are killed at the latest.
+    pub(super) halt_deadline: Option<Duration>,
     /// Events to write in the next step.
     pending_events: Vec<PendingEvent>,
     /// The earliest time to repeat the kill of a unique pod that has no lease.
@@ -185,6 +190,8 @@ impl PodState {
             needs_inventory: false,
             leased_until: None,
             ran_nowhere_else: false,
+            is_tied: false,
+            halt_deadline: None,
             pending_events: Vec::new(),
             next_kill_at: Duration::ZERO,
         }

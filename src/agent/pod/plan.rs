@@ -46,13 +46,18 @@ impl PodState {
             if may_kill {
                 self.remove_stale(step);
                 self.terminate(None, step);
+            } else if self.halt_deadline.is_some() {
+                self.halt(None, step);
             }
             return;
         };
         if self.is_state_known {
             self.update_terminal_phase(&assignment, step.wall_time);
             self.remove_stale(step);
-            if assignment.pod.metadata.deletion_timestamp.is_some() || self.terminal_phase.is_some()
+            if self.halt_deadline.is_some() {
+                self.halt(Some(&assignment), step);
+            } else if assignment.pod.metadata.deletion_timestamp.is_some()
+                || self.terminal_phase.is_some()
             {
                 self.terminate(Some(&assignment), step);
             } else if !self.has_exclusive_lease(step) {
@@ -80,6 +85,7 @@ impl PodState {
             definition_bytes: self.definition_bytes,
             last_operation_number: self.last_operation_number,
             leased_until: self.leased_until,
+            halt_deadline: self.halt_deadline,
             reads: std::mem::take(&mut self.reads),
             spec_hashes: std::mem::take(&mut self.spec_hashes),
             ..Self::new(self.pod.clone(), step.wall_time)
@@ -174,16 +180,22 @@ impl PodState {
         }
     }
 
-    fn remove_container(&mut self, id: String, step: &mut StepContext<'_>) {
+    pub(super) fn remove_container(&mut self, id: String, step: &mut StepContext<'_>) {
         let entry = InFlight::RemoveContainer(id.clone());
         if !self.in_flight.contains(&entry) {
             self.perform(entry, Operation::RemoveContainer { id }, step);
         }
     }
 
-    /// Stops all containers, sidecars last. A pod that is deleted or unwanted is then removed completely.
-    fn terminate(&mut self, assignment: Option<&Assignment>, step: &mut StepContext<'_>) {
-        let grace = self.grace_period(assignment);
+    /// Stops all containers, sidecars last, and removes the sandbox. Returns whether that is done.
+    pub(super) fn stop_all(
+        &mut self,
+        assignment: Option<&Assignment>,
+        grace: Duration,
+        step: &mut StepContext<'_>,
+    ) -> bool {
+        let time_left = self.halt_deadline.map(|end| end.saturating_sub(step.now));
+        let grace = time_left.map_or(grace, |time_left| time_left.min(grace));
         let running: Vec<(String, String)> = self.running_containers().collect();
         let init_containers = assignment.into_iter().flat_map(render::init_containers);
         let sidecar_names: BTreeSet<&String> = init_containers
@@ -205,10 +217,22 @@ impl PodState {
             |entry: &InFlight| matches!(entry, InFlight::Start(_) | InFlight::Sandbox(..));
         let is_starting = self.in_flight.values().any(is_start);
         if !to_stop.is_empty() || is_starting || !self.runtime_backoff.is_over(step.now) {
-            return;
+            return false;
         }
         if let Some(sandbox) = &self.sandbox {
             self.remove_sandbox(sandbox.id.clone(), step);
+            return false;
+        }
+        true
+    }
+
+    /// Stops the pod. A pod that is deleted or unwanted is then removed completely.
+    pub(super) fn terminate(
+        &mut self,
+        assignment: Option<&Assignment>,
+        step: &mut StepContext<'_>,
+    ) {
+        if !self.stop_all(assignment, self.grace_period(assignment), step) {
             return;
         }
         // An unwanted pod can always be removed from this node. The removal of a deleted pod also tells the leader that
@@ -243,17 +267,20 @@ impl PodState {
             return GRACE_EVICTED;
         }
         let Some(assignment) = assignment else {
-            let sandbox = self.sandbox.as_ref();
-            let sandbox_grace =
-                sandbox.map_or(GRACE_DEFAULT, |s| Duration::from_secs(s.grace_seconds));
             // The pod was deleted by force, or its object is lost. Do not wait for a grace period that may take hours.
-            return sandbox_grace.min(GRACE_DEFAULT);
+            return self.sandbox_grace_period().min(GRACE_DEFAULT);
         };
         let spec = assignment.pod.spec.as_ref();
         let deletion_grace = assignment.pod.metadata.deletion_grace_period_seconds;
         let seconds = deletion_grace.or_else(|| spec?.termination_grace_period_seconds);
         let seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok());
         seconds.map_or(GRACE_DEFAULT, Duration::from_secs)
+    }
+
+    /// The grace period that the pod had when it started.
+    pub(super) fn sandbox_grace_period(&self) -> Duration {
+        let sandbox = self.sandbox.as_ref();
+        sandbox.map_or(GRACE_DEFAULT, |s| Duration::from_secs(s.grace_seconds))
     }
 
     /// The name and the id of each running container.

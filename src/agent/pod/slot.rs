@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::ContainerStatus;
 use kagero_backoff::Backoff;
 
 use super::super::types::{ContainerRecord, ContainerState, EXIT_CODE_UNKNOWN, Exit, Limits};
+use super::halt::Interruption;
 use super::probes::ProbeTracker;
 
 /// The first delay between restarts and between pulls, as in the kubelet.
@@ -168,6 +169,8 @@ pub(crate) struct Slot {
     pub(crate) resize_backoff: RetryTimer,
     /// Why the last resize failed.
     pub(crate) resize_error: Option<String>,
+    /// Set once a halt has cut the work of the newest instance short.
+    pub(crate) interruption: Option<Interruption>,
 }
 
 impl Default for Slot {
@@ -183,6 +186,7 @@ impl Default for Slot {
             pull_backoff: RetryTimer::slow(),
             resize_backoff: RetryTimer::quick(),
             resize_error: None,
+            interruption: None,
         }
     }
 }
@@ -213,6 +217,7 @@ impl Slot {
         mut observed: Instance,
         now: Duration,
     ) -> Option<Instance> {
+        self.correct_exit(&mut observed);
         let was_running = self.is_running();
         let observed_exit = observed.exit().cloned();
         let mut to_remove = None;

@@ -5,6 +5,9 @@
 //!
 //! `protocol/lease.rs` decides how long a lease lasts and how it is renewed. In this file, a lease is only an
 //! end time on the agent's clock. A pod that is not unique needs no lease.
+//!
+//! Neither does a *tied* pod (`control/node_lifecycle/ties.rs`). Its lease is still renewed, and counts again if a leader
+//! does not know of the tie, or if the node goes back to an earlier release.
 
 use std::time::Duration;
 
@@ -22,9 +25,13 @@ const KILL_RETRY_DELAY: Duration = Duration::from_millis(500);
 const WAITING_FOR_LEASE: &str = "WaitingForLease";
 
 impl PodState {
+    fn needs_lease(&self) -> bool {
+        self.pod.unique && !self.is_tied
+    }
+
     /// Whether the pod may run now.
     pub(crate) fn has_lease(&self, now: Duration) -> bool {
-        !self.pod.unique || self.leased_until.is_some_and(|until| now < until)
+        !self.needs_lease() || self.leased_until.is_some_and(|until| now < until)
     }
 
     /// Extends the lease to `until`, if that is later.
@@ -46,14 +53,14 @@ impl PodState {
 
     /// Whether no other node can be running the pod. Only then may this node start the pod or report it as gone.
     pub(super) fn has_exclusive_lease(&self, step: &StepContext<'_>) -> bool {
-        !self.pod.unique
+        !self.needs_lease()
             || self.has_lease(step.now) && (self.ran_nowhere_else || step.may_start_unique)
     }
 
     /// The time from which a queued operation must not start a process of the pod. The lease must have lasted without a
     /// gap since the operation was planned.
     pub(crate) fn start_deadline(&self) -> Duration {
-        if !self.pod.unique {
+        if !self.needs_lease() {
             return Duration::MAX;
         }
         let leased_until = self.leased_until.filter(|_| self.ran_nowhere_else);

@@ -67,8 +67,9 @@ impl PodState {
         let Some(assignment) = self.desired.as_ref().filter(|_| self.is_state_known) else {
             return;
         };
-        let is_terminating =
-            assignment.pod.metadata.deletion_timestamp.is_some() || self.terminal_phase.is_some();
+        let is_terminating = assignment.pod.metadata.deletion_timestamp.is_some()
+            || self.terminal_phase.is_some()
+            || self.halt_deadline.is_some();
         let context = Context {
             assignment,
             node: step.node,
@@ -264,13 +265,13 @@ impl PodState {
         check.ok().map(Box::new)
     }
 
-    /// Whether a deleted pod passes a readiness probe, and has the time to wait until requests for it have ceased.
+    /// Whether a deleted or halted pod passes a readiness probe, and has the time to wait until requests for it have ceased.
     fn may_get_requests(&self, assignment: &Assignment) -> bool {
         let passes_probe = |container: &Container| {
             let slot = self.slot(&container.name);
             container.readiness_probe.is_some() && slot.is_some_and(|slot| slot.is_ready(container))
         };
-        assignment.pod.metadata.deletion_timestamp.is_some()
+        (assignment.pod.metadata.deletion_timestamp.is_some() || self.halt_deadline.is_some())
             && self.grace_period(Some(assignment)) > 2 * ENDPOINT_REMOVAL_WAIT
             && probed_containers(assignment).any(passes_probe)
     }

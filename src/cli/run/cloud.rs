@@ -1,4 +1,4 @@
-//! The flags of `kagero run` about the cloud, and what a node does when its machine shuts down.
+//! The flags of `kagero run` about the cloud.
 
 mod metadata;
 mod troubles;
@@ -12,19 +12,13 @@ use clap::{Args, ValueEnum};
 use kagero_control::machines::{MachineOptions, PoolSize};
 use kagero_env::Env;
 use kagero_env::cloud::detect::{self, DMI_PATH, LateCloud, Provider};
-use kagero_env::cloud::shutdown::{SCHEDULE_PATH, WithShutdownNotices, is_shutting_down};
+use kagero_env::cloud::shutdown::{SCHEDULE_PATH, WithShutdownNotices};
 use kagero_env::cloud::{FromOutside, Web};
-use kagero_node::Node;
 use kagero_resource::request::names;
-use tracing::info;
 
 use metadata::Metadata;
 pub(super) use metadata::restart_process;
 use troubles::{INSTALL_TROUBLE_PATH, Troubles};
-
-/// How long pods may take to move away from a machine that shuts down. The time is shorter than the systemd unit's
-/// `TimeoutStopSec`, and shorter than the 30 s or more that a cloud waits before it cuts the power.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Values of `--cloud`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -210,15 +204,6 @@ pub(super) fn topology_labels(machine_id: &str) -> Option<[(&'static str, String
             ("topology.kubernetes.io/region", region.to_owned()),
         ]
     })
-}
-
-/// Moves the pods to other nodes if the whole machine is shutting down. If only this process stops, the pods stay.
-pub(super) async fn drain_if_machine_shuts_down(node: &Node) {
-    let has_systemd = Path::new("/run/systemd/system").is_dir();
-    if has_systemd && is_shutting_down("systemctl").await {
-        info!("this machine is shutting down: its pods leave first");
-        node.drain(DRAIN_TIMEOUT).await;
-    }
 }
 
 #[cfg(test)]

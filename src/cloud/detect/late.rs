@@ -74,6 +74,10 @@ impl LateCloud {
 )]
 #[async_trait(?Send)]
 impl Cloud for LateCloud {
+    fn is_own_shutdown(&self) -> bool {
+        false
+    }
+
     async fn registry_login(&self, host: &str) -> Result<Option<RegistryLogin>, CloudError> {
         self.cloud().registry_login(host).await
     }

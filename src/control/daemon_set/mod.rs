@@ -367,7 +367,7 @@ fn with_tolerations(mut spec: PodSpec) -> PodSpec {
 }
 
 /// Whether the node has the labels that the pod asks for. The scheduler has the same rule.
-fn selects_node(spec: &PodSpec, node: &Node) -> bool {
+pub(crate) fn selects_node(spec: &PodSpec, node: &Node) -> bool {
     let labels = node.metadata.labels.as_ref();
     let mut node_selector = spec.node_selector.iter().flatten();
     let affinity = spec

@@ -6,16 +6,17 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod, Taint};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use kagero_resource::cache::nodes::is_ready;
-use kagero_resource::cache::pods::{is_terminated, is_terminating, is_unique};
-use kagero_resource::cache::storage::{bound_volume, claims_of, is_usable_on};
+use kagero_resource::cache::pods::{is_terminated, is_terminating, is_tied, is_unique};
+use kagero_resource::cache::shutdown::last_shutdown;
 use kagero_resource::cache::taints::{NOT_READY, UNREACHABLE, taints, tolerations};
 use kagero_resource::{Cache, Deletion, ObjectKey};
 use rand::RngCore;
 
-use super::{EventSource, Health, Level, NO_EXECUTE, Outcome, WRITER, event};
+use super::{EventSource, Health, Level, NO_EXECUTE, Outcome, WRITER, event, ties};
+use crate::mobility::{can_move, holding_volumes};
 
 const COMPONENT: &str = "taint-eviction-controller";
 /// The time from a node becoming unready until its pods are evicted. A node becomes unready 10 s after its last
@@ -26,6 +27,8 @@ const EVICTION_DELAY: Duration = Duration::from_secs(5);
 const OUTAGE_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How often to check whether a pod of an unready node can still run nowhere else.
 const HELD_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How long the pods that cannot move wait for a machine that has shut down. A physical machine boots for some minutes.
+const REBOOT_TIME_MAX: SignedDuration = SignedDuration::from_mins(15);
 
 /// Evicts pods that do not tolerate the node's NoExecute taints, or whose toleration has expired.
 ///
@@ -75,7 +78,7 @@ pub(super) fn evict(
                 return;
             }
             let has_own_delay = tolerations(pod, taint).next().is_some();
-            if is_due_to_health && !has_own_delay && is_held_by_volume(cache, key, pod_key, pod) {
+            if is_due_to_health && !has_own_delay && is_held(cache, node, pod, now) {
                 // The claim may be deleted, or get another volume. Neither is a change of the node or the pod.
                 outcome.requeue_within(HELD_RETRY_DELAY);
                 continue;
@@ -91,22 +94,22 @@ pub(super) fn evict(
     }
 }
 
-/// Whether the pod has a volume that no other node can use. A pod that is being deleted, or whose claim is, is not held.
-/// Neither is a pod by a volume that is made anew for its replacement.
-fn is_held_by_volume(cache: &Cache, node: &ObjectKey, key: &ObjectKey, pod: &Pod) -> bool {
-    let mut claims = claims_of(pod).filter(|claim_use| !claim_use.ephemeral);
+/// Whether the pod waits for its unready node.
+fn is_held(cache: &Cache, node: &Node, pod: &Pod, now: Timestamp) -> bool {
+    let may_be_rebooting =
+        last_shutdown(node).is_some_and(|time| now.duration_since(time) < REBOOT_TIME_MAX);
     !is_terminating(pod)
-        && claims.any(|claim_use| {
-            let key = ObjectKey::new(&key.namespace, claim_use.claim);
-            let claim = cache.get::<PersistentVolumeClaim>(&key);
-            let stays = claim.is_some_and(|claim| claim.metadata.deletion_timestamp.is_none());
-            bound_volume(cache, &key)
-                .filter(|_| stays)
-                .is_some_and(|volume| {
-                    let mut nodes = cache.list::<Node>();
-                    nodes.all(|(key, other)| is_usable_on(volume, other) == (key == node))
-                })
-        })
+        && (holding_volumes(cache, pod).next().is_some()
+            || may_be_rebooting && !can_move(cache, pod))
+}
+
+/// Whether the pod's tolerations ask for its replacement when its node is lost.
+pub(super) fn asks_for_eviction(node: &Node, pod: &Pod) -> bool {
+    let health_taints = [NOT_READY, UNREACHABLE].map(|key| health_taint(node, key));
+    let mut matching = health_taints
+        .iter()
+        .flat_map(|taint| tolerations(pod, taint));
+    matching.any(|toleration| toleration.toleration_seconds.is_some())
 }
 
 /// The node's NoExecute taint with this key. If the node does not have the taint yet, returns a new one.
@@ -150,7 +153,8 @@ fn toleration_duration(pod: &Pod, taint: &Taint, is_due_to_health: bool) -> Opti
 }
 
 /// Deletes a pod, normally with its own grace period. But a lost (unready) node cannot confirm that a pod has ended. So
-/// a pod on such a node is deleted without a grace period, even if the pod is already being deleted.
+/// a pod on such a node is deleted without a grace period, even if the pod is already being deleted. A tied pod is
+/// not, because no lease ends it.
 fn evict_pod(
     key: &ObjectKey,
     pod: &Pod,
@@ -164,8 +168,11 @@ fn evict_pod(
     if is_terminating(pod) && (is_force_deleted || !node_is_lost) {
         return;
     }
+    if is_terminating(pod) && is_tied(pod) {
+        return ties::explain_wait(key, pod, now, entropy, outcome);
+    }
     let deletion = Deletion {
-        grace_period_seconds: node_is_lost.then_some(0),
+        grace_period_seconds: (node_is_lost && !is_tied(pod)).then_some(0),
         ..Deletion::default()
     };
     let delete = WRITER.delete_with_options::<Pod>(key, &pod.metadata, deletion);

@@ -9,6 +9,7 @@ mod eviction;
 mod notice;
 #[cfg(test)]
 mod tests;
+mod ties;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
@@ -69,6 +70,7 @@ impl Controller for NodeLifecycle {
                 || !Health::of(node).is_ready()
                 || nodes::termination_notice_of(node).is_some()
                 || taints(node).iter().any(|t| t.effect == NO_EXECUTE)
+                || pod.is_some_and(|pod| ties::is_due(cache, node, pod))
         };
         key.filter(|key| {
             cache
@@ -101,6 +103,7 @@ impl Controller for NodeLifecycle {
         }
         if health.is_ready() {
             restore_pod_readiness(cache, key, now, &mut outcome);
+            ties::tie_pods(cache, key, node, &mut outcome);
         } else {
             mark_pods_not_ready(cache, key, now, entropy, &mut outcome);
         }

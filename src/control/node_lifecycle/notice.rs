@@ -1,5 +1,5 @@
 //! Drains a node whose machine has a termination notice (an announcement that the machine will soon be stopped). The
-//! node gets no new pods, and all its pods are deleted before the machine stops.
+//! node gets no new pods, and the pods that leave it are deleted before the machine stops.
 //!
 //! The ReplicaSet controller creates replacements before the pods are deleted (`replica_set.rs`).
 
@@ -11,19 +11,22 @@ use kagero_resource::cache::nodes::{
     TERMINATION_NOTICE, TerminationNotice, announced_termination_of, termination_notice_of,
 };
 use kagero_resource::cache::pods::is_active;
+use kagero_resource::cache::shutdown::{DRAINED, is_drained, shuts_down};
 use kagero_resource::{Cache, Deletion, ObjectKey};
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::{Level, Outcome, WRITER, event};
 use crate::EventSource;
-use crate::notice::{deletion_deadline, grace_seconds, has_moving_volume};
+use crate::notice::Departure;
 use crate::patches::version_precondition;
 
 const COMPONENT: &str = "node-eviction-controller";
 /// This annotation is "true" if this controller cordoned the node because of a termination notice. It is "false" if the
 /// node was already cordoned by an operator. When the notice is withdrawn, the controller removes only its own cordon.
 pub(crate) const CORDONED_FOR_NOTICE: &str = "kagero.dev/cordoned-for-eviction";
+/// How often to check whether the leaving pods can still move. The other nodes may begin to shut down too.
+const SHUTDOWN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Cordons a node when its termination notice is in force, and removes the cordon when the notice is withdrawn. If an
 /// operator removes the cordon earlier, the node is not cordoned again. Returns whether a write was added. Other writes
@@ -114,8 +117,7 @@ fn bring_into_force(key: &ObjectKey, node: &Node, now: Timestamp, outcome: &mut 
     true
 }
 
-/// Deletes each pod of the node at the time that `deletion_deadline` computes for the pod. The pod's grace period is
-/// limited to the time until the machine stops.
+/// Deletes each pod that leaves the node, when its [`Departure`] says so. Tells a node that shuts down when none is left.
 pub(super) fn evict(
     cache: &Cache,
     key: &ObjectKey,
@@ -127,20 +129,25 @@ pub(super) fn evict(
     let Some(notice) = termination_notice_of(node) else {
         return;
     };
+    let mut all_stay = true;
     for (pod_key, pod) in cache.pods_on(&key.name).filter(|(_, pod)| is_active(pod)) {
         if outcome.is_full() {
             return;
         }
-        // A moving volume follows its pod to another node, and needs time to be saved after the pod has ended.
-        let has_moving_volume = has_moving_volume(cache, pod);
-        let wait = deletion_deadline(pod, &notice, has_moving_volume).duration_since(now);
-        if let Ok(wait) = Duration::try_from(wait)
+        let Some(departure) = Departure::of(cache, pod) else {
+            continue;
+        };
+        all_stay = false;
+        let Some(deadline) = departure.deadline() else {
+            continue;
+        };
+        if let Ok(wait) = Duration::try_from(deadline.duration_since(now))
             && !wait.is_zero()
         {
             outcome.requeue_within(wait);
             continue;
         }
-        let grace = grace_seconds(pod, &notice, now, has_moving_volume);
+        let grace = departure.grace_seconds(now);
         let deletion = Deletion {
             grace_period_seconds: Some(grace),
             ..Deletion::default()
@@ -153,6 +160,18 @@ pub(super) fn evict(
         let source = EventSource::core(COMPONENT, "Pod", &pod.metadata);
         let event = event(source, Level::Normal, "Evicted", &message, now, entropy);
         outcome.write_with_event(delete, event);
+    }
+    if !shuts_down(node) || outcome.is_full() {
+        return;
+    }
+    if !all_stay {
+        outcome.requeue_within(SHUTDOWN_CHECK_INTERVAL);
+    }
+    if all_stay != is_drained(node) {
+        let annotations = json!({ DRAINED: all_stay.then_some(notice.deadline) });
+        outcome.write(
+            WRITER.patch::<Node>(key, json!({ "metadata": { "annotations": annotations } })),
+        );
     }
 }
 

@@ -20,6 +20,8 @@ pub mod local_path;
 mod lost;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tie_tests;
 mod volume;
 
 pub use claims::VolumeClaims;

@@ -8,7 +8,9 @@ use std::time::Duration;
 use actix_web::{HttpRequest, HttpResponse, web};
 use k8s_openapi::api::core::v1::Node;
 use kagero_protocol::messages::{Consistency, EVICT_MS_MAX, Evict, Evicted};
-use kagero_protocol::registration::{announce_termination, read_registration};
+use kagero_protocol::registration::{
+    SHUTDOWN_QUERY, announce_shutdown, announce_termination, read_registration,
+};
 use kagero_resource::cache::nodes::{TerminationNotice, termination_notice_of};
 use kagero_resource::{Request, Status};
 
@@ -48,10 +50,15 @@ pub(crate) async fn evict(
         return Err(Status::new(409, "Conflict", why));
     }
     let user = Identity::of(request)?.user;
+    let announcement = if request.query_string() == SHUTDOWN_QUERY {
+        announce_shutdown(&node, &notice)
+    } else {
+        announce_termination(&node, Some(&notice))
+    };
     let write_request = Request {
         user: user.name.clone(),
         groups: user.groups.clone(),
-        ..announce_termination(&node, Some(&notice))
+        ..announcement
     };
     context
         .submit(write_request, None, &WriteNeeds::default())

@@ -141,7 +141,7 @@ async fn a_voter_that_was_dropped_from_raft_saves_its_volume() {
         retry_until_ok("a patch", || client.patch(CLAIM, Patch::Merge, &patch)).await;
     };
     follow("false").await;
-    voter.node.drain(Duration::from_secs(60)).await;
+    voter.node.stop_pods().await;
     eventually("the voter is dropped", || !has_replica(voter)).await;
     follow("true").await;
     retry_until_ok("the volume has left", async || {

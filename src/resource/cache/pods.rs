@@ -62,6 +62,16 @@ pub fn is_unique(pod: &Pod) -> bool {
     controller.is_some_and(|owner| manages_unique_pods(&owner.api_version, &owner.kind))
 }
 
+/// Annotation of a unique pod that needs no lease (`control/node_lifecycle/ties.rs`). The value is the pod's UID, so that
+/// a copy of the pod is not tied.
+pub const TIED: &str = "kagero.dev/tied";
+
+/// Whether the pod is unique, and only its node or an operator can say that it has ended.
+pub fn is_tied(pod: &Pod) -> bool {
+    let uid = super::storage::annotation(&pod.metadata, TIED);
+    uid.is_some() && uid == pod.metadata.uid.as_deref() && is_unique(pod)
+}
+
 /// Whether pods managed by this kind of object are unique.
 pub fn manages_unique_pods(api_version: &str, kind: &str) -> bool {
     (api_version, kind) == ("apps/v1", "StatefulSet")

@@ -14,17 +14,17 @@ use super::readers::SentObjects;
 use super::{Dispatcher, is_stored_as_ready};
 use crate::node_status::Machine;
 use crate::session::readiness::StoredReadinessChanged;
-use crate::session::{CloseSession, NodeSession, SessionDependencies, SessionTarget};
+use crate::session::{CloseSession, NodeSession, NoticeKind, SessionDependencies, SessionTarget};
 
 /// The dispatcher's handle to one session.
 pub(super) struct SessionHandle {
     pub(super) session: Addr<NodeSession>,
     /// The Raft id of the node's process.
     pub(super) id: PeerId,
-    address: String,
+    pub(super) address: String,
     node_pod_cidrs: Option<String>,
     /// Whether the Node object is ready. This is the value that the session received last.
-    ready: bool,
+    pub(super) ready: bool,
     /// The ConfigMaps, Secrets and volumes that were sent to the node.
     pub(super) sent_objects: SentObjects,
 }
@@ -39,6 +39,7 @@ impl Dispatcher {
             self.slowdown.set(slowdown_for(leading.sessions.len()));
             self.update_session(name, ctx);
         }
+        self.call_seeds(ctx);
     }
 
     /// Opens a session with the process that the Node object names. If the existing session has another Raft id,
@@ -89,9 +90,9 @@ impl Dispatcher {
             leader_address: leading.leader_address.clone(),
             ready,
             needs_lease: leading.cache.has_unique_pods_on(&name),
-            terminates_at: node
-                .and_then(|node| termination_notice_of(node))
-                .map(|notice| notice.deadline),
+            terminates_at: node.and_then(|node| {
+                Some((termination_notice_of(node)?.deadline, NoticeKind::of(node)))
+            }),
         };
         let deps = SessionDependencies {
             network: self.network.clone(),

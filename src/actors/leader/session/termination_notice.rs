@@ -6,16 +6,36 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Node;
 use kagero_protocol::messages::Submit;
-use kagero_protocol::registration::announce_termination;
+use kagero_protocol::registration::{SHUTDOWN_FOLLOWS_MS, announce_shutdown, announce_termination};
 use kagero_resource::Request;
 use kagero_resource::cache::nodes::TerminationNotice;
+use kagero_resource::cache::shutdown::shuts_down;
 
 use super::{NodeSession, RETRY_DELAY_MS, may_succeed_unchanged};
 
 /// Two deadlines count as equal if they differ by less than this tolerance. A node reports only the remaining time, so
 /// the computed deadline varies with the delay of the message.
 const DEADLINE_TOLERANCE: SignedDuration = SignedDuration::from_secs(5);
+
+/// Whether a machine is taken away at its notice's deadline, or waits for its pods.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum NoticeKind {
+    #[default]
+    Eviction,
+    Shutdown,
+}
+
+impl NoticeKind {
+    pub(crate) fn of(node: &Node) -> Self {
+        if shuts_down(node) {
+            Self::Shutdown
+        } else {
+            Self::Eviction
+        }
+    }
+}
 
 impl NodeSession {
     /// Handles a node's report that its machine will be terminated in `remaining_ms` milliseconds. `None` means that
@@ -25,17 +45,24 @@ impl NodeSession {
         remaining_ms: Option<u64>,
         ctx: &mut Context<Self>,
     ) {
+        if remaining_ms == Some(SHUTDOWN_FOLLOWS_MS) {
+            self.next_notice_kind = NoticeKind::Shutdown;
+            return;
+        }
+        let kind = std::mem::take(&mut self.next_notice_kind);
         let now = self.deps.clock.wall_time();
         let deadline_after = |ms| now.checked_add(Duration::from_millis(ms));
         let deadline = remaining_ms.map(|ms| deadline_after(ms).unwrap_or(Timestamp::MAX));
         let is_unchanged = match (self.terminates_at, deadline) {
-            (Some(old), Some(new)) => old.duration_since(new).abs() < DEADLINE_TOLERANCE,
-            (old, new) => old == new,
+            (Some((old, old_kind)), Some(new)) => {
+                old_kind == kind && old.duration_since(new).abs() < DEADLINE_TOLERANCE
+            }
+            (old, new) => old.is_none() && new.is_none(),
         };
         if is_unchanged {
             return;
         }
-        self.terminates_at = deadline;
+        self.terminates_at = deadline.map(|deadline| (deadline, kind));
         let node = self.target.name.clone();
         let notice = deadline.map(|deadline| TerminationNotice {
             incarnation: self.target.id.to_string(),
@@ -47,11 +74,12 @@ impl NodeSession {
             ?deadline,
             "a node announced, moved or withdrew its termination"
         );
-        let (request, submit) = (
-            announce_termination(&node, notice.as_ref()),
-            &self.deps.submit,
-        );
-        let write_task = write_with_retries(request, submit.clone(), node).into_actor(self);
+        let request = match notice.as_ref() {
+            Some(notice) if kind == NoticeKind::Shutdown => announce_shutdown(&node, notice),
+            notice => announce_termination(&node, notice),
+        };
+        let write_task =
+            write_with_retries(request, self.deps.submit.clone(), node).into_actor(self);
         let previous_task = self.notice_task.replace(ctx.spawn(write_task));
         if let Some(previous_task) = previous_task {
             ctx.cancel_future(previous_task);

@@ -59,6 +59,7 @@ mod assignments;
 mod certificates;
 mod describe;
 mod fair_queue;
+pub mod halt;
 mod known_pods;
 mod leases;
 mod machine_resources;

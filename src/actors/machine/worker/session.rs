@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use super::agent::NodeAgent;
 
 pub mod assigning;
+pub mod notices;
 
 /// Identifies one connection from a leader.
 pub type SessionId = u64;
@@ -164,6 +165,8 @@ pub struct LeaderSession {
     reports: BTreeMap<String, PodReport>,
     /// The last notice about the machine's termination, if any. Every leader receives it.
     notice: Option<TerminationNotice>,
+    /// The same for a shutdown. It is announced unless there is a termination.
+    shutdown: Option<notices::Shutdown>,
 }
 
 impl LeaderSession {
@@ -192,6 +195,7 @@ impl LeaderSession {
             assigned_epoch: 0,
             reports: BTreeMap::new(),
             notice: None,
+            shutdown: None,
         }
     }
 
@@ -297,16 +301,6 @@ impl LeaderSession {
         for part in split_by_size(held.collect(), HELD_FRAME_BYTES, bytes) {
             self.send(ToLeader::HeldPods(part));
         }
-    }
-
-    /// Sends the time at which the machine will be terminated.
-    fn send_termination_notice(&mut self) {
-        let Some(TerminationNotice(deadline)) = self.notice else {
-            return;
-        };
-        let time_left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        let millis = time_left.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-        self.send(ToLeader::TerminationNotice(millis));
     }
 
     /// Returns the reason to refuse a new session; `None` if the session is accepted.
@@ -564,15 +558,6 @@ impl Handler<SessionEnded> for LeaderSession {
             self.current = None;
             self.joiner.do_send(SessionChanged(None));
         }
-    }
-}
-
-impl Handler<TerminationNotice> for LeaderSession {
-    type Result = ();
-
-    fn handle(&mut self, notice: TerminationNotice, _: &mut Self::Context) {
-        self.notice = Some(notice);
-        self.send_termination_notice();
     }
 }
 

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::session::TerminationNotice;
 use super::session::assigning::IsDrained;
+use super::session::notices::Shutdown;
 
 /// How often the cloud is polled. On Azure, AWS and GCP, a local metadata service answers, and it expects frequent
 /// polls.
@@ -43,6 +44,8 @@ enum Termination {
     /// The cloud may soon pause or terminate the machine, but has set no time.
     AtRisk,
     PlannedAt(Instant),
+    /// The operating system begins to shut down then.
+    ShutdownAt(Instant),
 }
 
 /// The other parts of the node that the watcher informs or asks.
@@ -62,6 +65,8 @@ pub struct Collaborators {
 pub struct TerminationWatcher {
     cloud: Rc<dyn Cloud>,
     collaborators: Collaborators,
+    /// Without it, a shutdown is announced like a termination by the cloud.
+    shutdowns: Option<Recipient<Shutdown>>,
     announced_status: Termination,
     request_in_flight: bool,
     /// The last request to the cloud failed.
@@ -80,6 +85,7 @@ impl TerminationWatcher {
         Self {
             cloud,
             collaborators,
+            shutdowns: None,
             announced_status: Termination::NotPlanned,
             request_in_flight: false,
             is_failing: false,
@@ -87,6 +93,14 @@ impl TerminationWatcher {
             distant_deadline: None,
             deadline: watch::Sender::new(None),
         }
+    }
+
+    /// Announces the machine's own shutdowns to `shutdowns`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_shutdowns(mut self, shutdowns: Recipient<Shutdown>) -> Self {
+        self.shutdowns = Some(shutdowns);
+        self
     }
 
     /// Follows the time at which this machine will stop, however far away it is.
@@ -135,7 +149,7 @@ impl TerminationWatcher {
         let leaving = match status {
             Termination::NotPlanned => Leaving::No,
             Termination::AtRisk => Leaving::AtRisk,
-            Termination::PlannedAt(_) => Leaving::TerminationAnnounced,
+            Termination::PlannedAt(_) | Termination::ShutdownAt(_) => Leaving::TerminationAnnounced,
         };
         self.collaborators.membership.do_send(SetLeaving(leaving));
         match (previous, status) {
@@ -149,6 +163,14 @@ impl TerminationWatcher {
                 .leader_session
                 .do_send(TerminationNotice(None)),
             _ => {}
+        }
+        let plan = match (previous, status) {
+            (_, Termination::ShutdownAt(time)) => Some(time),
+            (Termination::ShutdownAt(_), _) => None,
+            _ => return,
+        };
+        if let Some(shutdowns) = &self.shutdowns {
+            shutdowns.do_send(Shutdown::Planned(plan));
         }
     }
 
@@ -233,6 +255,16 @@ impl Handler<NoticePolled> for TerminationWatcher {
                 tracing::warn!("this machine may soon be paused or evicted");
                 self.announce(Termination::AtRisk);
             }
+            (announced_status, Some(Notice::Termination { within }))
+                if self.shutdowns.is_some() && self.cloud.is_own_shutdown() =>
+            {
+                let time = Instant::now() + within;
+                if !matches!(announced_status, Termination::ShutdownAt(previous) if within.is_zero() || distance_ms(previous, time) < DEADLINE_TOLERANCE_MS)
+                {
+                    tracing::warn!(?within, "this machine is going to shut down");
+                    self.announce(Termination::ShutdownAt(time));
+                }
+            }
             (announced_status, Some(Notice::Termination { within })) => {
                 let deadline = Instant::now() + within;
                 if matches!(announced_status, Termination::PlannedAt(previous) if distance_ms(previous, deadline) < DEADLINE_TOLERANCE_MS)
@@ -276,9 +308,11 @@ mod tests {
     impl Cloud for FakeCloud {
         async fn notice(&self) -> Result<Option<Notice>, CloudError> {
             Ok(match self.0.borrow().response.clone()? {
-                Some(Termination::PlannedAt(deadline)) => Some(Notice::Termination {
-                    within: deadline.saturating_duration_since(Instant::now()),
-                }),
+                Some(Termination::PlannedAt(deadline) | Termination::ShutdownAt(deadline)) => {
+                    Some(Notice::Termination {
+                        within: deadline.saturating_duration_since(Instant::now()),
+                    })
+                }
                 Some(Termination::AtRisk) => Some(Notice::AtRisk),
                 Some(Termination::NotPlanned) | None => None,
             })

@@ -8,6 +8,7 @@ use kagero_resource::ObjectKey;
 use kagero_resource::cache::nodes::{
     DRAIN_PERIOD_MAX, INCARNATION, TERMINATION_NOTICE, TerminationNotice,
 };
+use kagero_resource::cache::shutdown::{DRAINED, SHUTDOWN};
 use serde_json::{Value, json};
 
 use crate::world::{Reconcile, World, template};
@@ -227,4 +228,71 @@ fn pods_are_deleted_in_time_even_without_ready_replacements() {
     world.advance_clock(Duration::from_secs(4));
     world.settle(&CONTROLLERS);
     assert_eq!(deletion_grace_period(&world, "alone"), Some(10));
+}
+
+fn shut_down(world: &mut World) {
+    let annotations = json!({SHUTDOWN: world.now + Duration::from_secs(15)});
+    world.patch(
+        "nodes//n1",
+        json!({"metadata": {"annotations": annotations}}),
+    );
+    add_notice(world, 15);
+    world.advance_clock(Duration::from_secs(20));
+    world.settle(&CONTROLLERS);
+}
+
+fn is_drained(world: &World) -> bool {
+    world.get("nodes//n1").unwrap()["metadata"]["annotations"][DRAINED].is_string()
+}
+
+#[test]
+fn a_shutdown_waits_for_the_replacement_and_shortens_no_grace_period() {
+    let mut world = world(1);
+    let old = world.names::<Pod>().remove(0);
+    shut_down(&mut world);
+    assert_eq!(
+        (deletion_grace_period(&world, &old), is_drained(&world)),
+        (None, false)
+    );
+    let new = world.names::<Pod>().into_iter().find(|name| *name != old);
+    world.run_pod(&new.unwrap(), "n2");
+    world.settle(&CONTROLLERS);
+    assert_eq!(
+        (deletion_grace_period(&world, &old), is_drained(&world)),
+        (Some(30), true)
+    );
+}
+
+#[test]
+fn pods_that_cannot_move_stay_through_a_reboot_but_not_for_ever() {
+    let mut world = world(1);
+    let meta = json!({"name": "alone", "namespace": "default"});
+    world.create(
+        "pods",
+        json!({"metadata": meta, "spec": {"containers": [{"name": "c", "image": "i"}]}}),
+    );
+    world.run_pod("alone", "n1");
+    world.patch("nodes//n2", json!({"spec": {"unschedulable": true}}));
+    world.settle(&CONTROLLERS);
+    let pods = world.names::<Pod>();
+    shut_down(&mut world);
+    assert!(is_drained(&world));
+    let silent = json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": world.now});
+    world.merge("nodes//n1", json!({"status": {"conditions": [silent]}}));
+    world.advance_clock(Duration::from_mins(10));
+    // The next process registers before it is ready.
+    withdraw_notice(&mut world);
+    assert_eq!(world.names::<Pod>(), pods);
+    world.advance_clock(Duration::from_mins(10));
+    world.settle(&[&NodeLifecycle]);
+    assert!(world.pods().is_empty());
+}
+
+#[test]
+fn a_clouds_notice_during_a_shutdown_shortens_the_grace_period() {
+    let mut world = world(1);
+    let old = world.names::<Pod>().remove(0);
+    shut_down(&mut world);
+    add_notice(&mut world, 2);
+    assert_eq!(deletion_grace_period(&world, &old), Some(1));
 }

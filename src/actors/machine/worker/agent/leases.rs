@@ -7,10 +7,11 @@
 //! Saved leases are invalid after a reboot, because the containers no longer run and the clock has restarted. If leases
 //! cannot be saved, the next process stops the unique pods that it finds.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use actix::prelude::*;
-use kagero_agent::{Input, LeaderTerm, LeaseGrant, Leases};
+use kagero_agent::{Input, LeaderTerm, LeaseGrant, Leases, Uid};
 use kagero_env::checkpoint::{Checkpoint, NoCheckpoint};
 use kagero_protocol::node_messages::LeasePods;
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,7 @@ pub struct LeaseStore {
     checkpoint: Rc<dyn Checkpoint>,
     /// The machine's boot id, which changes at every reboot.
     boot: String,
-    last_saved: Leases,
+    last_saved: Permissions,
     /// Used to log only the first failure of a series.
     has_last_write_failed: bool,
 }
@@ -33,7 +34,12 @@ pub struct LeaseStore {
 struct SavedLeases {
     boot: String,
     leases: Leases,
+    #[serde(default)]
+    ties: BTreeSet<Uid>,
 }
+
+/// The leases, and the unique pods that need none.
+type Permissions = (Leases, BTreeSet<Uid>);
 
 impl LeaseStore {
     /// Creates a lease store. `boot` is the machine's current boot id.
@@ -41,7 +47,7 @@ impl LeaseStore {
         Self {
             checkpoint,
             boot,
-            last_saved: Leases::new(),
+            last_saved: Permissions::default(),
             has_last_write_failed: false,
         }
     }
@@ -52,20 +58,23 @@ impl LeaseStore {
     }
 
     /// The leases that an earlier process has saved since the machine last booted.
-    pub(super) fn read(&self) -> Leases {
+    pub(super) fn read(&self) -> Permissions {
         let saved = self.checkpoint.get();
         let saved = saved.and_then(|bytes| serde_json::from_slice::<SavedLeases>(&bytes).ok());
         let saved = saved.filter(|saved| saved.boot == self.boot);
-        saved.map(|saved| saved.leases).unwrap_or_default()
+        saved
+            .map(|saved| (saved.leases, saved.ties))
+            .unwrap_or_default()
     }
 
     /// Saves these leases, if they have changed.
-    fn write(&mut self, leases: Leases) {
-        if leases == self.last_saved {
+    fn write(&mut self, permissions: Permissions) {
+        if permissions == self.last_saved {
             return;
         }
         let boot = self.boot.clone();
-        let saved = SavedLeases { boot, leases };
+        let (leases, ties) = permissions;
+        let saved = SavedLeases { boot, leases, ties };
         let bytes = serde_json::to_vec(&saved).expect("serialising strings and times cannot fail");
         let result = self.checkpoint.put(&bytes);
         if let Err(error) = &result
@@ -74,7 +83,7 @@ impl LeaseStore {
             warn!(%error, "cannot save the leases of unique pods: a restart of this process will stop these pods");
         }
         self.has_last_write_failed = result.is_err();
-        self.last_saved = saved.leases;
+        self.last_saved = (saved.leases, saved.ties);
     }
 }
 
@@ -82,14 +91,17 @@ impl NodeAgent {
     /// Loads the leases that an earlier process saved in `lease_store`, and saves future leases there.
     #[must_use]
     pub fn with_leases(mut self, lease_store: LeaseStore) -> Self {
-        self.agent.inherit_leases(lease_store.read());
+        let (leases, ties) = lease_store.read();
+        self.agent.inherit_leases(leases);
+        self.agent.inherit_ties(ties);
         self.lease_store = lease_store;
         self
     }
 
     /// Saves the current leases.
     pub(super) fn save_leases(&mut self) {
-        self.lease_store.write(self.agent.leases());
+        self.lease_store
+            .write((self.agent.leases(), self.agent.ties()));
     }
 
     /// Stops the pods whose lease has ended.
@@ -136,14 +148,15 @@ mod tests {
         let checkpoint = Rc::new(MemoryCheckpoint::default());
         let lease_store = |boot: &str| LeaseStore::new(checkpoint.clone(), boot.to_owned());
         let leases = Leases::from([("u".to_owned(), Duration::from_millis(12_345))]);
+        let leases = (leases, BTreeSet::from(["t".to_owned()]));
         lease_store("a").write(leases.clone());
         assert_eq!(lease_store("a").read(), leases);
         assert_eq!(
             lease_store("b").read(),
-            Leases::new(),
+            Permissions::default(),
             "leases should be invalid after a reboot"
         );
         checkpoint.put(b"nonsense").unwrap();
-        assert_eq!(lease_store("a").read(), Leases::new());
+        assert_eq!(lease_store("a").read(), Permissions::default());
     }
 }

@@ -1,0 +1,102 @@
+//! *Halts* a pod: stops it because its node stops, although the leader may still want it. The node's next process
+//! starts it again, as its restart policy says.
+//!
+//! Many programs exit with 0 at SIGTERM. Such an exit must never count as finished work, even if no leader hears of the
+//! halt. So it is reported as a failure, and removed from the runtime: for the next process the container is lost, as
+//! after a power cut.
+
+use std::time::Duration;
+
+use super::super::types::{Assignment, ContainerState};
+use super::{InFlight, Instance, PodState, Slot, StepContext};
+
+/// The reason and the message of a pod that a halt has ended, as in the kubelet.
+const TERMINATED: &str = "Terminated";
+const MESSAGE: &str = "Pod was terminated in response to imminent node shutdown.";
+/// 128 + SIGTERM.
+const EXIT_CODE_TERMINATED: i32 = 143;
+
+/// What a halt did to a container that runs to completion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Interruption {
+    Signalled,
+    /// The runtime has recorded the exit code 0.
+    FalseSuccess,
+}
+
+impl Slot {
+    /// Turns the success of an interrupted container into a failure.
+    pub(super) fn correct_exit(&mut self, observed: &mut Instance) {
+        if let ContainerState::Exited(exit) = &mut observed.state
+            && exit.code == 0
+            && self.interruption.is_some()
+        {
+            exit.code = EXIT_CODE_TERMINATED;
+            exit.reason = Some(TERMINATED.to_owned());
+            self.interruption = Some(Interruption::FalseSuccess);
+        }
+    }
+}
+
+impl PodState {
+    /// Plans the halt. `assignment` is `None` if no leader has told this process about the pod.
+    pub(super) fn halt(&mut self, assignment: Option<&Assignment>, step: &mut StepContext<'_>) {
+        let policy = assignment.map(|a| a.pod.spec.as_ref()?.restart_policy.as_deref());
+        let always_restarts = matches!(policy, Some(None | Some("Always")));
+        if !always_restarts && self.terminal_phase.is_none() {
+            for slot in self.slots.values_mut().filter(|slot| slot.is_running()) {
+                slot.interruption = Some(Interruption::Signalled);
+            }
+        }
+        let was_interrupted = self.all_slots().any(|slot| slot.interruption.is_some());
+        if let Some(end) = self
+            .terminal_phase
+            .as_mut()
+            .filter(|end| was_interrupted && end.reason.is_none())
+        {
+            end.reason = Some(TERMINATED.to_owned());
+            end.message = Some(MESSAGE.to_owned());
+        }
+        if self.runtime_backoff.is_over(step.now) {
+            let ids: Vec<String> = self.false_successes().cloned().collect();
+            for id in ids {
+                self.remove_container(id, step);
+            }
+        }
+        if assignment.is_some() {
+            self.terminate(assignment, step);
+        } else {
+            // The pod keeps its files.
+            self.stop_all(None, self.sandbox_grace_period(), step);
+        }
+    }
+
+    fn false_successes(&self) -> impl Iterator<Item = &String> {
+        let slots = self
+            .all_slots()
+            .filter(|slot| slot.interruption == Some(Interruption::FalseSuccess));
+        let ids = slots.filter_map(|slot| Some(&slot.current.as_ref()?.id));
+        ids.filter(|id| !self.removed_containers.contains(*id))
+    }
+
+    /// Whether a halt has ended the pod for good.
+    pub(crate) fn was_ended_by_halt(&self) -> bool {
+        let end = self.terminal_phase.as_ref();
+        end.and_then(|end| end.reason.as_deref()) == Some(TERMINATED)
+    }
+
+    /// The pod's grace period, unless its halt is complete. No halt waits for a pull.
+    pub(crate) fn unfinished_halt(&self) -> Option<Duration> {
+        let is_busy = self.sandbox.is_some()
+            || self.all_slots().any(Slot::is_running)
+            || self.false_successes().next().is_some()
+            || self
+                .in_flight
+                .values()
+                .any(|entry| !matches!(entry, InFlight::Image(..) | InFlight::Hook(..)));
+        is_busy.then(|| {
+            self.grace_period(self.desired.as_ref())
+                .max(self.sandbox_grace_period())
+        })
+    }
+}
