@@ -47,6 +47,7 @@ pub(super) async fn start(
         actors.membership.clone(),
         store.clone(),
     );
+    let seeds = options.seeds.clone();
     let start_dispatcher = async move |env: Rc<LaneEnv>| {
         let (env, submit) = (LaneEnv::clone(&env), writer.clone().recipient());
         Dispatcher::new(
@@ -57,6 +58,7 @@ pub(super) async fn start(
             wiring.cluster_metrics,
         )
         .with_store(writer.recipient())
+        .with_seeds(seeds)
         .start()
     };
     let control = Control {

@@ -9,6 +9,7 @@ mod batch;
 mod cli;
 mod compose;
 mod conformance;
+mod damage;
 mod demo;
 mod doctor;
 mod everyday;

@@ -43,6 +43,7 @@ mod adopt;
 mod count;
 mod leases;
 mod readers;
+mod seeds;
 mod sessions;
 mod term_writer;
 mod unique;
@@ -138,6 +139,7 @@ pub struct Dispatcher {
     slowdown: Rc<Cell<u32>>,
     /// If set, each term replaces `submit` by a [`TermWriter`] for this recipient.
     store: Option<Recipient<SubmitInTerm>>,
+    seeds: Vec<seeds::Seed>,
 }
 
 impl Dispatcher {
@@ -165,6 +167,7 @@ impl Dispatcher {
             queues: Queues::default(),
             slowdown: Rc::new(Cell::new(1)),
             store: None,
+            seeds: Vec::new(),
         }
     }
 

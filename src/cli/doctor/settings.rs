@@ -22,6 +22,9 @@ pub(super) async fn check(node: &anyhow::Result<Preview>) -> Vec<Finding> {
         }
         (Ok(()), None) => Finding::fine(format!("{role} {}", node.name)),
     }];
+    // A worker has no state to lose.
+    let loss = node.loss.as_ref().filter(|_| !node.is_worker());
+    findings.extend(loss.map(Finding::fault));
     let docker = async {
         if options.runtime == RuntimeChoice::Docker {
             real_env::check_docker().await?;

@@ -106,12 +106,15 @@ impl RunArgs {
     }
 
     /// Prepares to hold addresses; `None` if the node has none.
-    pub(super) fn open_moving_addresses(&self) -> anyhow::Result<Option<AddressOptions>> {
+    pub(super) fn open_moving_addresses(
+        &self,
+        name: &str,
+    ) -> anyhow::Result<Option<AddressOptions>> {
         let Some(&(flag, _)) = self.moving_spans().first().filter(|_| self.runs_pods.0) else {
             return Ok(None);
         };
         let (settings, subnets) = self.locate_moving_addresses().map_err(anyhow::Error::msg)?;
-        let network = Box::new(KernelNetwork::open(&self.node_name()?, subnets).context(flag)?);
+        let network = Box::new(KernelNetwork::open(name, subnets).context(flag)?);
         Ok(Some(AddressOptions { settings, network }))
     }
 }

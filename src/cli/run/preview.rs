@@ -10,12 +10,15 @@ use kagero_env::runtime::RuntimeOptions;
 
 use super::{RunArgs, local_snapshots, worker};
 use crate::cli::RuntimeChoice;
+use crate::cli::identity::Identity;
 use crate::cli::real_env::NetworkOptions;
 
 /// A node's options, and what follows from them on this machine.
 pub(in crate::cli) struct Preview {
     pub options: RunArgs,
     pub name: String,
+    /// What is missing, if the machine has had a cluster and the data directory lacks it.
+    pub loss: Option<String>,
     pub advertised_ip: Option<IpAddr>,
     pub network: NetworkOptions,
     pub runtime: RuntimeOptions,
@@ -23,7 +26,8 @@ pub(in crate::cli) struct Preview {
 
 impl Preview {
     pub fn new(options: RunArgs) -> anyhow::Result<Self> {
-        let name = options.node_name()?;
+        let identity = Identity::of(&options)?;
+        let (loss, name) = (identity.loss(), identity.own.name);
         let advertised_ip = ip(options.advertise.as_ref().unwrap_or(&options.listen));
         let other_ips = options.network.other_addresses(advertised_ip);
         let network = options
@@ -33,6 +37,7 @@ impl Preview {
             network: network.map_err(anyhow::Error::msg)?,
             runtime: options.runtime_options(&name)?,
             name,
+            loss,
             advertised_ip,
             options,
         })

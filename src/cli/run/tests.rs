@@ -84,7 +84,7 @@ fn a_node_without_a_runtime_names_ranges_and_refuses_the_flags_of_machines() {
         (false, Ok(()))
     );
     assert_eq!(with_range.addresses_of_others().ranges.len(), 1);
-    assert!(with_range.open_moving_addresses().unwrap().is_none());
+    assert!(with_range.open_moving_addresses("n1").unwrap().is_none());
     for flags in [
         "--token t",
         "--api-address 192.0.2.9",

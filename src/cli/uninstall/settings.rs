@@ -12,10 +12,12 @@ use anyhow::{Context, bail};
 use kagero_client::output::print_stderr;
 use kagero_env::runtime::RuntimeOptions;
 
+use crate::cli::identity::{Identity, record};
+use crate::cli::reset::JOURNAL_FOLDER;
 use crate::cli::run::local_snapshots;
-use crate::cli::{Command, machine, settings};
+use crate::cli::{Command, settings};
 
-const CONFIG_FILE: &str = "/etc/kagero/config.yaml";
+pub(in crate::cli) const CONFIG_FILE: &str = "/etc/kagero/config.yaml";
 /// The environment file, which the systemd unit also reads.
 const ENVIRONMENT_FILE: &str = "/etc/kagero/environment";
 /// The settings that determine a node's directories. Each pair is (prefix of a line in the environment file, equivalent
@@ -71,14 +73,19 @@ fn resolve_runtime_options(config: &Path, environment: &str) -> anyhow::Result<R
             arguments.push(format!("{flag}={value}").into());
         }
     }
+    runtime_options_of(arguments)
+}
+
+/// The runtime options of a node without any setting.
+pub(in crate::cli) fn default_node() -> anyhow::Result<RuntimeOptions> {
+    runtime_options_of(vec!["kagero".into(), "run".into()])
+}
+
+fn runtime_options_of(arguments: Vec<OsString>) -> anyhow::Result<RuntimeOptions> {
     let Command::Run(run) = settings::parse(arguments)?.command else {
         bail!("the arguments were not parsed as `kagero run`");
     };
-    let name = match &run.name {
-        Some(name) => name.clone(),
-        None => machine::node_name(&machine::host_name())?,
-    };
-    run.runtime_options(&name)
+    run.runtime_options(&Identity::of(&run)?.own.name)
 }
 
 /// Removes a directory if it contains only a node's files. Otherwise keeps everything and returns advice for the user.
@@ -140,8 +147,14 @@ fn is_made_by_node(path: &Path, name: &str) -> io::Result<bool> {
         }
         // The copies of the cluster's state, and those that `kagero reset` has set aside.
         _ if name.split('.').next() == Some(local_snapshots::FOLDER) => {
-            |name| ["members", "snapshots"].contains(&name)
+            |name| ["changes", "members", "snapshots"].contains(&name)
         }
+        JOURNAL_FOLDER => |name| {
+            ["members", "snapshots"].contains(&name)
+                || name.starts_with(|first: char| first.is_ascii_digit())
+        },
+        record::FILE => return Ok(true),
+        _ if name.starts_with(kagero_durable::DRAFT_PREFIX) => return Ok(true),
         "storage" => |name| name == ".records" || is_generated_name(name),
         _ if FOLDERS_WITH_GENERATED_NAMES.contains(&name) => is_generated_name,
         _ => return Ok(NODE_FILES.contains(&name)),
@@ -201,11 +214,15 @@ mod tests {
             fs::create_dir_all(data_path("pods").join(UUID)).unwrap();
             fs::create_dir_all(data_path("c/sandboxes")).unwrap();
             fs::create_dir_all(data_path("registry/upload-1")).unwrap();
+            fs::create_dir_all(data_path("state.1/changes")).unwrap();
+            fs::create_dir_all(data_path("journal")).unwrap();
+            fs::write(data_path(record::FILE), "").unwrap();
         };
         for foreign_path in [
             "photos",
             "storage/20231224-family-photos",
             "users/ada",
+            "journal/monday",
             "c/main.c",
             "registry/docker",
         ] {

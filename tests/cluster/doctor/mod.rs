@@ -50,6 +50,8 @@ fn a_healthy_node_and_a_running_worker_are_fine() {
         node.assert_only("unused", &[("cloud", "none")]);
         machine.sh("cd /etc/kagero; kagero token spot --nodes n1 --secret secret >token; sed -i s/secret/token/g config.yaml");
         machine.start_node("", "n1", "--config /etc/kagero/config.yaml");
+        // From then on, the worker writes nothing that would count as the doctor's change.
+        machine.sh(r#"timeout 60 sh -c 'until grep -q "cluster.: \"" /etc/kagero/node_identity.json; do sleep 0.1; done'"#);
         let worker = machine.examine(DOCTOR);
         assert!(worker.field("settings", "detail").starts_with("worker n1"));
         for report in [node, worker] {

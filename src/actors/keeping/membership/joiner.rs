@@ -19,6 +19,7 @@ use kagero_env::timers;
 use kagero_protocol::wire::{Contact, Identity};
 use kagero_raft::{ClusterId, Configuration, PeerId};
 pub use leader_contact::{FoundByLeader, SessionChanged};
+use precautions::Precautions;
 use restore::RestoreState;
 use reunion::Reunion;
 use round::{Answers, Round};
@@ -32,9 +33,10 @@ pub mod apis;
 mod bootstrap;
 mod join;
 mod leader_contact;
+pub mod precautions;
 pub mod restore;
 mod restore_plan;
-mod reunion;
+pub mod reunion;
 mod round;
 pub mod standing;
 mod survivors;
@@ -157,6 +159,9 @@ pub struct Joiner {
     is_stopping: bool,
     /// Whether this node takes part in no empty cluster that `--init` has not formed.
     requires_init: bool,
+    precautions: Precautions,
+    /// What a node in the last round said against an empty cluster.
+    heard_objection: Option<String>,
     /// What this node keeps in its data directory, if anything.
     disk: Option<Disk>,
     /// The state for restoring from the archive or the disk. `None` if there is neither.
@@ -222,6 +227,8 @@ impl Joiner {
             waits_for: "it is asking its seeds".to_owned(),
             is_stopping: false,
             requires_init: false,
+            precautions: Precautions::default(),
+            heard_objection: None,
             disk: None,
             restore_state: None,
             gateway: watch::channel(None).1,
@@ -579,6 +586,7 @@ impl Handler<RoundEnded> for Joiner {
         if self.cluster().is_some() {
             self.forward_new_cluster(&answers.identities, ctx);
         }
+        self.note_objections(&answers.identities);
         let mut next = self.next_action(&answers.identities);
         // That node is alive, and may have the cluster.
         let incompatible = answers
@@ -603,6 +611,9 @@ impl Handler<RoundEnded> for Joiner {
         let identities = answers.identities;
         let delay = match &next {
             Action::Bootstrap if self.new_cluster.is_none() => {
+                Some(Duration::from_millis(BOOTSTRAP_DELAY_MS))
+            }
+            Action::BootstrapAlone if self.precautions.delays_init => {
                 Some(Duration::from_millis(BOOTSTRAP_DELAY_MS))
             }
             Action::Restore(reunion) => Some(reunion.delay),
@@ -675,6 +686,10 @@ impl Handler<Bootstrap> for Joiner {
             }
             None if self.config.contact.may_vote && self.disk.as_ref().is_some_and(has_members) => {
                 let reason = "this node has a cluster on its disk".to_owned();
+                Err(BootstrapRefused::ClusterExists(reason))
+            }
+            None if self.config.contact.may_vote && self.precautions.objection.is_some() => {
+                let reason = "this machine has had a cluster".to_owned();
                 Err(BootstrapRefused::ClusterExists(reason))
             }
             None if self.requires_init => {

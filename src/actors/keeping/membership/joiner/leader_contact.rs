@@ -38,10 +38,9 @@ impl Handler<FoundByLeader> for Joiner {
 
     fn handle(&mut self, FoundByLeader { leader }: FoundByLeader, _: &mut Self::Context) {
         if self.cluster().is_none() {
-            tracing::info!(
-                leader,
-                "a leader called for an earlier process of this node"
-            );
+            if self.contacting_leader() != Some(leader.as_str()) {
+                tracing::info!(leader, "a leader has called, so its cluster is alive");
+            }
             self.leader_contact = Some((leader, Instant::now()));
         }
     }

@@ -1,15 +1,14 @@
 //! Tells other nodes and the operator where this process stands, and backs the founder of a restored epoch.
 
 use actix::prelude::*;
-use kagero_protocol::standing::{AskBacking, Standing};
+use kagero_protocol::standing::{AskBacking, Backing, Standing};
 use kagero_resource::Status;
 
 use super::super::formation::silent_seeds;
 use super::restore::RestoreState;
 use super::reunion::Reunion;
 use super::round::Answers;
-use super::{Action, Joiner};
-use crate::disk::Disk;
+use super::{Action, Joiner, request_exit};
 
 /// Asks for this process's [`Standing`].
 #[derive(Message)]
@@ -20,6 +19,21 @@ pub struct GetStanding;
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct BeginStop;
+
+/// The process must stop cleanly and start again, so that the cluster can be restored from another node's newer state.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct StepAside;
+
+/// Asks whether the node has a disk that does not know this epoch yet.
+#[derive(Message)]
+#[rtype(result = "bool")]
+pub(crate) struct IsUnrecorded(pub(crate) u64);
+
+/// Records that this process, a recovery's winner, may begin this epoch. No successor then begins it again.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct BackItself(pub(crate) u64);
 
 impl Joiner {
     pub(super) fn standing(&self) -> Standing {
@@ -32,7 +46,7 @@ impl Joiner {
                 String::new()
             },
             is_called: has_no_cluster && self.contacting_leader().is_some(),
-            memory: self.disk.as_ref().map(Disk::memory),
+            memory: self.reported_memory(),
             ..Standing::default()
         }
     }
@@ -114,12 +128,60 @@ impl Handler<BeginStop> for Joiner {
     }
 }
 
+impl Handler<StepAside> for Joiner {
+    type Result = ();
+
+    fn handle(&mut self, _: StepAside, _: &mut Self::Context) {
+        let reason =
+            "its cluster goes on from another node's newer state: it must be started again";
+        request_exit(&self.exit_reason, reason.to_owned());
+    }
+}
+
+impl Handler<IsUnrecorded> for Joiner {
+    type Result = ResponseFuture<bool>;
+
+    fn handle(&mut self, IsUnrecorded(epoch): IsUnrecorded, _: &mut Self::Context) -> Self::Result {
+        let disk = self.disk.clone();
+        Box::pin(async move {
+            let Some(disk) = disk else { return false };
+            disk.recorded_epoch().await < Some(epoch)
+        })
+    }
+}
+
+impl Handler<BackItself> for Joiner {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, BackItself(epoch): BackItself, _: &mut Self::Context) -> Self::Result {
+        let backing = Backing {
+            epoch,
+            founder: self.config.id,
+            node: self.config.contact.clone().into(),
+        };
+        // The request may be late, or meant for an earlier process.
+        let may_begin = self.cluster().is_some_and(|own| own.epoch < epoch);
+        let recorded = self.disk.as_ref().filter(|_| may_begin).and_then(|disk| {
+            let earlier = disk.memory().remembered.backing;
+            disk.back(earlier.as_ref().filter(|it| it.epoch < epoch), backing)
+        });
+        Box::pin(async move {
+            if let Some(recorded) = recorded {
+                recorded.await;
+            }
+        })
+    }
+}
+
 impl Handler<AskBacking> for Joiner {
     type Result = ResponseFuture<Result<(), Status>>;
 
     fn handle(&mut self, request: AskBacking, _: &mut Self::Context) -> Self::Result {
+        // A leader that asks for backing has lost its majority since it called.
         let is_taken = self.cluster().is_some()
-            || self.contacting_leader().is_some()
+            || self
+                .contacting_leader()
+                .is_some_and(|leader| leader != request.backing.node.address)
             || self.is_bootstrapping();
         let disk = self
             .disk

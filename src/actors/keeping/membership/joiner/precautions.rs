@@ -1,0 +1,55 @@
+//! Keeps a machine that has had a cluster from founding an empty one, alone or with other seeds.
+//!
+//! Such a node still joins a running cluster, and restores one from a disk or an object store.
+
+use std::collections::BTreeMap;
+
+use kagero_protocol::standing::Memory;
+use kagero_protocol::wire::Identity;
+
+use super::Joiner;
+use super::reunion::memory_of;
+
+/// What follows from the machine's past. The default is a machine without one.
+#[derive(Clone, Debug, Default)]
+pub struct Precautions {
+    /// If set, the node founds no empty cluster, not even with `--init`. It says what is missing, and what to do.
+    pub objection: Option<String>,
+    /// Whether `--init` first gives a leader the time to call. The setting may be older than the machine's disk.
+    pub delays_init: bool,
+}
+
+impl Joiner {
+    /// Sets what keeps this node from founding a cluster.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_precautions(self, precautions: Precautions) -> Self {
+        Self {
+            precautions,
+            ..self
+        }
+    }
+
+    /// What the disk holds, for other nodes. A copy that is missing counts as one that cannot be read.
+    pub(super) fn reported_memory(&self) -> Option<Memory> {
+        let mut memory = self.disk.as_ref()?.memory();
+        let remembered = &memory.remembered;
+        let never_had_replica = remembered.members.is_none() && !remembered.addresses.is_empty();
+        if memory.copy.is_none() && memory.unreadable.is_empty() && !never_had_replica {
+            memory.unreadable.extend(self.precautions.objection.clone());
+        }
+        Some(memory)
+    }
+
+    /// Notes whether a node that has answered misses its copy.
+    pub(super) fn note_objections(&mut self, identities: &BTreeMap<String, Identity>) {
+        let mut memories = identities.values().filter_map(memory_of);
+        self.heard_objection = memories.find_map(|memory| memory.unreadable.first().cloned());
+    }
+
+    /// Why this node must not found an empty cluster. `--init` overrules the other nodes.
+    pub(super) fn objection(&self) -> Option<&String> {
+        let heard = self.heard_objection.as_ref().filter(|_| !self.config.init);
+        self.precautions.objection.as_ref().or(heard)
+    }
+}
