@@ -187,11 +187,11 @@ first_process() {
   [[ -z "${3:-}" ]] || ip address add "$3/64" dev eth0 nodad
   ip link set eth0 up
   ip route add default via 10.0.0.254
-  while [[ -f "$machine/disabled" ]]; do
-    echo none >"$machine/pid"
-    sleep 0.1
-  done
   until [[ -f "$machine/off" ]]; do
+    while [[ -f "$machine/disabled" ]]; do
+      echo none >"$machine/pid"
+      sleep 0.1
+    done
     "$machine/kagero" run --config "$machine/config.yaml" --cloud "$cloud" &
     echo $! >"$machine/pid"
     wait $! || echo "the node ended with code $?"
@@ -239,6 +239,17 @@ restart() {
   poll_seconds=0.05 within "$STOP_SECONDS" has_other_process "$1" "$old" || fail "node $1 did not stop within $STOP_SECONDS s"
 }
 
+# crash N…: kills these nodes at the same moment, and waits for their next processes. The machines and their pods run on.
+crash() {
+  local n old=() nodes=()
+  for n; do
+    old[n]="$(<"$files/$n/pid")"
+    nodes+=("$(pgrep --parent "$(<"$files/$n/init")" --full 'kagero run --config')")
+  done
+  kill -KILL "${nodes[@]}"
+  for n; do poll_seconds=0.05 await "node $n starts again" has_other_process "$n" "${old[n]}"; done
+}
+
 # power_off N…
 power_off() {
   local n
@@ -274,14 +285,14 @@ shut_down() {
   stop "$@"
 }
 
-# roll PROGRAM: `kagero roll` restarts each node with that program.
+# roll PROGRAM [FLAG…]: `kagero roll` restarts each node with that program.
 roll() {
   cat >"$files/restart" <<END
 machine="$files/\${ADDRESS##*.}"
 ln -sf "$1" "\$machine/kagero"
 nsenter --target "\$(cat "\$machine/init")" --mount --pid sh -c "kill \$(cat "\$machine/pid")"
 END
-  admin roll ". $files/restart" || fail "kagero roll"
+  admin roll ". $files/restart" "${@:2}" || fail "kagero roll"
 }
 
 # evict APPLICATION N: the machine gets a notice of 30 s. It goes off when that ends, or once the application runs elsewhere.
@@ -349,6 +360,10 @@ cat >"$files/bin/systemctl" <<'END'
 case $1 in
   daemon-reload | enable) ;;
   start) rm "$machine/disabled" ;;
+  disable)
+    touch "$machine/disabled"
+    kill "$(cat "$machine/pid")"
+    until grep -q none "$machine/pid"; do sleep 0.1; done ;;
   is-active) [ ! -f "$machine/disabled" ] ;;
   *) if [ -f "$machine/stopping" ]; then echo stopping; else echo running; fi ;;
 esac
