@@ -19,7 +19,7 @@ const REQUEST_TIMEOUT_MS: u64 = 1_000;
 /// How long seeds without a cluster wait before they bootstrap a new cluster. All seeds may have restarted while their
 /// old cluster is still alive on other nodes. The delay gives the old cluster's leader time to connect to the seeds.
 /// The leader needs up to 2 s (see `leader/session.rs`), and an election may take another second.
-pub(super) const BOOTSTRAP_DELAY_MS: u64 = 3_000;
+pub const BOOTSTRAP_DELAY_MS: u64 = 3_000;
 
 /// Delays a bootstrap until the node has been ready for it for a while, without interruption.
 #[derive(Debug, Default)]
@@ -146,7 +146,7 @@ pub(super) fn all_have_answered(seeds: &[String], identities: &BTreeMap<String, 
 }
 
 /// The seeds that did not answer.
-pub(super) fn silent_seeds<'a>(
+pub fn silent_seeds<'a>(
     seeds: &'a [String],
     identities: &BTreeMap<String, Identity>,
 ) -> impl Iterator<Item = &'a str> {

@@ -8,37 +8,41 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kagero_protocol::standing::Memory;
+use kagero_protocol::standing::{Backing, ListedNode, Memory, Remembered};
 use kagero_protocol::wire::Identity;
 use kagero_raft::{ClusterId, PeerId, Position};
 
 use super::super::formation::{BOOTSTRAP_DELAY_MS, silent_seeds};
-use crate::archive::ListedNode;
 
 /// How long a majority waits for the other members and seeds. After a power cut, one of them may have a newer copy.
 const STRAGGLERS_WAIT: Duration = Duration::from_secs(30);
 
 /// A restore that may go ahead.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Reunion {
+pub struct Reunion {
     /// The cluster, with the highest epoch that may have begun.
-    pub(super) latest: ClusterId,
+    pub latest: ClusterId,
     /// The epoch whose voters are proven dead.
-    pub(super) dead_epoch: u64,
+    pub dead_epoch: u64,
     /// The process that has the newest snapshot, and its node's name.
-    pub(super) founder: (PeerId, String),
+    pub founder: (PeerId, String),
     /// The last entry in the newest copy on any disk.
-    pub(super) newest_copy: Option<Position>,
+    pub newest_copy: Option<Position>,
     /// How long all this must hold before the founder begins.
-    pub(super) delay: Duration,
+    pub delay: Duration,
     /// The members and seeds that do not answer, for the operator.
-    pub(super) stragglers: BTreeSet<String>,
+    pub stragglers: BTreeSet<String>,
     /// Voters that the cloud must first report as gone.
-    pub(super) unproven: Vec<ListedNode>,
-    /// A majority of the voters stopped cleanly, so the newest copy has every acknowledged write.
-    pub(super) is_lossless: bool,
+    pub unproven: Vec<ListedNode>,
+    /// Clean stops and whole journals meet every quorum, so the newest copy has every acknowledged write.
+    pub is_lossless: bool,
+    /// Whether all voters have answered, with disks that can be read in full.
+    pub is_intact: bool,
+    /// Whether a state may be restored although its disk has lost later changes: intact disks meet every quorum, or the operator
+    /// has said so.
+    pub accepts_gap: bool,
     /// The copies that cannot be read, each with the reason.
-    pub(super) unreadable: Vec<String>,
+    pub unreadable: Vec<String>,
 }
 
 /// What a node's disk holds, if the node may found a cluster from it.
@@ -52,6 +56,11 @@ pub(super) fn is_bystander(identity: &Identity) -> bool {
     identity.cluster.is_some() && identity.leader.is_none() && identity.peer_addresses.is_empty()
 }
 
+/// Whether a node may back a founder that has seen the backing `seen` there. If not, the founder has missed an attempt.
+pub fn may_back(remembered: &Remembered, seen: Option<&Backing>) -> bool {
+    remembered.backing.as_ref() == seen
+}
+
 /// Whether a process has taken the place of a node: it has the node's name or its address.
 fn is_in_place_of(node: &ListedNode, address: &str, identity: &Identity) -> bool {
     identity.contact.name == node.name || address == node.address
@@ -59,7 +68,7 @@ fn is_in_place_of(node: &ListedNode, address: &str, identity: &Identity) -> bool
 
 /// What the answers allow. No process among them may have a replica or a leader. Returns `None` if no node remembers a
 /// configuration, and otherwise the restore, or what it waits for. `seeds` are the ones worth waiting for.
-pub(super) fn judge(
+pub fn judge(
     answers: &BTreeMap<String, Identity>,
     seeds: &[String],
     own: PeerId,
@@ -128,11 +137,11 @@ pub(super) fn judge(
         .map(str::to_owned)
         .collect();
     let is_complete = stragglers.is_empty();
-    let has_stopped_cleanly = |voter: &ListedNode| {
+    let is_witness = |voter: &ListedNode| {
         copy_of(voter).is_some_and(|copy| copy.is_final && copy.position >= members.position)
     };
-    let is_lossless = !members.voters.is_empty() && members.is_quorum(has_stopped_cleanly);
-    // After a clean stop, no standby has more than the voters.
+    let is_lossless = !members.voters.is_empty() && members.meets_every_quorum(is_witness);
+    // No standby has an acknowledged write that the witnesses lack.
     let has_everything = is_lossless && members.all_voters().all(is_heard);
     let delay = if is_complete && members.all().count() == 1 && seeds.len() <= 1 {
         Duration::ZERO
@@ -141,13 +150,22 @@ pub(super) fn judge(
     } else {
         STRAGGLERS_WAIT
     };
-    // This process knows that it has not begun the epoch of its own earlier attempt.
+    // This process knows that it has not begun the epoch of its own earlier attempt. The one before it may have begun.
     let others = backings
         .iter()
-        .filter(|backing| backing.founder != own)
-        .map(|backing| backing.epoch);
+        .map(|backing| backing.epoch - u64::from(backing.founder == own));
     let copies = memories().filter_map(|(_, memory)| Some(memory.copy?.position.epoch));
     let epoch = others.chain(copies).fold(members.position.epoch, u64::max);
+    // A later epoch may have run on a disk that is lost.
+    let may_miss_epoch =
+        epoch > members.position.epoch && memories().any(|(_, memory)| memory.copy.is_none());
+    let has_intact_disk = |voter: &ListedNode| {
+        memories().any(|(identity, memory)| {
+            identity.contact.name == voter.name
+                && memory.copy.is_some()
+                && memory.unreadable.is_empty()
+        })
+    };
     Some(Ok(Reunion {
         latest: ClusterId { id: cluster, epoch },
         dead_epoch: members.position.epoch,
@@ -158,7 +176,11 @@ pub(super) fn judge(
         delay,
         stragglers,
         unproven: unproven.into_iter().cloned().collect(),
-        is_lossless,
+        is_lossless: is_lossless && !may_miss_epoch,
+        is_intact: !may_miss_epoch
+            && members.all_voters().all(|voter| copy_of(voter).is_some())
+            && memories().all(|(_, memory)| memory.unreadable.is_empty()),
+        accepts_gap: is_forced || members.meets_every_quorum(has_intact_disk),
         unreadable: memories()
             .flat_map(|(_, memory)| memory.unreadable.clone())
             .collect(),
