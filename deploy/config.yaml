@@ -4,7 +4,7 @@
 # e.g. KAGERO_NODE_LABELS), and that over this file. A line that begins with `#key:` shows a setting, with its
 # default or, where it has none, an example.
 
-# The node's name: a DNS label (up to 63 of a-z, 0-9, -), unique in the cluster. Default: the host's name.
+# The node's name: a DNS label (up to 63 of a-z, 0-9, -), unique in the cluster. Default: the host's name at the first start.
 #name: n1
 
 # Address for connections from other nodes, HOST:PORT; put an IPv6 address in brackets. Port 0 picks a free port.
@@ -61,10 +61,10 @@ secret: /etc/kagero/secret
 seeds:
   - 127.0.0.1:7443
 
-# Form a new cluster at once if no seed that answers is in one. Use it for a cluster of one node, or for the very first start
-# if the other seeds come later. Then remove it: with it, a node without a copy of the state that reaches no node of its
-# cluster for 5 s would create a second cluster. When newly added, it also gives up on the voters that the nodes remember.
-# Default: false.
+# Form a new cluster if no seed that answers is in one. Use it for a cluster of one node, or for the very first start
+# if the other seeds come later. Then remove it: with it, a machine that is installed anew and reaches no node of its
+# cluster for 5 s would create a second cluster. When newly added, it also gives up on the voters that the nodes remember,
+# and on a lost state. Default: false.
 #init: false
 
 # Form an empty cluster only with `init`. Seeds that have lost their state then wait, unless they can restore it. Default: false.
@@ -187,8 +187,12 @@ seeds:
 #acme-server: https://acme-v02.api.letsencrypt.org/directory
 
 # Keep an encrypted copy of the cluster's state in `data-dir`, so that the cluster comes back after all machines were off.
-# It is written at a stop, when a volume changes, and otherwise at most once a minute; never while the cluster is idle.
+# Changes are appended as `sync-writes` says, or else within a minute. Nothing is written while the cluster is idle.
 #local-snapshots: true
+
+# When the voters have a change on their disks before the client gets its answer: `auto` (with fewer than three voters),
+# `always` (for machines that may lose their power together) or `never`. The same on every node.
+#sync-writes: auto
 
 # Where backups of the cluster's state are stored, for the loss of all machines with their disks: file:///FOLDER (one that all nodes see),
 # s3://BUCKET/PATH, az://CONTAINER/PATH or gs://BUCKET/PATH. Credentials come from the usual variables (AWS_*, AZURE_*,

@@ -11,7 +11,9 @@ mod demo;
 mod dev;
 mod directory;
 mod doctor;
+mod gate;
 mod helper;
+mod identity;
 mod image;
 mod issue;
 mod leftovers;
@@ -61,6 +63,7 @@ Exit codes: 0 done, 1 failed, 2 bad usage or configuration.";
 #[derive(Debug, Parser)]
 #[command(name = "kagero", version, after_help = EXAMPLES)]
 #[command(subcommand_required = true, arg_required_else_help = true)]
+#[command(subcommands = [gate::command()])]
 pub struct Cli {
     /// The command to run.
     #[command(subcommand)]
@@ -182,17 +185,15 @@ pub enum RuntimeChoice {
 
 /// Parses the command line, runs the command and returns its exit code.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
+    if let Some(code) = gate::run_if_asked(&arguments) {
+        return code;
+    }
     let cli = match settings::parse(arguments.clone()) {
         Ok(cli) => cli,
         Err(error) if arguments.get(1).is_some_and(|command| command == "doctor") => {
             return doctor::execute_without_settings(&arguments, error);
         }
-        Err(settings::SettingsError::Usage(clap_error)) => {
-            let code = u8::try_from(clap_error.exit_code()).unwrap_or(EXIT_USAGE);
-            // Help goes to standard output, errors to standard error. A closed pipe is not an error.
-            let _ = clap_error.print();
-            return code.into();
-        }
+        Err(settings::SettingsError::Usage(error)) => return report_usage(&error),
         Err(error) => {
             print_stderr(format_args!("error: {error}"));
             return EXIT_USAGE.into();
@@ -258,6 +259,13 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         Command::Helper(arguments) => exit_code(arguments.execute()),
         Command::Web { port } => run_in_actix(async move { Ok(web::web(port).await?) }),
     }
+}
+
+/// Prints the help to standard output, or an error to standard error.
+fn report_usage(error: &clap::Error) -> ExitCode {
+    // A closed pipe is not an error.
+    let _ = error.print();
+    u8::try_from(error.exit_code()).unwrap_or(EXIT_USAGE).into()
 }
 
 /// Runs a command inside an actix system. Prints the error if the command fails.

@@ -21,6 +21,7 @@ use kagero_env::objects::Objects;
 use kagero_env::runtime::RuntimeOptions;
 use kagero_env::worker_threads;
 use kagero_host::bucket::{self, Bucket};
+use kagero_keeping::membership::joiner::precautions::Precautions;
 use kagero_leader::manifests::follow::Repository;
 use kagero_machine::dns_command::DnsCommand;
 use kagero_node::{self as node, Options};
@@ -31,6 +32,7 @@ use sd_notify::NotifyState;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
+use super::identity::Identity;
 use super::real_env::CLOSE_TIMEOUT;
 use super::{EXIT_USAGE, RuntimeChoice, machine, manifests, real_env, signals};
 
@@ -48,6 +50,7 @@ pub(super) const EXAMPLES: &str = "Examples:
 
 SIGTERM, SIGINT and SIGHUP stop the node. It passes on its leadership, and its vote if the others need that,
 and saves the cluster's state. Containers keep running, and the next process adopts them.
+If systemd shuts the machine down, the node first stops its pods.
 
 Every option can also be set in the environment as KAGERO_<OPTION> (KAGERO_NODE_LABELS=zone=a)
 or in the YAML file of --config under its name (node-labels: {zone: a}).
@@ -72,7 +75,7 @@ pub struct RunArgs {
     /// YAML file with these options
     #[arg(long, env = "KAGERO_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The node's name, unique in the cluster [default: the host's name]
+    /// The node's name, unique in the cluster [default: the host's name at the first start]
     #[arg(long, env = "KAGERO_NAME", value_parser = parse_node_name)]
     pub name: Option<String>,
     /// The cluster's secret
@@ -94,7 +97,7 @@ pub struct RunArgs {
     #[arg(long, env = "KAGERO_SEEDS", value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_connectable_address)]
     pub seeds: Vec<String>,
     /// Form a cluster at once if no seed is in one, without waiting for all seeds; from the newest snapshot, if there is
-    /// one. When newly added, it also gives up on the voters that the nodes remember
+    /// one. When newly added, it also gives up on the voters that the nodes remember, and on a lost state
     #[arg(long, env = "KAGERO_INIT")]
     pub init: bool,
     /// Form an empty cluster only with --init. Seeds that have lost their state then wait, unless they can restore it
@@ -138,7 +141,7 @@ pub struct RunArgs {
     /// that this process may use, at most 2Gi]
     #[arg(long, env = "KAGERO_STATE_QUOTA", value_name = "QUANTITY", value_parser = parse_state_quota)]
     pub state_quota: Option<u64>,
-    /// Directory for pods' files in memory; should be on a tmpfs [default: /run/kagero/NAME]
+    /// Directory for pods' files in memory, and for the journal that outlives a crash; should be on a tmpfs [default: /run/kagero/NAME]
     #[arg(long, env = "KAGERO_RUN_DIR", value_name = "DIR")]
     pub run_dir: Option<PathBuf>,
     /// Directory for what is on disk: pods' emptyDirs, the folders of PersistentVolumes, and copies of the cluster's state
@@ -160,7 +163,7 @@ pub struct RunArgs {
     #[arg(long, env = "KAGERO_DNS_COMMAND", value_name = "FILE")]
     pub dns_command: Option<PathBuf>,
     /// Keep an encrypted copy of the cluster's state in --data-dir, so that the cluster comes back after all machines were
-    /// off. It is written at a stop, when a volume changes, and otherwise at most once a minute; never while idle
+    /// off. Changes are appended as --sync-writes says, or else within a minute; nothing is written while idle
     #[arg(long, env = "KAGERO_LOCAL_SNAPSHOTS", value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
     pub local_snapshots: bool,
     /// Object store for backups of the cluster's state, in case every machine is lost: file:///FOLDER, s3://, az:// or
@@ -298,6 +301,13 @@ impl RunArgs {
         if self.init && self.voter == VoterChoice::Never {
             return Err("--init needs a node that may vote: leave out --voter never".into());
         }
+        if !self.local_snapshots
+            && self.secret.state.sync_writes == local_snapshots::SyncChoice::Always
+        {
+            return Err(
+                "--sync-writes always needs a disk: leave out --local-snapshots false".into(),
+            );
+        }
         self.check_moving_addresses()?;
         // A member without a runtime may share its settings with the machines.
         if self.runs_pods.0 {
@@ -349,16 +359,49 @@ impl RunArgs {
         directory_or_default(self.data_dir.as_ref(), real_env::DATA_DIR, name).context("--data-dir")
     }
 
-    fn node_name(&self) -> anyhow::Result<String> {
-        match self.name.clone() {
-            Some(name) => Ok(name),
-            None => machine::node_name(&machine::host_name()),
+    /// Fails before anything is created if the node cannot listen at its addresses.
+    async fn check_ports(&self) -> anyhow::Result<()> {
+        let result =
+            real_env::check_ports([("--listen", &self.listen), ("--api", &self.api)]).await;
+        if let Err(failure @ node::StartError::Listen { error, .. }) = &result
+            && error.kind() == std::io::ErrorKind::AddrNotAvailable
+        {
+            let file = self.config.as_ref();
+            let place = file.map_or("its flags".to_owned(), |file| file.display().to_string());
+            anyhow::bail!(
+                "{failure}. If this machine has a new address (see `ip address`), correct `listen`, `api` and `seeds` in \
+                 {place}: the node keeps its name and its data. Behind NAT, listen on a local address and set `advertise`"
+            );
         }
+        Ok(result?)
+    }
+
+    /// Starts the node with what its machine remembers, and keeps that up to date.
+    async fn start_as(
+        &self,
+        identity: Identity,
+        env: kagero_env::Env,
+        options: Options,
+        setup: node::Setup,
+        mut keeping: node::Keeping,
+    ) -> anyhow::Result<node::Node> {
+        keeping.precautions = Precautions {
+            objection: identity.objection(),
+            // With `--require-init`, `init` is for one start only.
+            delays_init: self.config.is_some() && !self.require_init,
+        };
+        let keeps_copies = keeping.reserved.is_some();
+        keeping.lacks_disk = self.local_snapshots && !keeps_copies;
+        identity.record_start().await;
+        let node = node::start_keeping(env, options, setup, keeping).await?;
+        kagero_env::task::spawn(identity.record_cluster(node.entered_cluster(), keeps_copies));
+        Ok(node)
     }
 
     async fn serve(self, input: StartupInput) -> anyhow::Result<()> {
-        let name = self.node_name()?;
-        real_env::check_ports([("--listen", &self.listen), ("--api", &self.api)]).await?;
+        let identity = Identity::of(&self)?;
+        let name = identity.own.name.clone();
+        self.check_ports().await?;
         let advertised_ip = ip(self.advertise.as_ref().unwrap_or(&self.listen));
         let node_ips = self.network.other_addresses(advertised_ip);
         let network = self
@@ -377,11 +420,8 @@ impl RunArgs {
         }
         let mut env = real_env::node_env(runtime, &runtime_options, &network).await?;
         let _lock = runtime_options.lock_run_dir()?;
-        let state_folder = if self.local_snapshots {
-            local_snapshots::StateFolder::open(&runtime_options.data_dir)?
-        } else {
-            None
-        };
+        let state_folder =
+            local_snapshots::StateFolder::open(&runtime_options, self.local_snapshots)?;
         if let Some(store) = &input.object_store {
             kagero_env::task::spawn(bucket::check_until_fine(Rc::clone(store)));
         }
@@ -410,7 +450,7 @@ impl RunArgs {
         let disk = state_folder.as_ref().map(|folder| folder.sealed(&env));
         let setup = node::Setup {
             lanes: Box::new(Threads::from_here()),
-            addresses: self.open_moving_addresses()?,
+            addresses: self.open_moving_addresses(&options.name)?,
             disk,
             repository: input.repository,
             keeps_history: true,
@@ -421,7 +461,12 @@ impl RunArgs {
             requires_init: self.require_init,
             addresses_of_others: self.addresses_of_others(),
         };
-        let mut node = node::start_with(env, options, setup).await?;
+        let keeping = state_folder
+            .as_ref()
+            .map(|folder| folder.keeping(&self.secret.state));
+        let mut node = self
+            .start_as(identity, env, options, setup, keeping.unwrap_or_default())
+            .await?;
         if let Some(renewer) = certificate_renewer {
             renewer.spawn_renewal(node.find_replicas.clone());
         }
@@ -445,14 +490,14 @@ impl RunArgs {
             }
         };
         let ending = stop_signals.race(node_exit).await.unwrap_or_else(|signal| {
-            info!(signal, "stopping; containers keep running");
+            info!(signal, "stopping");
             Ending::Signal
         });
         if ending != Ending::Restart {
             notify_systemd(&[NotifyState::Stopping]);
         }
         if ending == Ending::Signal {
-            cloud::drain_if_machine_shuts_down(&node).await;
+            shutdown::stop_pods_if_due(&node, &runtime_options.run_dir).await;
         }
         node.stop().await;
         if timeout(CLOSE_TIMEOUT, runtime.close()).await.is_err() {
@@ -645,6 +690,7 @@ mod network;
 pub(super) mod preview;
 mod runtime;
 mod secret;
+pub(super) mod shutdown;
 #[cfg(test)]
 mod tests;
 mod worker;

@@ -27,6 +27,7 @@ pub mod probe;
 pub mod runtime;
 pub mod sealed;
 pub mod signer;
+pub mod state_files;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod testing;

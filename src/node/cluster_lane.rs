@@ -53,6 +53,7 @@ pub(super) async fn start(
         );
         let peer = RaftPeer::new(wiring.id, config, clock, entropy, listeners, metrics)
             .with_history(history)
+            .with_keeping(wiring.keeping.clone(), env)
             .with_load(wiring.memory(env), wiring.cache_lag.clone())
             .with_brake(move |bytes| control.has_room(bytes) && duties.has_room(bytes));
         let (workers, followers, pod_streams) = peer_services(env, &wiring);

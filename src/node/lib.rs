@@ -31,6 +31,7 @@ use kagero_keeping::archive::snapshots::SaveNow;
 use kagero_keeping::disk::Disk;
 use kagero_keeping::disk::keeper::Keeper;
 use kagero_keeping::history::History;
+use kagero_keeping::membership::gate::Gate;
 use kagero_keeping::membership::joiner::Joiner;
 use kagero_keeping::membership::joiner::apis::FindReplicas;
 use kagero_keeping::membership::leadership_transfer::{Leaving, SetLeaving};
@@ -38,6 +39,7 @@ use kagero_leader::manifests::follow::Repository;
 use kagero_machine::addresses::{AddressKeeper, AddressOptions, publish_settings};
 use kagero_machine::ingress;
 use kagero_machine::ingress::IngressOptions;
+use kagero_machine::worker::agent::NodeAgent;
 use kagero_machine::worker::node_warnings::NodeWarnings;
 use kagero_machine::worker::session::assigning::IsDrained;
 use kagero_machine::worker::session::{LeaderSession, TerminationNotice};
@@ -57,18 +59,22 @@ mod background;
 mod backups;
 mod cluster_lane;
 mod contact;
+mod keeping;
 mod leader_lanes;
+mod membership;
 mod node_lane;
 mod port;
 mod registry;
 mod status;
 mod stop;
+mod stop_pods;
 #[cfg(test)]
 mod tests;
 mod volumes;
 mod wiring;
 
 use contact::build_contact;
+pub use keeping::Keeping;
 use node_lane::NodeActors;
 use port::Port;
 pub use registry::RegistryOptions;
@@ -171,8 +177,10 @@ pub struct Node {
     address_keeper: Option<AddressKeeper>,
     history: Option<Rc<History>>,
     is_stopping: Arc<AtomicBool>,
+    gate: Gate,
     readiness: Rc<dyn Fn() -> Result<(), String>>,
     leader_session: Addr<LeaderSession>,
+    agent: Addr<NodeAgent>,
     save_now: Option<Recipient<SaveNow>>,
     ingress: ingress::Handle,
     /// Returns whether this node still has to save a movable volume. Such a volume follows its pods: the old node saves
@@ -194,7 +202,7 @@ pub enum FinalSave {
 }
 
 impl Node {
-    /// What `/readyz` says on a node with a replica: whether it serves requests, and the next node may be restarted.
+    /// What `/readyz` says on a node with a replica: whether it serves requests, and has replaced its earlier process.
     pub fn readiness(&self) -> Result<(), String> {
         (self.readiness)()
     }
@@ -354,15 +362,31 @@ pub fn start_with(
     options: Options,
     setup: Setup,
 ) -> LocalBoxFuture<'static, Result<Node, StartError>> {
-    // An `async fn` is compiled in each crate that awaits it, with all tasks that it spawns. A boxed one is compiled once.
-    Box::pin(start_parts(env, options, setup))
+    start_keeping(env, options, setup, Keeping::default())
 }
 
-async fn start_parts(env: Env, options: Options, mut setup: Setup) -> Result<Node, StartError> {
-    let disk = match setup.disk.take() {
-        Some(objects) => Some(Disk::open(objects, options.init).await?),
+/// Like [`start_with`], with a journal and synced writes.
+pub fn start_keeping(
+    env: Env,
+    options: Options,
+    setup: Setup,
+    keeping: Keeping,
+) -> LocalBoxFuture<'static, Result<Node, StartError>> {
+    // An `async fn` is compiled in each crate that awaits it, with all tasks that it spawns. A boxed one is compiled once.
+    Box::pin(start_parts(env, options, setup, keeping))
+}
+
+async fn start_parts(
+    env: Env,
+    options: Options,
+    mut setup: Setup,
+    keeping: Keeping,
+) -> Result<Node, StartError> {
+    let opened = match setup.disk.take() {
+        Some(objects) => Some(keeping.open(objects, &env, &options).await?),
         None => None,
     };
+    let (disk, for_peer) = opened.unzip();
     let peer_port = Port::open(&*setup.lanes, Lane::Cluster, &env, options.listen.clone()).await?;
     let api_port = Port::open(&*setup.lanes, Lane::Api, &env, options.api.clone()).await?;
     let (peer_address, api_address) = (peer_port.address, api_port.address);
@@ -374,10 +398,11 @@ async fn start_parts(env: Env, options: Options, mut setup: Setup) -> Result<Nod
         api_address,
         setup.advertise_api,
     );
-    contact.keeps_copy = disk.is_some();
+    contact.keeps_copy = disk.as_ref().is_some_and(Disk::keeps_copies);
     tracing::info!(name = options.name, %id, address = contact.address, "incarnation starts");
 
-    let (wiring, ends) = Wiring::new(&options, id, contact)?;
+    let link = keeping.link_for_clients(disk.as_ref(), &options.name);
+    let (wiring, ends) = Wiring::new(&options, id, contact, for_peer.flatten(), link)?;
     env.machine.register(&wiring.registry)?;
     let actors = NodeActors::start(
         &env,
@@ -386,6 +411,7 @@ async fn start_parts(env: Env, options: Options, mut setup: Setup) -> Result<Nod
         disk,
         api_address.port(),
         &mut setup,
+        keeping.precautions,
     )?;
     let lanes = &*setup.lanes;
     let (images, registry) = registry::start(&env, &options, &actors, setup.pushed_images).await?;
@@ -439,6 +465,11 @@ async fn start_parts(env: Env, options: Options, mut setup: Setup) -> Result<Nod
         peer_address,
         api_address,
         id,
+        gate: Gate {
+            cluster: actors.store_service.clone().recipient(),
+            get_view: actors.store_service.clone().recipient(),
+            workers: env.workers.clone(),
+        },
         readiness: api_lane::readiness_check(
             wiring.newest.clone(),
             options.name,
@@ -459,6 +490,7 @@ async fn start_parts(env: Env, options: Options, mut setup: Setup) -> Result<Nod
         is_stopping: actors.is_stopping,
         set_leaving: actors.membership.recipient(),
         leader_session: actors.leader_session,
+        agent: actors.agent,
         save_now: actors.save_now,
         ingress,
         has_unsaved_volumes,

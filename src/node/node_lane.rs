@@ -20,10 +20,11 @@ use kagero_keeping::disk::Disk;
 use kagero_keeping::disk::keeper::Keeper;
 use kagero_keeping::history;
 use kagero_keeping::history::History;
+use kagero_keeping::membership::joiner::precautions::Precautions;
 use kagero_keeping::membership::joiner::restore::RestoreState;
 use kagero_keeping::membership::joiner::{Joiner, JoinerConfig};
 use kagero_keeping::membership::voters::Membership;
-use kagero_keeping::recovery::{Dependencies, RecoveryCoordinator};
+use kagero_keeping::recovery::{Dependencies, RecoveryCoordinator, unaided};
 use kagero_leader::machines::MachineKeeper;
 use kagero_leader::manifests::follow::Repository;
 use kagero_machine::worker::agent::{LeaseStore, NodeAgent, TokenIssuer};
@@ -141,6 +142,7 @@ impl NodeActors {
         disk: Option<Disk>,
         api_port: u16,
         setup: &mut Setup,
+        precautions: Precautions,
     ) -> Result<Self, StartError> {
         let repository = setup.repository.take();
         let (id, contact) = (wiring.id, &wiring.contact);
@@ -185,7 +187,8 @@ impl NodeActors {
             rpc_client.clone(),
             &peer,
             (archive, disk.clone()),
-        );
+        )
+        .with_precautions(precautions);
         let (cluster_id, exit_reason) = (joiner.subscribe(), joiner.exit_reason());
         let joiner = joiner.requiring_init(setup.requires_init).start();
         let keeper = disk.map(|disk| Keeper {
@@ -211,7 +214,7 @@ impl NodeActors {
         let views = (wiring.newest.clone(), partial_view.clone());
         let reporter = Reporter::new(env, api_port, wiring.registry.clone());
         let (leader_session, agent) = start_agent(env, info, reporter, boot_id, id, clients, views);
-        let recovery_coordinator = RecoveryCoordinator::new(Dependencies {
+        let recovery = Dependencies {
             id,
             contact: contact.clone(),
             seeds: options.seeds.clone(),
@@ -225,8 +228,11 @@ impl NodeActors {
             entropy: env.entropy.clone(),
             cloud: env.cloud.clone(),
             unattended: options.auto_recover,
-        })
-        .start();
+        };
+        if wiring.keeping.is_some() && contact.may_vote {
+            unaided::start(recovery.clone());
+        }
+        let recovery_coordinator = RecoveryCoordinator::new(recovery).start();
         background::start_signers(env, cluster_view.clone(), &store_service);
         Ok(Self {
             wiring,

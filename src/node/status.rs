@@ -45,14 +45,19 @@ impl StatusReporter {
                 .filter(|contact| contact.keeps_copy && contact.may_vote)
                 .count()
         });
-        let own = self.keeper.map(|keeper| keeper.status.borrow().clone());
+        let journal_problem = self
+            .keeper
+            .as_ref()
+            .and_then(|it| it.disk.journal_problem());
+        let own = self.keeper.filter(|keeper| keeper.disk.keeps_copies());
+        let own = own.map(|keeper| keeper.status.borrow().clone());
         // A leader of release 51897ac5 drops `keeps_copy` from the contacts that it admits.
         let keepers = keepers.max(usize::from(own.is_some()));
-        status.at_risk = Some(risk::describe(
-            own.as_ref(),
-            keepers,
-            status.snapshots.as_deref(),
-        ));
+        let at_risk = risk::describe(own.as_ref(), keepers, status.snapshots.as_deref());
+        status.at_risk = Some(match journal_problem {
+            Some(problem) => format!("{at_risk} (FAILING: {problem})"),
+            None => at_risk,
+        });
         Ok(status)
     }
 }

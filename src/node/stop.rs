@@ -9,7 +9,7 @@ use kagero_cluster::replica::StoreHandle;
 use kagero_keeping::archive::Header;
 use kagero_keeping::membership::hand_over::hand_over;
 use kagero_keeping::membership::joiner::standing::BeginStop;
-use kagero_keeping::membership::restart_turn::wait_for_turn;
+use kagero_keeping::membership::restart_turn::wait_at_gate;
 use kagero_raft::ClusterId;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
@@ -29,8 +29,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(20);
 impl Node {
     /// Waits until this process may restart to take its cloud's machine id: one voter at a time, and losing no state.
     pub async fn wait_for_restart_turn(&self) {
-        let saves_state = self.keeper.is_some() || self.archive_owner.is_some();
-        wait_for_turn(&self.cluster_view, &self.warnings.node, saves_state).await;
+        wait_at_gate(&self.cluster_view, &self.warnings.node, &self.gate).await;
     }
 
     /// Does all that must be done before the process ends. The node takes no part in its cluster afterwards.
@@ -58,11 +57,12 @@ impl Node {
             .await
             .unwrap_or(false);
         let Ok(Some(last)) = self.peer.send(Retire).await else {
+            self.save_to_disk(None).await;
             return;
         };
         let archived = is_voter.then_some(last.committed);
         let (is_on_disk, is_archived, ()) = futures::join!(
-            self.save_to_disk(last.whole_log),
+            self.save_to_disk(Some(last.whole_log)),
             self.save_to_archive(archived),
             self.save_history(led_cluster)
         );
@@ -89,11 +89,20 @@ impl Node {
         }
     }
 
-    async fn save_to_disk(&self, copy: StateCopy) -> bool {
-        let Some(keeper) = &self.keeper else {
+    /// Without a `copy`, saves what an earlier process has left.
+    async fn save_to_disk(&self, copy: Option<StateCopy>) -> bool {
+        let Some(keeper) = self.keeper.as_ref().filter(|it| it.disk.keeps_copies()) else {
             return false;
         };
-        let reason = match timeout(DISK_TIMEOUT, keeper.write_final(copy)).await {
+        let has_copy = copy.is_some();
+        let saving = async {
+            match copy {
+                Some(copy) => keeper.write_final(copy).await,
+                None => keeper.disk.save_inherited().await,
+            }
+        };
+        let reason = match timeout(DISK_TIMEOUT, saving).await {
+            Ok(Ok(())) if !has_copy => return false,
             Ok(Ok(())) => {
                 info!(
                     folder = keeper.disk.url(),

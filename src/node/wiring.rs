@@ -1,5 +1,6 @@
 //! [`Wiring`]: what all lanes of a node share.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
@@ -10,10 +11,12 @@ use kagero_api::logs::PodConnector;
 use kagero_api::store_service::StoreService;
 use kagero_api::webhooks::Webhooks;
 use kagero_cluster::cache_lag::CacheLag;
+use kagero_cluster::disk_link::DiskLink;
 use kagero_cluster::mailbox::Mailbox;
 use kagero_cluster::metrics::{ClusterMetrics, MachineMetrics, RaftMetrics};
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::raft::peer::RaftPeer;
+use kagero_cluster::raft::peer::keeping::KeepingOptions;
 use kagero_cluster::rpc::RpcClient;
 use kagero_env::lanes::LaneEnv;
 use kagero_env::memory::{Accounts, Memory};
@@ -48,6 +51,8 @@ pub(super) struct Wiring {
     pub cluster_metrics: ClusterMetrics,
     pub machine_metrics: MachineMetrics,
     pub snapshot_status: watch::Sender<Option<SnapshotStatus>>,
+    pub keeping: Option<KeepingOptions>,
+    disk_link: Option<Arc<DiskLink>>,
     accounts: Accounts,
     proposal_ids: ProposalIds,
     voters: usize,
@@ -76,6 +81,8 @@ impl Wiring {
         options: &Options,
         id: PeerId,
         contact: Contact,
+        keeping: Option<KeepingOptions>,
+        disk_link: Option<Arc<DiskLink>>,
     ) -> prometheus::Result<(Self, Ends)> {
         let (peer, rpc_client, source) = (Mailbox::open(), Mailbox::open(), Mailbox::open());
         let ends = Ends {
@@ -104,6 +111,8 @@ impl Wiring {
             machine_metrics: MachineMetrics::new(&registry)?,
             registry,
             snapshot_status: watch::Sender::new(None),
+            keeping,
+            disk_link,
             accounts: Accounts::new(options.process_memory_bytes),
             proposal_ids: id.into(),
             voters: options.voters,
@@ -140,6 +149,7 @@ impl Wiring {
             self.cluster_metrics.usage(),
         )
         .with_shortage(self.memory(env))
+        .with_disk(self.disk_link.clone())
         .with_pod_security(self.pod_security)
     }
 

@@ -368,7 +368,7 @@ pub mod membership {
         pub use kagero_actors::membership::leadership_transfer::{Leaving, SetLeaving};
     }
 
-    /// Whether a node is ready (`/readyz`): it serves requests, and the next node may be restarted.
+    /// Whether a node is ready (`/readyz`): it serves requests, and has replaced its earlier process.
     pub mod readiness {
         pub use kagero_actors::membership::readiness::{check, cluster_once_settled};
     }

@@ -58,12 +58,8 @@ pub enum ProposeError {
 /// Why a write was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
-    /// The state would be larger than the quota.
-    #[error(
-        "the cluster's state is full: it takes {} MiB of memory, this write adds {} KiB, and the quota of node {node} is \
-         {} MiB. Delete objects that nobody needs, or raise --state-quota (by default a share of the node's memory)",
-        used.div_ceil(1 << 20), growth.div_ceil(1 << 10), quota >> 20
-    )]
+    /// The state would be larger than the quota. A quota of 0 means that the member's disk takes nothing more.
+    #[error("{}", no_space(*.used, *.growth, *.quota, .node))]
     NoSpace {
         /// Bytes that the state takes.
         used: u64,
@@ -92,6 +88,22 @@ pub enum Refused {
     /// The leader has not decoded earlier writes for its scheduler and controllers yet.
     #[error("the leader is still busy with earlier writes of large objects; try again in a second")]
     CacheBehind,
+}
+
+fn no_space(used: u64, growth: u64, quota: u64, node: &str) -> String {
+    if quota == 0 {
+        return format!(
+            "the disk of node {node} is full or broken, so this change could not be kept. Make room in its --data-dir; \
+             deleting objects still works (see `kagero status`)"
+        );
+    }
+    format!(
+        "the cluster's state is full: it takes {} MiB of memory, this write adds {} KiB, and the quota of node {node} is \
+         {} MiB. Delete objects that nobody needs, or raise --state-quota (by default a share of the node's memory)",
+        used.div_ceil(1 << 20),
+        growth.div_ceil(1 << 10),
+        quota >> 20
+    )
 }
 
 impl From<MemoryUsage> for Refused {

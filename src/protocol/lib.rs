@@ -6,6 +6,7 @@ pub mod current_leader;
 pub mod dial;
 pub mod errors;
 pub mod former_names;
+pub mod gate;
 pub mod images;
 pub mod lease;
 pub mod machine;

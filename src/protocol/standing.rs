@@ -19,7 +19,7 @@ pub struct Standing {
     /// The true value of `Identity::contacted_by_leader`. A node that has a cluster on its disk always sets that field,
     /// so that a node of an earlier version forms no empty cluster beside it.
     pub is_called: bool,
-    /// `None` if it is in a cluster, or keeps nothing on its disk.
+    /// `None` if it has a replica, or keeps nothing on its disk.
     pub memory: Option<Memory>,
     /// The process answers `Call::GetHistory`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -113,7 +113,7 @@ impl From<Contact> for ListedNode {
 pub struct CopyInfo {
     /// The last log entry that it contains.
     pub position: Position,
-    /// It was written at a clean stop, and contains every entry that the process has acknowledged.
+    /// It contains every entry that the process has acknowledged: it is from a clean stop, or a whole journal.
     pub is_final: bool,
 }
 
@@ -185,8 +185,22 @@ impl Members {
     /// Whether the nodes that `counts` accepts are a majority; during a joint change, of both sets of voters.
     #[doc(hidden)]
     pub fn is_quorum(&self, counts: impl Fn(&ListedNode) -> bool) -> bool {
-        let sets = [&self.voters, &self.outgoing].into_iter();
-        sets.filter(|voters| !voters.is_empty())
+        self.voter_sets()
             .all(|voters| 2 * voters.iter().filter(|voter| counts(voter)).count() > voters.len())
+    }
+
+    /// Whether each majority has a node that `counts` accepts. A joint change may have ended either way, so both sets count.
+    #[doc(hidden)]
+    pub fn meets_every_quorum(&self, counts: impl Fn(&ListedNode) -> bool) -> bool {
+        self.voter_sets()
+            .all(|voters| 2 * voters.iter().filter(|voter| counts(voter)).count() >= voters.len())
+    }
+
+    /// The voters, and during a joint change the former ones.
+    #[doc(hidden)]
+    pub fn voter_sets(&self) -> impl Iterator<Item = &[ListedNode]> {
+        [&self.voters[..], &self.outgoing]
+            .into_iter()
+            .filter(|voters| !voters.is_empty())
     }
 }

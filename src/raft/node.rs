@@ -17,8 +17,8 @@ use super::message::Message;
 use super::pending_reads::ForwardedReads;
 use super::progress::State;
 use super::types::{
-    BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId, Config, Configuration, Counters, Envelope, Input,
-    PeerId, Ready, Rejected, Role, Start, Status, Term, Usage,
+    BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId, Config, Configuration, Counters, Envelope, Index,
+    Input, PeerId, Ready, Rejected, Role, Start, Status, Term, Usage,
 };
 
 /// A leader keeps extra log entries for members that answer but lag. The log may then grow to this factor times
@@ -66,6 +66,8 @@ pub struct Raft {
     pub(super) ignore_leader_until: Duration,
     pub(super) election_deadline: Duration,
     pub(super) log: Log,
+    /// See [`Raft::count_own_log_up_to`].
+    pub(super) own_counted: Index,
     pub(super) forwarded_reads: ForwardedReads,
     pub(super) incoming_snapshot: Option<IncomingSnapshot>,
     pub(super) counters: Counters,
@@ -117,6 +119,7 @@ impl Raft {
             ignore_leader_until: Duration::ZERO,
             election_deadline: now,
             log,
+            own_counted: Index::MAX,
             forwarded_reads: ForwardedReads::default(),
             incoming_snapshot: None,
             counters: Counters::default(),

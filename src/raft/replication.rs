@@ -186,13 +186,20 @@ impl Raft {
         Some(progress)
     }
 
+    /// Makes a leader count its own log only up to `index` for a quorum, as if it had not received the rest yet. Returns
+    /// whether that has committed entries; the next step gives them out.
+    #[doc(hidden)]
+    pub fn count_own_log_up_to(&mut self, index: Index) -> bool {
+        std::mem::replace(&mut self.own_counted, index) < index && self.advance_commit()
+    }
+
     /// Commits the entries that a quorum has, if the last of these entries is from this leader's own term (dissertation
     /// 3.6.2). Returns true if the commit index grew.
     pub(super) fn advance_commit(&mut self) -> bool {
         let RoleState::Leader(leadership) = &self.role else {
             return false;
         };
-        let replicated_index = leadership.quorum_index(&self.log, self.out.id);
+        let replicated_index = leadership.quorum_index(&self.log, self.out.id, self.own_counted);
         let can_commit =
             replicated_index > self.log.commit() && replicated_index >= leadership.first_index;
         if can_commit {
@@ -203,10 +210,10 @@ impl Raft {
 }
 
 impl Leadership {
-    fn quorum_index(&self, log: &Log, own_id: PeerId) -> Index {
+    fn quorum_index(&self, log: &Log, own_id: PeerId, own_counted: Index) -> Index {
         log.configuration().quorum_index(|peer| {
             if peer == own_id {
-                log.last()
+                log.last().min(own_counted)
             } else {
                 self.progress
                     .get(&peer)

@@ -74,6 +74,16 @@ impl Snapshot {
         &self.view
     }
 
+    /// Like [`View::copy_changes`]. The outcomes stay as they are.
+    #[doc(hidden)]
+    pub fn copy_changes(
+        &mut self,
+        revision: Revision,
+        changes: impl IntoIterator<Item = (String, Option<Record>)>,
+    ) {
+        self.view.copy_changes(revision, changes);
+    }
+
     /// Encodes everything at once. A caller that must not block for long uses [`Self::encoder`].
     pub fn encode(&self) -> Bytes {
         let mut encoder = self.clone().encoder();

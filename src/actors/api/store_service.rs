@@ -114,6 +114,7 @@ impl StoreService {
             pod_security: PodSecurity::default(),
             backup_status: watch::channel(None).1,
             usage: watch::channel(ClusterUsage::default()).1,
+            disk: None,
             history_lock: Rc::new(Semaphore::new(1)),
             history_queue: Rc::new(Semaphore::new(HISTORY_QUEUE_MAX)),
         });
@@ -171,6 +172,17 @@ impl StoreService {
     ) -> Self {
         let shared = Rc::make_mut(&mut self.client.shared);
         (shared.backup_status, shared.usage) = (backup_status, usage);
+        self
+    }
+
+    /// Warns the clients of writes while this disk takes none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_disk(
+        mut self,
+        disk: Option<std::sync::Arc<kagero_cluster::disk_link::DiskLink>>,
+    ) -> Self {
+        Rc::make_mut(&mut self.client.shared).disk = disk;
         self
     }
 

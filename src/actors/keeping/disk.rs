@@ -1,39 +1,55 @@
 //! [`Disk`]: what a node keeps in its data directory, so that its cluster comes back after all machines were off.
 //!
-//! - `snapshots/<sequence>-<cluster>[-final].kagero`: copies of the state, in the format of the archive's snapshots.
+//! - `snapshots/<sequence>-<cluster>[-base|-final].kagero`: copies of the state, in the format of the archive's snapshots.
+//! - `changes/<sequence>-<cluster>`: the changes since the copy `-base` with that number (`segment.rs`).
 //! - `members/<sequence>.json`: who belongs to the cluster ([`Remembered`]).
 //!
-//! No file is ever changed. A new one gets the next sequence number, and the one before it stays,
-//! so a full disk or a power cut leaves the last good file. `keeper.rs` decides when to write.
+//! Only the changes are appended to. A new file gets the next sequence number, and the one before it stays,
+//! so a full disk or a power cut leaves the last good file. `keeper.rs` decides when to write. After a crash, the journal
+//! stands in for these files (`reading.rs`).
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use kagero_cluster::disk_link::DiskLink;
 use kagero_cluster::raft::peer::snapshot::encode;
-use kagero_env::objects::{OPERATION_DECRYPT, Objects, ObjectsError, ReadError};
+use kagero_env::entropy::Entropy;
+use kagero_env::network::Network;
+use kagero_env::objects::{Objects, ObjectsError};
+use kagero_env::state_files::{JournalFolder, ReservedFiles};
 use kagero_protocol::registration::registered_nodes;
 use kagero_protocol::standing::{Backing, CopyInfo, Members, Memory, Remembered};
 use kagero_raft::{ClusterId, Position};
-use kagero_store::{Store, View};
+use kagero_store::View;
+use tokio::sync::Mutex;
 
-use crate::archive::{self, FoundSnapshot, Header, ListedNode, SnapshotName, restore_record};
+use self::reading::{Found, Source};
+use self::writing::StateWriter;
+use crate::archive::{self, Header, ListedNode, SnapshotName, restore_record};
+use crate::membership::joiner::reunion::may_back;
 
 mod changes;
 pub mod keeper;
+mod pace;
+pub(crate) mod reading;
 pub mod risk;
+mod segment;
 #[cfg(test)]
 mod tests;
+mod writing;
 
 /// The folder of the copies. An encrypting store seals what is in a folder of this name.
 const COPIES_FOLDER: &str = "snapshots/";
 const MEMBERS_FOLDER: &str = "members/";
 /// The end of the name of a copy that was written at a clean stop.
 const FINAL_SUFFIX: &str = "-final.kagero";
-/// The newest file of each kind, and one to fall back on if that is damaged.
+/// The same for a copy that has a segment, and for one that has none.
+const BASE_SUFFIX: &str = "-base.kagero";
+const PLAIN_SUFFIX: &str = ".kagero";
+/// The newest record of the members, and one to fall back on if that is damaged.
 const FILES_KEPT: usize = 2;
-/// A copy is read whole. No state quota allows a larger one.
-const COPY_BYTES_MAX: u64 = 4 << 30;
 /// A configuration has a few KB.
 const MEMBERS_BYTES_MAX: u64 = 1 << 20;
 
@@ -42,17 +58,32 @@ const MEMBERS_BYTES_MAX: u64 = 1 << 20;
 pub struct Disk {
     objects: Rc<dyn Objects>,
     memory: Rc<RefCell<Memory>>,
-    /// The highest sequence number in use, in both folders.
+    /// The highest sequence number in use, in all folders.
     sequence: Rc<Cell<u64>>,
+    /// The record of the members that the disk has confirmed.
+    recorded: Rc<Mutex<Remembered>>,
+    writer: Rc<Mutex<StateWriter>>,
+    /// The files of the journal that earlier processes have left.
+    inherited: Rc<RefCell<Vec<u64>>>,
+    link: Arc<DiskLink>,
+    /// `None` if the node writes only whole copies.
+    parts: Option<Rc<Parts>>,
 }
 
-/// The copies that cannot be read.
-#[derive(Default)]
-pub(crate) struct Skipped {
-    /// The path and the problem of each, for people.
-    pub(crate) lines: Vec<String>,
-    /// Whether one is sealed with a secret that this node lacks.
-    pub(crate) lacks_secret: bool,
+/// What a node needs for its journal, and to append changes.
+pub struct Parts {
+    /// The node's name.
+    pub node: String,
+    /// The id of the machine's boot.
+    pub boot_id: String,
+    /// The journal, if there is one.
+    pub journal: Option<Arc<dyn JournalFolder>>,
+    /// `None` if the node writes no disk. Its objects are then in memory, and hold only the members.
+    pub reserved: Option<Rc<dyn ReservedFiles>>,
+    /// Provides the cluster's secret.
+    pub network: Rc<dyn Network>,
+    /// Provides the salt of each segment.
+    pub entropy: Entropy,
 }
 
 /// The sequence number in a file's name.
@@ -98,13 +129,32 @@ pub(crate) fn position_of(header: &Header) -> Position {
 impl Disk {
     /// Reads what the disk holds, and verifies its newest copy. `has_init` is whether the node runs with `--init`.
     pub async fn open(objects: Rc<dyn Objects>, has_init: bool) -> Result<Self, ObjectsError> {
-        let copies = list(&*objects, COPIES_FOLDER).await?;
+        Self::open_with(objects, has_init, None).await
+    }
+
+    /// Like [`Self::open`], with a journal and appended changes.
+    #[doc(hidden)]
+    pub async fn open_with(
+        objects: Rc<dyn Objects>,
+        has_init: bool,
+        parts: Option<Parts>,
+    ) -> Result<Self, ObjectsError> {
+        let mut copies = list(&*objects, COPIES_FOLDER).await?;
+        copies.extend(list(&*objects, segment::FOLDER).await?);
+        let journal = parts.as_ref().and_then(|parts| parts.journal.as_ref());
+        let inherited = journal.map_or(Ok(Vec::new()), |journal| {
+            journal.list().map_err(|error| ObjectsError {
+                store: journal.place(),
+                ..objects.error("list", "the journal", &error)
+            })
+        })?;
         let records = list(&*objects, MEMBERS_FOLDER).await?;
         let sequences = copies
             .iter()
             .chain(&records)
             .filter_map(|path| sequence_of(path));
         let remembered = read_remembered(&*objects).await?;
+        let recorded = Rc::new(Mutex::new(remembered.clone().unwrap_or_default()));
         let remembered = remembered.unwrap_or_else(|| Remembered {
             cluster: copies.first().and_then(|path| cluster_of(path)),
             // Without the record, nothing shows that the flag is new.
@@ -120,9 +170,19 @@ impl Disk {
                 ..Memory::default()
             })),
             objects,
+            recorded,
+            writer: Rc::default(),
+            inherited: Rc::new(RefCell::new(inherited)),
+            link: Arc::default(),
+            parts: parts.map(Rc::new),
         };
-        let (copy, unreadable) = disk.read_newest_copy().await?;
-        disk.note_copy(copy.as_ref(), unreadable.lines);
+        let (found, skipped) = disk.read_newest().await?;
+        disk.note_found(found.as_ref(), skipped.lines);
+        if let Some(found) = &found
+            && let Err(error) = disk.catch_up_with(found).await
+        {
+            tracing::warn!(%error, "cannot write the journal's state to the disk");
+        }
         if had_init
             && !has_init
             && let Err(error) = disk
@@ -134,12 +194,80 @@ impl Disk {
         Ok(disk)
     }
 
-    fn note_copy(&self, copy: Option<&FoundSnapshot>, unreadable: Vec<String>) {
+    /// Writes a journal's state if the disk does not know its epoch. Whoever backs this node forgets that epoch's founder,
+    /// so this node must not forget the epoch in a power cut.
+    async fn catch_up_with(&self, found: &Found) -> Result<(), ObjectsError> {
+        let (header, recorded) = (&found.snapshot.header, self.recorded_epoch().await);
+        if found.source != Source::Journal || !self.keeps_copies() || recorded >= Some(header.epoch)
+        {
+            return Ok(());
+        }
+        if recorded.is_none() {
+            self.write_remembered().await?;
+        }
+        self.write_found(found, PLAIN_SUFFIX).await
+    }
+
+    /// For the clean stop of a process that has no newer state than it has found. Writes that as a copy, unless it is one:
+    /// the journal ends with the boot, and earlier releases read no changes.
+    #[doc(hidden)]
+    pub async fn save_inherited(&self) -> Result<(), ObjectsError> {
+        if !self.keeps_copies() || self.memory().copy.is_none() {
+            return Ok(());
+        }
+        let (found, skipped) = self.read_newest().await?;
+        // A copy would hide the damage from the next process.
+        match found.filter(|_| !skipped.has_gap && !skipped.lacks_secret) {
+            Some(found) if found.source == Source::Journal => {
+                self.write_found(&found, FINAL_SUFFIX).await?;
+                self.remove_journal(|_| true);
+                Ok(())
+            }
+            Some(found) if found.snapshot.name.starts_with(segment::FOLDER) => {
+                self.write_found(&found, PLAIN_SUFFIX).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn write_found(&self, found: &Found, suffix: &str) -> Result<(), ObjectsError> {
+        let header = &found.snapshot.header;
+        let name = writing::copy_name(self.next_sequence(), header.cluster, suffix);
+        let body = encode(found.snapshot.store.snapshot()).await;
+        self.create(&name, archive::encode(header, body)).await?;
+        self.write_remembered().await
+    }
+
+    /// The epoch of the members that the disk has confirmed.
+    pub(crate) async fn recorded_epoch(&self) -> Option<u64> {
+        let recorded = self.recorded.lock().await;
+        recorded.members.as_ref().map(|it| it.position.epoch)
+    }
+
+    fn note_found(&self, found: Option<&Found>, unreadable: Vec<String>) {
         let mut memory = self.memory.borrow_mut();
-        memory.copy = copy.map(|copy| CopyInfo {
-            position: position_of(&copy.header),
-            is_final: copy.name.ends_with(FINAL_SUFFIX),
+        memory.copy = found.map(|found| CopyInfo {
+            position: position_of(&found.snapshot.header),
+            is_final: matches!(found.source, Source::FinalCopy | Source::Journal),
         });
+        let remembered = &mut memory.remembered;
+        if let Some(Found {
+            snapshot,
+            members: Some(members),
+            ..
+        }) = found
+            && remembered
+                .members
+                .as_ref()
+                .is_none_or(|known| known.position <= members.position)
+        {
+            remembered.cluster = Some(snapshot.header.cluster);
+            remembered
+                .addresses
+                .extend(members.all().map(|node| node.address.clone()));
+            remembered.members = Some(members.clone());
+        }
+        let copy = found.map(|found| &found.snapshot);
         memory.unreadable = unreadable;
         let has_files = copy.is_some() || !memory.unreadable.is_empty();
         if has_files && memory.remembered.members.is_none() {
@@ -181,44 +309,46 @@ impl Disk {
         self.memory.borrow().clone()
     }
 
-    /// The newest intact copy of the remembered cluster, and the newer ones that cannot be read.
-    pub(crate) async fn read_newest_copy(
-        &self,
-    ) -> Result<(Option<FoundSnapshot>, Skipped), ObjectsError> {
-        let cluster = self.memory.borrow().remembered.cluster;
-        let mut skipped = Skipped::default();
-        for name in self.copies_of(cluster).await? {
-            let problem = match self.objects.read_sealed(&name, COPY_BYTES_MAX).await {
-                Ok(bytes) => match decode_copy(&bytes.unwrap_or_default(), cluster) {
-                    Ok((header, store)) => {
-                        let copy = FoundSnapshot {
-                            name,
-                            header,
-                            store,
-                            skipped: skipped.lines.clone(),
-                        };
-                        return Ok((Some(copy), skipped));
-                    }
-                    Err(problem) => problem,
-                },
-                Err(ReadError::OtherSecret(error)) => {
-                    skipped.lacks_secret = true;
-                    error.reason
-                }
-                Err(ReadError::Failed(error)) if error.operation == OPERATION_DECRYPT => {
-                    error.reason
-                }
-                Err(ReadError::Failed(error)) => return Err(error),
-            };
-            let path = format!("{}/{name}", self.url());
-            tracing::error!(path, problem, "a copy of the state cannot be used");
-            skipped.lines.push(format!("{path}: {problem}"));
-        }
-        Ok((None, skipped))
+    /// Whether the state outlives a boot.
+    #[doc(hidden)]
+    pub fn keeps_copies(&self) -> bool {
+        self.parts
+            .as_ref()
+            .is_none_or(|parts| parts.reserved.is_some())
     }
 
-    async fn copies_of(&self, cluster: Option<u64>) -> Result<Vec<String>, ObjectsError> {
-        let mut paths = list(&*self.objects, COPIES_FOLDER).await?;
+    /// What Raft's lane shares with this disk's keeper.
+    #[doc(hidden)]
+    pub fn link(&self) -> Arc<DiskLink> {
+        self.link.clone()
+    }
+
+    /// Why a crash would lose writes, if so.
+    #[doc(hidden)]
+    pub fn journal_problem(&self) -> Option<String> {
+        self.link.troubles().journal.clone()
+    }
+
+    /// Removes these files of the journal. A failure only costs memory: a newer state wins over them.
+    fn remove_journal(&self, is_old: impl Fn(u64) -> bool) {
+        let Some(journal) = self.parts.as_ref().and_then(|parts| parts.journal.as_ref()) else {
+            return;
+        };
+        let removed = journal.list().and_then(|numbers| {
+            let mut old = numbers.into_iter().filter(|number| is_old(*number));
+            old.try_for_each(|number| journal.remove(number))
+        });
+        if let Err(error) = removed {
+            tracing::warn!(%error, folder = journal.place(), "removing an older journal failed");
+        }
+    }
+
+    async fn files_of(
+        &self,
+        folder: &str,
+        cluster: Option<u64>,
+    ) -> Result<Vec<String>, ObjectsError> {
+        let mut paths = list(&*self.objects, folder).await?;
         paths.retain(|path| cluster_of(path) == cluster);
         Ok(paths)
     }
@@ -234,26 +364,22 @@ impl Disk {
         &self,
         change: impl FnOnce(&mut Remembered),
     ) -> Result<(), ObjectsError> {
-        if self.change_remembered(change) {
-            self.write_remembered().await?;
-        }
-        Ok(())
+        change(&mut self.memory.borrow_mut().remembered);
+        self.write_remembered().await
     }
 
-    /// Changes what the node remembers, without writing it. Returns whether it differs.
-    fn change_remembered(&self, change: impl FnOnce(&mut Remembered)) -> bool {
-        let mut memory = self.memory.borrow_mut();
-        let before = memory.remembered.clone();
-        change(&mut memory.remembered);
-        memory.remembered != before
-    }
-
-    /// Writes what the node remembers.
+    /// Ends when the disk has what the node remembers.
     async fn write_remembered(&self) -> Result<(), ObjectsError> {
-        let content = serde_json::to_vec_pretty(&self.memory.borrow().remembered);
+        let mut recorded = self.recorded.lock().await;
+        let remembered = self.memory().remembered;
+        if *recorded == remembered {
+            return Ok(());
+        }
+        let content = serde_json::to_vec_pretty(&remembered);
         let content = content.expect("the record has only string keys");
         let name = format!("{MEMBERS_FOLDER}{:020}.json", self.next_sequence());
         self.create(&name, vec![content.into()]).await?;
+        *recorded = remembered;
         self.remove_old(list(&*self.objects, MEMBERS_FOLDER).await, FILES_KEPT)
             .await;
         Ok(())
@@ -265,14 +391,14 @@ impl Disk {
         replaces: Option<&Backing>,
         backing: Backing,
     ) -> Option<impl Future<Output = ()> + use<>> {
-        if self.memory.borrow().remembered.backing.as_ref() != replaces {
+        if !may_back(&self.memory.borrow().remembered, replaces) {
             return None;
         }
-        let has_changed = self.change_remembered(|remembered| remembered.backing = Some(backing));
+        self.memory.borrow_mut().remembered.backing = Some(backing);
         let disk = self.clone();
         Some(async move {
             // A full disk must not keep the cluster down. The backing then holds only as long as this process.
-            if has_changed && let Err(error) = disk.write_remembered().await {
+            if let Err(error) = disk.write_remembered().await {
                 tracing::warn!(%error, "cannot record who restores the cluster");
             }
         })
@@ -285,17 +411,18 @@ impl Disk {
         cluster: ClusterId,
         view: &View,
     ) -> Result<Option<String>, ObjectsError> {
-        let own = self.memory.borrow().copy.map(|copy| copy.position);
+        let Some(own) = self.memory.borrow().copy.map(|copy| copy.position) else {
+            return Ok(None);
+        };
         let source = restore_record::find(view, cluster.epoch).map(|record| Position {
             epoch: record.from_epoch,
             term: record.last_term,
             index: record.last_index,
         });
-        let is_ahead =
-            |own: Position| own.epoch < cluster.epoch && source.is_some_and(|source| own > source);
         let mut preserved = None;
-        if own.is_some_and(is_ahead)
-            && let (Some(copy), _) = self.read_newest_copy().await?
+        if own.epoch < cluster.epoch
+            && source.is_some_and(|source| own > source)
+            && let (Some(Found { snapshot: copy, .. }), _) = self.read_newest().await?
             && copy.header.cluster == cluster.id
         {
             let (path, body) = (
@@ -309,28 +436,6 @@ impl Disk {
         }
         self.memory.borrow_mut().copy = None;
         Ok(preserved)
-    }
-
-    /// Writes a copy. Copies of another cluster, to which this machine once belonged, stay.
-    async fn write_copy(
-        &self,
-        sequence: u64,
-        header: &Header,
-        body: Bytes,
-        is_final: bool,
-    ) -> Result<(), ObjectsError> {
-        let suffix = if is_final { FINAL_SUFFIX } else { ".kagero" };
-        let cluster = header.cluster;
-        let name = format!("{COPIES_FOLDER}{sequence:020}-{cluster:016x}{suffix}");
-        let mut copies = self.copies_of(Some(cluster)).await;
-        // A copy that could not be read is no fallback, so it must not push the last good one out.
-        let unreadable = self.memory().unreadable;
-        if let Ok(copies) = &mut copies {
-            copies.sort_by_key(|name| unreadable.iter().any(|line| line.contains(name.as_str())));
-        }
-        // Removing first makes room on a full disk.
-        self.remove_old(copies, FILES_KEPT - 1).await;
-        self.create(&name, archive::encode(header, body)).await
     }
 
     async fn create(&self, name: &str, pieces: Vec<Bytes>) -> Result<(), ObjectsError> {
@@ -353,16 +458,4 @@ impl Disk {
             tracing::warn!(%error, "removing an older file failed");
         }
     }
-}
-
-fn decode_copy(bytes: &Bytes, cluster: Option<u64>) -> Result<(Header, Store), String> {
-    let (header, body) = archive::decode(bytes).map_err(|error| error.to_string())?;
-    if Some(header.cluster) != cluster {
-        return Err(format!(
-            "it is a copy of another cluster, {:016x}",
-            header.cluster
-        ));
-    }
-    let store = Store::restore(&body).map_err(|error| error.to_string())?;
-    Ok((header, store))
 }

@@ -6,9 +6,11 @@
 //! `raft/recovery.rs` makes the recovery safe. Any node may coordinate, and several nodes may coordinate at once. A
 //! coordinator that dies midway leaves nothing to clean up. A member counts as dead if another process answers in its
 //! place, if the cloud's API reports its machine as gone, or if the operator declares it dead. A recovery starts
-//! automatically only with `--auto-recover` (`automatic.rs`).
+//! by itself if it loses nothing (`unaided.rs`), or with `--auto-recover` (`automatic.rs`).
 
 mod automatic;
+pub mod continuation;
+pub mod unaided;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -49,6 +51,7 @@ use self::automatic::{AutoRecovery, Inquiry};
 use super::archive::ownership::{ArchiveOwner, OwnershipError};
 use super::archive::{Claim, ListedNode, Purpose};
 use super::membership::cloud;
+use super::membership::joiner::standing::BackItself;
 use super::membership::joiner::{EnterEpoch, Joiner};
 
 /// A node that does not answer within this time counts as unreachable. This is twice the timeout for dialling.
@@ -415,7 +418,7 @@ impl Dependencies {
                 None
             }
             Err(error) => {
-                tracing::info!(address, %error, "a node does not answer");
+                tracing::debug!(address, %error, "a node does not answer");
                 None
             }
         }
@@ -564,6 +567,8 @@ pub async fn begin_locally(
     begin: BeginEpoch,
 ) -> Result<Revision, Status> {
     let cluster = begin.cluster;
+    let backed = joiner.send(BackItself(cluster.epoch)).await;
+    backed.map_err(|_| stopping())?;
     ensure_no_leader(leader_session, cluster.id).await?;
     let revision = peer.send(begin).await.map_err(|_| stopping())?;
     let revision = revision.map_err(|refused| conflict(refused.to_string()))?;

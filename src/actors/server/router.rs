@@ -228,8 +228,13 @@ impl PeerRouter {
         let members = view_if_leading.map(|view| &view.soft_state.configuration.contacts);
         let mut standing = self.joiner.send(GetStanding).await.map_err(stopping)?;
         standing.keeps_history = self.history.is_some();
-        standing.memory = standing.memory.filter(|_| cluster.is_none());
-        let memory = standing.memory.as_ref().filter(|_| self.contact.may_vote);
+        standing.memory = standing
+            .memory
+            .filter(|_| cluster.is_none() || cluster_view.is_none());
+        let memory = standing
+            .memory
+            .as_ref()
+            .filter(|_| cluster.is_none() && self.contact.may_vote);
         let has_cluster_on_disk = memory.is_some_and(|memory| memory.remembered.members.is_some());
         Ok(Identity {
             standing: Some(Box::new(standing)),

@@ -1,23 +1,60 @@
-//! Opens the folder in which a node keeps copies of the cluster's state, and its members.
+//! Opens the folders in which a node keeps the cluster's state and its members: on the disk, and the journal's.
 
 use std::fs::{DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
+use kagero_cluster::disk_link::SyncWrites;
+use kagero_durable::create_folders;
 use kagero_env::Env;
 use kagero_env::objects::Objects;
+use kagero_env::runtime::RuntimeOptions;
 use kagero_env::sealed::SealedObjects;
 use kagero_host::bucket::Bucket;
+use kagero_host::state_files::{DiskFiles, RunJournal, is_in_memory};
+use kagero_node::Keeping;
 use url::Url;
+
+use crate::cli::reset::JOURNAL_FOLDER;
 
 /// The folder's name in the data directory.
 pub(in crate::cli) const FOLDER: &str = "state";
 
+/// Values of `--sync-writes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum SyncChoice {
+    /// With fewer than three voters
+    Auto,
+    /// For machines that may lose their power together
+    Always,
+    /// A power cut may undo the last minute
+    Never,
+}
+
+/// The flags about the state that `RunArgs`, a released type, has no field for.
+#[derive(clap::Args, Clone, Debug)]
+pub(super) struct StateArgs {
+    /// When the voters have a change on their disks before the client gets its answer. Leases, Events and status never wait
+    /// for a disk. All nodes need the same value
+    #[arg(
+        long,
+        env = "KAGERO_SYNC_WRITES",
+        value_name = "WHEN",
+        value_enum,
+        default_value = "auto"
+    )]
+    pub(super) sync_writes: SyncChoice,
+}
+
 /// The open folder. No other process can open or reset it meanwhile.
 pub(super) struct StateFolder {
     objects: Rc<dyn Objects>,
+    /// `None` if the node writes no disk. `objects` is then the journal's folder.
+    on_disk: Option<PathBuf>,
+    journal: PathBuf,
     _lock: File,
 }
 
@@ -60,23 +97,46 @@ pub(in crate::cli) async fn peek_addresses(data_dir: &Path) -> anyhow::Result<Ve
 }
 
 impl StateFolder {
-    /// Opens the folder in `data_dir`. If it cannot be made, the node runs without, as with `--local-snapshots false`.
-    pub(super) fn open(data_dir: &Path) -> anyhow::Result<Option<Self>> {
-        let folder = data_dir.join(FOLDER);
-        let path = folder.display();
-        let made = std::fs::create_dir_all(data_dir).and_then(|()| {
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(&folder)
-        });
-        if let Err(error) = made {
+    /// Opens the folders. If that on the disk cannot be made, the node runs without it, as with `--local-snapshots false`.
+    /// `None` if the journal alone would write to a disk.
+    pub(super) fn open(
+        options: &RuntimeOptions,
+        keeps_copies: bool,
+    ) -> anyhow::Result<Option<Self>> {
+        let mut on_disk = keeps_copies.then(|| options.data_dir.join(FOLDER));
+        if let Some(folder) = &on_disk
+            && let Err(error) = create_folders(&options.data_dir, 0o777)
+                .and_then(|()| create_folders(folder, 0o700))
+        {
             tracing::error!(
-                "cannot make {path}: {error}. This node keeps no copy of the cluster's state until it starts with a \
-                 --data-dir that it can write to"
+                "cannot make {}: {error}. This node keeps no copy of the cluster's state until it starts with a \
+                 --data-dir that it can write to",
+                folder.display()
             );
-            return Ok(None);
+            on_disk = None;
         }
+        if !is_in_memory(&options.run_dir) {
+            let effect = if on_disk.is_some() {
+                "the journal writes to a disk"
+            } else {
+                "this node keeps no journal"
+            };
+            tracing::info!(
+                "--run-dir {} is on no tmpfs, so {effect}",
+                options.run_dir.display()
+            );
+            if on_disk.is_none() {
+                return Ok(None);
+            }
+        }
+        let journal = options.run_dir.join(JOURNAL_FOLDER);
+        let made = DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&journal);
+        made.with_context(|| format!("--run-dir: cannot make {}", journal.display()))?;
+        let folder = on_disk.clone().unwrap_or_else(|| journal.clone());
+        let path = folder.display();
         let Some(lock) = lock(&folder)? else {
             bail!(
                 "another kagero process uses {path}; each node needs its own --name or --data-dir"
@@ -84,8 +144,27 @@ impl StateFolder {
         };
         Ok(Some(Self {
             objects: Rc::new(open_bucket(&folder)?),
+            on_disk,
+            journal,
             _lock: lock,
         }))
+    }
+
+    /// The journal and the reserved files.
+    pub(super) fn keeping(&self, args: &StateArgs) -> Keeping {
+        Keeping {
+            journal: Some(Arc::new(RunJournal(self.journal.clone()))),
+            reserved: self
+                .on_disk
+                .clone()
+                .map(|folder| Rc::new(DiskFiles(folder)) as _),
+            sync_writes: match args.sync_writes {
+                SyncChoice::Auto => SyncWrites::Auto,
+                SyncChoice::Always => SyncWrites::Always,
+                SyncChoice::Never => SyncWrites::Never,
+            },
+            ..Keeping::default()
+        }
     }
 
     /// The peer addresses of the members that the node last knew.

@@ -94,6 +94,9 @@ pub struct SecretArgs {
     /// The options for OpenID Connect.
     #[command(flatten)]
     pub login: LoginArgs,
+    /// How safely the state is kept.
+    #[command(flatten)]
+    pub(super) state: super::local_snapshots::StateArgs,
 }
 
 impl SecretArgs {

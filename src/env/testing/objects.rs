@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::objects::{Objects, ObjectsError};
+use crate::state_files::ReservedFiles;
 
 /// An object store. Clones share their objects.
 #[derive(Clone, Default)]
@@ -16,6 +18,8 @@ pub struct MemoryObjectStore {
     pub objects: Rc<RefCell<BTreeMap<String, Bytes>>>,
     /// If true, all operations fail.
     pub broken: Rc<Cell<bool>>,
+    /// If true, only reserved room takes writes.
+    pub is_full: Rc<Cell<bool>>,
     /// If true, deletions fail.
     pub fails_deletes: Rc<Cell<bool>>,
     /// Every operation takes this long.
@@ -63,6 +67,7 @@ impl MemoryObjectStore {
         tokio::time::sleep(self.delay.get()).await;
         let should_fail = match operation {
             "delete" => self.fails_deletes.get(),
+            "write" => self.is_full.get(),
             "read" => self.fails_reads.get(),
             _ => false,
         };
@@ -115,6 +120,33 @@ impl Objects for MemoryObjectStore {
     async fn delete(&self, name: &str) -> Result<(), ObjectsError> {
         self.begin_operation("delete", name).await?;
         self.objects.borrow_mut().remove(name);
+        Ok(())
+    }
+}
+
+#[async_trait(?Send)]
+impl ReservedFiles for MemoryObjectStore {
+    async fn reserve(&self, name: &str, bytes: u64) -> io::Result<()> {
+        self.begin_operation("write", name)
+            .await
+            .map_err(io::Error::other)?;
+        let mut objects = self.objects.borrow_mut();
+        let file = objects.entry(name.to_owned()).or_default();
+        let mut longer = vec![0; bytes as usize];
+        longer[..file.len()].copy_from_slice(file);
+        *file = longer.into();
+        Ok(())
+    }
+
+    async fn write_at(&self, name: &str, offset: u64, content: Vec<u8>) -> io::Result<()> {
+        self.begin_operation("append", name)
+            .await
+            .map_err(io::Error::other)?;
+        let mut objects = self.objects.borrow_mut();
+        let file = objects.get_mut(name).ok_or(io::ErrorKind::NotFound)?;
+        let mut changed = Vec::from(std::mem::take(file));
+        changed[offset as usize..][..content.len()].copy_from_slice(&content);
+        *file = changed.into();
         Ok(())
     }
 }

@@ -6,6 +6,8 @@ mod backups;
 mod claims;
 mod cloud;
 mod cluster;
+mod founding;
+mod gate;
 mod history;
 mod host;
 mod late_cloud;

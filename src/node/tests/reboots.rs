@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use futures::future::join_all;
+use kagero_cluster::disk_link::SyncWrites;
 use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::network::PeerRole;
 use kagero_env::sealed::SealedObjects;
+use kagero_env::state_files::MemoryJournal;
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
 use kagero_keeping::archive::Archive;
@@ -16,6 +19,11 @@ use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 
 use crate::tests::host::{Host, options};
+use crate::{Keeping, Setup};
+
+mod crashes;
+mod epochs;
+mod synced;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const STATUS: &str = "/kagero/v1/status";
@@ -32,6 +40,8 @@ struct Machines {
     /// The lines of the secret that encrypts the disks.
     secrets: Vec<&'static str>,
     disks: BTreeMap<u16, MemoryObjectStore>,
+    journals: BTreeMap<u16, MemoryJournal>,
+    sync_writes: SyncWrites,
     hosts: BTreeMap<u16, Host>,
     starts: u64,
 }
@@ -72,12 +82,31 @@ impl Machines {
                 Rc::new(SealedObjects::new(disk, network, env.entropy.clone(), true))
             };
             let disk = Some(disk).filter(|_| !self.has_no_disks);
-            let host = Host::start_with_disk(env, options, disk).await;
+            let setup = Setup {
+                disk,
+                ..Setup::default()
+            };
+            let keeping = Keeping {
+                journal: Some(Arc::new(self.journals.entry(number).or_default().clone())),
+                reserved: Some(Rc::new(self.disks[&number].clone())),
+                sync_writes: self.sync_writes,
+                ..Keeping::default()
+            };
+            let host = Host::run(
+                options.api.clone(),
+                crate::start_keeping(env, options, setup, keeping),
+            )
+            .await;
             self.hosts.insert(number, host);
         }
     }
 
     async fn cut_power(&mut self, numbers: &[u16]) {
+        self.journals.retain(|number, _| !numbers.contains(number));
+        self.kill(numbers).await;
+    }
+
+    async fn kill(&mut self, numbers: &[u16]) {
         self.hosts.retain(|number, _| !numbers.contains(number));
         sleep(Duration::from_millis(10)).await;
     }
@@ -446,6 +475,7 @@ async fn a_newer_snapshot_in_the_object_store_wins_over_the_disks() {
     let bucket = Some(MemoryObjectStore::default());
     let mut machines = Machines {
         bucket,
+        sync_writes: SyncWrites::Never,
         ..Machines::default()
     }
     .cluster(1)

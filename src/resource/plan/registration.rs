@@ -2,10 +2,12 @@
 //!
 //! - In a Node: the pod range, and the annotations and the label that describe the node's Kagero process.
 //! - In a PersistentVolumeClaim: the annotations that track the volume's data while that data moves to another node.
+//! - In a Pod: the annotation that ties it to its node.
 
 use serde_json::Value;
 
 use super::super::cache::nodes::{CONTACT, INCARNATION, NO_RUNTIME, REGISTRAR};
+use super::super::cache::pods::TIED;
 use super::super::cache::storage::{FORMER_NODE, RECLAIM_POLICY, RESTORE};
 use super::{Context, pod_range};
 
@@ -26,6 +28,7 @@ pub(super) fn reset_protected_fields(
         "PersistentVolumeClaim" if !user.starts_with(CONTROLLER_USER_PREFIX) => {
             &[RESTORE, FORMER_NODE, RECLAIM_POLICY]
         }
+        "Pod" if !user.starts_with(CONTROLLER_USER_PREFIX) => &[TIED],
         _ => return Vec::new(),
     };
     let mut warnings = Vec::new();

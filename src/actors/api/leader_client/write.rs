@@ -96,7 +96,17 @@ impl LeaderClient {
                 return vec![Err(Status::too_many_requests(message, 1)); requests.len()];
             }
         }
-        self.write(requests, Committer::AnyLeader, lock).await
+        let mut replies = self.write(requests, Committer::AnyLeader, lock).await;
+        if let Some(warning) = self
+            .disk
+            .as_ref()
+            .and_then(|disk| disk.troubles().unkept.clone())
+        {
+            for reply in replies.iter_mut().flatten() {
+                reply.warnings.insert(0, warning.clone());
+            }
+        }
+        replies
     }
 
     /// Plans and commits the writes of the leader's own actors. The reply is `NotLeader` for a write that this node

@@ -41,6 +41,7 @@ use crate::metrics::RaftMetrics;
 
 pub mod archive;
 mod batch;
+pub mod keeping;
 mod propose;
 pub mod recovery;
 pub mod removed;
@@ -208,6 +209,10 @@ pub struct RaftPeer {
     /// - Peers that dialled this node. A learner without a snapshot has no configuration, but must answer its leader.
     /// - Peers that were in the previous configuration.
     extra_contacts: BTreeMap<PeerId, Bytes>,
+    /// `None` if the node keeps its entries only in this process.
+    keeping: Option<keeping::Keeping>,
+    /// Whether the process has saved its last state. It then enters no epoch.
+    has_retired: bool,
 }
 
 impl RaftPeer {
@@ -239,6 +244,8 @@ impl RaftPeer {
             timer: None,
             timer_due: Duration::ZERO,
             extra_contacts: BTreeMap::new(),
+            keeping: None,
+            has_retired: false,
         }
     }
 
@@ -324,7 +331,7 @@ impl Handler<StartRaft> for RaftPeer {
             return false;
         }
         // This peer may be in the epoch already, for example because it began the epoch. That is not an error.
-        if !self.may_advance_to(cluster) {
+        if self.has_retired || !self.may_advance_to(cluster) {
             return true;
         }
         self.freeze();
@@ -454,7 +461,7 @@ impl Handler<GetHistory> for RaftPeer {
 impl RaftPeer {
     /// Handles the core's output, in the order that the documentation of [`Ready`] requires. To save work, the metrics
     /// are updated only at ticks and role changes.
-    fn handle_ready(&mut self, ready: Ready, has_ticked: bool, ctx: &mut Context<Self>) {
+    fn handle_ready(&mut self, mut ready: Ready, has_ticked: bool, ctx: &mut Context<Self>) {
         let now = self.clock.now();
         let Some(member) = &mut self.member else {
             return;
@@ -491,6 +498,12 @@ impl RaftPeer {
         }
         if is_reconfigured || ready.role_changed {
             member.raft.allow_idle(all_support_idle(&member.contacts));
+        }
+        if let Some(keeping) = &mut self.keeping {
+            if is_reconfigured {
+                keeping.on_reconfigured(member);
+            }
+            keeping.settle(member, &mut ready.messages, has_ticked);
         }
         if !ready.messages.is_empty() {
             let contacts = all_contacts(&member.contacts, &self.extra_contacts);

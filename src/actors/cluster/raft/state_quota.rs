@@ -26,6 +26,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::cache_lag::CacheLag;
+use crate::disk_link::is_bookkeeping;
 
 mod pressure;
 
@@ -223,7 +224,7 @@ impl StateQuota {
         if let Some(pressure) = pressure
             && pressure.is_above(CRITICAL_MEMORY_PERCENT)
             && origin == WriteOrigin::Client
-            && !cannot_fill_memory(view, operations)
+            && !only_tidies(view, operations.iter(), &[])
         {
             return Err(pressure.into());
         }
@@ -290,11 +291,41 @@ fn priority(view: &View, operation: &Operation) -> Priority {
     }
 }
 
-/// Whether a client's transaction is accepted even though the leader's memory is almost full.
-fn cannot_fill_memory(view: &View, operations: &[Operation]) -> bool {
-    let (deletions, others): (Vec<_>, Vec<_>) = operations
-        .iter()
-        .partition(|operation| deletes_or_revokes(view, operation));
+/// Checks a client's transaction while the disk of the leader `node` is full. The reserved room is for deleting; Leases, Events
+/// and status need none.
+pub(super) fn admit_to_full_disk(
+    view: &View,
+    transaction: &Transaction,
+    node: &str,
+) -> Result<(), Refused> {
+    let needs_disk = |operation: &&Operation| {
+        let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
+        !is_bookkeeping(key)
+    };
+    if only_tidies(
+        view,
+        transaction.operations.iter().filter(needs_disk),
+        &["status"],
+    ) {
+        return Ok(());
+    }
+    Err(Refused::NoSpace {
+        used: view.memory_bytes(),
+        growth: 0,
+        quota: 0,
+        node: node.to_owned(),
+    })
+}
+
+/// Whether operations only delete, or change [`HARMLESS_FIELDS`] and the top-level fields `free`. They are accepted even
+/// though the leader's memory or disk is almost full.
+fn only_tidies<'a>(
+    view: &View,
+    operations: impl Iterator<Item = &'a Operation>,
+    free: &[&str],
+) -> bool {
+    let (deletions, others): (Vec<_>, Vec<_>) =
+        operations.partition(|operation| deletes_or_revokes(view, operation));
     others.into_iter().all(|operation| {
         let Operation::Put { key, value } = operation else {
             return true;
@@ -305,16 +336,19 @@ fn cannot_fill_memory(view: &View, operations: &[Operation]) -> bool {
         (is_counter && !deletions.is_empty())
             || view
                 .get(key)
-                .is_some_and(|old| changes_only_harmless_fields(&old.value, value))
+                .is_some_and(|old| changes_only_harmless_fields(&old.value, value, free))
     })
 }
 
-/// Whether two versions of an object differ only in [`HARMLESS_FIELDS`]. False for large objects, because decoding them
+/// Whether two versions of an object differ only in [`HARMLESS_FIELDS`] and `free`. False for large objects, because decoding them
 /// would delay Raft.
-fn changes_only_harmless_fields(old: &[u8], new: &[u8]) -> bool {
+fn changes_only_harmless_fields(old: &[u8], new: &[u8], free: &[&str]) -> bool {
     let other_fields = |json: &[u8]| {
         let small_json = Some(json).filter(|json| json.len() < LONG_BYTES_MIN)?;
         let mut object: Value = serde_json::from_slice(small_json).ok()?;
+        object
+            .as_object_mut()?
+            .retain(|name, _| !free.contains(&name.as_str()));
         for (parent, names) in HARMLESS_FIELDS {
             if let Some(Value::Object(fields)) = object.get_mut(parent) {
                 fields.retain(|name, _| !names.contains(&name.as_str()));

@@ -1,25 +1,18 @@
-//! Decides how urgently a change of the state needs a new copy on the disk.
+//! Decides how urgently a change of the state must reach the disk.
 
-use kagero_control::machines::{LEDGER_NAME, LEDGER_NAMESPACE};
-use kagero_resource::kinds::registry;
-use kagero_store::{Record, View};
+use kagero_cluster::disk_link::is_bookkeeping;
+use kagero_store::{Event, Record, View};
 use serde_json::Value;
 
-/// What a running cluster writes by itself, and can write again after a restore.
-const BOOKKEEPING: [(&str, &str); 2] = [("", "events"), ("coordination.k8s.io", "leases")];
+const VOLUMES: &str = "persistentvolumes/";
 
-fn key_prefix((group, plural): (&str, &str)) -> String {
-    let kind = registry::find(group, "v1", plural).expect("these kinds are built in");
-    kind.key_prefix(None)
-}
-
-/// How soon a copy is needed.
+/// How soon a write is needed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
     /// Nothing has changed, apart from status and bookkeeping.
     #[default]
     None,
-    /// With the next periodic copy.
+    /// With the next periodic write.
     Later,
     /// At once: a volume was made, moved or removed, and a copy without that would not match the folders on the disks.
     Now,
@@ -28,16 +21,11 @@ pub(super) enum Urgency {
 /// The urgency after the changes from `earlier` to `view`, if it was `known` before them. Compares only the objects that
 /// could raise it.
 pub(super) async fn urgency(mut known: Urgency, earlier: &View, view: &View) -> Urgency {
-    let ledger = format!("configmaps/{LEDGER_NAMESPACE}/{LEDGER_NAME}");
-    let (bookkeeping, volumes) = (
-        BOOKKEEPING.map(key_prefix),
-        key_prefix(("", "persistentvolumes")),
-    );
-    let prefix = if known == Urgency::None { "" } else { &volumes };
+    let prefix = if known == Urgency::None { "" } else { VOLUMES };
     for (key, record) in view.changes_under(prefix, earlier) {
         let at_most = match key {
-            _ if key == ledger || bookkeeping.iter().any(|kind| key.starts_with(kind)) => continue,
-            _ if key.starts_with(&volumes) => Urgency::Now,
+            _ if is_bookkeeping(key) => continue,
+            _ if key.starts_with(VOLUMES) => Urgency::Now,
             _ => Urgency::Later,
         };
         if at_most > known {
@@ -49,6 +37,12 @@ pub(super) async fn urgency(mut known: Urgency, earlier: &View, view: &View) -> 
         }
     }
     known
+}
+
+/// Whether a change must reach the disk at all.
+pub(super) fn counts(change: &Event) -> bool {
+    !is_bookkeeping(&change.key)
+        && !is_same_but_for_status(change.previous.as_ref(), change.current.as_ref())
 }
 
 fn is_same_but_for_status(earlier: Option<&Record>, current: Option<&Record>) -> bool {

@@ -1,8 +1,7 @@
-//! [`Keeper`] decides when a node writes to its [`Disk`]. No write of a client waits for it.
+//! [`Keeper`] keeps a node's [`Disk`] up to date.
 //!
 //! The members are written whenever they change. A copy of the state is written when the node gets a replica or enters
-//! an epoch, when a volume changes, when the secret changes, at a clean stop, and otherwise at most once a minute if
-//! something changed that `changes.rs` counts. So an idle cluster writes nothing.
+//! an epoch, when the secret changes, and at a clean stop. `pace.rs` writes the changes in between.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,33 +9,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_cluster::disk_link::VotingNodes;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::raft::peer::RaftPeer;
 use kagero_cluster::raft::peer::recovery::GetRaftSummary;
-use kagero_cluster::raft::peer::snapshot::encode;
-use kagero_cluster::raft::peer::state_copy::{CopyState, StateCopy};
+use kagero_cluster::raft::peer::state_copy::StateCopy;
 use kagero_cluster::replica::StoreHandle;
 use kagero_control::{EventSource, Level, event};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::objects::ObjectsError;
-use kagero_env::timers;
 use kagero_protocol::messages::Submit;
 use kagero_protocol::standing::{Members, Remembered};
 use kagero_raft::{ClusterId, Configuration};
-use kagero_store::View;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::Disk;
-use super::changes::{Urgency, urgency};
-use crate::archive::Header;
+use super::pace::Pace;
 use crate::membership::joiner::apis::FindReplicas;
 
-/// The shortest time between two periodic copies.
+/// The shortest time between two periodic writes.
 pub const COPY_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a failed write, such as on a full disk.
-const RETRY_DELAY: Duration = Duration::from_secs(10);
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How often a node without a replica asks who the members are.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -76,25 +72,18 @@ pub struct Keeper {
     pub status: Rc<RefCell<CopyStatus>>,
 }
 
-/// The newest copy that this process has written.
-struct Written {
-    at: Instant,
-    cluster: ClusterId,
-    fingerprint: Option<String>,
-}
-
 impl Keeper {
     /// Keeps the files up to date until the node ends.
     pub fn start(&self) {
         kagero_env::task::spawn(self.clone().keep_members());
-        kagero_env::task::spawn(self.clone().keep_copies());
+        kagero_env::task::spawn(Pace::default().run(self.clone()));
     }
 
     /// Writes the last members and the last copy. The Raft peer must have retired.
     pub async fn write_final(&self, copy: StateCopy) -> Result<(), ObjectsError> {
-        let (written, remembered) =
-            futures::join!(self.write_copy(copy, true), self.remember_configuration());
-        written.and(remembered)
+        let epoch = Some(copy.cluster.epoch);
+        let written = self.write_last_state(copy).await;
+        written.and(self.remember_configuration(epoch).await)
     }
 
     async fn keep_members(mut self) {
@@ -111,7 +100,7 @@ impl Keeper {
                 .cluster_view
                 .read(|view| view.soft_state.configuration.clone());
             let seen = held.as_ref().map(Arc::as_ptr);
-            let mut result = self.remember_configuration().await;
+            let mut result = self.remember_configuration(None).await;
             let mut pause = MEMBERS_INTERVAL;
             if held.is_none() {
                 let addresses = self
@@ -125,9 +114,6 @@ impl Keeper {
                     let addresses = addresses.into_iter().collect();
                     result = result.and(self.remember(|known| known.addresses = addresses).await);
                 }
-            }
-            if has_failed && result.is_ok() {
-                result = self.disk.write_remembered().await;
             }
             if let Err(error) = &result {
                 pause = RETRY_DELAY;
@@ -146,24 +132,39 @@ impl Keeper {
     }
 
     /// Records the newest configuration in this node's log, if it has one, and it is not recorded yet.
-    async fn remember_configuration(&self) -> Result<(), ObjectsError> {
+    ///
+    /// The record moves on to a later epoch only once a state of `written_epoch` has gone to the disk. Otherwise that
+    /// epoch's first voter could restore an older state alone.
+    pub(super) async fn remember_configuration(
+        &self,
+        written_epoch: Option<u64>,
+    ) -> Result<(), ObjectsError> {
         // No answer means that the node is ending.
         let summary = self.peer.send(GetRaftSummary).await.unwrap_or_default();
         let Some(summary) = summary.filter(|summary| summary.position.index > 0) else {
             return Ok(());
         };
         let members = Members::of(&summary.configuration, summary.position);
+        let is_changing = VotingNodes::of(&summary.configuration).is_changing();
         self.remember(|remembered| {
+            let epoch = members.position.epoch;
+            let known = remembered.members.as_ref();
+            if written_epoch != Some(epoch) && known.is_some_and(|it| it.position.epoch < epoch) {
+                return;
+            }
             let is_known = remembered.members.as_ref().is_some_and(|known| {
                 let position = known.position;
                 position.epoch == members.position.epoch
+                    && (position.term == members.position.term || !is_changing)
                     && *known
                         == Members {
                             position,
                             ..members.clone()
                         }
             });
-            remembered.backing = None;
+            // A winner's backing of itself stays until its epoch is recorded.
+            let backing = &mut remembered.backing;
+            backing.take_if(|it| it.epoch <= epoch || it.epoch > summary.promised);
             if !is_known {
                 remembered.addresses = members.all().map(|node| node.address.clone()).collect();
                 remembered.members = Some(members);
@@ -185,104 +186,46 @@ impl Keeper {
         self.disk.remember(change).await
     }
 
-    async fn keep_copies(self) {
-        let mut written: Option<Written> = None;
-        let mut compared: Option<View> = None;
-        let mut need = Urgency::None;
-        loop {
-            sleep_until(timers::deadline(timers::GRID)).await;
-            let current = self
-                .cluster_view
-                .read(|current| (current.soft_state.cluster, current.view.clone()));
-            let Some((cluster, view)) = current else {
-                compared = None;
-                continue;
-            };
-            let fingerprint = self.disk.objects.encryption_fingerprint();
-            let is_continued = |written: &Written| {
-                written.cluster == cluster && written.fingerprint == fingerprint
-            };
-            need = match compared
-                .as_ref()
-                .filter(|_| written.as_ref().is_some_and(is_continued))
-            {
-                Some(earlier) => urgency(need, earlier, &view).await,
-                None => Urgency::Now,
-            };
-            compared = Some(view);
-            if need == Urgency::None {
-                continue;
-            }
-            self.status
-                .borrow_mut()
-                .unsaved_since
-                .get_or_insert_with(Instant::now);
-            let is_recent = |written: &Written| written.at.elapsed() < COPY_INTERVAL;
-            if need == Urgency::Later && written.as_ref().is_some_and(is_recent) {
-                continue;
-            }
-            let Ok(Some(copy)) = self.peer.send(CopyState).await else {
-                continue;
-            };
-            let (at, cluster, view) = (Instant::now(), copy.cluster, copy.snapshot.view().clone());
-            match self.write_copy(copy, false).await {
-                Ok(()) => {
-                    (need, compared) = (Urgency::None, Some(view));
-                    written = Some(Written {
-                        at,
-                        cluster,
-                        fingerprint,
-                    });
-                    if self.status.take().problem.is_some() {
-                        tracing::info!("copies of the state are written again");
-                    }
-                }
-                Err(error) => {
-                    self.report(&error);
-                    sleep(RETRY_DELAY).await;
-                }
-            }
+    async fn write_last_state(&self, state: StateCopy) -> Result<(), ObjectsError> {
+        let mut writer = self.disk.writer.lock().await;
+        // A process that has only begun to catch up may have less than it has found.
+        let inherited = self.disk.memory().copy.map(|copy| copy.position);
+        if !self.disk.keeps_copies() || inherited > Some(state.position()) {
+            return self.disk.save_inherited().await;
         }
+        self.preserve_inherited(&state).await?;
+        if writer.close(self, &state).await? {
+            self.disk.remove_journal(|_| true);
+        }
+        Ok(())
     }
 
-    async fn write_copy(&self, copy: StateCopy, is_final: bool) -> Result<(), ObjectsError> {
-        let sequence = self.disk.next_sequence();
-        if let Some(path) = self
+    async fn preserve_inherited(&self, state: &StateCopy) -> Result<(), ObjectsError> {
+        let preserving = self
             .disk
-            .preserve_if_ahead(copy.cluster, copy.snapshot.view())
-            .await?
-        {
+            .preserve_if_ahead(state.cluster, state.snapshot.view());
+        if let Some(path) = preserving.await? {
             let message = format!(
                 "this node had a newer state than the one from which the cluster was restored without it. It is kept as {path}"
             );
             self.warn("NewerSnapshotFound", &message);
         }
-        let header = Header::of(&copy, self.clock.wall_time(), &self.node);
-        let body = encode(copy.snapshot).await;
-        self.disk
-            .write_copy(sequence, &header, body, is_final)
-            .await
+        Ok(())
     }
 
-    /// Shows a failure in the status, and the first one of a series also in the log and as an Event.
-    fn report(&self, error: &ObjectsError) {
-        let message = format!(
-            "{error}. The last good copy stays, and is getting old: make room on that disk, or repair it"
-        );
-        if self
-            .status
-            .borrow_mut()
-            .problem
-            .replace(message.clone())
-            .is_some()
-        {
-            return;
+    /// Lets `state`, which is in this process's journal, replace what the machine's earlier processes have left.
+    pub(super) async fn take_over(&self, state: &StateCopy) -> Result<(), ObjectsError> {
+        self.preserve_inherited(state).await?;
+        let inherited = self.disk.inherited.take();
+        if !inherited.is_empty() {
+            self.disk
+                .remove_journal(|number| inherited.contains(&number));
         }
-        self.warn("LocalSnapshotFailed", &message);
+        Ok(())
     }
 
     /// Writes to the log, and an Event about this node.
-    fn warn(&self, reason: &str, message: &str) {
+    pub(super) fn warn(&self, reason: &str, message: &str) {
         tracing::error!("{message}");
         let meta = kagero_control::named(&self.node);
         let source = EventSource::core("kagero-snapshots", "Node", &meta);

@@ -63,6 +63,9 @@ impl Handler<StartEpoch> for RaftPeer {
             self.member.is_none() && self.previous.is_none() && self.promise.is_none(),
             "an epoch begins from the archive only while this node is in no cluster"
         );
+        if self.has_retired {
+            return;
+        }
         let (now, entropy) = (self.clock.now(), self.entropy.fork());
         let (epoch, config) = (start_epoch.cluster.epoch, self.config.clone());
         let member = Member::from_backup(self.id, config, start_epoch, now, entropy);

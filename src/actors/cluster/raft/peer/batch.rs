@@ -88,6 +88,9 @@ impl RaftPeer {
         let now = self.clock.now();
         let inputs = std::mem::take(&mut self.inputs);
         let has_ticked = inputs.iter().any(|input| matches!(input, Input::Tick));
+        if let (Some(keeping), Some(member)) = (&mut self.keeping, &mut self.member) {
+            keeping.prepare(member);
+        }
         let mut combined = Ready::default();
         for input in inputs {
             let Some(member) = &mut self.member else {
@@ -102,7 +105,7 @@ impl RaftPeer {
                 self.handle_ready(earlier, /* has_ticked */ false, ctx);
             }
         }
-        self.handle_ready(combined, has_ticked, ctx);
+        self.keep_and_handle(combined, has_ticked, ctx);
         self.reset_timer_if_late(ctx);
         self.maybe_resume_elections();
     }

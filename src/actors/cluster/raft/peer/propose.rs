@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use super::super::pending::NoOutcome;
 use super::RaftPeer;
 use super::batch::Proposals;
-use crate::raft::state_quota::WriteOrigin;
+use crate::raft::state_quota::{WriteOrigin, admit_to_full_disk};
 
 /// While a member lags far behind, the leader refuses transactions of at least this many bytes. Otherwise the member
 /// would need a snapshot, and its clients would wait for seconds. Smaller transactions are nearly all of a cluster's
@@ -100,6 +100,11 @@ impl Handler<Propose> for RaftPeer {
         let mut proposals = Proposals::default();
         let mut receivers = Vec::with_capacity(count);
         let mut has_lagging_member = None;
+        let keeping = self
+            .keeping
+            .as_ref()
+            .filter(|_| propose.origin == WriteOrigin::Client);
+        let full_disk = keeping.and_then(|keeping| keeping.full_disk(member));
         for (id, transaction) in propose.transactions {
             let (answer, receiver) = oneshot::channel();
             receivers.push(receiver);
@@ -112,6 +117,9 @@ impl Handler<Propose> for RaftPeer {
             }
             // Only the leader enforces the memory quota. Any other peer refuses all proposals later, with `NotLeader`.
             let quota_check = self.quota.admit(&view, &transaction, propose.origin);
+            let quota_check = quota_check.and(
+                full_disk.map_or(Ok(()), |node| admit_to_full_disk(&view, &transaction, node)),
+            );
             if is_leader && let Err(refused) = quota_check {
                 self.metrics.count_refusal(&refused);
                 let _ = answer.send(Err(refused.into()));

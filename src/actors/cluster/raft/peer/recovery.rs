@@ -19,6 +19,7 @@ use kagero_raft::{ClusterId, Configuration, Input, PeerId, Position, RaftSummary
 use kagero_store::Revision;
 
 use super::super::member::{Member, RecoveredEpoch};
+use super::super::pending::PendingProposals;
 use super::{Published, RaftPeer, SoftState};
 use crate::epoch::initial_state;
 
@@ -161,14 +162,8 @@ impl RaftPeer {
         let Some(own) = own.filter(|own| own.id == request.cluster) else {
             return Some(PromiseRefused::NotMember);
         };
-        if own.epoch >= request.promise.epoch {
-            return Some(PromiseRefused::AlreadyBegun(own.epoch));
-        }
-        if let Some(promise) = self.promise
-            && promise != request.promise
-            && promise.epoch >= request.promise.epoch
-        {
-            return Some(PromiseRefused::Promised(promise));
+        if let Some(conflict) = promise_conflict(own.epoch, self.promise, request.promise) {
+            return Some(conflict);
         }
         let leader = self
             .member
@@ -212,16 +207,20 @@ impl Handler<BeginEpoch> for RaftPeer {
             epoch: begin.cluster.epoch,
             winner: self.id,
         };
-        if self.promise != Some(promised) || self.member.is_some() {
+        if self.promise != Some(promised) || self.member.is_some() || self.has_retired {
             return Err(BeginRefused::NotPromised);
         }
         let can_begin = |previous: &mut Member| {
             previous.cluster.precedes(begin.cluster) && previous.has_state()
         };
-        let previous = self
+        let mut previous = self
             .previous
             .take_if(can_begin)
             .ok_or(BeginRefused::NoState)?;
+        if self.keeping.is_some() {
+            // Their entries are kept only with the epoch. The callers ask its leader for the outcomes.
+            previous.pending = PendingProposals::default();
+        }
         let epoch_start = RecoveredEpoch {
             cluster: begin.cluster,
             term: begin.term,
@@ -240,6 +239,19 @@ impl Handler<BeginEpoch> for RaftPeer {
         self.set_timer(ctx);
         Ok(revision)
     }
+}
+
+/// Why a peer of `epoch` whose last promise is `given` cannot promise what is `asked`, if so.
+pub fn promise_conflict(
+    epoch: u64,
+    given: Option<Promise>,
+    asked: Promise,
+) -> Option<PromiseRefused> {
+    if epoch >= asked.epoch {
+        return Some(PromiseRefused::AlreadyBegun(epoch));
+    }
+    let rival = given.filter(|given| *given != asked && given.epoch >= asked.epoch);
+    rival.map(PromiseRefused::Promised)
 }
 
 /// The first configuration of a new epoch. The winner is the only voter. The other survivors are learners until the

@@ -1,8 +1,8 @@
 //! Gives out a peer's state for copies on its own disk, and ends its part in Raft before its process ends.
 
 use actix::prelude::*;
-use kagero_raft::{ClusterId, Index, Payload, Term};
-use kagero_store::{Command, Snapshot, Store};
+use kagero_raft::{ClusterId, Entry, Index, Payload, Position, Term};
+use kagero_store::{Command, Event, Snapshot, Store};
 
 use super::super::member::Member;
 use super::RaftPeer;
@@ -40,7 +40,40 @@ pub struct LastState {
 }
 
 impl StateCopy {
-    fn of(member: &Member) -> Self {
+    /// Its last entry.
+    #[doc(hidden)]
+    pub fn position(&self) -> Position {
+        Position {
+            epoch: self.cluster.epoch,
+            term: self.term,
+            index: self.index,
+        }
+    }
+
+    /// The state after the next `entries`, committed or not.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after(mut self, entries: Vec<Entry>, mut on_change: impl FnMut(Event)) -> Self {
+        let mut store = Store::from(self.snapshot);
+        for entry in entries {
+            assert_eq!(entry.index, self.index + 1, "entries are consecutive");
+            if let Payload::Command(bytes) = &entry.payload {
+                let command = Command::decode(bytes);
+                let command =
+                    command.expect("a replica cannot go on past a command that it cannot read");
+                store
+                    .apply(&command)
+                    .events
+                    .into_iter()
+                    .for_each(&mut on_change);
+            }
+            (self.index, self.term) = (entry.index, entry.term);
+        }
+        self.snapshot = store.snapshot();
+        self
+    }
+
+    pub(super) fn of(member: &Member) -> Self {
         Self {
             cluster: member.cluster,
             index: member.applied,
@@ -63,23 +96,12 @@ impl Handler<Retire> for RaftPeer {
     type Result = MessageResult<Retire>;
 
     fn handle(&mut self, _: Retire, _: &mut Self::Context) -> Self::Result {
+        self.has_retired = true;
         self.freeze();
         let member = self.previous.as_ref().filter(|member| member.has_state());
         MessageResult(member.map(|member| {
             let committed = StateCopy::of(member);
-            let mut whole_log = committed.clone();
-            let mut store = Store::from(committed.snapshot.clone());
-            for entry in member.raft.uncommitted() {
-                if let Payload::Command(bytes) = &entry.payload {
-                    let command = Command::decode(bytes);
-                    store.apply(
-                        &command
-                            .expect("a replica cannot go on past a command that it cannot read"),
-                    );
-                }
-                (whole_log.index, whole_log.term) = (entry.index, entry.term);
-            }
-            whole_log.snapshot = store.snapshot();
+            let whole_log = committed.clone().after(member.raft.uncommitted(), drop);
             LastState {
                 committed,
                 whole_log,

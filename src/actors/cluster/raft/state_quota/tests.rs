@@ -322,7 +322,7 @@ fn only_harmless_updates_and_the_counters_of_a_deletion_cannot_fill_memory() {
         (vec![put(quota_key, other.clone())], false),
         (vec![put(quota_key, other), delete()], true),
     ] {
-        let is_accepted = cannot_fill_memory(&cluster.store.view(), &operations);
+        let is_accepted = only_tidies(&cluster.store.view(), operations.iter(), &[]);
         assert_eq!(is_accepted, expected, "{operations:?}");
     }
 }

@@ -309,14 +309,16 @@ impl Joiner {
         self.form_cluster(seeds, Some(cluster), ctx);
     }
 
-    /// Returns true, and ends the attempt, if `--require-init` forbids an empty cluster.
+    /// Returns true, and ends the attempt, if `--require-init` or a machine's past forbids an empty cluster.
     pub(super) fn refuse_empty_cluster(&mut self) -> bool {
-        let is_refused = self.requires_init && !self.config.init;
-        if is_refused {
-            self.is_busy = false;
-            self.on_plan_error(&RestorePlanError::InitRequired);
-        }
-        is_refused
+        let error = match self.objection() {
+            Some(objection) => RestorePlanError::HadCluster(objection.clone()),
+            None if self.requires_init && !self.config.init => RestorePlanError::InitRequired,
+            None => return false,
+        };
+        self.is_busy = false;
+        self.on_plan_error(&error);
+        true
     }
 
     fn on_plan_error(&mut self, error: &RestorePlanError) {

@@ -34,6 +34,7 @@ use crate::archive::{
     Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, ListedNode, Purpose, SnapshotName,
     listed_nodes, restore_record,
 };
+use crate::disk::reading::Source;
 use crate::disk::{Disk, position_of};
 
 /// The epoch that this node starts after a successful claim.
@@ -59,6 +60,8 @@ pub(super) enum RestorePlanError {
          disks or --snapshots; to begin anew, start one node with --init"
     )]
     InitRequired,
+    #[error("no cluster is formed: {0}")]
+    HadCluster(String),
     #[error("no cluster is formed yet: the archive has changed meanwhile, so it is read again")]
     ArchiveChanged,
     #[error(
@@ -84,6 +87,12 @@ pub(super) enum RestorePlanError {
     )]
     NoReadableCopy(Vec<String>),
     #[error(
+        "no cluster is formed: changes of its state cannot be read ({}). Put that file back; to go on without these changes, \
+         restart this node with --init newly added, or run `kagero reset` to begin empty",
+        .0.join("; ")
+    )]
+    ChangesLost(Vec<String>),
+    #[error(
         "no cluster is formed: the nodes' disks hold cluster {on_disk:016x}, but {url} holds cluster {archived:016x}. To \
          keep the first, set another --snapshots; to restore the second, run `kagero reset` on each node"
     )]
@@ -105,6 +114,8 @@ pub(super) struct LoadedArchive {
     snapshot: Option<FoundSnapshot>,
     /// Where `snapshot` is from, or was looked for.
     url: String,
+    /// What kind of state `snapshot` is, if it is from this machine.
+    source: Option<Source>,
     /// The cluster that the disks remember, with the epoch whose voters were proven dead.
     remembered: Option<ClusterId>,
 }
@@ -180,8 +191,10 @@ impl RestorePlanner {
             });
         }
         loaded.remembered = Some(dead_epoch(reunion));
-        let (copy, skipped) = disk.read_newest_copy().await.map_err(ArchiveError::from)?;
-        let copy = copy.filter(|copy| copy.header.cluster == on_disk);
+        let (found, skipped) = disk.read_newest().await.map_err(ArchiveError::from)?;
+        let found = found.filter(|found| found.snapshot.header.cluster == on_disk);
+        let source = found.as_ref().map(|found| found.source);
+        let (copy, place) = found.map(|found| (found.snapshot, found.place)).unzip();
         let position = |snapshot: &Option<FoundSnapshot>| {
             snapshot.as_ref().map(|found| position_of(&found.header))
         };
@@ -193,7 +206,11 @@ impl RestorePlanner {
             return Err(RestorePlanError::NoReadableCopy(skipped.lines));
         }
         if position(&copy) >= position(&loaded.snapshot) {
-            (loaded.snapshot, loaded.url) = (copy, disk.url().to_owned());
+            if copy.is_some() && skipped.has_gap && !reunion.accepts_gap {
+                return Err(RestorePlanError::ChangesLost(skipped.lines));
+            }
+            (loaded.snapshot, loaded.source) = (copy, source);
+            loaded.url = place.unwrap_or_else(|| disk.url().to_owned());
         }
         if loaded.snapshot.is_none() && !reunion.unreadable.is_empty() {
             return Err(RestorePlanError::NoReadableCopy(reunion.unreadable.clone()));
@@ -236,6 +253,7 @@ impl RestorePlanner {
             newest_name,
             snapshot,
             url: archive.url().to_owned(),
+            source: None,
             remembered: None,
         })
     }
@@ -440,7 +458,12 @@ impl RestorePlanner {
     fn start_epoch_message(
         &mut self,
         claim: &Claim,
-        LoadedArchive { snapshot, url, .. }: LoadedArchive,
+        LoadedArchive {
+            snapshot,
+            url,
+            source,
+            ..
+        }: LoadedArchive,
         reunion: Option<&Reunion>,
     ) -> StartEpoch {
         let now = self.clock.wall_time();
@@ -453,9 +476,18 @@ impl RestorePlanner {
             // A copy that could be read at the start may have been damaged since.
             let is_newest =
                 snapshot.as_ref().map(|found| position_of(&found.header)) >= reunion.newest_copy;
-            if reunion.is_lossless && is_newest {
-                "nothing: the nodes had stopped cleanly".clone_into(&mut record.may_be_lost);
-            }
+            let loss = match source {
+                _ if !is_newest => None,
+                Some(Source::Journal) if reunion.is_lossless => {
+                    Some("nothing: the nodes' journals were whole")
+                }
+                _ if reunion.is_lossless => Some("nothing: the nodes had stopped cleanly"),
+                Some(Source::SyncedChanges) if reunion.is_intact => Some(
+                    "only Leases, Events and status: all other changes were synced, unless their client was warned",
+                ),
+                _ => None,
+            };
+            record.may_be_lost = loss.map_or(record.may_be_lost, str::to_owned);
         }
         tracing::warn!(
             record.epoch,

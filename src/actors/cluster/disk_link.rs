@@ -1,0 +1,98 @@
+//! What Raft's lane shares with the task that writes the disk (`keeping/disk/keeper.rs`), and when it waits for that.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use kagero_control::machines::{LEDGER_NAME, LEDGER_NAMESPACE};
+use kagero_protocol::wire::Contact;
+use kagero_raft::{Configuration, PeerId};
+use tokio::sync::Notify;
+
+/// The fewest voters of which one may lose its power without taking acknowledged writes with it.
+pub const TOLERANT_VOTERS_MIN: usize = 3;
+
+/// Whether a running cluster writes this key by itself, and can write it again after a restore. It causes no disk write.
+pub fn is_bookkeeping(key: &str) -> bool {
+    match key.split_once('/') {
+        Some(("events" | "leases.coordination.k8s.io", _)) => true,
+        Some(("configmaps", name)) => name.split_once('/') == Some((LEDGER_NAMESPACE, LEDGER_NAME)),
+        _ => false,
+    }
+}
+
+/// When a change is on a voter's disk before the voter acknowledges it (`--sync-writes`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SyncWrites {
+    /// With fewer than three voters, and on the way there.
+    #[default]
+    Auto,
+    /// With any number of voters.
+    Always,
+    /// With no number of voters.
+    Never,
+}
+
+impl SyncWrites {
+    /// Whether changes wait for the disk under this configuration.
+    pub fn applies(self, configuration: &Configuration) -> bool {
+        let is_small = |voters: &BTreeSet<PeerId>| (1..TOLERANT_VOTERS_MIN).contains(&voters.len());
+        match self {
+            Self::Auto => is_small(&configuration.voters) || is_small(&configuration.outgoing),
+            Self::Always => true,
+            Self::Never => false,
+        }
+    }
+}
+
+/// The sets of machines whose majorities decide: one, or two during a change. A voter has them on its disk before it
+/// acknowledges them. A new process in the place of another changes nothing here.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VotingNodes(BTreeSet<BTreeSet<String>>);
+
+impl VotingNodes {
+    /// Those of `configuration`.
+    pub fn of(configuration: &Configuration) -> Self {
+        let name = |id: &PeerId| {
+            let contact = configuration.contacts.get(id);
+            let contact = contact.and_then(|bytes| Contact::decode(bytes).ok());
+            contact.map_or_else(|| id.to_string(), |contact| contact.name)
+        };
+        let sets = [&configuration.voters, &configuration.outgoing];
+        let sets = sets.into_iter().filter(|voters| !voters.is_empty());
+        Self(
+            sets.map(|voters| voters.iter().map(name).collect())
+                .collect(),
+        )
+    }
+
+    /// Whether votes are moving between machines.
+    pub fn is_changing(&self) -> bool {
+        self.0.len() > 1
+    }
+}
+
+/// What keeps a member from keeping writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Troubles {
+    /// The disk takes no new file. What is left of the reserved room is for deletions.
+    pub is_disk_full: bool,
+    /// The warning for clients while changes do not reach the disk at all.
+    pub unkept: Option<String>,
+    /// Why there is no journal.
+    pub journal: Option<String>,
+}
+
+/// One for each node.
+#[derive(Debug, Default)]
+pub struct DiskLink {
+    /// Notified while the peer holds an acknowledgement back.
+    pub awaited: Notify,
+    troubles: Mutex<Troubles>,
+}
+
+impl DiskLink {
+    /// Reads or changes the troubles.
+    pub fn troubles(&self) -> MutexGuard<'_, Troubles> {
+        self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,225 @@
+//! [`Pace`] decides when the state goes to the disk.
+//!
+//! A change that `changes.rs` counts is written at once if Raft waits for it; all that arrive meanwhile share the next
+//! write. Otherwise it is written within a minute, or at once if it concerns a volume. An idle cluster writes nothing.
+
+use kagero_cluster::raft::peer::keeping::{GetWholeLog, WholeLog};
+use kagero_cluster::raft::peer::state_copy::StateCopy;
+use kagero_cluster::replica::StoreHandle;
+use kagero_env::objects::ObjectsError;
+use kagero_env::timers;
+use kagero_raft::{ClusterId, Term};
+use kagero_store::{Event, View};
+use tokio::time::{Instant, sleep_until};
+
+use super::changes::{Urgency, counts, urgency};
+use super::keeper::{COPY_INTERVAL, Keeper, RETRY_DELAY};
+
+/// The last written state stays in memory, to find the changes. If this much of it is deleted, it is replaced at once.
+const DELETED_BYTES_MAX: u64 = 4 << 20;
+
+/// The last state that this process has written.
+struct Written {
+    at: Instant,
+    cluster: ClusterId,
+    term: Term,
+    bytes: u64,
+    is_synced: bool,
+    fingerprint: Option<String>,
+}
+
+/// The last write has failed.
+struct Failure {
+    error: ObjectsError,
+    retry_at: Instant,
+}
+
+impl Failure {
+    fn of(result: Result<(), ObjectsError>) -> Option<Self> {
+        let retry_at = Instant::now() + RETRY_DELAY;
+        result.err().map(|error| Self { error, retry_at })
+    }
+
+    fn may_retry(&self) -> bool {
+        Instant::now() >= self.retry_at
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Pace {
+    written: Option<Written>,
+    /// The last state whose changes are in `need`.
+    compared: Option<View>,
+    need: Urgency,
+    write_failure: Option<Failure>,
+    compaction_failure: Option<Failure>,
+    has_journal_failed: bool,
+}
+
+impl Pace {
+    /// Runs until the node ends.
+    pub(super) async fn run(mut self, keeper: Keeper) {
+        loop {
+            let is_awaited = tokio::select! {
+                biased;
+                () = keeper.disk.link.awaited.notified() => true,
+                () = sleep_until(timers::deadline(timers::GRID)) => false,
+            };
+            self.report_journal(&keeper);
+            let mut writer = keeper.disk.writer.lock().await;
+            let fingerprint = keeper.disk.objects.encryption_fingerprint();
+            if self
+                .written
+                .take_if(|it| it.fingerprint != fingerprint)
+                .is_some()
+            {
+                writer.break_off();
+            }
+            if !is_awaited && !writer.is_compacting() && !self.has_work(&keeper) {
+                continue;
+            }
+            let Ok(Some(mut log)) = keeper.peer.send(GetWholeLog).await else {
+                continue;
+            };
+            let (receipt, is_synced, has_new_voters) =
+                (log.receipt.take(), log.is_synced, log.has_new_voters);
+            let state = self.compare(log, receipt.is_some()).await;
+            if self.need > Urgency::None {
+                let mut status = keeper.status.borrow_mut();
+                status.unsaved_since.get_or_insert_with(Instant::now);
+            }
+            let is_due = self.is_due(&state, receipt.is_some());
+            let enters_epoch =
+                is_due && self.written.as_ref().map(|it| it.cluster) != Some(state.cluster);
+            if is_due {
+                let mut result = keeper.take_over(&state).await;
+                if result.is_ok() && keeper.disk.keeps_copies() {
+                    result = writer.write(&keeper, &state, is_synced).await;
+                }
+                if result.is_ok() {
+                    self.need = Urgency::None;
+                    keeper.status.borrow_mut().unsaved_since = None;
+                    self.written = Some(Written {
+                        at: Instant::now(),
+                        cluster: state.cluster,
+                        term: state.term,
+                        bytes: state.snapshot.view().memory_bytes(),
+                        is_synced,
+                        fingerprint,
+                    });
+                }
+                self.write_failure = Failure::of(result);
+                self.report_disk(&keeper);
+            }
+            // A disk that fails must not keep the cluster down. `keep_members` tries again.
+            if (has_new_voters || enters_epoch)
+                && let Err(error) = keeper
+                    .remember_configuration(Some(state.cluster.epoch))
+                    .await
+            {
+                tracing::warn!(%error, "the voters change although this node cannot record them");
+            }
+            if let Some(receipt) = receipt {
+                keeper.peer.do_send(receipt);
+            }
+            if self
+                .compaction_failure
+                .as_ref()
+                .is_none_or(Failure::may_retry)
+            {
+                self.compaction_failure = Failure::of(writer.compact(&keeper).await);
+                self.report_disk(&keeper);
+            }
+        }
+    }
+
+    fn has_work(&self, keeper: &Keeper) -> bool {
+        keeper.cluster_view.is(|current| {
+            self.need > Urgency::None
+                || self.written.is_none()
+                || self.compaction_failure.is_some()
+                || self.compared.as_ref().map(View::revision) != Some(current.view.revision())
+        })
+    }
+
+    /// Returns the state after the whole log, and raises `need` by its changes.
+    async fn compare(&mut self, log: WholeLog, is_awaited: bool) -> StateCopy {
+        let seen = self.compared.as_ref().map_or(0, View::revision);
+        let has_all_events = log.committed.snapshot.view().revision() <= seen;
+        let mut events: Vec<Event> = Vec::new();
+        let state = log.committed.after(log.uncommitted, |event| {
+            events.extend(Some(event).filter(|event| event.revision > seen));
+        });
+        let view = state.snapshot.view();
+        let written = self
+            .written
+            .as_ref()
+            .filter(|it| it.cluster == state.cluster);
+        self.need = match written.zip(self.compared.as_ref()) {
+            None => Urgency::Now,
+            Some((written, _)) if written.is_synced != log.is_synced => Urgency::Now,
+            // Disks are ordered as logs are, so a new term counts. So do changes that undo each other: another disk may
+            // have the state between them.
+            Some((written, _))
+                if is_awaited && (written.term != state.term || events.iter().any(counts)) =>
+            {
+                Urgency::Now
+            }
+            Some(_) if is_awaited && has_all_events => self.need,
+            Some((_, earlier)) => urgency(self.need, earlier, view).await,
+        };
+        self.compared = Some(view.clone());
+        state
+    }
+
+    fn is_due(&self, state: &StateCopy, is_awaited: bool) -> bool {
+        let bytes = state.snapshot.view().memory_bytes();
+        let may_wait =
+            |it: &Written| it.at.elapsed() < COPY_INTERVAL && it.bytes < bytes + DELETED_BYTES_MAX;
+        match (self.need, &self.write_failure) {
+            (_, Some(failure)) => failure.may_retry(),
+            (Urgency::None, _) => false,
+            (Urgency::Later, _) => is_awaited || !self.written.as_ref().is_some_and(may_wait),
+            (Urgency::Now, _) => true,
+        }
+    }
+
+    /// Shows a failure to clients and in the status, and the first one of a series also in the log and as an Event.
+    fn report_disk(&self, keeper: &Keeper) {
+        let failure = self
+            .write_failure
+            .as_ref()
+            .or(self.compaction_failure.as_ref());
+        {
+            let mut troubles = keeper.disk.link.troubles();
+            troubles.is_disk_full = failure.is_some();
+            troubles.unkept = self.write_failure.as_ref().map(|_| {
+                format!(
+                    "node {} cannot write to its disk, so a reboot may undo this change: make room there (see `kagero status`)",
+                    keeper.node
+                )
+            });
+        }
+        let problem = failure.map(|Failure { error, .. }| {
+            format!("{error}. The last good copy stays, and is getting old: make room on that disk, or repair it")
+        });
+        let earlier = std::mem::replace(&mut keeper.status.borrow_mut().problem, problem.clone());
+        match (earlier, problem) {
+            (None, Some(problem)) => keeper.warn("LocalSnapshotFailed", &problem),
+            (Some(_), None) => tracing::info!("copies of the state are written again"),
+            _ => {}
+        }
+    }
+
+    fn report_journal(&mut self, keeper: &Keeper) {
+        let problem = keeper.disk.journal_problem();
+        match (
+            std::mem::replace(&mut self.has_journal_failed, problem.is_some()),
+            problem,
+        ) {
+            (false, Some(problem)) => keeper.warn("JournalFailed", &problem),
+            (true, None) => tracing::info!("the journal is written again"),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! [`Keeping`]: how a node keeps the cluster's state beyond its process.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kagero_cluster::disk_link::{DiskLink, SyncWrites};
+use kagero_cluster::raft::peer::keeping::KeepingOptions;
+use kagero_env::Env;
+use kagero_env::objects::{Objects, ObjectsError};
+use kagero_env::state_files::{JournalFolder, ReservedFiles};
+use kagero_keeping::disk::{Disk, Parts};
+use kagero_keeping::membership::joiner::precautions::Precautions;
+
+use super::Options;
+
+/// What a machine has beside [`Setup::disk`](super::Setup::disk). With the default, the node writes only whole copies, and no
+/// write waits for one.
+#[derive(Default)]
+pub struct Keeping {
+    /// The folder of the journal.
+    pub journal: Option<Arc<dyn JournalFolder>>,
+    /// Appends to the files of the disk. A node that has only a journal keeps no copies: its "disk" is in memory too.
+    pub reserved: Option<Rc<dyn ReservedFiles>>,
+    /// When a change waits for the disk.
+    pub sync_writes: SyncWrites,
+    /// Whether the node should keep copies, and has no folder for them. It then warns the client of each write.
+    pub lacks_disk: bool,
+    /// What follows from the machine's past.
+    pub precautions: Precautions,
+}
+
+impl Keeping {
+    /// Where the API finds out whether writes are kept.
+    pub(super) fn link_for_clients(
+        &self,
+        disk: Option<&Disk>,
+        node: &str,
+    ) -> Option<Arc<DiskLink>> {
+        if !self.lacks_disk {
+            return disk.map(Disk::link);
+        }
+        let link = DiskLink::default();
+        link.troubles().unkept = Some(format!(
+            "node {node} cannot write to its --data-dir, so a reboot may undo this change: set another, or --local-snapshots false"
+        ));
+        Some(Arc::new(link))
+    }
+
+    /// Reads what earlier processes have left. Also returns what Raft's peer needs to keep its entries.
+    pub(super) async fn open(
+        &self,
+        objects: Rc<dyn Objects>,
+        env: &Env,
+        options: &Options,
+    ) -> Result<(Disk, Option<KeepingOptions>), ObjectsError> {
+        if self.journal.is_none() && self.reserved.is_none() {
+            return Ok((Disk::open(objects, options.init).await?, None));
+        }
+        let parts = Parts {
+            node: options.name.clone(),
+            boot_id: options.boot_id.clone(),
+            journal: self.journal.clone(),
+            reserved: self.reserved.clone(),
+            network: env.network.clone(),
+            entropy: env.entropy.clone(),
+        };
+        let disk = Disk::open_with(objects, options.init, Some(parts)).await?;
+        let for_peer = KeepingOptions {
+            node: options.name.clone(),
+            boot_id: options.boot_id.clone(),
+            journal: self.journal.clone(),
+            sync_writes: disk.keeps_copies().then_some(self.sync_writes),
+            link: disk.link(),
+        };
+        Ok((disk, Some(for_peer)))
+    }
+}

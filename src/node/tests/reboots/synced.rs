@@ -1,0 +1,155 @@
+//! Tests of the changes that are appended to the disk, and of the writes that wait for them.
+
+use kagero_client::client::Patch;
+use tokio::time::Instant;
+
+use super::*;
+
+/// Longer than an election's timeout.
+const SLOW: Duration = Duration::from_millis(1_500);
+
+impl Machines {
+    /// Replaces 100 KB up to `count` times. Returns the first refusal.
+    pub(super) async fn churn(&self, count: usize) -> Option<String> {
+        self.write("large").await;
+        for round in 0..count {
+            let patch = json!({"data": {"round": round.to_string(), "a": "x".repeat(100_000)}});
+            if let Err(error) = self
+                .client()
+                .patch(&format!("{CONFIG_MAPS}/large"), Patch::Strategic, &patch)
+                .await
+            {
+                return Some(error.to_string());
+            }
+            sleep(Duration::from_millis(60)).await;
+        }
+        None
+    }
+
+    /// Whether a write waits while these disks are slow.
+    async fn waits_for(&self, numbers: &[u16], write: impl Future<Output = ()>) -> bool {
+        sleep(Duration::from_secs(5)).await;
+        let set_delay = |delay| {
+            for number in numbers {
+                self.disks[number].delay.set(delay);
+            }
+        };
+        set_delay(SLOW);
+        let began = Instant::now();
+        write.await;
+        set_delay(Duration::ZERO);
+        began.elapsed() >= SLOW
+    }
+}
+
+#[actix::test]
+async fn a_change_waits_for_each_of_two_disks_and_a_lease_for_none() {
+    let mut machines = cluster(2).await;
+    let term = machines.status().await["term"].take();
+    assert!(machines.waits_for(&[1], machines.write("a")).await);
+    assert!(!machines.waits_for(&[1, 2], machines.lock("a")).await);
+    assert!(machines.waits_for(&[2], machines.write("b")).await);
+    assert_eq!(machines.status().await["term"], term);
+    machines.cut_power(&[1, 2]).await;
+    machines.boot(&[1, 2]).await;
+    assert!(machines.has("b").await);
+    let loss = machines.status().await["restore"]["mayBeLost"].to_string();
+    assert!(loss.contains("only Leases"), "{loss}");
+}
+
+#[actix::test]
+async fn three_voters_wait_for_no_disk_until_they_become_fewer() {
+    let mut machines = cluster(3).await;
+    assert!(
+        !machines
+            .waits_for(&[1, 2, 3], machines.write("early"))
+            .await
+    );
+    machines.stop(&[2, 3]).await;
+    machines.cut_power(&[1]).await;
+    machines.boot(&[1]).await;
+    assert!(machines.has("early").await);
+}
+
+#[actix::test]
+async fn three_voters_on_one_power_strip_lose_nothing() {
+    let sync_writes = SyncWrites::Always;
+    let mut machines = Machines {
+        sync_writes,
+        ..Machines::default()
+    }
+    .cluster(3)
+    .await;
+    assert!(
+        !machines
+            .waits_for(&[machines.leader()], machines.write("a"))
+            .await
+    );
+    assert!(machines.waits_for(&[1, 2], machines.write("b")).await);
+    machines.cut_power(&[1, 2, 3]).await;
+    machines.boot(&[1, 2, 3]).await;
+    assert!(machines.has("b").await);
+}
+
+#[actix::test]
+async fn the_changes_make_up_for_a_damaged_copy() {
+    let mut machines = cluster(1).await;
+    assert_eq!(machines.churn(50).await, None);
+    machines.write("last").await;
+    machines.cut_power(&[1]).await;
+    assert_eq!(machines.disks[&1].names("changes/").len(), 2);
+    machines.disks[&1].damage(&machines.newest_copy(1));
+    machines.boot(&[1]).await;
+    assert!(machines.has("last").await);
+}
+
+#[actix::test]
+async fn lost_changes_are_named_and_only_the_operator_gives_them_up() {
+    let mut machines = cluster(1).await;
+    machines.write("last").await;
+    let name = machines.disks[&1].names("changes/").pop().unwrap();
+    for length in [Some(1_000), Some(0), None] {
+        machines.cut_power(&[1]).await;
+        let file = machines.disks[&1]
+            .objects
+            .borrow_mut()
+            .remove(&name)
+            .unwrap();
+        let rest = length.map(|length| (name.clone(), file.slice(..length)));
+        machines.disks[&1].objects.borrow_mut().extend(rest);
+        machines.boot(&[1]).await;
+        let complaint = machines.complaint().await;
+        assert!(
+            complaint.contains(&name) && complaint.contains("--init"),
+            "{complaint}"
+        );
+    }
+    machines.cut_power(&[1]).await;
+    machines.with_init = Some(1);
+    machines.boot(&[1]).await;
+    assert!(!machines.has("last").await);
+}
+
+#[actix::test]
+async fn a_full_disk_refuses_new_objects_and_keeps_deletions() {
+    let mut machines = cluster(1).await;
+    machines.write("doomed").await;
+    machines.disks[&1].is_full.set(true);
+    machines.write("reserved").await;
+    let refusal = machines.churn(30).await.unwrap();
+    assert!(refusal.contains("the disk of node n1 is full"), "{refusal}");
+    machines.lock("held").await;
+    machines
+        .client()
+        .delete(&format!("{CONFIG_MAPS}/doomed"))
+        .await
+        .unwrap();
+    machines.cut_power(&[1]).await;
+    machines.boot(&[1]).await;
+    assert!(machines.has("reserved").await && !machines.has("doomed").await);
+    machines.disks[&1].is_full.set(false);
+    machines.write("after").await;
+    machines.cut_power(&[1]).await;
+    machines.boot(&[1]).await;
+    assert!(machines.has("after").await);
+}
