@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::fs;
-use std::io;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use kagero_durable::{DRAFT_PREFIX, sync_folder};
 
-use super::{CLOSED_MODE, folder, moved, run_blocking, sized};
+use super::{CLOSED_MODE, EMPTY_DIR_MODE, folder, make_dir, moved, run_blocking, sized};
 use crate::objects::Pieces;
 
 /// The directory of the records, beside the folders, so that both are on one disk. No pod can reach it.
@@ -52,6 +53,13 @@ pub trait FolderDisk: Debug + Send + Sync {
 
     /// Replaces a record in one step. `None` removes it.
     async fn write_record(&self, name: &str, content: Option<Vec<u8>>) -> io::Result<()>;
+
+    /// Writes the first record of a folder that [`Self::make`] is to create, and may create that too. A power cut
+    /// meanwhile may leave a damaged record beside the empty folder.
+    #[doc(hidden)]
+    async fn write_first_record(&self, name: &str, content: Vec<u8>) -> io::Result<()> {
+        self.write_record(name, Some(content)).await
+    }
 }
 
 /// The folders in a directory of the host.
@@ -137,6 +145,25 @@ impl FolderDisk for HostDisk {
             folder::make_lasting_dirs(&disk.dir, disk.parents_mode)?;
             folder::make_lasting_dirs(&dir, CLOSED_MODE)?;
             kagero_durable::write(&dir.join(name), &content, 0o600)
+        })
+        .await
+    }
+
+    async fn write_first_record(&self, name: &str, content: Vec<u8>) -> io::Result<()> {
+        let (disk, name) = (self.clone(), folder::validate_name(name)?.to_owned());
+        run_blocking(move || {
+            let dir = disk.dir.join(RECORDS_DIR);
+            folder::make_lasting_dirs(&disk.dir, disk.parents_mode)?;
+            folder::make_lasting_dirs(&dir, CLOSED_MODE)?;
+            // With no sync in between, ext4 stores both in one transaction instead of three, which saves 40 KB.
+            let mut options = fs::File::options();
+            options.write(true).create(true).truncate(true).mode(0o600);
+            let mut record = options.open(dir.join(&name))?;
+            record.write_all(&content)?;
+            make_dir(&disk.dir.join(&name), EMPTY_DIR_MODE)?;
+            record.sync_all()?;
+            sync_folder(&disk.dir.join(&name))?;
+            sync_folder(&dir)
         })
         .await
     }

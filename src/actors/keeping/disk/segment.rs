@@ -23,7 +23,7 @@ pub(super) const FOLDER: &str = "changes/";
 /// A segment takes at least this much before the next copy is due, and has this much more room for a full disk.
 const ROOM_BYTES: u64 = 2 << 20;
 /// Zeros are written ahead to a multiple of this. A sync within written blocks costs the file system no write of its own.
-const AHEAD_BYTES: u64 = 64 << 10;
+const AHEAD_BYTES: u64 = 256 << 10;
 /// More changes than this go into a copy, which is encoded in steps.
 const RECORD_BYTES_MAX: u64 = 32 << 20;
 /// The most that a change adds to its key and its value, and a record to its changes.

@@ -199,6 +199,24 @@ impl Catalog {
         folder: &str,
         change: impl FnOnce(Option<FolderRecord>) -> Option<FolderRecord>,
     ) -> Result<(), String> {
+        self.write(folder, false, change).await
+    }
+
+    /// Records a folder that begins empty.
+    pub(crate) async fn begin_empty(
+        &self,
+        folder: &str,
+        record: FolderRecord,
+    ) -> Result<(), String> {
+        self.write(folder, true, |_| Some(record)).await
+    }
+
+    async fn write(
+        &self,
+        folder: &str,
+        begins_empty: bool,
+        change: impl FnOnce(Option<FolderRecord>) -> Option<FolderRecord>,
+    ) -> Result<(), String> {
         let Some(disk) = &self.disk else {
             return Ok(());
         };
@@ -211,7 +229,12 @@ impl Catalog {
         let content = new
             .as_ref()
             .map(|record| serde_json::to_vec(record).expect("a record serialises into memory"));
-        let written = disk.write_record(folder, content).await;
+        let written = match content {
+            Some(content) if begins_empty && old.is_none() => {
+                disk.write_first_record(folder, content).await
+            }
+            content => disk.write_record(folder, content).await,
+        };
         written.map_err(|error| format!("cannot write the record of folder {folder}: {error}"))?;
         self.unrecorded.borrow_mut().remove(folder);
         let mut records = self.records.borrow_mut();

@@ -107,9 +107,11 @@ impl NodeVolumes {
             }
         }
         let class = state.class_of(claim).await?;
-        if !exists {
+        // A power cut may have torn the record of an earlier attempt.
+        let is_unfinished = matches!(standing, None | Some(Standing::Unknown));
+        if !exists || (is_unfinished && self.catalog.is_empty(&folder).await?) {
             let record = new_record(claim, Standing::Current);
-            self.catalog.replace(&folder, |_| Some(record)).await?;
+            self.catalog.begin_empty(&folder, record).await?;
         }
         let size = local_path::size_limit_for_claim(claim, &class);
         let path = self.make_folder(&folder, size).await?;
