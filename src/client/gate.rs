@@ -1,5 +1,6 @@
 //! `kagero gate`, and the way of all commands to the gate for planned restarts. It needs no gate on the nodes.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -79,16 +80,15 @@ pub async fn wait(
     patience: Duration,
     mut question: impl AsyncFnMut() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let (started_at, mut told) = (Instant::now(), String::new());
+    let (started_at, mut told) = (Instant::now(), BTreeSet::new());
     while let Err(error) = Box::pin(question()).await {
         let may_pass = error.downcast_ref().is_none_or(Refusal::is_temporary);
         if !may_pass || started_at.elapsed() >= patience {
             return Err(error);
         }
         let reason = format!("{error:#}");
-        if started_at.elapsed() >= QUIET_PERIOD && reason != told {
+        if started_at.elapsed() >= QUIET_PERIOD && told.insert(reason.clone()) {
             print_stderr(format_args!("waiting: {reason}"));
-            told = reason;
         }
         sleep(POLL_INTERVAL).await;
     }
