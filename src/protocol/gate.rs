@@ -14,7 +14,7 @@ use std::time::Duration;
 pub use budgets::Budget;
 use k8s_openapi::api::core::v1::Node;
 use kagero_raft::MembershipLimits;
-use kagero_resource::cache::nodes::termination_notice_of;
+use kagero_resource::cache::nodes::{condition, termination_notice_of};
 pub use refusal::{Absence, Refusal};
 use tokio::time::sleep;
 
@@ -23,6 +23,8 @@ use crate::registration::read_registration;
 
 /// Where a node's API answers for the gate.
 pub const PATH: &str = "/kagero/v1/gate";
+/// The condition that a Node has while its disk takes no changes.
+pub const STATE_UNSAVED: &str = "kagero.dev/StateUnsaved";
 /// A member counts only if it has answered within this time, which is ten heartbeats.
 const SILENT_MS_MAX: u64 = 500;
 /// The pause between the two looks of [`ask`]: [`SILENT_MS_MAX`], and the pause of an idle leader, which is no silence.
@@ -59,6 +61,8 @@ pub enum Farewell {
     Unknown,
     /// It gives its vote away.
     HandsOver,
+    /// It gives its vote away, and its disk takes nothing.
+    CannotSave,
     /// It also writes the state to its disk.
     KeepsCopy,
 }
@@ -72,7 +76,9 @@ impl Process {
             may_vote: contact.may_vote,
             // Also past its deadline: a machine that shuts down is then stopping its pods.
             has_notice: termination_notice_of(node).is_some(),
-            farewell: if contact.keeps_copy {
+            farewell: if condition(node, STATE_UNSAVED).is_some() {
+                Farewell::CannotSave
+            } else if contact.keeps_copy {
                 Farewell::KeepsCopy
             } else {
                 Farewell::Unknown
@@ -191,6 +197,7 @@ impl Facts {
         match self.status.snapshots.as_deref() {
             _ if farewell(name) == Some(Farewell::KeepsCopy) => Ok(()),
             Some(snapshots) if snapshots.problem.is_empty() => Ok(()),
+            _ if farewell(name) == Some(Farewell::CannotSave) => Err(Refusal::DiskFails),
             Some(snapshots) => Err(Refusal::SnapshotsFail(snapshots.problem.clone())),
             None => Err(Refusal::OnlyCopy),
         }

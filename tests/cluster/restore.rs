@@ -78,6 +78,8 @@ impl Cluster {
     fn kill_all(&mut self, pods: &[Value]) {
         for name in NODE_NAMES {
             self.machines.kill(name, pods);
+            // A journal would be newer than any snapshot.
+            fs::remove_dir_all(self.machines.file(name, "run").join("journal")).unwrap();
         }
     }
 

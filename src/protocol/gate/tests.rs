@@ -113,6 +113,8 @@ fn the_only_voter_needs_a_standby_a_local_copy_or_working_snapshots() {
         ..SnapshotStatus::default()
     }));
     assert_eq!(facts.decide("n0"), Err(Refusal::SnapshotsFail(problem)));
+    facts.node(0).farewell = Farewell::CannotSave;
+    assert_eq!(facts.decide("n0"), Err(Refusal::DiskFails));
 }
 
 #[test]

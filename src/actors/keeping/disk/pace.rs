@@ -186,6 +186,9 @@ impl Pace {
 
     /// Shows a failure to clients and in the status, and the first one of a series also in the log and as an Event.
     fn report_disk(&self, keeper: &Keeper) {
+        if let Some(view) = &self.compared {
+            keeper.mark_node(view, self.write_failure.is_some());
+        }
         let failure = self
             .write_failure
             .as_ref()

@@ -39,6 +39,9 @@ pub fn describe(
         ),
     };
     let with_disks = match own.and_then(|own| own.problem.as_ref()) {
+        Some(problem) if own.is_some_and(|own| own.unsaved_since.is_none()) => {
+            format!("nothing yet (FAILING: {problem})")
+        }
         Some(problem) => format!("{changes}, unless another member has them (FAILING: {problem})"),
         None => format!("nothing at a clean stop; {changes} at a power cut"),
     };

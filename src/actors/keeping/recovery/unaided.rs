@@ -176,6 +176,11 @@ impl Dependencies {
         if is_lossless {
             "nothing: the survivors had every acknowledged write"
                 .clone_into(&mut record.may_be_lost);
+        } else {
+            record.may_be_lost = format!(
+                "only what neither {} nor the voters' disks had. If those were intact and synced: the last Leases, Events and status",
+                record.winner
+            );
         }
         for member in &mut record.members {
             if silent.iter().any(|id| id.to_string() == member.incarnation) {

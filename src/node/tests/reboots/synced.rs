@@ -147,9 +147,29 @@ async fn a_full_disk_refuses_new_objects_and_keeps_deletions() {
     machines.cut_power(&[1]).await;
     machines.boot(&[1]).await;
     assert!(machines.has("reserved").await && !machines.has("doomed").await);
+    sleep(Duration::from_secs(3)).await;
+    let gate = "/kagero/v1/gate?node=n1";
+    let refusal = machines.client().text(gate).await.unwrap_err().to_string();
+    assert!(refusal.contains("cannot write the state"), "{refusal}");
     machines.disks[&1].is_full.set(false);
     machines.write("after").await;
+    sleep(Duration::from_secs(1)).await;
+    machines.client().text(gate).await.unwrap();
     machines.cut_power(&[1]).await;
     machines.boot(&[1]).await;
     assert!(machines.has("after").await);
+}
+
+#[actix::test]
+async fn the_standby_of_a_single_voter_makes_up_for_its_disk() {
+    let mut machines = cluster(1).await;
+    machines.boot(&[2]).await;
+    machines.await_ready().await;
+    assert!(!machines.waits_for(&[2], machines.write("last")).await);
+    sleep(2 * SLOW).await;
+    machines.cut_power(&[1, 2]).await;
+    machines.disks.remove(&1);
+    machines.seeds = vec![1, 2];
+    machines.boot(&[1, 2]).await;
+    assert!(machines.has("last").await);
 }

@@ -133,9 +133,10 @@ pub(super) struct Keeping {
 }
 
 impl Keeping {
+    /// No commit waits for a standby. It syncs all the same, since its disk may be the only other one.
     fn is_synced(&self, member: &Member) -> bool {
         let (configuration, setting) = (&member.configuration, self.options.sync_writes);
-        configuration.is_voter(member.raft.id())
+        configuration.is_member(member.raft.id())
             && setting.is_some_and(|setting| setting.applies(configuration))
     }
 

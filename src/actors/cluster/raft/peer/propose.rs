@@ -117,11 +117,14 @@ impl Handler<Propose> for RaftPeer {
             }
             // Only the leader enforces the memory quota. Any other peer refuses all proposals later, with `NotLeader`.
             let quota_check = self.quota.admit(&view, &transaction, propose.origin);
-            let quota_check = quota_check.and(
-                full_disk.map_or(Ok(()), |node| admit_to_full_disk(&view, &transaction, node)),
-            );
             if is_leader && let Err(refused) = quota_check {
                 self.metrics.count_refusal(&refused);
+                let _ = answer.send(Err(refused.into()));
+                continue;
+            }
+            if let Some(node) = full_disk.filter(|_| is_leader)
+                && let Err(refused) = admit_to_full_disk(&view, &transaction, node)
+            {
                 let _ = answer.send(Err(refused.into()));
                 continue;
             }

@@ -88,7 +88,7 @@ pub(super) enum RestorePlanError {
     NoReadableCopy(Vec<String>),
     #[error(
         "no cluster is formed: changes of its state cannot be read ({}). Put that file back; to go on without these changes, \
-         restart this node with --init newly added, or run `kagero reset` to begin empty",
+         add --init (`init: true`) to a node that ran without, and restart it; or run `kagero reset` to begin empty",
         .0.join("; ")
     )]
     ChangesLost(Vec<String>),
