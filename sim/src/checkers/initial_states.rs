@@ -92,7 +92,7 @@ pub fn last_kept_revision(
     Some(find_base(applied_history, *start_revision, beginning).map(|base| base.revision))
 }
 
-/// For each epoch that began after the revision `after`: its first revision, and the revision up to which it must have
+/// For each epoch that began after the revision `after`: its first revision, and the revision up to which it has
 /// kept all changes.
 pub fn bases_after(
     applied_history: &AppliedHistory,
@@ -101,9 +101,36 @@ pub fn bases_after(
     let epoch_starts = applied_history.epoch_starts().range(after + 1..);
     let bases = epoch_starts.map(|(start_revision, beginning)| {
         let base = find_base(applied_history, *start_revision, beginning)?;
-        Ok((*start_revision, base.revision))
+        let kept = end_of_kept_tail(applied_history, base, &beginning.store);
+        Ok((*start_revision, kept.unwrap_or(base.revision)))
     });
     bases.collect()
+}
+
+/// The newest revision of the log's tail in an epoch's first `store`, unless replicas have applied other changes in the
+/// tail's place. Writes in a tail may be acknowledged: by a leader in its last moment, or by the new epoch.
+fn end_of_kept_tail(
+    applied_history: &AppliedHistory,
+    base: Base,
+    store: &StoreFingerprints,
+) -> Option<Revision> {
+    let is_in_tail =
+        |revision: Revision, end: Revision| base.revision < revision && revision <= end;
+    let revisions = store.values().map(|it| it.mod_revision);
+    let end = revisions
+        .filter(|revision| is_in_tail(*revision, base.revision + base.tail_entries))
+        .max()?;
+    let last_applied = applied_history.newest_up_to(end);
+    let applied = applied_history.store_at(last_applied);
+    let mut changed = applied
+        .iter()
+        .chain(store)
+        .filter(|(_, it)| is_in_tail(it.mod_revision, last_applied));
+    let agrees = changed.all(|(key, _)| {
+        let kept = store.get(key);
+        kept == applied.get(key) || kept.is_some_and(|it| it.mod_revision > last_applied)
+    });
+    agrees.then_some(end)
 }
 
 /// Finds the state from which an epoch must continue, according to the epoch's restore or recovery record.

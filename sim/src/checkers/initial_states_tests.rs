@@ -299,6 +299,21 @@ fn a_recovery_must_keep_all_committed_entries_of_its_log() {
 }
 
 #[test]
+fn a_tail_counts_as_kept_unless_replicas_have_applied_other_changes() {
+    let kept = |objects: Objects<'_>| {
+        let mut start = beginning(recovery(1, INDEX_OF_REVISION_0 + 7), objects);
+        start.committed = Some(3);
+        let mut history = applied_history();
+        history.add_epoch_start("n1", EPOCH_1_START, start).unwrap();
+        bases_after(&history, 0).unwrap()[0].1
+    };
+    assert_eq!(kept(&[("a", 4, "3"), ("b", 3, "2")]), 4);
+    assert_eq!(kept(&[("a", 4, "3"), ("c", 6, "9")]), 6);
+    assert_eq!(kept(&[("a", 4, "9"), ("b", 3, "2")]), 3);
+    assert_eq!(kept(&[("a", 2, "1"), ("c", 6, "9")]), 3);
+}
+
+#[test]
 fn each_uncommitted_change_needs_a_client_request_and_a_log_entry() {
     let a = ("a", 4, "3");
     let log_with_uncommitted = (2, INDEX_OF_REVISION_0 + 7);
