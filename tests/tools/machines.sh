@@ -241,13 +241,13 @@ restart() {
 
 # crash N…: kills these nodes at the same moment, and waits for their next processes. The machines and their pods run on.
 crash() {
-  local n old=() nodes=()
+  local n killed=() nodes=()
   for n; do
-    old[n]="$(<"$files/$n/pid")"
+    killed[n]="$(<"$files/$n/pid")"
     nodes+=("$(pgrep --parent "$(<"$files/$n/init")" --full 'kagero run --config')")
   done
   kill -KILL "${nodes[@]}"
-  for n; do poll_seconds=0.05 await "node $n starts again" has_other_process "$n" "${old[n]}"; done
+  for n; do poll_seconds=0.05 await "node $n starts again" has_other_process "$n" "${killed[n]}"; done
 }
 
 # power_off N…
