@@ -1,40 +1,22 @@
-//! `kagero run`: runs one node until SIGTERM.
-//!
-//! The command reads the options and the machine's capacity, creates the production environment, and passes them to
-//! [`kagero_node::start`]. A node without the cluster's secret or a join token listens only on loopback.
+//! The options of `kagero run`, and their checks. A node without the cluster's secret or a join token listens only on
+//! loopback. `start` runs the node.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
-use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use kagero_apply::manifests::Manifest;
 use kagero_client::addresses::ip;
 use kagero_cluster::raft::state_quota::{QUOTA_BYTES_MIN, default_quota};
-use kagero_env::hook::HookFile;
-use kagero_env::lanes::Threads;
-use kagero_env::objects::Objects;
 use kagero_env::runtime::RuntimeOptions;
-use kagero_env::worker_threads;
-use kagero_host::bucket::{self, Bucket};
-use kagero_keeping::membership::joiner::precautions::Precautions;
-use kagero_leader::manifests::follow::Repository;
-use kagero_machine::dns_command::DnsCommand;
-use kagero_node::{self as node, Options};
+use kagero_host::bucket;
+use kagero_node::Options;
 use kagero_resource::PodSecurity;
 use kagero_resource::request::names;
-use kagero_trust::{ClusterSecret, JoinToken};
-use sd_notify::NotifyState;
-use tokio::time::timeout;
-use tracing::{info, warn};
 
-use super::identity::Identity;
-use super::real_env::CLOSE_TIMEOUT;
-use super::{EXIT_USAGE, RuntimeChoice, machine, manifests, real_env, signals};
+use super::{RuntimeChoice, machine, manifests, real_env};
 
 pub(super) const EXAMPLES: &str = "Examples:
   A single-node cluster:
@@ -214,46 +196,7 @@ pub struct RunArgs {
     pub die_with_parent: bool,
 }
 
-/// The inputs that are read or opened before the node starts: the object store, the manifests and the credentials.
-struct StartupInput {
-    object_store: Option<Rc<dyn Objects>>,
-    manifests: Vec<Manifest>,
-    repository: Option<Repository>,
-    secret: Option<ClusterSecret>,
-    token: Option<JoinToken>,
-    dns_hook: Option<HookFile>,
-}
-
-/// Why a running node stops.
-#[derive(PartialEq, Eq)]
-enum Ending {
-    Signal,
-    /// The process starts again, to take its cloud's machine id.
-    Restart,
-    Failure(String),
-}
-
 impl RunArgs {
-    /// Runs the node until it ends.
-    pub(super) fn execute(self) -> ExitCode {
-        let input = match self.check().and_then(|()| self.read_startup_input()) {
-            Ok(input) => input,
-            Err(problem) => {
-                kagero_client::output::print_stderr(format_args!("error: {problem}"));
-                return EXIT_USAGE.into();
-            }
-        };
-        if self.die_with_parent {
-            let sigkill = Some(rustix::process::Signal::KILL);
-            // The kernel then ends this node if `kagero dev` is killed. If the call fails, the node runs anyway.
-            let _ = rustix::process::set_parent_process_death_signal(sigkill);
-        }
-        logging::start(&self.log);
-        worker_threads::stop_on_panic();
-        machine::raise_open_files_limit();
-        super::run_in_actix(self.serve(input))
-    }
-
     /// The node's labels. If a key is given twice, the last one wins.
     pub fn labels(&self) -> BTreeMap<String, String> {
         self.node_labels.iter().cloned().collect()
@@ -317,32 +260,6 @@ impl RunArgs {
         Ok(())
     }
 
-    /// Opens the object store, and reads the secret and the manifests, so that errors are found before the node starts.
-    fn read_startup_input(&self) -> Result<StartupInput, String> {
-        let snapshots = self.snapshots.as_deref();
-        let bucket = snapshots.map(|url| Bucket::open(url).map_err(|error| (url, error)));
-        let bucket = bucket.transpose();
-        let bucket = bucket.map_err(|(url, error)| format!("--snapshots {url}: {error}"))?;
-        let manifests = self.following.open(self.manifests.as_deref());
-        let (manifests, repository) = manifests.map_err(|error| format!("{error:#}"))?;
-        let dns_hook = self.dns_command.as_deref().map(|path| {
-            HookFile::open(path)
-                .map_err(|error| format!("--dns-command {}: {error}", path.display()))
-        });
-        Ok(StartupInput {
-            dns_hook: dns_hook.transpose()?,
-            object_store: bucket.map(|bucket| Rc::new(bucket) as Rc<dyn Objects>),
-            secret: self.secret.read_file()?,
-            token: self
-                .secret
-                .token_file()
-                .map(|file| worker::read_token(&file))
-                .transpose()?,
-            manifests,
-            repository,
-        })
-    }
-
     /// The options for the container runtime of the node `name`, including the directories for the node's files.
     pub(super) fn runtime_options(&self, name: &str) -> anyhow::Result<RuntimeOptions> {
         Ok(RuntimeOptions {
@@ -357,158 +274,6 @@ impl RunArgs {
 
     fn data_dir_of(&self, name: &str) -> anyhow::Result<PathBuf> {
         directory_or_default(self.data_dir.as_ref(), real_env::DATA_DIR, name).context("--data-dir")
-    }
-
-    /// Fails before anything is created if the node cannot listen at its addresses.
-    async fn check_ports(&self) -> anyhow::Result<()> {
-        let result =
-            real_env::check_ports([("--listen", &self.listen), ("--api", &self.api)]).await;
-        if let Err(failure @ node::StartError::Listen { error, .. }) = &result
-            && error.kind() == std::io::ErrorKind::AddrNotAvailable
-        {
-            let file = self.config.as_ref();
-            let place = file.map_or("its flags".to_owned(), |file| file.display().to_string());
-            anyhow::bail!(
-                "{failure}. If this machine has a new address (see `ip address`), correct `listen`, `api` and `seeds` in \
-                 {place}: the node keeps its name and its data. Behind NAT, listen on a local address and set `advertise`"
-            );
-        }
-        Ok(result?)
-    }
-
-    /// Starts the node with what its machine remembers, and keeps that up to date.
-    async fn start_as(
-        &self,
-        identity: Identity,
-        env: kagero_env::Env,
-        options: Options,
-        setup: node::Setup,
-        mut keeping: node::Keeping,
-    ) -> anyhow::Result<node::Node> {
-        keeping.precautions = Precautions {
-            objection: identity.objection(),
-            // With `--require-init`, `init` is for one start only.
-            delays_init: self.config.is_some() && !self.require_init,
-        };
-        let keeps_copies = keeping.reserved.is_some();
-        keeping.lacks_disk = self.local_snapshots && !keeps_copies;
-        identity.record_start().await;
-        let node = node::start_keeping(env, options, setup, keeping).await?;
-        kagero_env::task::spawn(identity.record_cluster(node.entered_cluster(), keeps_copies));
-        Ok(node)
-    }
-
-    async fn serve(self, input: StartupInput) -> anyhow::Result<()> {
-        let identity = Identity::of(&self)?;
-        let name = identity.own.name.clone();
-        self.check_ports().await?;
-        let advertised_ip = ip(self.advertise.as_ref().unwrap_or(&self.listen));
-        let node_ips = self.network.other_addresses(advertised_ip);
-        let network = self
-            .network
-            .options(advertised_ip, &node_ips, &self.dns_upstream);
-        let network = network.map_err(anyhow::Error::msg)?;
-        let mut runtime_options = self.runtime_options(&name)?;
-        runtime_options.over_ipv6 = network.ipv6.is_some();
-        real_env::check_ranges(self.runtime, &network, &runtime_options.run_dir)?;
-        let runtime = self.runs_pods.0.then_some(self.runtime);
-        if runtime != Some(RuntimeChoice::Process) {
-            // The process runtime creates this directory itself, with a mode that lets the pods' users enter.
-            let run_dir = &runtime_options.run_dir;
-            let result = std::fs::create_dir_all(run_dir);
-            result.with_context(|| format!("--run-dir {}", run_dir.display()))?;
-        }
-        let mut env = real_env::node_env(runtime, &runtime_options, &network).await?;
-        let _lock = runtime_options.lock_run_dir()?;
-        let state_folder =
-            local_snapshots::StateFolder::open(&runtime_options, self.local_snapshots)?;
-        if let Some(store) = &input.object_store {
-            kagero_env::task::spawn(bucket::check_until_fine(Rc::clone(store)));
-        }
-        env.objects = input.object_store;
-        let configured_id = self.machine_id.clone();
-        let run_dir = &runtime_options.run_dir;
-        let metadata = match configured_id {
-            Some(id) if !self.runs_pods.0 => {
-                self.cloud.connect_from_outside(&mut env, id, run_dir)?
-            }
-            id => self.cloud.connect(&mut env, id, run_dir).await?,
-        };
-        self.enable_tls(&mut env, input.secret).await?;
-        let certificate_renewer = match input.token {
-            Some(token) => Some(
-                self.join(&mut env, token, &name, state_folder.as_ref())
-                    .await?,
-            ),
-            None => None,
-        };
-        let mut options = self.node_options(name, metadata.machine_id.clone())?;
-        (options.manifests, options.node_ips) = (input.manifests, node_ips);
-        info!(name = %options.name, runtime = env.runtime.name(), "starting");
-        let mut stop_signals = signals::StopSignals::listen()?;
-        let (runtime, workers) = (Rc::clone(&env.runtime), env.workers.clone());
-        let disk = state_folder.as_ref().map(|folder| folder.sealed(&env));
-        let setup = node::Setup {
-            lanes: Box::new(Threads::from_here()),
-            addresses: self.open_moving_addresses(&options.name)?,
-            disk,
-            repository: input.repository,
-            keeps_history: true,
-            pushed_images: Some(runtime_options.data_dir.join(containers::REGISTRY_FOLDER)),
-            trusted_proxies: self.ingress.trusted_proxies(),
-            public_addresses: self.network.public_addresses(),
-            advertise_api: self.advertise_api,
-            requires_init: self.require_init,
-            addresses_of_others: self.addresses_of_others(),
-        };
-        let keeping = state_folder
-            .as_ref()
-            .map(|folder| folder.keeping(&self.secret.state));
-        let mut node = self
-            .start_as(identity, env, options, setup, keeping.unwrap_or_default())
-            .await?;
-        if let Some(renewer) = certificate_renewer {
-            renewer.spawn_renewal(node.find_replicas.clone());
-        }
-        if let Some(hook) = input.dns_hook {
-            let command = DnsCommand {
-                hook: Rc::new(hook),
-                cluster_view: node.cluster_view.clone(),
-                workers,
-                warnings: node.warnings.clone(),
-            };
-            kagero_env::task::spawn(command.run());
-        }
-        info!(peer = %node.peer_address, api = %node.api_address, "listening");
-        notify_systemd(&[NotifyState::Ready]);
-        let mut exit_reason = node.exit_reason.clone();
-        let node_exit = async {
-            tokio::select! {
-                biased;
-                Ok(reason) = exit_reason.wait_for(Option::is_some) => Ending::Failure(reason.clone().unwrap_or_default()),
-                () = metadata.until_restart(&node) => Ending::Restart,
-            }
-        };
-        let ending = stop_signals.race(node_exit).await.unwrap_or_else(|signal| {
-            info!(signal, "stopping");
-            Ending::Signal
-        });
-        if ending != Ending::Restart {
-            notify_systemd(&[NotifyState::Stopping]);
-        }
-        if ending == Ending::Signal {
-            shutdown::stop_pods_if_due(&node, &runtime_options.run_dir).await;
-        }
-        node.stop().await;
-        if timeout(CLOSE_TIMEOUT, runtime.close()).await.is_err() {
-            warn!("the container engine is still creating a container, which may be left behind");
-        }
-        let has_late_signal = stop_signals.race(async {}).await.is_err();
-        match ending {
-            Ending::Restart if !has_late_signal => cloud::restart_process(),
-            Ending::Restart | Ending::Signal => Ok(()),
-            Ending::Failure(reason) => Err(anyhow::anyhow!("{reason}")),
-        }
     }
 
     fn node_options(&self, name: String, machine_id: Option<String>) -> anyhow::Result<Options> {
@@ -574,13 +339,6 @@ fn directory_or_default(
         .cloned()
         .unwrap_or_else(|| Path::new(default_parent).join(name));
     std::path::absolute(directory)
-}
-
-/// Notifies systemd, if it started this process with `Type=notify`.
-fn notify_systemd(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, "could not notify systemd");
-    }
 }
 
 fn parse_voters(text: &str) -> Result<usize, String> {
@@ -691,6 +449,7 @@ pub(super) mod preview;
 mod runtime;
 mod secret;
 pub(super) mod shutdown;
+mod start;
 #[cfg(test)]
 mod tests;
 mod worker;

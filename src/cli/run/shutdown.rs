@@ -9,7 +9,7 @@ use sd_notify::NotifyState;
 use tokio::time::timeout;
 use tracing::info;
 
-use super::notify_systemd;
+use super::start::notify_systemd;
 
 /// While the run directory has this file, the pods stop with the node's process.
 pub(in crate::cli) const STOP_PODS_FILE: &str = "stop-pods";
