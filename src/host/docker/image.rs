@@ -145,10 +145,9 @@ fn file_hash(path: &Path) -> io::Result<u64> {
         if bytes_read == 0 {
             return Ok(hash);
         }
-        for word in bytes.chunks(WORD_BYTES) {
-            let mut padded = [0; WORD_BYTES];
-            padded[..word.len()].copy_from_slice(word);
-            hash = (hash ^ u64::from_le_bytes(padded)).wrapping_mul(FNV_PRIME);
+        bytes.resize(bytes_read.next_multiple_of(WORD_BYTES), 0);
+        for word in bytes.as_chunks::<WORD_BYTES>().0 {
+            hash = (hash ^ u64::from_le_bytes(*word)).wrapping_mul(FNV_PRIME);
         }
         hash = (hash ^ bytes_read as u64).wrapping_mul(FNV_PRIME);
     }
