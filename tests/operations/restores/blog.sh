@@ -1,0 +1,80 @@
+# shellcheck shell=bash
+# The story of one VPS with WordPress, MariaDB, a pushed image and a certificate, which is destroyed.
+set -euo pipefail
+checkout="$(realpath "$(dirname "${BASH_SOURCE[0]}")/../../..")"
+if [[ -z "${CLOSED_HOST:-}" ]]; then
+  # The closed host cannot download it.
+  flock "${BASH_SOURCE[0]}" "$checkout/tests/tools/debian-image" - wordpress "$(<"$checkout/tests/manual/wordpress/packages")"
+fi
+# shellcheck source=tests/operations/restores/stores.sh
+source "$checkout/tests/operations/restores/stores.sh"
+
+start_pebble() {
+  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -subj /CN=pebble -addext subjectAltName=IP:10.0.0.254 \
+    -addext basicConstraints=critical,CA:FALSE -keyout "$files/pebble.key" -out "$files/pebble.crt" 2>/dev/null
+  cat >"$files/pebble.json" <<END
+{"pebble": {"listenAddress": "10.0.0.254:14000", "managementListenAddress": "10.0.0.254:15000",
+  "certificate": "$files/pebble.crt", "privateKey": "$files/pebble.key", "httpPort": 80, "tlsPort": 443}}
+END
+  pebble-challtestsrv -defaultIPv4 10.0.0.1 -defaultIPv6 '' -dns01 127.0.0.1:8053 -http01 '' -https01 '' -tlsalpn01 '' >/dev/null 2>&1 &
+  PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config "$files/pebble.json" -dnsserver 127.0.0.1:8053 >"$files/pebble.log" 2>&1 &
+  await "Pebble answers" curl --silent --show-error --fail --cacert "$files/pebble.crt" --output "$files/issuer.crt" https://10.0.0.254:15000/roots/0
+  export SSL_CERT_FILE="$files/pebble.crt"
+  settings+=$'\nacme-email: me@example.com\nacme-server: https://10.0.0.254:14000/dir'
+}
+
+# blog PATH [CURL_ARGUMENT…]
+blog() {
+  curl --silent --show-error --fail --max-time 60 --cacert "$files/issuer.crt" --connect-to "::10.0.0.$asked:" "https://blog.example.com$1" "${@:2}"
+}
+title() { blog '/?rest_route=/&_fields=name' | jq --exit-status --raw-output .name; }
+certificate() { blog /uploads/photo --output /dev/null --write-out '%{certs}' | openssl x509 -noout -fingerprint -sha256; }
+
+# new_vps N: it has the public images, as if it had pulled them. They are linked, since a copy takes 600 MB.
+new_vps() {
+  seeds="10.0.0.$1:7443" asked=$1
+  set_up "$1"
+  rm -r "$files/$1/disk/images"
+  cp -al "$files/public" "$files/$1/disk/images"
+  boot "$1"
+  await_readyz "$1"
+}
+
+# lose_the_vps STORE: the store runs already.
+lose_the_vps() {
+  local image issued began
+  "$checkout/tests/manual/compose/images/make" "$files/public" >/dev/null
+  start_pebble
+  new_vps 1
+  k create secret generic mariadb --from-literal "password=$tag"
+  apply <"$checkout/tests/operations/restores/blog.yaml"
+  echo "shop $tag" >"$files/busybox/index.html"
+  image="$("$tools/image-of" "$files/busybox" shop:1 '{"Cmd": ["httpd", "-fp", "8080"]}' | ask image push -)"
+  k create deployment shop --image "$image"
+  expose shop | apply
+  await "WordPress answers" blog /wp-admin/install.php
+  blog '/wp-admin/install.php?step=2' --data "weblog_title=Blog+$tag&user_name=admin&admin_email=a@example.com" \
+    --data "admin_password=$tag&admin_password2=$tag&pw_weak=1" >/dev/null
+  k exec service/wordpress -- sh -c "echo photo $tag >/usr/share/wordpress/uploads/photo"
+  all_is_served
+  issued="$(certificate)"
+  save
+
+  power_off 1
+  rm -r "$files/1/disk"
+  began=$SECONDS settings+=$'\ninit: true'
+  new_vps 2
+  k delete node "$(name 1)"
+  ask backup restore || fail "kagero backup restore"
+  all_is_served
+  same "the certificate" "$issued" "$(certificate)"
+  step "figure: the blog was back from $1 in $((SECONDS - began)) s"
+  save
+  ask backup verify || fail "the new machine's backups"
+}
+
+all_is_served() {
+  answers "the blog's title" "Blog $tag" title
+  answers "its photo" "photo $tag" blog /uploads/photo
+  answers "the pushed shop" "shop $tag" page "$asked" shop
+}
