@@ -7,17 +7,23 @@
 use kagero::store::{HISTORY_BYTES_MAX, HISTORY_EVENTS_MAX, OUTCOMES_REMEMBERED_MAX};
 use kagero_test_support::churn::{Churn, PERMANENT_OBJECTS, resident_bytes};
 
-/// Number of put-and-delete cycles between the measurements.
-const CYCLES: u64 = 1_000_000;
-
 #[test]
 fn memory_does_not_grow_during_a_million_cycles() {
+    assert_no_growth(1_000_000);
+}
+
+#[test]
+fn memory_does_not_grow_during_a_hundred_thousand_cycles() {
+    assert_no_growth(100_000);
+}
+
+fn assert_no_growth(cycles: u64) {
     let mut churn = Churn::warmed_up();
     let value_bytes = churn.store.view().value_bytes();
     let before = resident_bytes();
-    churn.run_cycles(CYCLES);
+    churn.run_cycles(cycles);
     let after = resident_bytes();
-    println!("{CYCLES} cycles: {before} → {after} bytes resident");
+    println!("{cycles} cycles: {before} → {after} bytes resident");
     assert!(after < before + before / 10, "{before} → {after} bytes");
 
     let view = churn.store.view();

@@ -16,8 +16,8 @@ use crate::history::applied::{AppliedHistory, Content};
 use crate::history::{Answer, Operation, Request};
 
 /// Time limit of the search for one object, in real time. If the search takes longer, the object stays unchecked and is
-/// counted in [`SearchCounts::timed_out`].
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// counted in [`SearchCounts::timed_out`]. It is long, since `tests/run` gives the simulation the lowest priority.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// No order of an object's requests explains their answers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,7 +1,7 @@
 //! Tests the API with unmodified kubectl: its output and its exit codes.
 //!
 //! No controllers run here, so the tests write statuses and ReplicaSets themselves. `PATH` must contain a `kubectl`. If
-//! its directory also has `kubectl.1.28` and `kubectl.1.33`, each test runs with these two versions instead.
+//! its directory also has programs of fixed versions, `kubectl_programs` chooses among these instead.
 
 mod custom;
 
