@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use kagero_resource::request::FORMER_UIDS;
 use kagero_resource::{Request, Status};
 use serde_json::Value;
 
@@ -78,11 +79,10 @@ impl Pruner<'_> {
         let Some((resource, live)) = self.kinds.read(object).await? else {
             return Ok(Fate::Forget);
         };
-        let is_own = self.id.has_written(&live)
-            && entry
-                .uid
-                .as_ref()
-                .is_none_or(|recorded| recorded == uid(&live));
+        let former_uids = text(&live["metadata"]["annotations"][FORMER_UIDS]);
+        let mut uids = former_uids.split_whitespace().chain([uid(&live)]);
+        let is_same = |recorded: &String| uids.any(|uid| uid == recorded);
+        let is_own = self.id.has_written(&live) && entry.uid.as_ref().is_none_or(is_same);
         if !is_own || !live["metadata"]["deletionTimestamp"].is_null() {
             return Ok(Fate::Forget);
         }

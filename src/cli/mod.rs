@@ -5,6 +5,7 @@
 //! requests to a node like any other client. `kubeconfig`, `token`, `image` and `secret` (except `image push` and `secret rotate`)
 //! contact no node.
 
+mod backup_tasks;
 mod change_reporter;
 mod cluster;
 mod demo;
@@ -122,8 +123,10 @@ pub enum Command {
     /// Recover a cluster that has permanently lost a majority of its voters
     #[command(after_help = recover::EXAMPLES)]
     Recover(recover::RecoverArgs),
-    /// Save, list and show backups, and restore deleted objects and volumes from them
+    /// Save, list and verify backups, and restore deleted objects and lost volumes from them
     #[command(after_help = backup::EXAMPLES)]
+    #[command(mut_subcommand("restore", backup::command_line::extend_restore))]
+    #[command(subcommands = backup::command_line::subcommands())]
     Backup(backup::BackupArgs),
     /// Run a Compose or Swarm stack file on the cluster
     #[command(after_help = kagero_compose::EXAMPLES)]
@@ -186,6 +189,9 @@ pub enum RuntimeChoice {
 /// Parses the command line, runs the command and returns its exit code.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
     if let Some(code) = gate::run_if_asked(&arguments) {
+        return code;
+    }
+    if let Some(code) = backup_tasks::run_if_asked(&arguments) {
         return code;
     }
     let cli = match settings::parse(arguments.clone()) {

@@ -1,14 +1,17 @@
 //! `kagero backup`: saves, lists and shows backups, and restores objects from them into the living cluster.
 
+pub mod command_line;
 mod render;
 pub mod save;
+pub mod tasks;
 
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, Subcommand};
 use jiff::SignedDuration;
-use kagero_records::backups::{BackupList, RestoreReport, RestoreRequest, SnapshotContent};
+use kagero_records::backup_tasks::{MarkedList, Task};
+use kagero_records::backups::{RestoreRequest, SnapshotContent};
 use kagero_resource::request::names::dns_label_error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -20,14 +23,17 @@ use super::output::{OutputFormat, print};
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
-  kagero backup save                                  the state, and every claim with kagero.dev/backup
+  kagero backup save                                  the state, and every claim that gets backups
   kagero backup list
   kagero backup show --namespace shop                 what a restore of it would use
   kagero backup restore --namespace shop              from the newest snapshot that has the namespace
   kagero backup restore --from 20270101T120000Z --dry-run
+  kagero backup restore                               all that is missing, also the volumes of lost machines
+  kagero backup restore -n shop --claim data-db-0     take a volume back to its newest backup
+  kagero backup verify                                read back what a restore would use
 
-The nodes need the setting `snapshots`, and you must be an administrator of the cluster. A restore creates only what is
-missing, and can be repeated.
+The nodes need the setting `snapshots`, and you must be an administrator of the cluster. Without --claim, a restore brings
+back only what is missing, and can be repeated.
 
 Exit codes: 0 done, 1 failed or done only in part, 2 bad usage.";
 
@@ -47,7 +53,7 @@ pub struct BackupArgs {
     /// The cluster.
     #[command(flatten)]
     pub cluster: ClusterChoice,
-    /// How long to wait for the cluster, e.g. 90s or 1h
+    /// How long to wait for the cluster, e.g. 90s or 1h. Unless it is given, `restore` and `verify` take as long as they need
     #[arg(long, global = true, value_name = "DURATION", default_value = "30m", value_parser = parse_timeout)]
     pub timeout: Duration,
     /// Output format
@@ -58,7 +64,7 @@ pub struct BackupArgs {
 /// The subcommands of `kagero backup`.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Back up the state and every claim with the annotation kagero.dev/backup now, and wait for it
+    /// Back up the state and every claim that gets backups now, and wait for it
     Save,
     /// List the snapshots of the state and the backups of volumes
     List,
@@ -71,7 +77,7 @@ pub enum BackupCommand {
         #[arg(short, long, value_name = "NAME", value_parser = parse_namespace)]
         namespace: Option<String>,
     },
-    /// Create the objects of a snapshot that are missing, with the data of their claims
+    /// Create the objects of a snapshot that are missing, fill the claims that lack their data, and wait for it
     Restore {
         /// The snapshot [default: the newest, with --namespace the newest that has it]
         #[arg(long, value_name = "ID", value_parser = parse_id)]
@@ -96,15 +102,15 @@ impl BackupArgs {
         match &self.command {
             BackupCommand::Save => {
                 let saved = save::save(&client, self.timeout).await?;
-                self.print(&saved, || render::saved(&saved))?;
+                show(self.output, &saved, render::saved(&saved))?;
                 let failures = saved.iter().filter(|one| !one.error.is_empty()).count();
                 if failures > 0 {
                     bail!("{failures} of {} backups failed", saved.len());
                 }
             }
             BackupCommand::List => {
-                let list: BackupList = decode(&client, client.get(LIST_PATH).await)?;
-                self.print(&list, || render::list(&list))?;
+                let list: MarkedList = decode(&client, client.get(LIST_PATH).await)?;
+                show(self.output, &list, render::list(&list))?;
             }
             BackupCommand::Show {
                 snapshot,
@@ -115,7 +121,11 @@ impl BackupArgs {
                 let query = query.into_iter().flatten().collect::<Vec<_>>().join("&");
                 let answer = client.get(&format!("{CONTENT_PATH}?{query}")).await;
                 let content: SnapshotContent = decode(&client, answer)?;
-                self.print(&content, || render::content(&content, namespace.is_some()))?;
+                show(
+                    self.output,
+                    &content,
+                    render::content(&content, namespace.is_some()),
+                )?;
             }
             BackupCommand::Restore {
                 from,
@@ -129,28 +139,25 @@ impl BackupArgs {
                     allow_empty_volumes: *allow_empty_volumes,
                     dry_run: *dry_run,
                 };
-                let body = serde_json::to_value(&request)?;
-                let report: RestoreReport =
-                    decode(&client, client.post(RESTORE_PATH, &body).await)?;
-                self.print(&report, || render::report(&report, *dry_run))?;
-                if !report.failed.is_empty() {
-                    let (count, id) = (report.failed.len(), &report.snapshot);
-                    bail!(
-                        "objects that are not restored: {count}; to go on, repeat this with --from {id}"
-                    );
-                }
+                tasks::execute(
+                    &client,
+                    Task::Restore(request),
+                    Some(self.timeout),
+                    self.output,
+                )
+                .await?;
             }
         }
         Ok(())
     }
+}
 
-    fn print(&self, value: &impl Serialize, table: impl Fn() -> String) -> anyhow::Result<()> {
-        print(match self.output {
-            OutputFormat::Json => serde_json::to_string_pretty(value)? + "\n",
-            OutputFormat::Table => table(),
-        });
-        Ok(())
-    }
+fn show(output: OutputFormat, value: &impl Serialize, table: String) -> anyhow::Result<()> {
+    print(match output {
+        OutputFormat::Json => serde_json::to_string_pretty(value)? + "\n",
+        OutputFormat::Table => table,
+    });
+    Ok(())
 }
 
 /// Reads the answer of one of the routes for backups.
@@ -163,7 +170,7 @@ fn decode<T: DeserializeOwned>(
             anyhow!("only an administrator of the cluster may use backups: use --secret FILE, or an administrator's kubeconfig")
         }
         ClientError::Refused { reason, .. } if reason == "NotFound" => {
-            anyhow!("this node's version has no `kagero backup`; upgrade it, or ask another node")
+            anyhow!("this node's version does not have that command; upgrade it, or ask another node")
         }
         _ => error.into(),
     });

@@ -2,6 +2,7 @@
 //!
 //! *Members* are the nodes that take part in Raft. The command uses only the public API.
 
+mod claims;
 pub mod manifests;
 mod transports;
 
@@ -16,6 +17,7 @@ use kagero_protocol::former_names;
 use kagero_protocol::messages::{
     ClusterStatus, RecoveryRecord, RestoreRecord, SnapshotStatus, StateQuotaStatus,
 };
+use kagero_records::backup_tasks::ClaimData;
 use kagero_resource::cache::nodes::announced_termination_of;
 use kagero_resource::grounds::Ground;
 use serde::Serialize;
@@ -60,6 +62,8 @@ struct Overview {
     #[serde(skip_serializing_if = "Option::is_none")]
     manifests: Option<Record>,
     nodes: Vec<NodeSummary>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    claims: Vec<ClaimData>,
     /// The number of pods in each phase.
     pods: BTreeMap<String, u64>,
     /// Lines of output that say how pod traffic travels between machines: by overlay, by WireGuard or directly.
@@ -145,6 +149,7 @@ async fn fetch_overview(client: &Client, cluster: Value) -> anyhow::Result<Overv
     let nodes = client.get("/api/v1/nodes").await?;
     let pods = client.get("/api/v1/pods").await?;
     Ok(Overview {
+        claims: claims::fetch(client).await?,
         manifests: manifests::fetch(client).await?,
         ..summarise(cluster, items(&nodes), items(&pods))
     })
@@ -189,6 +194,7 @@ fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overvie
         transport_lines: transports::describe(nodes),
         cluster,
         manifests: None,
+        claims: Vec::new(),
         nodes: nodes.iter().map(summarise_node).collect(),
         pods: phases,
     }
@@ -270,6 +276,7 @@ fn render(overview: &Overview) -> String {
         text.push_str(&table.trim_fmt());
         text.push_str("\n\n");
     }
+    text.push_str(&claims::describe(&overview.claims));
     text + overview.transport_lines.as_str() + &format!("pods: {pods}\n")
 }
 

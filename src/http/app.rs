@@ -12,6 +12,7 @@ use actix_web::{App, Error, FromRequest, Handler, HttpMessage, HttpRequest, Reso
 use futures::FutureExt;
 use kagero_protocol::push;
 use kagero_protocol::streams::NodeReport;
+use kagero_records::backup_tasks;
 use kagero_resource::Status;
 
 use super::context::Context;
@@ -138,6 +139,8 @@ fn routes(config: &mut web::ServiceConfig) {
         .service(route_get("/kagero/v1/backups", backups::list))
         .service(route_get("/kagero/v1/backups/content", backups::show))
         .service(route_post("/kagero/v1/restores", backups::restore))
+        .service(route_post(backup_tasks::TASKS_PATH, backups::task))
+        .service(route_get(backup_tasks::CLAIMS_PATH, backups::claims))
         .service(route_post("/kagero/v1/evictions", eviction::evict))
         .service(resource(push::PATH).route(to(web::post(), images::push)))
         .service(route_get(

@@ -1,8 +1,11 @@
 //! Kagero's own records: what a node stores or reports, and a command or another node reads. No I/O.
 
+pub mod backup_tasks;
 pub mod backups;
+pub mod claim_backups;
 pub mod ledger;
 pub mod machines;
 pub mod pod_network;
 pub mod traffic;
 pub mod usage;
+pub mod volume_leases;

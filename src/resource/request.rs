@@ -71,6 +71,8 @@ pub const INTERNAL_USER_PREFIX: &str = "system:kagero:";
 /// The user that writes the objects from the administrator's manifest files. Only this user may choose UIDs. So if the
 /// whole cluster state is lost, a ServiceAccount can be recreated with the same UID, and its tokens are valid again.
 pub const MANIFESTS_USER: &str = "system:kagero:manifests";
+/// Annotation of an object that was restored from a backup: the UIDs that it had before, separated by spaces.
+pub const FORMER_UIDS: &str = "kagero.dev/former-uids";
 /// The user name with which Kagero's API server authenticates to the servers behind APIServices. No client can get a
 /// certificate for this user name.
 pub const FRONT_PROXY_USER: &str = "system:kagero:front-proxy";

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use kagero_resource::cache::nodes::join_token;
 use kagero_resource::cache::storage::{
-    RESTORE, RESTORE_FROM, SELECTED_NODE, annotation, best_available_volume, bound_volume,
-    claims_of, class_of, is_usable_on, phase, volume_name, waits_for_first_consumer,
+    RESTORE, SELECTED_NODE, annotation, best_available_volume, bound_volume, claims_of, class_of,
+    is_usable_on, phase, volume_name, waits_for_first_consumer,
 };
 use kagero_resource::{Cache, ObjectKey, Request, Writer};
 use serde_json::json;
@@ -129,10 +129,9 @@ impl<'a> VolumeNeeds<'a> {
                 volume_name(claim).is_none()
                     && best_available_volume(cache, claim, Some(node)).is_some()
             };
-            // A node that joined with a token, and not with the cluster's secret, cannot read the object store.
-            let mut sources = [RESTORE, RESTORE_FROM].into_iter();
-            let is_downloaded = sources.any(|name| annotation(&claim.metadata, name).is_some());
-            let cannot_provision = is_downloaded && join_token(node).is_some();
+            // A node that joined with a token, and not with the cluster's secret, has no part in moves.
+            let is_moving = annotation(&claim.metadata, RESTORE).is_some();
+            let cannot_provision = is_moving && join_token(node).is_some();
             ((!has_provisioner || cannot_provision) && !has_free_volume(claim))
                 .then_some(Reason::NoVolume)
         })

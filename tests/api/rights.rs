@@ -411,6 +411,7 @@ async fn only_an_administrator_of_the_cluster_may_use_backups() {
             TestRequest::get().uri("/kagero/v1/backups"),
             TestRequest::get().uri("/kagero/v1/backups/content"),
             TestRequest::post().uri("/kagero/v1/restores"),
+            TestRequest::post().uri("/kagero/v1/backups/tasks"),
         ] {
             let answer = send_as(&api, name, request).await;
             assert_eq!(answer.code, code, "{name}: {}", answer.text());

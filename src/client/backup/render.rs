@@ -1,7 +1,9 @@
 //! The output of `kagero backup` for people.
 
 use jiff::Timestamp;
-use kagero_records::backups::{BackupList, RestoreReport, SnapshotContent};
+use kagero_records::backup_tasks::MarkedList;
+use kagero_records::backups::{RestoreReport, SnapshotContent};
+use kagero_records::claim_backups::{Access, Backup, Verified};
 
 use super::save::Saved;
 use crate::output::table;
@@ -23,16 +25,24 @@ pub(super) fn saved(results: &[Saved]) -> String {
     results.iter().map(line).collect()
 }
 
-pub(super) fn list(list: &BackupList) -> String {
+pub(super) fn list(MarkedList { list, damaged }: &MarkedList) -> String {
     let mut snapshots = table(&["SNAPSHOT", "TIME", "KIND"]);
     for snapshot in &list.snapshots {
         let kind = format!("{:?}", snapshot.kind).to_lowercase();
         snapshots.add_row([snapshot.id.clone(), time_text(snapshot.time), kind]);
     }
-    let mut volumes = table(&["CLAIM", "TIME", "BACKUP"]);
+    let mut volumes = table(&["CLAIM", "TIME", "BACKUP", ""]);
     for backup in &list.volumes {
         let claim = format!("{}/{}", backup.namespace, backup.claim);
-        volumes.add_row([claim, backup.time.to_string(), backup.object.clone()]);
+        let mark = damaged
+            .get(&backup.object)
+            .map(|problem| format!("DAMAGED: {}", problem.message));
+        volumes.add_row([
+            claim,
+            backup.time.to_string(),
+            backup.object.clone(),
+            mark.unwrap_or_default(),
+        ]);
     }
     let volumes = if list.volumes.is_empty() {
         "No volume has a backup. A claim asks for backups with the annotation kagero.dev/backup: 1h"
@@ -89,6 +99,10 @@ pub(super) fn report(report: &RestoreReport, is_dry_run: bool) -> String {
             lines.push(format!("  {verb:10} {object}{separator}{note}"));
         }
     }
+    if id.is_empty() {
+        // Only the data of one claim was restored.
+        return lines[1..].join("\n").trim_start().to_owned() + "\n";
+    }
     let (count, existing) = (report.restored.len(), report.unchanged + report.kept.len());
     lines.push(format!(
         "{count} {restored}, {existing} existing and left alone."
@@ -98,4 +112,41 @@ pub(super) fn report(report: &RestoreReport, is_dry_run: bool) -> String {
         lines.push(hint.to_owned());
     }
     lines.join("\n") + "\n"
+}
+
+pub(super) fn verified(results: &[Verified]) -> String {
+    let line = |one: &Verified| match &one.problem {
+        None => format!(
+            "whole   {}: {:.1} MB read\n",
+            one.backup,
+            one.bytes as f64 / 1e6
+        ),
+        Some(problem) => format!("FAILED  {}: {problem}\n", one.backup),
+    };
+    results.iter().map(line).collect()
+}
+
+pub(super) fn discarded(backups: &[Backup]) -> String {
+    let line = |backup: &Backup| format!("{} starts without {}\n", backup.claim, backup.object());
+    backups.iter().map(line).collect()
+}
+
+pub(super) fn access(access: &Access) -> String {
+    let (scheme, place) = access.repository.split_once("://").unwrap_or_default();
+    let (bucket, folder) = place.split_once('/').unwrap_or_default();
+    let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
+    let repository = match scheme {
+        "file" => quoted(place),
+        "s3" => format!(
+            "\"s3:${{AWS_ENDPOINT:-s3.amazonaws.com}}/\"{}",
+            quoted(place)
+        ),
+        "az" => quoted(&format!("azure:{bucket}:/{folder}")),
+        _ => quoted(&format!("{scheme}:{bucket}:/{folder}")),
+    };
+    format!(
+        "export RESTIC_REPOSITORY={repository}\nexport RESTIC_PASSWORD={}\n# restic --no-lock restore {} --target FOLDER\n",
+        quoted(&access.password),
+        access.snapshot.replace(char::is_control, " ")
+    )
 }

@@ -4,12 +4,14 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_io::entropy::Entropy;
-use kagero_records::backups::{Answer, BackupList, INTERVAL, REQUEST, STATE_NAMESPACE};
+use kagero_records::backups::{Answer, BackupList, REQUEST, STATE_NAMESPACE};
+use kagero_records::claim_backups::interval_of;
 use kagero_resource::cache::nodes::is_ready;
-use kagero_resource::cache::storage::{annotation, folder_node, phase, volume_name};
+use kagero_resource::cache::storage::{folder_node, phase, volume_name};
 use kagero_resource::request::names;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -20,6 +22,8 @@ use crate::client::{Client, ClientError, Patch};
 use crate::output::print_stderr;
 use crate::status::items;
 
+/// Each request has a connection of its own.
+const PARALLEL_REQUESTS_MAX: usize = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// After this time the command says what it waits for.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -54,22 +58,29 @@ pub async fn save(client: &Client, timeout: Duration) -> anyhow::Result<Vec<Save
     // This fails at once if the object store is missing or down.
     decode::<BackupList>(client, client.get(LIST_PATH).await)?;
     let claims = client.get("/api/v1/persistentvolumeclaims").await?;
-    let mut requested = Vec::new();
+    let mut requests = Vec::new();
     for claim in items(&claims) {
         let claim = PersistentVolumeClaim::deserialize(claim).context("not a kagero API")?;
         let meta = &claim.metadata;
-        if annotation(meta, INTERVAL).is_none() || meta.deletion_timestamp.is_some() {
+        if interval_of(meta).is_none() || meta.deletion_timestamp.is_some() {
             continue;
         }
         let [namespace, name] =
             [&meta.namespace, &meta.name].map(|one| one.clone().unwrap_or_default());
         let path = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}");
-        let asked = match volume_name(&claim) {
-            Some(_) => Some(request(client, &path).await),
-            None => None,
-        };
-        requested.push((format!("{namespace}/{name}"), path, asked));
+        requests.push(async move {
+            let asked = match volume_name(&claim) {
+                Some(_) => Some(request(client, &path).await),
+                None => None,
+            };
+            (format!("{namespace}/{name}"), path, asked)
+        });
     }
+    // Together, so that the claims of one pod are saved at one moment.
+    let requested: Vec<_> = stream::iter(requests)
+        .buffered(PARALLEL_REQUESTS_MAX)
+        .collect()
+        .await;
     let (mut results, deadline) = (Vec::new(), Instant::now() + timeout);
     for (what, path, asked) in requested {
         let result = match asked {

@@ -14,14 +14,15 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
-use kagero_resource::ObjectKey;
-use kagero_resource::cache::nodes::join_token;
-use kagero_resource::cache::pods::{is_terminated, is_terminating};
+use kagero_records::claim_backups::REFILL_FROM;
+use kagero_resource::cache::nodes::{is_ready, join_token};
+use kagero_resource::cache::pods::{is_terminated, is_terminating, is_tied, node_name};
 use kagero_resource::cache::storage::{
-    ATTACH, FORMER_NODE, LOCAL_PATH, RECLAIM_POLICY, RESTORE, RESTORE_FROM, SELECTED_NODE,
-    START_EMPTY, STORAGE_PROVISIONER, USE_FOLDER, annotation, class_of, folder_name_of,
-    folder_node, phase, pods_using_claim, volume_name,
+    ATTACH, FORMER_NODE, LOCAL_PATH, RECLAIM_POLICY, RESTORE, SELECTED_NODE, START_EMPTY,
+    STORAGE_PROVISIONER, USE_FOLDER, annotation, class_of, folder_name_of, folder_node, phase,
+    pods_using_claim, volume_name,
 };
+use kagero_resource::{Deletion, ObjectKey};
 use serde_json::json;
 
 use super::super::Level;
@@ -29,6 +30,7 @@ use super::claims::ClaimReconciler;
 use super::found::{
     Attachment, FoundFolder, NAME_PREFIX, claim_generation, is_first_folder, volume_generation,
 };
+use super::refill::named_backup;
 use super::{WRITER, local_path};
 
 /// How often to check whether the pods of the replaced volume have ended.
@@ -90,7 +92,7 @@ impl<'a> ClaimReconciler<'a> {
             return self.continue_attaching(&attachment, volume, &volume_key);
         }
         let is_new = volume.is_none() && is_first_folder(claim);
-        let is_decided = choice.is_some() || annotation(meta, RESTORE_FROM).is_some();
+        let is_decided = choice.is_some() || named_backup(claim).is_some();
         match candidates.first() {
             Some((_, found)) if is_new && !is_decided => {
                 self.report_waiting(Level::Warning, "FolderFound", &found.question());
@@ -155,6 +157,7 @@ impl<'a> ClaimReconciler<'a> {
             SELECTED_NODE: found.node,
             STORAGE_PROVISIONER: LOCAL_PATH,
             USE_FOLDER: null,
+            REFILL_FROM: null,
             RESTORE: null,
             FORMER_NODE: null,
         });
@@ -183,39 +186,58 @@ impl<'a> ClaimReconciler<'a> {
             }
             return is_bound;
         }
-        // First, so that no further pod is bound to the node of the replaced volume.
-        if phase(self.claim) != "Pending" {
-            let pending = self.reset_to_pending_request();
-            self.outcome.write(pending);
-            return true;
-        }
-        let (cache, key) = (self.cache, self.key);
-        let pods = pods_using_claim(cache, key).filter(|pod| !is_terminated(pod));
-        let mut is_used = false;
-        for pod in pods {
-            is_used = true;
-            if !is_terminating(pod) && !self.outcome.is_full() {
-                let name = pod.metadata.name.as_deref().unwrap_or_default();
-                let pod_key = ObjectKey::new(&key.namespace, name);
-                self.outcome
-                    .write(WRITER.delete::<Pod>(&pod_key, &pod.metadata));
-            }
-        }
         let node = annotation(meta, SELECTED_NODE).unwrap_or_default();
         let message = format!(
             "The claim gets its data back from folder {} on node {node}. Its pods are replaced",
             attachment.folder
         );
-        self.report_waiting(Level::Normal, "FolderAttaching", &message);
+        let is_unused = self.vacate("FolderAttaching", &message);
         match volume {
-            _ if is_used => self.outcome.requeue_within(IN_USE_RETRY_DELAY),
-            Some(volume) => self.force_delete_volume(volume, volume_key),
+            Some(volume) if is_unused => self.force_delete_volume(volume, volume_key),
             // The way out if the folder or its node never comes back.
-            None if annotation(meta, USE_FOLDER) == Some(START_EMPTY) => {
+            None if is_unused && annotation(meta, USE_FOLDER) == Some(START_EMPTY) => {
                 self.annotate_claim(json!({ATTACH: null}));
             }
-            None => {}
+            _ => {}
         }
         true
+    }
+
+    /// Ends the pods of a claim that gets another folder, and says why. Returns true once none is left.
+    pub(super) fn vacate(&mut self, reason: &str, message: &str) -> bool {
+        // First, so that no further pod is bound to the node of the replaced volume.
+        if phase(self.claim) != "Pending" {
+            let pending = self.reset_to_pending_request();
+            self.outcome.write(pending);
+            return false;
+        }
+        let (cache, key) = (self.cache, self.key);
+        let pods = pods_using_claim(cache, key).filter(|pod| !is_terminated(pod));
+        let mut is_unused = true;
+        for pod in pods {
+            is_unused = false;
+            self.outcome.requeue_within(IN_USE_RETRY_DELAY);
+            // A silent node confirms nothing, and the pod may tolerate that for ever. The dispatcher waits for its lease.
+            let node = cache.get::<Node>(&ObjectKey::new("", node_name(pod).unwrap_or_default()));
+            let is_forced = node.is_some_and(|node| !is_ready(node))
+                && (!is_tied(pod) || super::failover::has_lease_ended(cache, self.claim))
+                && annotation(&self.claim.metadata, REFILL_FROM).is_some()
+                && pod.metadata.deletion_grace_period_seconds != Some(0);
+            if (is_forced || !is_terminating(pod)) && !self.outcome.is_full() {
+                let name = pod.metadata.name.as_deref().unwrap_or_default();
+                let pod_key = ObjectKey::new(&key.namespace, name);
+                let deletion = Deletion {
+                    grace_period_seconds: is_forced.then_some(0),
+                    ..Deletion::default()
+                };
+                self.outcome.write(WRITER.delete_with_options::<Pod>(
+                    &pod_key,
+                    &pod.metadata,
+                    deletion,
+                ));
+            }
+        }
+        self.report_waiting(Level::Normal, reason, message);
+        is_unused
     }
 }

@@ -1,6 +1,7 @@
 //! Tests what a claim does about folders that nodes have found, and about a volume that is not yet what it must be.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kagero_records::claim_backups::{Backup, ClaimBackups, REFILL_FROM};
 use kagero_resource::cache::storage::{
     ATTACH, AWAITS_SNAPSHOT, GENERATION, RESTORE, RESTORE_FROM, SELECTED_NODE, START_EMPTY,
     USE_FOLDER, class_of,
@@ -9,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::found::{Attachment, FoundFolder};
 use super::local_path::{create_annotated_volume_request, mark_in_snapshot_request, volume_name};
+use super::refill::backup_for;
 use super::tests::{
     CLAIM_KEY, claim, phase, run_pod_with_claim, select_node, settle, world, world_with_bound_claim,
 };
@@ -179,4 +181,86 @@ fn a_claim_that_asks_for_a_backup_is_not_bound_to_an_empty_volume() {
         create_volume(&mut world, "first", extra);
         assert_eq!(phase(&world, CLAIM_KEY), expected);
     }
+}
+
+fn backup(claim: &PersistentVolumeClaim, sequence: u64, generation: u64) -> Backup {
+    let uid = claim.metadata.uid.as_ref().unwrap();
+    Backup::parse(&format!(
+        "backups/volumes/default/data/{sequence:06}_20270101T000000Z_{uid}_{generation}_0a"
+    ))
+    .unwrap()
+}
+
+#[test]
+fn a_refill_waits_for_the_pods_and_outranks_all_earlier_folders_and_their_late_backups() {
+    let (mut world, volume_key) = world_with_bound_claim(None);
+    run_pod_with_claim(&mut world, "db", "n1");
+    // It is of a folder that the state has forgotten, on a machine whose clock was ahead.
+    let generation = world.now.as_second() as u64 + 1_000;
+    let ordered = backup(&read_claim(&world), 1, generation);
+    world.patch(
+        &volume_key,
+        json!({"metadata": {"annotations": {REFILL_FROM: ordered}}}),
+    );
+    settle_leader(&mut world);
+    assert_eq!(phase(&world, CLAIM_KEY), "Pending");
+    assert!(world.get(&volume_key).is_some(), "the pod has not ended");
+    world.remove_terminating_pods();
+    assert_eq!(settle(&mut world), [""; 0], "no folder is removed");
+    assert!(world.pods().is_empty() && world.get(&volume_key).is_none());
+
+    annotate(&mut world, SELECTED_NODE, "n2");
+    let (claim, name) = (read_claim(&world), ordered.object());
+    create_volume(&mut world, "outdated", Some((RESTORE_FROM, &name)));
+    assert!(world.get(&volume_key).is_none());
+    let folder = format!(
+        "{}_default_data_{}",
+        volume_name(&claim.metadata),
+        generation + 1
+    );
+    create_volume(&mut world, &folder, Some((RESTORE_FROM, &name)));
+    announce(&mut world, &ordered.uid, generation);
+    assert_eq!(phase(&world, CLAIM_KEY), "Bound");
+    assert_eq!(annotation(&world, REFILL_FROM), Value::Null);
+
+    let volume = serde_json::from_value(world.get(&volume_key).unwrap()).unwrap();
+    let (late, own) = (
+        backup(&claim, 2, generation),
+        backup(&claim, 3, generation + 1),
+    );
+    for (newest, expected) in [(late, ordered), (own.clone(), own)] {
+        let record = ClaimBackups {
+            newest: Some(newest),
+            ..ClaimBackups::default()
+        };
+        assert_eq!(
+            backup_for(&claim.metadata, Some(&volume), &record),
+            Some(expected)
+        );
+    }
+}
+
+#[test]
+fn a_refill_is_not_bound_to_the_empty_folder_of_an_earlier_release() {
+    let (mut world, volume_key) = world_with_bound_claim(None);
+    let ordered = backup(&read_claim(&world), 1, 0);
+    world.patch(
+        &volume_key,
+        json!({"metadata": {"annotations": {REFILL_FROM: ordered}}}),
+    );
+    settle(&mut world);
+    select_node(&mut world, "n2");
+    settle(&mut world);
+    assert_eq!(phase(&world, CLAIM_KEY), "Pending");
+    assert!(world.events.last().unwrap().starts_with("RestoreFailed"));
+}
+
+#[test]
+fn a_new_claim_gets_its_volume_on_the_node_of_a_pod_that_is_bound_already() {
+    let mut world = world(&["n1", "n2"]);
+    run_pod_with_claim(&mut world, "db", "n2");
+    world.create("persistentvolumeclaims", claim(json!({})));
+    settle(&mut world);
+    assert_eq!(phase(&world, CLAIM_KEY), "Bound");
+    assert_eq!(annotation(&world, SELECTED_NODE), "n2");
 }

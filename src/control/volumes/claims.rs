@@ -4,15 +4,18 @@
 //! A volume of the provisioner `LOCAL_PATH` is a folder on one node. If that node gets a termination notice (its
 //! machine will soon be stopped), the volume may move to another node (`follow.rs`).
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
+use kagero_resource::cache::pods::{is_active, node_name};
 use kagero_resource::cache::storage::{
     CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RECREATED_AT, RESTORE, RESTORE_FROM, SAVED,
-    SELECTED_NODE, STORAGE_PROVISIONER, annotation, best_available_volume, bytes, class_name,
-    class_of, default_class, folder_node, mismatch, phase, pods_using_claim, refers_to_claim,
-    requested_bytes, volume_name, waits_for_first_consumer,
+    SELECTED_NODE, STORAGE_PROVISIONER, annotation, best_available_volume, bytes, claims_of,
+    class_name, class_of, default_class, folder_node, mismatch, phase, pods_using_claim,
+    refers_to_claim, requested_bytes, volume_name, waits_for_first_consumer,
 };
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::request::time;
@@ -24,6 +27,7 @@ use super::super::kinds::has_finalizer;
 use super::super::patches::{remove_finalizers_patch, version_precondition};
 use super::super::{Controller, Level, Outcome, ReconcileError};
 use super::found::claim_generation;
+use super::refill::named_backup;
 use super::{EventBuilder, WRITER, local_path, lost};
 
 /// The condition that says why a claim has no volume, or cannot use its volume. Kubernetes has no such condition; it
@@ -31,6 +35,8 @@ use super::{EventBuilder, WRITER, local_path, lost};
 const WAITING_CONDITION: &str = "kagero.dev/Bound";
 /// The provisioner of classes whose volumes are all created by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
+/// How often to check whether the node of a claim's first pod has become ready.
+const CONSUMER_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The controller of claims.
 #[derive(Debug, Default)]
@@ -75,6 +81,18 @@ impl Controller for VolumeClaims {
                         || is_on_terminating_node(cache, claim)
                 });
                 waiting_claims.map(|(key, _)| key.clone()).collect()
+            }
+            Pod::KIND_PREFIX => {
+                let pod = cache
+                    .get::<Pod>(&change.key)
+                    .filter(|pod| node_name(pod).is_some());
+                let used = pod.into_iter().flat_map(|pod| claims_of(pod));
+                let keys = used.map(|used| ObjectKey::new(&change.key.namespace, used.claim));
+                let is_pending = |key: &ObjectKey| {
+                    let claim = cache.get::<PersistentVolumeClaim>(key);
+                    claim.is_some_and(|claim| phase(claim) == "Pending")
+                };
+                keys.filter(is_pending).collect()
             }
             _ => Vec::new(),
         }
@@ -179,7 +197,7 @@ impl ClaimReconciler<'_> {
             && phase(self.claim) == "Pending"
             && class.is_some_and(|class| class.provisioner == LOCAL_PATH)
         {
-            // The volume was removed because its node was lost (see `lost.rs`). Provision an empty volume.
+            // The volume was removed because its node was lost (see `lost.rs`), or was given up. Provision another.
             return self.reserve_or_provision();
         }
         if phase(self.claim) == "Bound" {
@@ -205,14 +223,15 @@ impl ClaimReconciler<'_> {
     fn reconcile_bound_claim(&mut self, volume: &PersistentVolume) {
         let Some(spec) = &volume.spec else { return };
         let volume_key = ObjectKey::new("", volume.metadata.name.as_deref().unwrap_or_default());
-        if self.advance_move(volume, &volume_key) {
+        if self.advance_refill(volume, &volume_key) || self.advance_move(volume, &volume_key) {
             return;
         }
         if phase(self.claim) == "Pending" && self.lacks_backup(volume) {
             let message = format!(
-                "Its volume {} was not filled from the backup in {RESTORE_FROM}. Only a new folder can be filled, by a \
-                 node with a current Kagero. Create the claim again, or remove the annotation to use the volume as it is",
-                volume_key.name
+                "Its volume {} was not filled from the backup in its annotation. Only a new folder can be filled, by a \
+                 node with a current Kagero. Upgrade the node and run `kagero backup restore -n {} --claim {}`, or remove \
+                 the annotation to use the volume as it is",
+                volume_key.name, self.key.namespace, self.key.name
             );
             return self.report_waiting(Level::Warning, "RestoreFailed", &message);
         }
@@ -273,11 +292,11 @@ impl ClaimReconciler<'_> {
         }
     }
 
-    /// Whether the claim asks for a backup's data, and its first volume was made without it.
+    /// Whether the claim asks for a backup's data, and its volume was made without it.
     fn lacks_backup(&self, volume: &PersistentVolume) -> bool {
-        annotation(&self.claim.metadata, RESTORE_FROM).is_some()
+        named_backup(self.claim).is_some()
             && annotation(&volume.metadata, RESTORE_FROM).is_none()
-            && claim_generation(self.claim, Some(volume)) == 0
+            && claim_generation(self.claim, Some(volume)) == claim_generation(self.claim, None)
     }
 
     /// Removes the volume of a node that is gone, so that the next pod gets an empty volume.
@@ -367,6 +386,18 @@ impl ClaimReconciler<'_> {
         if selected_node_name.is_none()
             && class.is_some_and(|class| waits_for_first_consumer(class))
         {
+            // The scheduler never sees a pod that has a node: one with `nodeName`, or one that was bound while an
+            // earlier claim of this name went away.
+            let (cache, key) = (self.cache, self.key);
+            let pods = pods_using_claim(cache, key).filter(|pod| is_active(pod));
+            for name in pods.filter_map(|pod| node_name(pod)) {
+                let node = cache.get::<Node>(&ObjectKey::new("", name));
+                if node.is_some_and(|node| is_ready(node) && termination_notice_of(node).is_none())
+                {
+                    return self.annotate(SELECTED_NODE, &json!(name));
+                }
+                self.outcome.requeue_within(CONSUMER_RETRY_DELAY);
+            }
             let message = "waiting for first consumer to be created before binding";
             return self.report_waiting(Level::Normal, "WaitForFirstConsumer", message);
         }

@@ -12,12 +12,14 @@ mod attach;
 mod attach_tests;
 mod claims;
 mod ephemeral;
+pub mod failover;
 mod follow;
 #[cfg(test)]
 mod follow_tests;
 pub mod found;
 pub mod local_path;
 mod lost;
+pub mod refill;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

@@ -5,9 +5,11 @@
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use kagero_env::lanes::OnLane;
-use kagero_keeping::backup::{Backups, NO_STORE};
+use kagero_keeping::backup::{Backups, NO_STORE, overview};
 use kagero_protocol::messages::Consistency;
+use kagero_records::backup_tasks::{MarkedList, TaskCall};
 use kagero_records::backups::RestoreRequest;
+use kagero_records::claim_backups::ClaimBackups;
 use kagero_resource::Status;
 use kagero_resource::rbac::Access;
 
@@ -21,7 +23,40 @@ use crate::response::answer::Answer;
 pub(crate) async fn list(request: HttpRequest, context: web::Data<Context>) -> Answer {
     let backups = admit(&request, &context).await?;
     let list = backups.call(async |backups| backups.list().await).await??;
-    Ok(HttpResponse::Ok().json(list))
+    let records = ClaimBackups::all(&context.view(Consistency::AtLeast(0)).await?);
+    let damaged = records.into_iter().flat_map(|record| record.damaged);
+    let damaged = damaged
+        .map(|(backup, problem)| (backup.object(), problem))
+        .collect();
+    Ok(HttpResponse::Ok().json(MarkedList { list, damaged }))
+}
+
+/// Describes the data of claims, for a client that may list them all. It needs no object store.
+pub(crate) async fn claims(request: HttpRequest, context: web::Data<Context>) -> Answer {
+    let access = Access::to("list", "", "persistentvolumeclaims", "");
+    let identity = Identity::of(&request)?;
+    context.authorize(&identity, &access).await?;
+    let (view, now) = (
+        context.view(Consistency::Linearizable).await?,
+        context.wall_time(),
+    );
+    let claims = context.compute(move || overview::claims(&view, now)).await;
+    Ok(HttpResponse::Ok().json(claims.map_err(|panicked| Status::internal(panicked.to_string()))?))
+}
+
+/// Handles the POST of a [`TaskCall`].
+pub(crate) async fn task(
+    request: &HttpRequest,
+    context: &Context,
+    payload: web::Payload,
+) -> Answer {
+    let backups = admit(request, context).await?;
+    let body = body::read(payload, &context.budget).await?;
+    let call: TaskCall = serde_json::from_slice(&body)
+        .map_err(|error| Status::bad_request(format!("not a valid task: {error}")))?;
+    drop(body);
+    let news = backups.call(async move |backups| backups.news(call).await);
+    Ok(HttpResponse::Ok().json(news.await??))
 }
 
 /// Describes a snapshot. The query may name a `snapshot` and a `namespace`.

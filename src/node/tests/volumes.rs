@@ -1,5 +1,9 @@
 //! Tests that a claim keeps its newest data when the cluster's state and the nodes' disks disagree.
 
+mod upkeep;
+
+mod sources;
+
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -350,7 +354,8 @@ async fn a_new_volume_survives_a_power_cut_and_is_taken_over_without_a_record() 
 async fn a_claim_is_filled_only_from_an_existing_backup_of_its_namespace() {
     tokio::time::pause();
     let mut machines = Machines::default();
-    let (own, foreign) = ("backups/volumes/default/db/1", "backups/volumes/bank/db/1");
+    let own = "backups/volumes/default/db/21000101T000000Z_1";
+    let foreign = "backups/volumes/bank/db/21000101T000000Z_2";
     machines
         .bucket
         .objects
@@ -393,4 +398,30 @@ async fn a_volume_that_cannot_follow_says_so_in_time() {
         }
         machines.expect_event(reason, "n1").await;
     }
+}
+
+#[actix::test]
+async fn a_first_record_that_a_power_cut_has_torn_is_written_again() {
+    tokio::time::pause();
+    let mut machines = Machines::default();
+    machines.boot().await;
+    let spec =
+        json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    let claim = json!({"metadata": {"name": "db"}, "spec": spec});
+    let claim = machines.client().post(CLAIMS, &claim).await.unwrap();
+    let folder = format!(
+        "pvc-{}_default_db",
+        claim["metadata"]["uid"].as_str().unwrap()
+    );
+    // A clean stop saves the claim.
+    futures::future::join_all(machines.hosts.iter_mut().map(|host| host.node.stop())).await;
+    let disk = machines.disks[0].clone();
+    disk.folders().insert(folder.clone(), String::new());
+    disk.stored_records()
+        .insert(folder.clone(), b"{\"cla".to_vec());
+    machines.boot().await;
+    machines.annotate(SELECTED_NODE, "n1").await;
+    assert_eq!(machines.bound_on(0).await.1, folder);
+    let record: Value = serde_json::from_slice(&disk.stored_records()[&folder]).unwrap();
+    assert_eq!(record["standing"], "current");
 }

@@ -1,6 +1,6 @@
 //! Tests the placement of pods that use PersistentVolumeClaims, and the messages for pods that must wait.
 
-use kagero_resource::cache::storage::LOCAL_PATH;
+use kagero_resource::cache::storage::{LOCAL_PATH, RESTORE_FROM};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -201,8 +201,8 @@ fn a_long_message_of_a_claim_is_shortened_for_its_pods() {
 }
 
 #[test]
-fn a_worker_gets_a_new_volume_unless_it_comes_from_the_object_store() {
-    for (annotation, expected) in [("other", 1), (RESTORE, 0), (RESTORE_FROM, 0)] {
+fn a_worker_gets_a_new_volume_unless_it_moves() {
+    for (annotation, expected) in [("other", 1), (RESTORE, 0), (RESTORE_FROM, 1)] {
         let mut worker = node("n1", "4", "4Gi");
         let contact = json!({"api": "n1:6443", "token": "t"}).to_string();
         worker.1["metadata"]["annotations"] =

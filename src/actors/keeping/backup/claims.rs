@@ -1,17 +1,21 @@
-//! Decides where a restored claim gets its data from. It never gets an empty volume unless the operator allows that.
+//! Finds what a deleted claim has left, so that a restore can point its successor there. From then on `source.rs` decides.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_control::volumes::found::FoundFolder;
-use kagero_records::backups::{INTERVAL, KEEP, VolumeBackup};
-use kagero_resource::cache::storage::{FOLLOW_PODS, annotation, folder_node, volume_name};
+use kagero_control::volumes::refill::{backup_for, named_backup};
+use kagero_records::backups::{INTERVAL, KEEP};
+use kagero_records::claim_backups::{Backup, ClaimBackups};
+use kagero_records::volume_leases::FAILOVER_AFTER;
+use kagero_resource::cache::storage::{FOLLOW_PODS, folder_node, volume_name};
 use kagero_store::View;
 use serde_json::Value;
 
 use super::RESTORE_FROM;
+use super::source::{found_folders, volume_of};
+use crate::folders::state::{key_of, volume_key};
+use crate::moves::read_object;
 
 /// The annotations of Kagero that a user sets on a claim. The others describe the claim's former volume.
-const USERS_ANNOTATIONS: [&str; 3] = [FOLLOW_PODS, INTERVAL, KEEP];
+const USERS_ANNOTATIONS: [&str; 4] = [FAILOVER_AFTER, FOLLOW_PODS, INTERVAL, KEEP];
 /// The prefixes of the annotations that the cluster sets on a claim.
 const CLUSTERS_PREFIXES: [&str; 4] = [
     "kagero.dev/",
@@ -22,7 +26,7 @@ const CLUSTERS_PREFIXES: [&str; 4] = [
 
 /// Where the data of a missing claim is.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Source<'a> {
+pub(super) enum Remains {
     /// The claim never had a volume.
     Nowhere,
     /// Its volume was retained, and still names the claim's UID.
@@ -30,36 +34,39 @@ pub(super) enum Source<'a> {
     /// Its volume describes storage that Kagero does not remove, such as a share on a file server.
     Outside(String),
     /// Only a backup has it.
-    Backup(&'a VolumeBackup),
+    Backup(Backup),
     /// It cannot be had, for this reason.
     Lost(String),
 }
 
-/// The newest backup of this very claim. Before a restored claim has one, that is the backup it was restored from.
-pub(super) fn fitting_backup<'a>(
-    claim: &ObjectMeta,
-    backups: &'a [VolumeBackup],
-) -> Option<&'a VolumeBackup> {
-    let mut in_namespace = backups
+/// The backup that continues the data of this very claim of the snapshot `saved`.
+pub(super) fn fitting_backup(
+    claim: &PersistentVolumeClaim,
+    (saved, live): (&View, &View),
+    backups: &[Backup],
+) -> Option<Backup> {
+    let meta = &claim.metadata;
+    let mut record = ClaimBackups::of(live, &key_of(meta));
+    let own = backups
         .iter()
-        .filter(|backup| Some(&backup.namespace) == claim.namespace.as_ref());
-    let mut own = in_namespace.clone();
-    let own = own.rfind(|backup| Some(&backup.uid) == claim.uid.as_ref());
-    let source = annotation(claim, RESTORE_FROM);
-    own.or_else(|| in_namespace.find(|backup| Some(backup.object.as_str()) == source))
+        .filter(|backup| Some(&backup.uid) == meta.uid.as_ref());
+    (record.newest, record.discarded) = (record.choose(own).cloned(), None);
+    let backup = backup_for(meta, volume_of(saved, claim).as_ref(), &record);
+    backup.filter(|backup| {
+        backups.contains(backup) && meta.namespace.as_ref() == Some(&backup.claim.namespace)
+    })
 }
 
 fn read_volume(view: &View, name: &str) -> Option<PersistentVolume> {
-    let record = view.get(&format!("persistentvolumes//{name}"))?;
-    serde_json::from_slice(&record.value).ok()
+    read_object(view, &volume_key(name))
 }
 
 /// Finds the data of a claim of the snapshot `saved` that the state `live` lacks.
-pub(super) fn source<'a>(
+pub(super) fn remains(
     claim: &PersistentVolumeClaim,
     (saved, live): (&View, &View),
-    backups: &'a [VolumeBackup],
-) -> Source<'a> {
+    backups: &[Backup],
+) -> Remains {
     let meta = &claim.metadata;
     let name = volume_name(claim).unwrap_or_default();
     if let Some(volume) = read_volume(live, name) {
@@ -68,23 +75,22 @@ pub(super) fn source<'a>(
         let is_doomed = volume.metadata.deletion_timestamp.is_some()
             || (is_folder && spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete"));
         match spec.claim_ref.and_then(|claim_ref| claim_ref.uid) {
-            uid if uid == meta.uid && !is_doomed => return Source::Retained(name.to_owned()),
-            None if !is_doomed => return Source::Outside(name.to_owned()),
+            uid if uid == meta.uid && !is_doomed => return Remains::Retained(name.to_owned()),
+            None if !is_doomed => return Remains::Outside(name.to_owned()),
             _ if is_folder => {}
             _ => {
                 let why =
                     format!("its volume {name} is being deleted, or belongs to another claim");
-                return Source::Lost(why);
+                return Remains::Lost(why);
             }
         }
     } else if read_volume(saved, name).is_some_and(|volume| folder_node(&volume).is_none()) {
-        return Source::Outside(name.to_owned());
+        return Remains::Outside(name.to_owned());
     }
-    let announcements = live.range("persistentvolumes//found-");
-    let mut found = announcements
-        .filter_map(|(_, record)| FoundFolder::of(&serde_json::from_slice(&record.value).ok()?));
-    if let Some(found) = found.find(|found| Some(&found.claim_uid) == meta.uid.as_ref()) {
-        return Source::Lost(format!(
+    if let Some(found) =
+        found_folders(live).find(|found| Some(&found.claim_uid) == meta.uid.as_ref())
+    {
+        return Remains::Lost(format!(
             "folder {} on node {} has newer data than any backup, and the restored claim will ask whether to use it; to use \
              a backup instead, first delete the PersistentVolume {}",
             found.folder,
@@ -92,21 +98,18 @@ pub(super) fn source<'a>(
             found.volume_name()
         ));
     }
-    if let Some(backup) = fitting_backup(meta, backups) {
-        return Source::Backup(backup);
+    if let Some(backup) = fitting_backup(claim, (saved, live), backups) {
+        return Remains::Backup(backup);
     }
-    if name.is_empty() && annotation(meta, RESTORE_FROM).is_none() {
-        return Source::Nowhere;
+    if name.is_empty() && named_backup(claim).is_none() {
+        return Remains::Nowhere;
     }
-    let is_namesake = |backup: &&VolumeBackup| {
-        (Some(&backup.namespace), Some(&backup.claim))
-            == (meta.namespace.as_ref(), meta.name.as_ref())
-    };
-    Source::Lost(match backups.iter().rfind(is_namesake) {
+    let is_namesake = |backup: &&Backup| backup.claim == key_of(meta);
+    Remains::Lost(match backups.iter().rfind(is_namesake) {
         Some(other) => format!(
             "it has no backup, but another claim of this name has: create the claim with the annotation \
              {RESTORE_FROM}: {}",
-            other.object
+            other.object()
         ),
         None => "its volume is gone, and it has no backup".to_owned(),
     })

@@ -4,20 +4,26 @@
 //! as the pods of a StatefulSet, is left to them. An object that exists is never changed.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kagero_records::backups::{ANSWER, REQUEST, STATE_NAMESPACE, VolumeBackup};
+use kagero_control::volumes::found::volume_generation;
+use kagero_control::volumes::refill::origin;
+use kagero_records::backups::{ANSWER, REQUEST, STATE_NAMESPACE};
+use kagero_records::claim_backups::{Backup, ClaimBackups, DEFAULT_INTERVAL};
 use kagero_resource::cache::addresses::{ADDRESS, FORMER_ADDRESS, has_range_in};
 use kagero_resource::cache::split_key;
 use kagero_resource::cache::storage::{FOUND_FOR, LOCAL_PATH, PROVISIONED_BY};
 use kagero_resource::kinds::registry::{self, AnyKind};
+use kagero_resource::request::FORMER_UIDS;
 use kagero_resource::{ObjectKey, ResourceName};
 use kagero_store::View;
-use serde::Deserialize;
 use serde_json::Value;
 
-use super::claims::{self, Source};
+use super::claims::{self, Remains};
 use super::restore::{Outcome, RestoreReport, RestoreRequest};
 use super::service::is_alive;
+use super::source::volume_of;
 use super::{RESTORE_FROM, metadata_of};
+use crate::folders::state::claim_key;
+use crate::moves::read_object;
 
 /// The resources that record what is or was going on, and not what anybody wants.
 pub(super) const NEVER_RESTORED: [&str; 12] = [
@@ -93,7 +99,7 @@ pub(super) struct Plan {
 struct Planner<'a> {
     saved: &'a View,
     live: &'a View,
-    backups: &'a [VolumeBackup],
+    backups: &'a [Backup],
     request: &'a RestoreRequest,
     plan: Plan,
 }
@@ -102,7 +108,7 @@ struct Planner<'a> {
 pub(super) fn make(
     saved: &View,
     live: &View,
-    backups: &[VolumeBackup],
+    backups: &[Backup],
     request: &RestoreRequest,
 ) -> Plan {
     let mut planner = Planner {
@@ -190,6 +196,8 @@ impl Planner<'_> {
         let owners = references.map(with_uid).collect();
         let former_uid = text(&object["metadata"]["uid"]).to_owned();
         make_new(kind, &mut object);
+        let uids = &mut object["metadata"]["annotations"][FORMER_UIDS];
+        *uids = format!("{} {former_uid}", text(uids)).trim_start().into();
         let asks_for_address =
             kind == "Service" || object["metadata"]["annotations"][ADDRESS].is_string();
         if asks_for_address && has_range_in(self.saved) {
@@ -272,6 +280,7 @@ impl Planner<'_> {
     }
 
     fn add_existing(&mut self, mut step: Step, mut existing: Value) {
+        let missed = self.missed_backup(&step);
         let report = &mut self.plan.report;
         if !existing["metadata"]["deletionTimestamp"].is_null() {
             let why = "it is still being deleted; repeat the restore when it is gone";
@@ -283,7 +292,17 @@ impl Planner<'_> {
         }
         if step.stage == Stage::Claims {
             let meta = &existing["metadata"];
-            if meta["uid"] == step.former_uid || meta["annotations"][RESTORE_FROM].is_string() {
+            if let Some(backup) = missed {
+                let ObjectKey { namespace, name } = &step.key;
+                let why = format!(
+                    "another claim has this name, and has not got the former data. To replace its own: `kagero backup \
+                     restore -n {namespace} --claim {name} --backup {}`",
+                    backup.object()
+                );
+                report.failed.push(step.outcome.with(&why));
+            } else if meta["uid"] == step.former_uid
+                || meta["annotations"][RESTORE_FROM].is_string()
+            {
                 report.unchanged += 1;
             } else {
                 let why = "another claim has this name, and keeps its data; delete it to get the former data";
@@ -303,30 +322,44 @@ impl Planner<'_> {
         }
     }
 
+    /// The backup of a claim whose successor has started without it, although nobody has said so.
+    fn missed_backup(&self, step: &Step) -> Option<Backup> {
+        let key = (step.stage == Stage::Claims).then(|| claim_key(&step.key))?;
+        let (former, present): (PersistentVolumeClaim, PersistentVolumeClaim) = (
+            read_object(self.saved, &key)?,
+            read_object(self.live, &key)?,
+        );
+        let volume = volume_of(self.live, &present)?;
+        let has_started_empty = present.metadata.uid != former.metadata.uid
+            && origin(&volume).is_none()
+            && volume_generation(&volume) == 0;
+        let backup = claims::fitting_backup(&former, (self.saved, self.live), self.backups);
+        let is_offered = backup > ClaimBackups::of(self.live, &step.key).discarded;
+        backup.filter(|_| has_started_empty && is_offered)
+    }
+
     /// Points a claim to its data. The error says why that is impossible.
     fn find_data(&self, store_key: &str, step: &mut Step) -> Result<(), String> {
-        let record = self.saved.get(store_key);
-        let stored = record.and_then(|record| serde_json::from_slice::<Value>(&record.value).ok());
-        let claim = PersistentVolumeClaim::deserialize(stored.unwrap_or_default());
-        let claim = claim.map_err(|error| error.to_string())?;
-        let source = claims::source(&claim, (self.saved, self.live), self.backups);
-        if !matches!(source, Source::Retained(_) | Source::Outside(_)) {
+        let claim: PersistentVolumeClaim =
+            read_object(self.saved, store_key).ok_or("it cannot be read")?;
+        let source = claims::remains(&claim, (self.saved, self.live), self.backups);
+        if !matches!(source, Remains::Retained(_) | Remains::Outside(_)) {
             claims::unbind(&mut step.object);
         }
         let meta = &mut step.object["metadata"];
         step.outcome.note = match source {
-            Source::Nowhere => "it had no volume yet".to_owned(),
-            Source::Retained(volume) => {
+            Remains::Nowhere => "it had no volume yet".to_owned(),
+            Remains::Retained(volume) => {
                 meta["uid"] = step.former_uid.as_str().into();
                 format!("with its retained volume {volume}")
             }
-            Source::Outside(volume) => format!("with its volume {volume}"),
-            Source::Backup(backup) => {
-                meta["annotations"][RESTORE_FROM] = backup.object.as_str().into();
+            Remains::Outside(volume) => format!("with its volume {volume}"),
+            Remains::Backup(backup) => {
+                meta["annotations"][RESTORE_FROM] = backup.object().into();
                 format!("with its data of {}", backup.time)
             }
-            Source::Lost(why) if self.request.allow_empty_volumes => format!("EMPTY: {why}"),
-            Source::Lost(why) => {
+            Remains::Lost(why) if self.request.allow_empty_volumes => format!("EMPTY: {why}"),
+            Remains::Lost(why) => {
                 return Err(format!(
                     "{why}; --allow-empty-volumes restores it without data"
                 ));
@@ -355,7 +388,11 @@ fn make_new(kind: &str, object: &mut Value) {
         "ownerReferences",
     ];
     remove(object, "/metadata", &of_server);
-    remove(object, "/metadata/annotations", &[REQUEST, ANSWER]);
+    remove(
+        object,
+        "/metadata/annotations",
+        &[REQUEST, ANSWER, DEFAULT_INTERVAL],
+    );
     match kind {
         "Pod" => remove(object, "/spec", &["nodeName", "ephemeralContainers"]),
         "Job" if object["spec"]["manualSelector"] != true => {

@@ -7,13 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use kagero_records::backups::{Outcome, RestoreReport, RestoreRequest};
 use kagero_resource::request::MANIFESTS_USER;
 use kagero_resource::{PatchType, Reply, Request, Status, Verb};
+use kagero_store::View;
 use serde_json::{Value, json};
 
 use super::plan::{Plan, Stage, Step, items, remove};
 use super::{Reporter, WRITER, WithMetadata};
+use crate::registry::backups::ImageBackups;
 
-/// Creates the plan's objects in order, and then gives them their owners.
-pub(super) async fn execute(plan: Plan, reporter: &Reporter, is_dry_run: bool) -> RestoreReport {
+/// Creates the plan's objects in order, and then gives them their owners. `images` restores those of a snapshot.
+pub(super) async fn execute(
+    plan: Plan,
+    reporter: &Reporter,
+    request: &RestoreRequest,
+    images: Option<(&ImageBackups, &View)>,
+) -> RestoreReport {
     let Plan {
         mut steps,
         mut lost_claims,
@@ -22,13 +29,16 @@ pub(super) async fn execute(plan: Plan, reporter: &Reporter, is_dry_run: bool) -
     let later = steps.split_off(steps.partition_point(|step| step.stage <= Stage::Claims));
     let mut restore = Restore {
         reporter,
-        is_dry_run,
+        is_dry_run: request.dry_run,
         created: Vec::new(),
         new_uids: BTreeMap::new(),
     };
     for step in steps {
         let failed = restore.create(step, &mut report).await;
         lost_claims.extend(failed.filter(|step| step.stage == Stage::Claims));
+    }
+    if let Some((images, saved)) = images {
+        images.restore_records(saved, request, &mut report).await;
     }
     let held = held_back(&lost_claims, &later);
     for step in later {

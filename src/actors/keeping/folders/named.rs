@@ -5,12 +5,15 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kagero_control::Level;
 use kagero_control::volumes::found::volume_generation;
 use kagero_control::volumes::local_path::{self, FolderAction, folder_action};
+use kagero_control::volumes::refill::mark_missing_request;
 use kagero_resource::cache::storage::{
     FOLLOW_PODS, LEAVING, SAVED, START_EMPTY, USE_FOLDER, annotation, follows_pods, parse_move_id,
     phase,
 };
+use tokio::time::sleep;
 
 use super::super::volume_support::NodeVolumes;
+use super::RETRY_DELAY;
 use super::catalog::{FolderRecord, Standing};
 use super::state::{State, claim_of, key_of};
 
@@ -47,6 +50,7 @@ impl NodeVolumes {
         if let Some(move_id) = local_path::pending_move_id(volume, &self.deps.node) {
             self.start_saving(&expected.volume, move_id);
         }
+        self.mark_missing(volume, false).await?;
         let Some(claim) = &claim else {
             return Ok(());
         };
@@ -92,6 +96,18 @@ impl NodeVolumes {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Lets the state say whether the volume's folder is missing.
+    async fn mark_missing(
+        &self,
+        volume: &PersistentVolume,
+        is_missing: bool,
+    ) -> Result<(), String> {
+        match mark_missing_request(volume, is_missing) {
+            Some(request) => self.deps.submit(request).await.map(drop),
+            None => Ok(()),
+        }
     }
 
     /// Removes the operator's choice from a bound claim once it has been carried out. Reports one that cannot be.
@@ -176,7 +192,7 @@ impl NodeVolumes {
             };
             let message = format!(
                 "folder {folder} is gone: {why}. Its pods wait. A node with a newer copy attaches it when it joins; \
-                 `kagero backup list` shows the backups. To go on with an empty folder, annotate the claim with \
+                 `kagero backup restore` refills it. To go on with an empty folder, annotate the claim with \
                  {USE_FOLDER}={START_EMPTY}"
             );
             self.report(
@@ -187,7 +203,9 @@ impl NodeVolumes {
                 &message,
             );
             self.warn_on_record(&record, "FolderMissing", &message);
-            return Ok(());
+            // No change of the state tells that the disk is mounted, and an outdated mark would let a restore replace it.
+            self.spawn_once("missing folders".to_owned(), sleep(RETRY_DELAY));
+            return self.mark_missing(volume, true).await;
         };
         self.catalog.replace(folder, |_| Some(record)).await?;
         self.make_folder(folder, local_path::enforced_size(volume))

@@ -1,27 +1,25 @@
-//! Gives a claim that was assigned to this node its folder, and then its PersistentVolume. The folder is a new one, a
-//! found one, or the content of a backup. `moves.rs` downloads the folder of a volume that moves here.
+//! Gives a claim that was assigned to this node its folder, and then its PersistentVolume. The folder is a new one, or a
+//! found one. `fill.rs` downloads a backup, and `moves.rs` the folder of a volume that moves here.
 
-use std::time::Duration;
-
+use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::volumes::found::{
     Attachment, claim_generation, is_first_folder, parse_folder_name,
 };
 use kagero_control::volumes::local_path::{self, should_provision};
+use kagero_control::volumes::refill::named_backup;
+use kagero_env::repositories::Content;
+use kagero_records::claim_backups::interval_of;
 use kagero_resource::cache::storage::{
-    GENERATION, RESTORE, RESTORE_FROM, START_EMPTY, USE_FOLDER, annotation, parse_move_id,
+    GENERATION, RESTORE, START_EMPTY, USE_FOLDER, annotation, parse_move_id,
 };
-use tokio::time::sleep;
 
 use super::super::volume_support::NodeVolumes;
 use super::catalog::{FolderRecord, Standing};
-use super::state::{State, claim_key, key_of, volume_key};
-
-/// The folder of the object store that has one folder of volume backups for each namespace.
-const BACKUPS_FOLDER: &str = "backups/volumes/";
-/// The pause after a backup could not be restored.
-const RESTORE_RETRY_DELAY: Duration = Duration::from_secs(5);
+use super::fill;
+use super::state::{State, key_of, volume_key};
+use super::unnamed::is_given_up;
 
 /// The name of the folder that a claim gets next.
 pub(crate) fn next_folder(claim: &ObjectMeta) -> String {
@@ -36,22 +34,6 @@ pub(crate) fn new_record(claim: &PersistentVolumeClaim, standing: Standing) -> F
         volume: local_path::volume_name(&claim.metadata),
         generation: claim_generation(claim, None),
         standing,
-    }
-}
-
-/// Checks that a claim of `namespace` may be filled from this object. Whoever may create a claim in a namespace can
-/// read that namespace's volumes anyway, but no others, and no snapshots.
-fn check_backup_name(namespace: &str, object: &str) -> Result<(), String> {
-    let own_folder = format!("{BACKUPS_FOLDER}{namespace}/");
-    let is_plain = |part: &str| {
-        !matches!(part, "" | "." | "..")
-            && !part.contains(|c: char| c.is_control() || c == '\\' || c == '%')
-    };
-    match object.strip_prefix(&own_folder) {
-        Some(rest) if rest.split('/').all(is_plain) => Ok(()),
-        _ => Err(format!(
-            "a claim can only be filled from a backup of its own namespace, below {own_folder}"
-        )),
     }
 }
 
@@ -80,8 +62,7 @@ impl NodeVolumes {
             return Ok(());
         }
         let folder = next_folder(meta);
-        let restore_task = format!("restore {folder}");
-        if self.is_running(&restore_task) {
+        if self.is_running(&fill::task_name(&folder)) {
             return Ok(());
         }
         let standing = self.catalog.get(&folder).map(|record| record.standing);
@@ -93,24 +74,21 @@ impl NodeVolumes {
                  empty instead, annotate the claim with {USE_FOLDER}={START_EMPTY}"
             ));
         }
-        if is_first_folder(claim) {
-            if let Some(object) = annotation(meta, RESTORE_FROM) {
-                let (this, claim, object) = (self.clone(), claim.clone(), object.to_owned());
-                self.spawn_once(
-                    restore_task,
-                    async move { this.restore(&claim, &object).await },
-                );
-                return Ok(());
-            }
-            if !self.may_start_empty(state, claim, &folder).await? {
-                return Ok(());
-            }
+        let is_open = is_first_folder(claim) && named_backup(claim).is_none();
+        if is_open && !self.may_start_empty(state, claim, &folder).await?
+            || self.awaits_backup(claim, &folder).await?
+        {
+            return Ok(());
         }
         let class = state.class_of(claim).await?;
         // A power cut may have torn the record of an earlier attempt.
         let is_unfinished = matches!(standing, None | Some(Standing::Unknown));
         if !exists || (is_unfinished && self.catalog.is_empty(&folder).await?) {
-            let record = new_record(claim, Standing::Current);
+            let mut record = new_record(claim, Standing::Current);
+            if annotation(meta, USE_FOLDER) == Some(START_EMPTY) && interval_of(meta).is_some() {
+                // Its backups must count more than those of a folder that the state has forgotten.
+                record.generation = record.generation.max(self.now_seconds());
+            }
             self.catalog.begin_empty(&folder, record).await?;
         }
         let size = local_path::size_limit_for_claim(claim, &class);
@@ -187,8 +165,9 @@ impl NodeVolumes {
         );
         // Users can write any annotation, so the record decides whose folder this is.
         let is_found = |record: &FolderRecord| {
+            let is_chosen_anew = is_given_up(record, claim) && generation > record.generation;
             record.claim == attached.claim
-                && record.may_be_newest(Some(&attached.claim_uid))
+                && (record.may_be_newest(Some(&attached.claim_uid)) || is_chosen_anew)
                 && self.deps.runtime.has_folder(folder)
                 && !state.named_folders(node).contains(folder)
         };
@@ -217,84 +196,18 @@ impl NodeVolumes {
         self.deps.submit(request).await.map(drop)
     }
 
-    /// Makes one attempt to create a claim's volume from a backup.
-    async fn restore(&self, claim: &PersistentVolumeClaim, object: &str) {
-        if let Err(error) = self.try_restore(claim, object).await {
-            let message = format!("Cannot fill the volume from {RESTORE_FROM}: {error}");
-            self.warn_on_claim(&claim.metadata, "RestoreFailed", &message);
-        }
-        // After a success, the pause lets the new volume appear in this node's state.
-        sleep(RESTORE_RETRY_DELAY).await;
-    }
-
-    async fn try_restore(&self, claim: &PersistentVolumeClaim, object: &str) -> Result<(), String> {
-        let (meta, node) = (&claim.metadata, self.deps.node.as_str());
-        let (key, folder) = (key_of(meta), next_folder(meta));
-        check_backup_name(&key.namespace, object)?;
-        let class = self.state().class_of(claim).await?;
-        // A folder with content is complete, and a pod may have used it before the state was restored.
-        if !self.deps.runtime.has_folder(&folder) || self.catalog.is_empty(&folder).await? {
-            self.remove_folder(&folder).await?;
-            let size = local_path::size_limit_for_claim(claim, &class);
-            self.fetch(object, &folder, new_record(claim, Standing::Current), size)
-                .await?;
-            let latest = self.state().claims.get(&claim_key(&key)).cloned();
-            let is_still_wanted = latest.is_some_and(|latest| {
-                latest.metadata.uid == meta.uid
-                    && should_provision(&latest, node)
-                    && annotation(&latest.metadata, RESTORE_FROM) == Some(object)
-            });
-            if !is_still_wanted {
-                return self.remove_folder(&folder).await;
-            }
-        }
-        let path = self.make_folder(&folder, None).await?;
-        let extra = Some((RESTORE_FROM, object));
-        let request =
-            local_path::create_annotated_volume_request(claim, &class, node, &path, extra);
-        if self.deps.submit(request).await? {
-            let message = format!("Filled the volume from {object}");
-            self.report_on_claim(meta, "VolumeRestored", &message);
-        }
-        Ok(())
-    }
-
-    /// Creates a folder with this record from a packed volume in the object store.
+    /// Creates a folder with this content and this record.
     pub(crate) async fn fetch(
         &self,
-        object: &str,
+        content: Content,
         folder: &str,
         record: FolderRecord,
         size: Option<u64>,
     ) -> Result<(), String> {
-        let (objects, store) = (self.objects()?, self.volume_store()?);
-        let download = objects
-            .download(object)
-            .await
-            .map_err(|error| error.to_string())?;
-        let pieces = download.ok_or_else(|| format!("{} has no {object}", objects.url()))?;
+        let store = self.volume_store()?;
         self.catalog.replace(folder, |_| Some(record)).await?;
+        let pieces = content.map_err(std::io::Error::other).boxed_local();
         let unpacked = store.unpack_folder(folder, size, pieces).await;
         unpacked.map(drop).map_err(|error| error.to_string())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_claim_may_name_only_the_backups_of_its_namespace() {
-        check_backup_name("shop", "backups/volumes/shop/db/2027-01-01T00:00:00Z").unwrap();
-        for object in [
-            "backups/volumes/shop2/db/1",
-            "backups/volumes/shop/../bank/db/1",
-            "backups/volumes/shop/%2e%2e/bank/db/1",
-            "backups/volumes/shop/",
-            "/backups/volumes/shop/db/1",
-            "snapshots/1",
-        ] {
-            assert!(check_backup_name("shop", object).is_err(), "{object}");
-        }
     }
 }

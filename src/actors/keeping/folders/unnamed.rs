@@ -4,13 +4,22 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kagero_control::volumes::found::{Attachment, FoundFolder, claim_generation};
 use kagero_control::volumes::local_path::{self, should_provision};
+use kagero_control::volumes::refill::origin;
 use kagero_resource::cache::storage::{
-    ATTACH, FORMER_NODE, RESTORE, SELECTED_NODE, USE_FOLDER, annotation, parse_move_id, phase,
+    ATTACH, FORMER_NODE, RECREATED_AT, RESTORE, SELECTED_NODE, USE_FOLDER, annotation,
+    parse_move_id, phase,
 };
 
 use super::super::volume_support::NodeVolumes;
 use super::catalog::{FolderRecord, Standing};
 use super::state::{State, volume_key};
+
+/// Whether the claim has gone on without this folder, which may have data that the present one never had.
+pub(super) fn is_given_up(record: &FolderRecord, claim: &PersistentVolumeClaim) -> bool {
+    record.standing == Standing::Replaced
+        && claim.metadata.uid.as_ref() == Some(&record.claim_uid)
+        && parse_move_id(&claim.metadata, RECREATED_AT) > Some(record.generation)
+}
 
 impl NodeVolumes {
     /// Handles a folder, or the record of a removed folder, that no volume names.
@@ -126,6 +135,12 @@ impl NodeVolumes {
             tracing::info!(folder, "removed the copy of a volume that is elsewhere");
         } else if is_copy_of_move || record.standing == Standing::Current {
             // The claim's data does not stem from this copy, or that is not certain.
+            if origin(&volume).is_some()
+                && parse_move_id(meta, RECREATED_AT) > Some(record.generation)
+            {
+                // It has what was written after the backup. It is offered once, and its generation never wins.
+                self.announce(state, folder, record).await?;
+            }
             let replace = |record: &mut FolderRecord| record.standing = Standing::Replaced;
             self.catalog
                 .update(folder, record.standing, replace)
@@ -186,7 +201,10 @@ impl NodeVolumes {
         let is_true = self.deps.runtime.has_folder(folder)
             && !state.named_folders(&self.deps.node).contains(folder)
             && record.is_some_and(|record| {
-                record.may_be_newest(claim_uid.as_deref())
+                let is_offered = claim
+                    .as_ref()
+                    .is_some_and(|claim| is_given_up(&record, claim));
+                (is_offered || record.may_be_newest(claim_uid.as_deref()))
                     && self.as_found(folder, &record) == *found
             });
         if volume.metadata.deletion_timestamp.is_some() {

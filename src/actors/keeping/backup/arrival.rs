@@ -1,0 +1,189 @@
+//! Waits until the claims of a restore have their data, and says why one does not get it.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
+use kagero_cluster::task_budget::spend;
+use kagero_control::volumes::refill::origin;
+use kagero_records::claim_backups::{Backup, ClaimBackups};
+use kagero_resource::Status;
+use kagero_resource::cache::pods::is_active;
+use kagero_resource::cache::storage::{SELECTED_NODE, annotation, claims_of, phase};
+use kagero_store::View;
+use tokio::task::consume_budget;
+use tokio::time::{Instant, sleep};
+
+use super::RestoreReport;
+use super::depot::ClaimId;
+use super::refill::{Refill, conclude};
+use super::service::failed;
+use super::source::{Source, decide, volume_of};
+use crate::folders::state::claim_key;
+use crate::moves::read_object;
+
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a node may keep failing to fill a claim. It tries several times meanwhile.
+const FAILURE_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long controllers may take to create a claim's pod, and the scheduler to choose its node.
+const PLACEMENT_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long nothing may happen at all. Pods may take minutes to stop.
+const STALL_TIME_MAX: Duration = Duration::from_secs(600);
+/// The reasons of the Events that say how far a claim is.
+const STEPS: [&str; 4] = [
+    "VolumeRefilling",
+    "VolumeRestoring",
+    "RestoreFailed",
+    "ProvisioningFailed",
+];
+
+/// A claim that is to get a backup's data.
+pub(super) struct Awaited {
+    claim: ClaimId,
+    backup: Backup,
+    /// The last line about it.
+    step: String,
+    first_failure: Option<Instant>,
+}
+
+impl Awaited {
+    pub(super) fn new(claim: &PersistentVolumeClaim, backup: Backup) -> Self {
+        Self {
+            claim: ClaimId::of(&claim.metadata),
+            backup,
+            step: String::new(),
+            first_failure: None,
+        }
+    }
+
+    /// What the report says if the claim gets `used`.
+    fn note(&self, used: &Backup) -> String {
+        let note = format!("with its data of {}", used.time);
+        if *used == self.backup {
+            return note;
+        }
+        format!(
+            "{note}, because the backup of {} is DAMAGED or gone",
+            self.backup.time
+        )
+    }
+
+    fn last_step(&self, view: &View) -> Option<Event> {
+        let prefix = format!("events/{}.", self.claim.key());
+        let mut events: Vec<_> = view.range(&prefix).collect();
+        events.sort_by_key(|(_, stored)| stored.mod_revision);
+        let events = events
+            .iter()
+            .rev()
+            .filter_map(|(key, _)| read_object::<Event>(view, key));
+        let own =
+            events.filter(|event| event.involved_object.uid.as_ref() == Some(&self.claim.uid));
+        // Those before the claim was last bound tell of an earlier folder.
+        own.take_while(|event| event.reason.as_deref() != Some("ProvisioningSucceeded"))
+            .find(|event| STEPS.contains(&event.reason.as_deref().unwrap_or_default()))
+    }
+
+    /// The name of a pod that needs the claim.
+    async fn consumer(&self, view: &View) -> Option<String> {
+        let prefix = format!("pods/{}/", self.claim.namespace);
+        for (key, stored) in view.range(&prefix) {
+            spend(stored.value.len()).await;
+            if let Some(pod) = read_object::<Pod>(view, key).filter(is_active)
+                && claims_of(&pod).any(|used| used.claim == self.claim.name)
+            {
+                return pod.metadata.name;
+            }
+        }
+        None
+    }
+}
+
+impl Refill<'_> {
+    /// Adds each of these claims to the report, when it has its data or cannot get it.
+    pub(super) async fn await_data(
+        &self,
+        mut awaited: Vec<Awaited>,
+        report: &mut RestoreReport,
+    ) -> Result<(), Status> {
+        let mut last_news = Instant::now();
+        while !awaited.is_empty() {
+            sleep(POLL_INTERVAL).await;
+            let view = self.depot.view().await.map_err(failed)?;
+            let quiet = last_news.elapsed();
+            for mut one in std::mem::take(&mut awaited) {
+                consume_budget().await;
+                let (key, before) = (one.claim.key(), one.step.clone());
+                if let Some(result) = self.check(&view, &mut one, quiet).await.transpose() {
+                    last_news = Instant::now();
+                    conclude(report, &key, result);
+                    continue;
+                }
+                if one.step != before {
+                    last_news = Instant::now();
+                    self.progress.tell(format!("{key}: {}", one.step));
+                }
+                awaited.push(one);
+            }
+        }
+        Ok(())
+    }
+
+    /// The claim's note for the report; `None` while it is worth waiting. No claim has had news for the time `quiet`.
+    async fn check(
+        &self,
+        view: &View,
+        one: &mut Awaited,
+        quiet: Duration,
+    ) -> Result<Option<String>, String> {
+        if self.request.dry_run {
+            return Ok(Some(one.note(&one.backup)));
+        }
+        let key = one.claim.key();
+        let claim = read_object::<PersistentVolumeClaim>(view, &claim_key(&key));
+        let claim = claim.filter(|claim| ClaimId::of(&claim.metadata) == one.claim);
+        let claim = claim.ok_or("it was deleted during the restore")?;
+        let volume = volume_of(view, &claim);
+        let has_node = volume.is_some() || annotation(&claim.metadata, SELECTED_NODE).is_some();
+        let source = decide(view, &claim, &ClaimBackups::of(view, &key));
+        match (&source, volume.as_ref().and_then(origin)) {
+            (Source::Volume, Some(used)) if phase(&claim) == "Bound" => {
+                return Ok(Some(one.note(&used)));
+            }
+            (Source::Backup(backup), _) if !has_node && quiet > PLACEMENT_TIME_MAX => {
+                if let Some(pod) = one.consumer(view).await {
+                    return Err(format!(
+                        "it gets its data on the node of its pod, which has none: see `kubectl describe -n {} pod {pod}`",
+                        key.namespace
+                    ));
+                }
+                // A node that is chosen without the pod might not suit it.
+                self.read_back(backup).await?;
+                let note = one.note(backup);
+                return Ok(Some(format!(
+                    "{note}, once a pod uses it; that backup was read back, and is whole"
+                )));
+            }
+            (Source::Backup(_) | Source::Arriving, _) => {}
+            _ => {
+                let other =
+                    || "it has got another folder meanwhile: see `kubectl describe pvc`".to_owned();
+                return Err(source.explain().unwrap_or_else(other));
+            }
+        }
+        let event = one.last_step(view).unwrap_or_default();
+        let is_failing = event.type_.as_deref() == Some("Warning");
+        one.step = match event.message {
+            Some(message) if has_node || is_failing => message,
+            _ if has_node => format!("waiting for its data of {}", one.backup.time),
+            _ => "waiting for a pod to choose its node".to_owned(),
+        };
+        let keeps_failing = is_failing
+            && one.first_failure.get_or_insert_with(Instant::now).elapsed() > FAILURE_TIME_MAX;
+        if keeps_failing || quiet > STALL_TIME_MAX {
+            return Err(format!(
+                "it has no data yet, and the cluster keeps trying. The last step: {}",
+                one.step
+            ));
+        }
+        Ok(None)
+    }
+}

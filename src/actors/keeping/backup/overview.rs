@@ -1,0 +1,44 @@
+//! What `kagero status` says about the data of claims. It needs only the state, so it works while the store is down.
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kagero_control::volumes::refill::backup_for;
+use kagero_records::backup_tasks::ClaimData;
+use kagero_records::claim_backups::{ClaimBackups, interval_of};
+use kagero_store::View;
+
+use super::source::{decide, offered, volume_of};
+use crate::folders::state::key_of;
+
+/// The claims that get backups, or lack their data. Decodes all claims and their volumes.
+pub fn claims(view: &View, now: Timestamp) -> Vec<ClaimData> {
+    let describe = |stored: &[u8]| {
+        let claim: PersistentVolumeClaim = serde_json::from_slice(stored).ok()?;
+        let (meta, key) = (&claim.metadata, key_of(&claim.metadata));
+        let record = ClaimBackups::of(view, &key);
+        let (waiting, interval) = (decide(view, &claim, &record).explain(), interval_of(meta));
+        if meta.deletion_timestamp.is_some() || waiting.is_none() && interval.is_none() {
+            return None;
+        }
+        let backup = match volume_of(view, &claim) {
+            Some(volume) => backup_for(meta, Some(&volume), &record),
+            None => offered(&record).cloned(),
+        };
+        let time = backup
+            .filter(|backup| !record.damaged.contains_key(backup))
+            .map(|backup| backup.time);
+        Some(ClaimData {
+            claim: key.to_string(),
+            waiting,
+            interval: interval.map(str::to_owned),
+            backup_time: time,
+            backup_age_seconds: time.map(|time| now.duration_since(time).as_secs().max(0)),
+            damaged: record.damaged.len(),
+            failure: record.failure,
+        })
+    };
+    let stored = view.range("persistentvolumeclaims/");
+    stored
+        .filter_map(|(_, stored)| describe(&stored.value))
+        .collect()
+}

@@ -1,0 +1,323 @@
+//! Carries out an administrator's decisions about the data of claims: to fill them from backups, or to go on without.
+//! `control/volumes/refill.rs` and the claims' nodes do the work, and `arrival.rs` waits for it.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use kagero_cluster::task_budget::spend;
+use kagero_control::volumes::refill::{backup_for, named_backup};
+use kagero_records::claim_backups::{Backup, ClaimBackups, REFILL_FROM};
+use kagero_resource::cache::nodes::is_ready;
+use kagero_resource::cache::storage::{
+    NODE_LOST_POLICY, RECREATE_EMPTY, RESTORE_FROM, START_EMPTY, USE_FOLDER, annotation,
+    folder_node, phase,
+};
+use kagero_resource::{ObjectKey, Status};
+use kagero_store::View;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::arrival::{Awaited, POLL_INTERVAL};
+use super::depot::MemberDepot;
+use super::service::failed;
+use super::source::{
+    Source, belongs_to_namespace, can_get_folder, decide, is_left_behind, namespace_of, offered,
+    restores_missed_by, volume_of,
+};
+use super::tasks::Progress;
+use super::{Outcome, Reporter, RestoreReport, RestoreRequest, WRITER};
+use crate::folders::state::{claim_key, key_of};
+use crate::moves::read_object;
+
+/// A restored state calls its nodes ready until the leader has missed them, which takes less than this.
+const NODE_CHECK_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// The part of a restore that concerns data.
+pub(super) struct Refill<'a> {
+    pub(super) depot: &'a MemberDepot,
+    pub(super) reporter: &'a Reporter,
+    pub(super) request: &'a RestoreRequest,
+    pub(super) progress: &'a Progress,
+}
+
+/// The claims that are not being deleted.
+pub(super) async fn claims_in(view: &View, namespace: Option<&str>) -> Vec<PersistentVolumeClaim> {
+    let inside = namespace.map(|name| format!("{name}/")).unwrap_or_default();
+    let (prefix, mut claims) = (format!("persistentvolumeclaims/{inside}"), Vec::new());
+    for (key, stored) in view.range(&prefix) {
+        spend(stored.value.len()).await;
+        let claim = read_object::<PersistentVolumeClaim>(view, key);
+        claims.extend(claim.filter(|claim| claim.metadata.deletion_timestamp.is_none()));
+    }
+    claims
+}
+
+fn name_in_report(claim: &ObjectKey) -> String {
+    format!("persistentvolumeclaims {claim}")
+}
+
+/// Replaces what the report says about a claim.
+pub(super) fn conclude(
+    report: &mut RestoreReport,
+    claim: &ObjectKey,
+    result: Result<String, String>,
+) {
+    let object = name_in_report(claim);
+    for outcomes in [&mut report.restored, &mut report.kept] {
+        outcomes.retain(|outcome| outcome.object != object);
+    }
+    match result {
+        Ok(note) => report.restored.push(Outcome { object, note }),
+        Err(note) => report.failed.push(Outcome { object, note }),
+    }
+}
+
+impl Refill<'_> {
+    /// Returns the state, once it knows which backups exist and which nodes are there.
+    pub(super) async fn prepare(&self) -> Result<View, Status> {
+        self.depot.follow_store().await.map_err(failed)?;
+        let (end, mut told) = (Instant::now() + NODE_CHECK_TIME_MAX, None);
+        loop {
+            let (view, mut unheard) = (self.depot.view().await.map_err(failed)?, None);
+            for (key, stored) in view.range("nodes//") {
+                spend(stored.value.len()).await;
+                let node = read_object::<Node>(&view, key).filter(is_ready);
+                let node = node.filter(|node| !restores_missed_by(&view, node).is_empty());
+                unheard = unheard.or(node.and_then(|node| node.metadata.name));
+            }
+            let Some(name) = unheard.as_ref().filter(|_| Instant::now() < end) else {
+                return Ok(view);
+            };
+            if told != unheard {
+                self.progress
+                    .tell(format!("waiting to see whether node {name} joins"));
+            }
+            told = unheard;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Gives all claims of the request their data. `namespaces` continue their predecessors, and get all their backups.
+    pub(super) async fn all(
+        &self,
+        namespaces: &[String],
+        report: &mut RestoreReport,
+    ) -> Result<(), Status> {
+        let view = self.depot.view().await.map_err(failed)?;
+        for record in ClaimBackups::all(&view) {
+            if let Some(backup) =
+                offered(&record).filter(|_| namespaces.contains(&record.namespace))
+            {
+                self.grant(&view, backup).await?;
+            }
+        }
+        let mut awaited = Vec::new();
+        for claim in claims_in(&view, self.request.namespace.as_deref()).await {
+            tokio::task::consume_budget().await;
+            let key = key_of(&claim.metadata);
+            let (name, named) = (
+                name_in_report(&key),
+                named_backup(&claim).and_then(Backup::parse),
+            );
+            let is_new = report.restored.iter().any(|outcome| outcome.object == name);
+            let volume = volume_of(&view, &claim);
+            let policy = volume
+                .as_ref()
+                .and_then(|volume| annotation(&volume.metadata, NODE_LOST_POLICY));
+            let may_be_empty = self.request.allow_empty_volumes || policy == Some(RECREATE_EMPTY);
+            let backup = match (decide(&view, &claim, &ClaimBackups::of(&view, &key)), named) {
+                (_, Some(backup)) if is_new && volume.is_none() => Some(backup),
+                (Source::Backup(backup), _) | (Source::Arriving, Some(backup)) => {
+                    awaited.push(Awaited::new(&claim, backup));
+                    continue;
+                }
+                (Source::Nothing | Source::Volume | Source::Arriving, _) => continue,
+                (Source::Undecided { backup, .. }, _) => Some(backup),
+                (Source::Lost { backup, .. }, _) if backup.is_some() || may_be_empty => backup,
+                (source, _) => {
+                    conclude(report, &key, Err(source.explain().unwrap_or_default()));
+                    continue;
+                }
+            };
+            match (self.order(&view, &claim, backup.as_ref()).await, backup) {
+                (Ok(()), Some(backup)) => awaited.push(Awaited::new(&claim, backup)),
+                (Ok(()), None) => conclude(
+                    report,
+                    &key,
+                    Ok("EMPTY: its folder is lost, and it has no backup".to_owned()),
+                ),
+                (Err(status), _) => conclude(report, &key, Err(status.message)),
+            }
+        }
+        drop(view);
+        self.await_data(awaited, report).await
+    }
+
+    /// Replaces the data of one claim, even if it has its folder.
+    pub(super) async fn one(
+        &self,
+        name: &str,
+        backup: Option<Backup>,
+    ) -> Result<RestoreReport, Status> {
+        let key = ObjectKey::new(self.request.namespace.as_deref().unwrap_or_default(), name);
+        let refuse =
+            |why: &str| Status::bad_request(format!("the claim {key} stays as it is: {why}"));
+        let view = self.prepare().await?;
+        let claim = read_object::<PersistentVolumeClaim>(&view, &claim_key(&key));
+        let claim = claim.ok_or_else(|| {
+            Status::bad_request(format!(
+                "there is no claim {key}; without --claim, a restore brings deleted ones back"
+            ))
+        })?;
+        let (record, volume) = (ClaimBackups::of(&view, &key), volume_of(&view, &claim));
+        let source = decide(&view, &claim, &record);
+        if matches!(
+            (&source, &volume),
+            (Source::Silent(_), _) | (Source::Arriving, None)
+        ) {
+            return Err(refuse(&source.explain().unwrap_or_default()));
+        }
+        let backup = backup.or_else(|| backup_for(&claim.metadata, volume.as_ref(), &record));
+        let backup = backup.or_else(|| offered(&record).cloned());
+        let backup = backup.ok_or_else(|| {
+            refuse("it has no backup; --backup takes any of `kagero backup list`")
+        })?;
+        if backup.claim.namespace != key.namespace {
+            return Err(refuse(
+                "it can only be filled from a backup of its own namespace",
+            ));
+        }
+        // Before any pod stops.
+        self.read_back(&backup).await.map_err(|why| refuse(&why))?;
+        self.order(&view, &claim, Some(&backup)).await?;
+        drop(view);
+        let mut report = RestoreReport::default();
+        self.await_data(vec![Awaited::new(&claim, backup)], &mut report)
+            .await?;
+        Ok(report)
+    }
+
+    pub(super) async fn read_back(&self, backup: &Backup) -> Result<(), String> {
+        self.progress.tell(format!("reading {}", backup.object()));
+        let problem = self.depot.verify(backup, u64::MAX).await.problem;
+        problem.map_or(Ok(()), |problem| {
+            Err(format!("{} cannot be read: {problem}", backup.object()))
+        })
+    }
+
+    /// Lets the present namespace read the backups of this claim's name.
+    async fn grant(&self, view: &View, backup: &Backup) -> Result<(), Status> {
+        if self.request.dry_run
+            || belongs_to_namespace(view, &ClaimBackups::of(view, &backup.claim), backup)
+        {
+            return Ok(());
+        }
+        let uid = namespace_of(view, &backup.claim.namespace).and_then(|namespace| namespace.uid);
+        let grant = |record: &mut ClaimBackups| record.granted_to.clone_from(&uid);
+        self.depot
+            .update(&backup.claim, &grant)
+            .await
+            .map(drop)
+            .map_err(failed)
+    }
+
+    /// Lets a claim get a folder with this backup, or an empty one.
+    async fn order(
+        &self,
+        view: &View,
+        claim: &PersistentVolumeClaim,
+        backup: Option<&Backup>,
+    ) -> Result<(), Status> {
+        if !can_get_folder(view, claim) || phase(claim) == "Lost" {
+            return Err(Status::bad_request(
+                "the claim cannot get a new folder: its volume was deleted or not made for it, or its StorageClass is \
+                 missing or has another provisioner. Create the class, or delete the claim, and repeat the restore",
+            ));
+        }
+        if self.request.dry_run {
+            return Ok(());
+        }
+        if let Some(backup) = backup {
+            self.grant(view, backup).await?;
+        }
+        let (meta, name) = (
+            &claim.metadata,
+            backup.map_or_else(|| START_EMPTY.to_owned(), Backup::object),
+        );
+        let Some(volume) = volume_of(view, claim) else {
+            // Release 617c2f7c knows only the second, and must not start the claim empty.
+            let patch = json!({"metadata": {"uid": meta.uid, "annotations": {REFILL_FROM: name, RESTORE_FROM: name}}});
+            let patch = WRITER.patch::<PersistentVolumeClaim>(&key_of(meta), patch);
+            return self.reporter.write(patch).await.map(drop);
+        };
+        let patch =
+            json!({"metadata": {"uid": volume.metadata.uid, "annotations": {REFILL_FROM: name}}});
+        let patch = WRITER.patch::<PersistentVolume>(&key_of(&volume.metadata), patch);
+        self.reporter.write(patch).await?;
+        // Only the deletion of its Node ends a pod that is tied to it.
+        let name = folder_node(&volume).unwrap_or_default();
+        if let Some(node) = read_object::<Node>(view, &format!("nodes//{name}"))
+            && is_left_behind(view, &node)
+        {
+            match self
+                .reporter
+                .write(WRITER.delete::<Node>(&key_of(&node.metadata), &node.metadata))
+                .await
+            {
+                Ok(_) => self.progress.tell(format!(
+                    "deleted the Node {name}, which has not joined the restored cluster"
+                )),
+                Err(Status { code: 404, .. }) => {}
+                Err(status) => return Err(status),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Lets the claims of a namespace, or only one, start without the backups of their names. Returns the newest of each.
+pub(super) async fn discard(
+    depot: &MemberDepot,
+    reporter: &Reporter,
+    namespace: &str,
+    only: Option<&str>,
+) -> Result<Vec<Backup>, Status> {
+    depot.follow_store().await.map_err(failed)?;
+    let (view, mut discarded) = (depot.view().await.map_err(failed)?, Vec::new());
+    for record in ClaimBackups::all(&view) {
+        let is_chosen =
+            record.namespace == namespace && only.is_none_or(|name| name == record.claim);
+        let (key, Some(newest)) = (record.key(), record.newest.as_ref().filter(|_| is_chosen))
+        else {
+            continue;
+        };
+        let claim = read_object::<PersistentVolumeClaim>(&view, &claim_key(&key));
+        if let Some(claim) = &claim {
+            let waits = match decide(&view, claim, &record) {
+                Source::Undecided { .. } => true,
+                Source::Refused(_) | Source::Backup(_) => {
+                    only.is_some() && volume_of(&view, claim).is_none()
+                }
+                _ => false,
+            };
+            if !waits {
+                continue;
+            }
+        }
+        let give_up = |record: &mut ClaimBackups| {
+            record.discarded = record.discarded.take().max(Some(newest.clone()));
+        };
+        depot.update(&key, &give_up).await.map_err(failed)?;
+        if let Some(claim) = claim {
+            let annotations =
+                json!({REFILL_FROM: null, RESTORE_FROM: null, USE_FOLDER: START_EMPTY});
+            let patch =
+                json!({"metadata": {"uid": claim.metadata.uid, "annotations": annotations}});
+            reporter
+                .write(WRITER.patch::<PersistentVolumeClaim>(&key, patch))
+                .await?;
+        }
+        discarded.push(newest.clone());
+    }
+    Ok(discarded)
+}

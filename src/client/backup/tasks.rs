@@ -1,0 +1,126 @@
+//! Lets a member carry out a task of `kagero backup`, and prints its progress and its result.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use kagero_io::entropy::Entropy;
+use kagero_records::backup_tasks::{TASKS_PATH, Task, TaskCall, TaskNews};
+use kagero_records::backups::{BackupList, Outcome, RestoreReport, RestoreRequest};
+use kagero_records::claim_backups::{Access, Backup, Verified};
+use kagero_resource::request::names;
+use serde_json::{Value, from_value, json};
+
+use super::{LIST_PATH, RESTORE_PATH, decode, render, show};
+use crate::client::{Client, ClientError};
+use crate::output::{OutputFormat, print_stderr};
+
+/// A member answers each call within seconds. Only one of release 617c2f7c restores all objects first.
+const CALL_TIMEOUT: Duration = Duration::from_secs(1_800);
+
+/// Waits for a task, and returns its result. Prints its progress on standard error.
+pub async fn run(client: &Client, task: Task) -> anyhow::Result<Value> {
+    let client = client.clone().with_timeout(CALL_TIMEOUT);
+    let mut call = TaskCall {
+        id: names::uid(&mut Entropy::from_system()),
+        start: Some(task),
+    };
+    loop {
+        let answer = client.post(TASKS_PATH, &json!(call)).await;
+        let is_unknown =
+            matches!(&answer, Err(ClientError::Refused { reason, .. }) if reason == "NotFound");
+        if let Some(Task::Restore(request)) = call.start.take()
+            && is_unknown
+        {
+            return Ok(json!(restore_by_older_member(&client, &request).await?));
+        }
+        let news: TaskNews = decode(&client, answer)?;
+        for line in news.progress {
+            print_stderr(line.replace(char::is_control, " "));
+        }
+        if let Some(result) = news.result {
+            return Ok(result);
+        }
+    }
+}
+
+async fn restore_by_older_member(
+    client: &Client,
+    request: &RestoreRequest,
+) -> anyhow::Result<RestoreReport> {
+    let list: BackupList = decode(client, client.get(LIST_PATH).await)?;
+    let mut report: RestoreReport =
+        decode(client, client.post(RESTORE_PATH, &json!(request)).await)?;
+    let is_chosen = |name: &String| {
+        request
+            .namespace
+            .as_ref()
+            .is_none_or(|chosen| chosen == name)
+    };
+    if !request.dry_run
+        && list
+            .volumes
+            .iter()
+            .any(|backup| is_chosen(&backup.namespace))
+    {
+        let note = "this node's version neither refills lost volumes nor waits for data. See `kubectl describe pvc`, or \
+                    upgrade the nodes";
+        report.failed.push(Outcome {
+            object: "the data of claims".to_owned(),
+            note: note.to_owned(),
+        });
+    }
+    Ok(report)
+}
+
+pub(super) async fn execute(
+    client: &Client,
+    task: Task,
+    timeout: Option<Duration>,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let running = Box::pin(run(client, task.clone()));
+    let result = tokio::time::timeout(timeout.unwrap_or(Duration::MAX), running)
+        .await
+        .ok();
+    let result = result.context(
+        "not done within --timeout; the cluster goes on, and `kagero status` shows what waits",
+    )??;
+    match task {
+        Task::Restore(request) | Task::Refill { request, .. } => {
+            let report: RestoreReport = from_value(result)?;
+            show(output, &report, render::report(&report, request.dry_run))?;
+            let (count, id) = (report.failed.len(), &report.snapshot);
+            ensure!(
+                count == 0 || !id.is_empty(),
+                "the claim does not have its data"
+            );
+            ensure!(
+                count == 0,
+                "objects that are not restored: {count}; to go on, repeat this with --from {id}"
+            );
+        }
+        Task::Discard { namespace, .. } => {
+            let discarded: Vec<Backup> = from_value(result)?;
+            ensure!(
+                !discarded.is_empty(),
+                "no such backups in the namespace {namespace} wait for a decision; see `kagero status`"
+            );
+            show(output, &discarded, render::discarded(&discarded))?;
+        }
+        Task::Verify { .. } => {
+            let results: Vec<Verified> = from_value(result)?;
+            show(output, &results, render::verified(&results))?;
+            let count = results.iter().filter(|one| one.problem.is_some()).count();
+            ensure!(
+                count == 0,
+                "{count} of {} cannot be restored",
+                results.len()
+            );
+        }
+        Task::Key(_) => {
+            let access: Access = from_value(result)?;
+            show(output, &access, render::access(&access))?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,195 @@
+//! Tests where a claim's data comes from when there are backups, and that a restore succeeds only with that data.
+
+use kagero_client::backup::save::save;
+use kagero_client::backup::{LIST_PATH, RESTORE_PATH, tasks};
+use kagero_records::backup_tasks::CLAIMS_PATH;
+use kagero_records::backups::INTERVAL;
+
+use super::*;
+
+impl Machines {
+    /// A cluster whose claim on `n1` has a backup of each text. Returns their names too.
+    async fn with_backups(texts: &[&str]) -> (Self, Vec<String>) {
+        tokio::time::pause();
+        let (mut machines, mut backups) = (Self::default(), Vec::new());
+        machines.boot().await;
+        machines.create_claim(json!({INTERVAL: "1d"})).await;
+        for text in texts {
+            machines.write(text).await;
+            let saved = save(&machines.client(), SETTLE_TIME)
+                .await
+                .unwrap()
+                .remove(0);
+            assert_eq!(saved.error, "");
+            backups.push(saved.backup);
+        }
+        (machines, backups)
+    }
+
+    async fn write(&self, text: &str) -> String {
+        let (_, folder) = self.bound_on(0).await;
+        self.disks[0].folders().insert(folder.clone(), text.into());
+        folder
+    }
+
+    async fn replace_claim(&self, annotations: Value) {
+        self.client().delete(CLAIM).await.unwrap();
+        sleep(Duration::from_secs(5)).await;
+        self.create_claim(annotations).await;
+    }
+
+    async fn task(&self, task: Value) -> Value {
+        tasks::run(&self.client(), serde_json::from_value(task).unwrap())
+            .await
+            .unwrap()
+    }
+
+    /// Runs a restore, and chooses the node of the claim's next folder in place of the scheduler.
+    async fn restore_on(&self, node: &str, task: Value) -> String {
+        let select = async {
+            while self.get(CLAIM).await["status"]["phase"] != "Pending" {
+                sleep(Duration::from_secs(1)).await;
+            }
+            self.annotate(SELECTED_NODE, node).await;
+            std::future::pending().await
+        };
+        let report = tokio::select! {
+            report = self.task(task) => report,
+            never = select => never,
+        };
+        assert_eq!(report["failed"], json!([]));
+        assert_eq!(self.get(CLAIM).await["status"]["phase"], "Bound");
+        report["restored"].to_string()
+    }
+
+    async fn expect_waiting(&self, text: &str) {
+        let claims = self.get(CLAIMS_PATH).await;
+        assert!(claims[0]["waiting"].to_string().contains(text), "{claims}");
+    }
+}
+
+#[actix::test]
+async fn a_successor_waits_for_its_user_even_while_the_store_is_down() {
+    let (machines, _) = Machines::with_backups(&["rows"]).await;
+    machines.bucket.broken.set(true);
+    machines.replace_claim(json!({})).await;
+    machines
+        .expect_event("BackupFound", "restore-from=newest")
+        .await;
+    machines.expect_waiting("use-folder=empty").await;
+    machines.bucket.broken.set(false);
+    machines.annotate(RESTORE_FROM, "newest").await;
+    assert_eq!(machines.data_on(0).await, "rows");
+    // Once the backups are given up, no later claim is asked, or gets them.
+    for annotations in [
+        json!({USE_FOLDER: "empty"}),
+        json!({}),
+        json!({RESTORE_FROM: "newest"}),
+    ] {
+        machines.replace_claim(annotations).await;
+        assert_eq!(machines.data_on(0).await, "");
+    }
+}
+
+#[actix::test]
+async fn a_lost_volume_is_refilled_and_its_folder_is_offered_when_the_machine_returns() {
+    let (mut machines, backups) = Machines::with_backups(&["first", "second"]).await;
+    let folder = machines.write("unsaved").await;
+    machines.hosts.remove(0);
+    sleep(SETTLE_TIME).await;
+    // As the command of release 617c2f7c asks.
+    let report = machines
+        .client()
+        .post(RESTORE_PATH, &json!({}))
+        .await
+        .unwrap();
+    assert!(
+        report["failed"]
+            .to_string()
+            .contains("kubectl delete node n1"),
+        "{report}"
+    );
+
+    machines.client().delete("/api/v1/nodes/n1").await.unwrap();
+    machines.task(json!({"restore": {"dryRun": true}})).await;
+    machines.expect_waiting("its node n1 is deleted").await;
+    let manifest =
+        String::from_utf8_lossy(&machines.bucket.objects.borrow()[&backups[1]]).into_owned();
+    machines.bucket.objects.borrow_mut().retain(|name, _| {
+        !(name.starts_with("backups/repositories/")
+            && manifest.contains(name.rsplit('/').nth(1).unwrap()))
+    });
+    let restored = machines.restore_on("n2", json!({"restore": {}})).await;
+    assert!(restored.contains("DAMAGED"), "{restored}");
+    assert_eq!(machines.data_on(1).await, "first");
+    assert!(machines.get(LIST_PATH).await["damaged"][&backups[1]].is_object());
+
+    sleep(Duration::from_secs(5)).await;
+    machines.boot().await;
+    machines.expect_event("FolderFound", &folder).await;
+    sleep(SETTLE_TIME).await;
+    assert!(
+        machines
+            .get(VOLUMES)
+            .await
+            .to_string()
+            .contains(&format!("{folder}\""))
+    );
+    assert_eq!(machines.data_on(1).await, "first");
+    machines.annotate(USE_FOLDER, &folder).await;
+    assert_eq!(machines.data_on(0).await, "unsaved");
+}
+
+#[actix::test]
+async fn a_missing_folder_is_refilled_and_a_living_one_only_by_name() {
+    let (mut machines, backups) = Machines::with_backups(&["first", "second"]).await;
+    machines.disks[0].folders().clear();
+    machines.boot().await;
+    machines.expect_waiting("its folder is missing").await;
+    machines.restore_on("n1", json!({"restore": {}})).await;
+    assert_eq!(machines.data_on(0).await, "second");
+
+    let folder = machines.write("third").await;
+    assert_eq!(
+        machines.restore_on("n1", json!({"restore": {}})).await,
+        "[]"
+    );
+    let refill = json!({"request": {"namespace": "default"}, "claim": "db", "backup": backups[0]});
+    let report = machines.task(json!({"refill": refill})).await;
+    assert!(
+        report["restored"]
+            .to_string()
+            .contains("once a pod uses it"),
+        "{report}"
+    );
+    machines.annotate(SELECTED_NODE, "n1").await;
+    assert_eq!(machines.data_on(0).await, "first");
+    sleep(SETTLE_TIME).await;
+    assert_eq!(machines.disks[0].folders()[&folder], "third");
+}
+
+#[actix::test]
+async fn a_restore_fails_without_the_data_and_the_claim_starts_empty_only_when_told() {
+    let (machines, _) = Machines::with_backups(&["rows"]).await;
+    machines.replace_claim(json!({})).await;
+    machines
+        .bucket
+        .objects
+        .borrow_mut()
+        .retain(|name, _| !name.starts_with("backups/repositories/"));
+    let report = machines.task(json!({"restore": {}})).await;
+    assert!(
+        report["failed"].to_string().contains("is damaged"),
+        "{report}"
+    );
+    let results = machines.task(json!({"verify": {}})).await;
+    assert!(
+        results[0]["problem"].is_null() && results[1]["problem"].is_string(),
+        "{results}"
+    );
+    assert_eq!(machines.get(CLAIM).await["status"]["phase"], "Pending");
+    machines
+        .task(json!({"discard": {"namespace": "default", "claim": "db"}}))
+        .await;
+    assert_eq!(machines.data_on(0).await, "");
+}
