@@ -24,12 +24,12 @@ use kagero_io::tls::{ServerNames, TlsNetwork};
 use kagero_protocol::dial::{RECONNECT_INTERVAL, dial_any_role};
 use kagero_protocol::registration::read_registration;
 use kagero_protocol::wire::{Answer, Call, Contact, FromDialler, FromListener};
+use kagero_records::backups::{self, KEY_ANSWER, STATE_NAMESPACE};
 use kagero_resource::cache::nodes::ALL_NODES_PATH;
-use kagero_resource::cache::storage::RESTORE;
 use kagero_trust::{BYTE_ORDER_MARK, ClusterSecret};
-use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
+use super::backup::LIST_PATH;
 use super::client::Client;
 use super::cluster_choice::administrator_client;
 use super::secret_source::{SecretSource, SecretStore};
@@ -43,7 +43,7 @@ pub const EXAMPLES: &str = "Example, on a machine of the cluster or one that rea
 
 The first command writes the new secret above the old one into the file, lists the machines to copy it to, and waits until all nodes
 accept both. Then make new kubeconfigs and join tokens. The second command removes the old secret in the same way, and credentials derived
-from it are then rejected. Both can be interrupted and run again. No node restarts, and no request fails.
+from it are then rejected. Both can be interrupted and run again. No node restarts, and no request fails. Backups stay readable.
 
 With a vault (--secret azure://VAULT/NAME) nothing has to be copied. Run it on a machine whose identity may write that secret.
 
@@ -53,6 +53,8 @@ Exit codes: 0 done, 1 failed, 2 bad usage.";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often the leader's word on the backups is asked for. Together this outlasts its timeout for the store.
+const KEY_POLLS_MAX: usize = 15;
 /// How many nodes are checked at the same time.
 const CONCURRENT_CHECKS: usize = 16;
 /// The maximum number of names in one line of output.
@@ -141,14 +143,6 @@ impl RotateArgs {
                     format_names(&lagging_names)
                 );
             }
-            let volume_claims = Self::moving_volume_claims(&new_client).await?;
-            if !volume_claims.is_empty() {
-                bail!(
-                    "volumes of these claims are in the object store until their pods run, perhaps encrypted with the old secret: {}. Start the \
-                     pods first, or delete the claims",
-                    format_names(&volume_claims)
-                );
-            }
             let sealed = crate::seal::sealed_with_older(&new_client, &secret).await?;
             if !sealed.is_empty() {
                 bail!(
@@ -158,6 +152,12 @@ impl RotateArgs {
                      If the file is gone, or you have replaced it in a folder that is applied only once:\n  \
                      kubectl label secret -n NAMESPACE NAME {SEALED_WITH_LABEL}-",
                     format_names(&sealed)
+                );
+            }
+            if let Err(reason) = await_former_key(&new_client, &checks).await {
+                bail!(
+                    "the backups and moved volumes in the object store still need the old secret: {reason}. Mend that, and run this \
+                     again. If it cannot wait, keep a copy of the old secret, and remove its line on all machines yourself"
                 );
             }
             // All nodes have the new secret. Give them time to replace the connections that still use the old secret,
@@ -180,18 +180,6 @@ impl RotateArgs {
         Self::wait_for_nodes(clients, &checks, expected_states).await?;
         self.print_result(&store);
         Ok(())
-    }
-
-    /// The PersistentVolumeClaims whose volumes are moving to another node, and are only in the object store now.
-    async fn moving_volume_claims(client: &Client) -> anyhow::Result<Vec<String>> {
-        let path = "/api/v1/persistentvolumeclaims";
-        let claims = client.get(path).await?;
-        let metadata = items(&claims).iter().map(|claim| &claim["metadata"]);
-        let volume_claims = metadata.filter(|meta| meta["annotations"][RESTORE].is_string());
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        Ok(volume_claims
-            .map(|meta| format!("{}/{}", text(&meta["namespace"]), text(&meta["name"])))
-            .collect())
     }
 
     /// Returns the [`Contact`] (name and address) of each registered node. The key is the node's name.
@@ -325,6 +313,36 @@ impl SecretCheck {
         let answer = timeout(ANSWER_TIMEOUT, handshake).await;
         matches!(answer, Ok(Some(Answer::Identity(identity))) if identity.contact.name == node.name)
     }
+}
+
+/// Waits until the leader has read the key of the older backups back from the object store, if there is one.
+async fn await_former_key(client: &Client, checks: &SecretChecks) -> Result<(), String> {
+    // 412: the cluster has no object store. Any other failure is for the leader to tell.
+    if matches!(client.get(LIST_PATH).await, Err(error) if error.code() == Some(412)) {
+        return Ok(());
+    }
+    let request = [&checks.new, &checks.old]
+        .map(|check| check.secret.fingerprint())
+        .join("-");
+    let path = format!("/api/v1/namespaces/{STATE_NAMESPACE}");
+    let mut reason = String::new();
+    for _ in 0..KEY_POLLS_MAX {
+        let answer = client.get(&path).await.map(|namespace| {
+            let text = namespace["metadata"]["annotations"][KEY_ANSWER].as_str()?;
+            let answer: backups::Answer = serde_json::from_str(text).ok()?;
+            (answer.request == request).then_some(answer)
+        });
+        reason = match answer {
+            Ok(Some(answer)) if !answer.backup.is_empty() => return Ok(()),
+            Ok(Some(answer)) if !answer.error.is_empty() => answer.error,
+            Ok(Some(_)) => "the leader is still saving a snapshot".to_owned(),
+            Ok(None) => "the leader has not saved their key. It needs this version of Kagero, the setting `snapshots`, \
+                         and the new secret in the first line".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        sleep(POLL_INTERVAL).await;
+    }
+    Err(reason)
 }
 
 /// A network that uses TLS, with the same kind of certificates as a node that has `secret`.

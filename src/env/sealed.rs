@@ -6,14 +6,21 @@
 //!
 //! Node lists and claims are not encrypted. (A claim records which node may start the next generation of the cluster.)
 //! They hold only names and addresses, and must stay readable after the secret was replaced.
+//!
+//! What a former secret has sealed opens with the help of [`keys`], but never in `snapshots/`.
+
+pub mod keys;
 
 use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 
 use async_trait::async_trait;
 use bytes::{Buf, Bytes};
 use futures::stream::{self, StreamExt};
-use kagero_trust::sealed_object::{HEADER_BYTES, OpenError, PIECE_BYTES, SealedObject, TAG_BYTES};
+use kagero_trust::sealed_object::{
+    HEADER_BYTES, OpenError, PIECE_BYTES, SealedObject, SealingKey, TAG_BYTES,
+};
 
 use super::entropy::Entropy;
 use super::network::Network;
@@ -21,6 +28,12 @@ use super::objects::{OPERATION_DECRYPT, Objects, ObjectsError, Pieces, ReadError
 
 /// `Objects::create` encrypts only the objects in this folder. `Objects::upload` encrypts objects in every folder.
 const SNAPSHOTS_FOLDER: &str = "snapshots/";
+
+/// Whether an error among the pieces of a download means that the object was changed or cut off. Any other error is a
+/// failure of the store, or of the way to it.
+pub fn is_damage(error: &io::Error) -> bool {
+    matches!(error.get_ref(), Some(cause) if cause.is::<OpenError>())
+}
 
 /// Wraps another object store and adds encryption.
 pub struct SealedObjects {
@@ -49,12 +62,16 @@ impl SealedObjects {
         }
     }
 
-    fn decryption_error(&self, name: &str, reason: &OpenError) -> ObjectsError {
-        ObjectsError {
+    fn decryption_error(&self, name: &str, reason: &OpenError) -> ReadError {
+        let error = ObjectsError {
             operation: OPERATION_DECRYPT,
             name: name.to_owned(),
             store: self.url().to_owned(),
             reason: reason.to_string(),
+        };
+        match reason {
+            OpenError::Secret(_) => ReadError::OtherSecret(error),
+            _ => ReadError::Failed(error),
         }
     }
 }
@@ -94,10 +111,7 @@ impl Objects for SealedObjects {
     }
 
     async fn read_sealed(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, ReadError> {
-        let failure = |error| match error {
-            OpenError::Secret(_) => ReadError::OtherSecret(self.decryption_error(name, &error)),
-            _ => ReadError::Failed(self.decryption_error(name, &error)),
-        };
+        let failure = |error| self.decryption_error(name, &error);
         let stored = self.objects.read_sealed(name, bytes_max).await?;
         let secret = self.network.secret();
         let (Some(bytes), Some(secret)) = (
@@ -149,7 +163,12 @@ impl Objects for SealedObjects {
     }
 
     async fn download(&self, name: &str) -> Result<Option<Pieces>, ObjectsError> {
-        let found = self.objects.download(name).await?;
+        let found = self.download_sealed(name).await;
+        found.map_err(|(ReadError::OtherSecret(error) | ReadError::Failed(error))| error)
+    }
+
+    async fn download_sealed(&self, name: &str) -> Result<Option<Pieces>, ReadError> {
+        let found = self.objects.download_sealed(name).await?;
         let Some(secret) = self.network.secret() else {
             return Ok(found);
         };
@@ -158,8 +177,13 @@ impl Objects for SealedObjects {
         };
         let mut chunks = Chunks::new(pieces);
         let header = chunks.next(HEADER_BYTES).await;
-        let (header, _) = header.map_err(|error| self.error("read", name, &error))?;
-        let cipher = SealedObject::open(&secret, name, &header);
+        let (header, _) =
+            header.map_err(|error| ReadError::Failed(self.error("read", name, &error)))?;
+        let mut cipher = SealedObject::open(&secret, name, &header);
+        if matches!(cipher, Err(OpenError::Secret(_))) && !name.starts_with(SNAPSHOTS_FOLDER) {
+            let keys = keys::with_former(&*self.objects, SealingKey::all(&secret)).await;
+            cipher = SealedObject::open_with(&keys.map_err(ReadError::Failed)?, name, &header);
+        }
         let cipher = cipher.map_err(|error| self.decryption_error(name, &error))?;
         let opened = stream::try_unfold(Some((chunks, cipher)), |remaining| async move {
             let Some((mut chunks, mut cipher)) = remaining else {
@@ -177,6 +201,22 @@ impl Objects for SealedObjects {
 
     async fn list(&self, folder: &str) -> Result<Vec<String>, ObjectsError> {
         self.objects.list(folder).await
+    }
+
+    async fn list_sizes(&self, folder: &str) -> Result<Vec<(String, u64)>, ObjectsError> {
+        self.objects.list_sizes(folder).await
+    }
+
+    async fn read_part(&self, name: &str, part: Range<u64>) -> Result<Option<Bytes>, ObjectsError> {
+        self.objects.read_part(name, part).await
+    }
+
+    async fn has_conditional_writes(&self) -> Result<bool, ObjectsError> {
+        self.objects.has_conditional_writes().await
+    }
+
+    fn derive_key(&self, purpose: &str) -> Option<[u8; 32]> {
+        Some(self.network.secret()?.derive(purpose))
     }
 
     fn encryption_fingerprint(&self) -> Option<String> {
@@ -305,8 +345,13 @@ mod tests {
             let truncated = stored.slice(..stored.len() - 1);
             bucket.objects.borrow_mut().insert(name.clone(), truncated);
             let read = our_store.download(&name).await.unwrap().unwrap();
-            assert!(read.try_collect::<Vec<Bytes>>().await.is_err());
+            assert!(is_damage(
+                &read.try_collect::<Vec<Bytes>>().await.unwrap_err()
+            ));
         }
+        assert!(!is_damage(&io::Error::other(
+            OpenError::Changed.to_string()
+        )));
         assert!(our_store.download("volumes/none").await.unwrap().is_none());
         let forged = stream::iter([Ok(Bytes::from_static(b"forged"))]).boxed_local();
         bucket
@@ -315,6 +360,50 @@ mod tests {
             .await
             .unwrap();
         assert!(our_store.download("volumes/2").await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn later_secrets_open_backups_but_no_snapshots_and_earlier_secrets_open_nothing() {
+        let bucket = MemoryObjectStore::default();
+        let secrets = ["0123456789abcdef", "1123456789abcdef", "2123456789abcdef"];
+        let stores = secrets.map(|secret| sealed_store(&bucket, secret, true));
+        let sealing = secrets.map(|secret| {
+            SealingKey::all(&ClusterSecret::parse(&secret.repeat(2)).unwrap()).remove(0)
+        });
+        let replace = async |old: usize, new: usize| {
+            keys::keep(&stores[new], &sealing[new], &sealing[old], [new as u8; 32]).await
+        };
+        let opens =
+            async |reader: usize, name: &str| match stores[reader].download_sealed(name).await {
+                Ok(pieces) => pieces.unwrap().try_next().await.unwrap().unwrap() == "rows",
+                Err(ReadError::OtherSecret(_)) => false,
+                Err(error) => panic!("{error:?}"),
+            };
+        for (writer, name) in [
+            (0, "volumes/0"),
+            (0, "snapshots/0"),
+            (1, "backups/1"),
+            (2, "backups/2"),
+        ] {
+            let pieces = stream::iter([Ok(Bytes::from("rows"))]).boxed_local();
+            stores[writer].upload(name, pieces).await.unwrap();
+        }
+        assert!(!opens(1, "volumes/0").await);
+        // The operator has the two lines in the wrong order at first.
+        replace(1, 0).await.unwrap();
+        replace(0, 1).await.unwrap();
+        let link = replace(1, 2).await.unwrap();
+        assert!(opens(2, "volumes/0").await && opens(2, "backups/1").await);
+        assert!(!opens(0, "backups/1").await && !opens(1, "backups/2").await);
+        assert!(!opens(2, "snapshots/0").await);
+        assert!(stores[2].read("snapshots/0", u64::MAX).await.is_err());
+
+        bucket.damage(&link);
+        assert!(!opens(2, "volumes/0").await);
+        replace(1, 2).await.unwrap();
+        assert!(opens(2, "volumes/0").await);
+        bucket.fails_reads.set(true);
+        assert!(replace(1, 2).await.is_err());
     }
 
     #[tokio::test(start_paused = true)]

@@ -15,6 +15,9 @@ pub const KEEP: &str = "kagero.dev/backup-keep";
 pub const REQUEST: &str = "kagero.dev/backup-request";
 /// Annotation beside [`REQUEST`]: an [`Answer`], as JSON.
 pub const ANSWER: &str = "kagero.dev/backup-answer";
+/// Annotation of [`STATE_NAMESPACE`], by the leader: an [`Answer`] that says whether the object store can do without the
+/// old secret. Its request is `NEW-OLD`, by fingerprints. It has neither backup nor error while the leader works.
+pub const KEY_ANSWER: &str = "kagero.dev/backup-key";
 /// The namespace that stands for the whole state, in requests and in Events.
 pub const STATE_NAMESPACE: &str = "kube-system";
 

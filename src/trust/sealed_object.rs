@@ -47,35 +47,81 @@ pub enum OpenError {
     Changed,
 }
 
+/// The part of a secret that seals objects. Neither the secret nor its other keys follow from it.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq)]
+pub struct SealingKey {
+    /// The fingerprint of its secret.
+    pub fingerprint: String,
+    key: [u8; 32],
+}
+
+impl SealingKey {
+    /// The key of the current secret, and then that of the previous one, if there is one.
+    pub fn all(secret: &ClusterSecret) -> Vec<Self> {
+        let keys = secret.all().map(|secret| Self {
+            fingerprint: fingerprint(secret),
+            key: derive(secret, "objects"),
+        });
+        keys.collect()
+    }
+
+    /// A sealed object whose content is `former`: its key (32 bytes), and its fingerprint.
+    pub fn seal_key(&self, former: &Self, path: &str, salt: [u8; SALT_BYTES]) -> Vec<u8> {
+        let (header, mut cipher) = self.create(path, salt);
+        let mut piece = [&former.key[..], former.fingerprint.as_bytes()].concat();
+        cipher.seal_piece(&mut piece, true);
+        [header, piece].concat()
+    }
+
+    /// Reads the result of [`Self::seal_key`].
+    pub fn open_key(&self, path: &str, object: &[u8]) -> Result<Self, OpenError> {
+        let mut cipher = SealedObject::open_with(std::slice::from_ref(self), path, object)?;
+        let mut piece = object[HEADER_BYTES..].to_vec();
+        let content = cipher.open_piece(&mut piece, true)?;
+        let (key, fingerprint) = content.split_first_chunk().ok_or(OpenError::Changed)?;
+        Ok(Self {
+            fingerprint: String::from_utf8_lossy(fingerprint).into_owned(),
+            key: *key,
+        })
+    }
+
+    fn create(&self, path: &str, salt: [u8; SALT_BYTES]) -> (Vec<u8>, SealedObject) {
+        let header = [&MAGIC[..], self.fingerprint.as_bytes(), &salt].concat();
+        (header, SealedObject::new(self, path, &salt))
+    }
+}
+
 impl SealedObject {
     /// Starts a new object. Returns the object's header and the `SealedObject` that seals its pieces. `salt` must be
     /// fresh random bytes.
     pub fn create(secret: &ClusterSecret, path: &str, salt: [u8; SALT_BYTES]) -> (Vec<u8>, Self) {
-        let newest = secret
-            .all()
-            .next()
-            .expect("there is always a current secret");
-        let header = [&MAGIC[..], fingerprint(newest).as_bytes(), &salt].concat();
-        (header, Self::new(newest, path, &salt))
+        SealingKey::all(secret)[0].create(path, salt)
     }
 
     /// Starts to open an object. `header` must hold the first [`HEADER_BYTES`] bytes of the object.
     pub fn open(secret: &ClusterSecret, path: &str, header: &[u8]) -> Result<Self, OpenError> {
+        Self::open_with(&SealingKey::all(secret), path, header)
+    }
+
+    /// Like [`Self::open`], for an object that one of `keys` has sealed.
+    #[doc(hidden)]
+    pub fn open_with(keys: &[SealingKey], path: &str, header: &[u8]) -> Result<Self, OpenError> {
         let rest = header.strip_prefix(MAGIC).ok_or(OpenError::NotEncrypted)?;
         let (stored_fingerprint, rest) = rest
             .split_at_checked(FINGERPRINT_BYTES)
             .ok_or(OpenError::Changed)?;
         let salt = rest.get(..SALT_BYTES).ok_or(OpenError::Changed)?;
-        let mut secrets = secret.all();
-        let secret = secrets.find(|secret| fingerprint(secret).as_bytes() == stored_fingerprint);
+        let key = keys
+            .iter()
+            .find(|key| key.fingerprint.as_bytes() == stored_fingerprint);
         let unknown_secret =
             || OpenError::Secret(String::from_utf8_lossy(stored_fingerprint).into_owned());
-        Ok(Self::new(secret.ok_or_else(unknown_secret)?, path, salt))
+        Ok(Self::new(key.ok_or_else(unknown_secret)?, path, salt))
     }
 
-    fn new(secret: &[u8], path: &str, salt: &[u8]) -> Self {
-        let base_key = derive(secret, "objects");
-        let key = derive(&[&base_key[..], salt].concat(), "object");
+    fn new(base: &SealingKey, path: &str, salt: &[u8]) -> Self {
+        let key = derive(&[&base.key[..], salt].concat(), "object");
         let key = UnboundKey::new(&AES_256_GCM, &key).expect("the derived key has 32 bytes");
         Self {
             key: LessSafeKey::new(key),
