@@ -12,7 +12,9 @@ use kagero_env::Env;
 use kagero_env::lanes::OnLane;
 use kagero_http::{serve_pulls, serve_registry};
 use kagero_images::Blobs;
+use kagero_keeping::archive::Archive;
 use kagero_keeping::registry::Registry;
+use kagero_keeping::registry::backups::ImageBackups;
 use kagero_keeping::registry::image_service::ImageService;
 use kagero_machine::worker::agent::pushed_images::{PullPort, UsePullPort};
 
@@ -66,9 +68,21 @@ pub(super) async fn start(
     actors
         .agent
         .do_send(UsePullPort(OnLane::new(Rc::new(port))));
-    kagero_env::task::spawn(Rc::clone(&registry).run_replication());
     kagero_env::task::spawn(Rc::clone(&registry).run_garbage_collection());
     Ok((service, Some(registry)))
+}
+
+/// Starts to copy the blobs to this node. Returns its access to those in the object store, if there is one.
+pub(super) fn replicate(
+    env: &Env,
+    actors: &NodeActors,
+    registry: Option<&Rc<Registry>>,
+) -> Option<ImageBackups> {
+    let (registry, archive) = (registry?, env.objects.clone().map(Archive::new));
+    let own = actors.archive_owner.as_ref().map(|it| it.archive.clone());
+    let backups = archive.map(|archive| ImageBackups::new(archive, own, Rc::clone(registry)));
+    kagero_env::task::spawn(Rc::clone(registry).replicate(backups.clone()));
+    backups
 }
 
 async fn listen(env: &Env, port: u16, registry: &Rc<Registry>) -> Result<(), StartError> {

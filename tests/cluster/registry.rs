@@ -317,10 +317,17 @@ fn a_push_sends_only_what_is_new_and_old_images_go_unless_they_are_used() {
         "k -n bank create deployment app --replicas 0 --image {used}"
     ))
     .unwrap();
+    // As Helm stores the manifests of an earlier revision.
+    let released = push(7, "sending 0.0 of 4.0 MB");
+    shop.run(&format!(
+        "echo image: {released} | gzip | base64 -w0 > release
+        k -n shop create secret generic release --from-file release"
+    ))
+    .unwrap();
     let newer = [1, 2, 3, 4, 5, 6].map(|version| push(version, "sending 0.0 of 4.0 MB"));
     assert_eq!(
         shop.images(),
-        newer.into_iter().skip(1).chain([used]).collect()
+        newer.into_iter().skip(1).chain([used, released]).collect()
     );
 
     shop.run("k delete namespace shop --wait=false").unwrap();

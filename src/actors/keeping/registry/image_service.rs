@@ -14,7 +14,7 @@ use kagero_protocol::images::{BLOB_CHUNK_BYTES, ImageAnswer, ImageCall, PushedIm
 use kagero_protocol::messages::{Consistency, GetView, Submit};
 use kagero_protocol::registration::read_registration;
 use kagero_resource::{Deletion, ResourceName, Status, Verb, Writer};
-use kagero_store::{Record, View};
+use kagero_store::{Record, Revision, View};
 use memchr::memmem;
 use serde::Deserialize;
 use serde_json::json;
@@ -194,11 +194,28 @@ pub(super) fn too_many(holder: &str, count: usize) -> Status {
 }
 
 /// The store key of the ConfigMap for an image name.
-fn image_key(name: &str) -> String {
+pub(super) fn image_key(name: &str) -> String {
     format!(
         "{IMAGE_KEY_PREFIX}{}",
         &Digest::of(name.as_bytes()).hex()[..32]
     )
+}
+
+/// All images of a state, in the order of their pushes.
+pub(super) fn images(view: &View) -> Vec<PushedImage> {
+    let mut records: Vec<_> = view.range(IMAGE_KEY_PREFIX).map(|(_, it)| it).collect();
+    records.sort_by_key(|record| record.mod_revision);
+    records.into_iter().filter_map(decode_image).collect()
+}
+
+/// The revision of the newest image.
+pub(super) fn last_push(view: &View) -> Option<Revision> {
+    let records = view.range(IMAGE_KEY_PREFIX);
+    records.map(|(_, record)| record.mod_revision).max()
+}
+
+pub(super) fn blobs_of(image: &PushedImage) -> Vec<Digest> {
+    image.blobs.lines().flat_map(str::parse::<Digest>).collect()
 }
 
 /// The image that a ConfigMap describes.

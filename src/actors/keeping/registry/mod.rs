@@ -4,8 +4,9 @@
 //! Image names are in the cluster's state (module `image_service`). Blobs are on the disk of the node that received the
 //! push, and the voters copy the blobs (module `upkeep`). A push completes when a second node has a copy. Other nodes
 //! stream blobs to their clients without storing the blobs. A worker (a node that joined with a token) cannot push and
-//! is never asked for blobs, because an attacker may control it.
+//! is never asked for blobs, because an attacker may control it. Module `backups` keeps the blobs in the object store.
 
+pub mod backups;
 pub mod image_service;
 mod receive;
 mod retention;

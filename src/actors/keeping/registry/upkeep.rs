@@ -14,13 +14,14 @@ use kagero_resource::Status;
 use kagero_store::View;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::image_service::{IMAGE_KEY_PREFIX, decode_image};
+use super::backups::ImageBackups;
+use super::image_service::{IMAGE_KEY_PREFIX, blobs_of, images, last_push};
 use super::{COPY_POLL_INTERVAL, Registry, with_blobs};
 use crate::membership::joiner::apis::FindReplicas;
 
 /// The shortest time between two checks for new images. A push waits for the next one.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The delay before a failed copy is tried again.
+/// The delay before a failed copy is tried again, or a blob that the disk has lost is missed.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The time between two garbage collections. A blob that no image name refers to is kept at least this long, because the
 /// blob's push may still be running.
@@ -94,6 +95,12 @@ impl Registry {
     /// Copies the blobs of all images to this node, while it is a voter, or a standby of the only voter.
     /// Sleeps while the cluster has no images.
     pub async fn run_replication(self: Rc<Self>) {
+        self.replicate(None).await;
+    }
+
+    /// Like [`Self::run_replication`]. A blob that no node has comes from `backups`.
+    #[doc(hidden)]
+    pub async fn replicate(self: Rc<Self>, backups: Option<ImageBackups>) {
         let (mut last_revision, mut retry_at) = (None, None);
         let mut states = self.service.cluster_view.clone();
         let has_images = |cluster: &Option<ClusterView>| {
@@ -109,16 +116,15 @@ impl Registry {
                 voters.contains(&soft_state.id) || voters.len() == 1
             });
             if let Some(view) = view_if_keeper {
-                let records = view.range(IMAGE_KEY_PREFIX);
-                let newest_revision = records.map(|(_, record)| record.mod_revision).max();
+                let newest_revision = last_push(&view);
                 if newest_revision != last_revision
                     || retry_at.is_some_and(|at| Instant::now() >= at)
                 {
-                    (last_revision, retry_at) = (newest_revision, None);
-                    if let Err(error) = self.copy_missing(view).await {
+                    if let Err(error) = self.copy_missing(view, backups.as_ref()).await {
                         tracing::warn!(%error, "this node has no copy of a pushed image; trying again later");
-                        retry_at = Some(Instant::now() + RETRY_DELAY);
                     }
+                    last_revision = newest_revision;
+                    retry_at = Some(Instant::now() + RETRY_DELAY);
                 }
             }
             sleep(CHECK_INTERVAL).await;
@@ -131,20 +137,23 @@ impl Registry {
     }
 
     /// Copies the missing blobs. Continues after an error, so that one lost image does not block the others.
-    async fn copy_missing(self: &Rc<Self>, view: View) -> Result<(), Status> {
+    async fn copy_missing(
+        self: &Rc<Self>,
+        view: View,
+        backups: Option<&ImageBackups>,
+    ) -> Result<(), Status> {
         let missing = with_blobs(&self.blobs, move |blobs| {
-            let mut wanted = BTreeSet::<Digest>::new();
-            for image in view
-                .range(IMAGE_KEY_PREFIX)
-                .filter_map(|(_, record)| decode_image(record))
-            {
-                wanted.extend(image.blobs.lines().flat_map(str::parse::<Digest>));
-            }
+            let wanted: BTreeSet<_> = images(&view).iter().flat_map(blobs_of).collect();
             Ok(&wanted - &blobs.list().into_iter().collect())
         });
         let mut outcome = Ok(());
         for digest in missing.await? {
-            outcome = self.copy(&digest).await.and(outcome);
+            let copied = match (self.copy(&digest).await, backups) {
+                // 403 is this node's full disk.
+                (Err(status), Some(backups)) if status.code != 403 => backups.fetch(&digest).await,
+                (copied, _) => copied,
+            };
+            outcome = copied.and(outcome);
         }
         outcome
     }
