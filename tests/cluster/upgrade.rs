@@ -1,8 +1,9 @@
-//! Tests upgrades: the snapshots of earlier releases open whole, and `kagero roll` leaves no mark.
+//! Tests upgrades: the snapshots and backups of earlier releases open whole, and `kagero roll` leaves no mark.
 //!
 //! The snapshots are in `fixtures/releases`. `tests/manual/roll` restarts whole clusters.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -13,6 +14,12 @@ use tempfile::TempDir;
 
 use crate::fixtures::dev::{FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, is_running, signal, until};
 use crate::fixtures::machines::Machines;
+
+const RELEASES: &str = "tests/cluster/fixtures/releases";
+/// Prints the types, modes, owners, links, sizes, times and hashes of all below the folder `$0`.
+const DESCRIBE_VOLUME: &str = r#"cd "$0" &&
+    find . -mindepth 1 -printf '%p %y %m %U:%G %l\n' -type f -printf '%p %n %s %Ts\n' -exec sha256sum {} + |
+    sed 's/ $//' | LC_ALL=C sort"#;
 
 /// A node that starts from the object store of a release. It has a network of its own, because the snapshot names the
 /// default ports. Dropping this value ends the node and its pods.
@@ -25,11 +32,16 @@ struct RestoredNode {
 impl RestoredNode {
     /// `name` is the node that took the snapshot.
     fn start(release: &str, name: &str, flags: &[&str]) -> Self {
-        let fixture = Path::new("tests/cluster/fixtures/releases").join(release);
+        Self::start_from(&Path::new(RELEASES).join(release), name, "", flags)
+    }
+
+    /// `new_secret` goes above the fixture's own.
+    fn start_from(fixture: &Path, name: &str, new_secret: &str, flags: &[&str]) -> Self {
         let fixture = fs::canonicalize(fixture).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let script = r#"set -e; ip link set lo up; cp -r "$FIXTURE/store" store
             if [ -f "$FIXTURE/secret" ]; then install -m 600 "$FIXTURE/secret" secret; else "$0" secret > secret; fi
+            [ -z "$NEW_SECRET" ] || sed -i "1i $NEW_SECRET" secret
             "$0" kubeconfig --secret secret --server 127.0.0.1:6443 > kubeconfig
             exec "$0" run --secret secret --snapshots "file://$PWD/store" --run-dir run --data-dir data "$@""#;
         let unshare = Command::new("unshare")
@@ -39,6 +51,7 @@ impl RestoredNode {
             .args(["--runtime", "process", "--seeds", "127.0.0.1:7443"])
             .args(flags)
             .env("FIXTURE", &fixture)
+            .env("NEW_SECRET", new_secret)
             .current_dir(folder.path())
             .stdin(Stdio::null())
             .stderr(fs::File::create(folder.path().join("log")).unwrap())
@@ -107,6 +120,21 @@ impl RestoredNode {
         }
     }
 
+    /// Restores the namespace `shop`, and asserts that its objects and its volume are as the release had them.
+    fn assert_restores_shop(&self) {
+        let restore = ["backup", "restore", "--namespace=shop", "--timeout=2m"];
+        self.run(KAGERO, &restore).unwrap();
+        self.assert_has_all_objects();
+        let path = "-o=jsonpath={..local.path}{..hostPath.path}";
+        let folder = self.kubectl(&["get", "pv", path]).unwrap();
+        let sparse = fs::metadata(Path::new(&folder).join("sparse")).unwrap();
+        assert!(sparse.blocks() * 512 < sparse.len() / 2, "{sparse:?}");
+        assert_eq!(
+            self.run("sh", &["-c", DESCRIBE_VOLUME, &folder]).unwrap(),
+            fs::read_to_string(self.fixture.join("volume.txt")).unwrap()
+        );
+    }
+
     /// Waits until `count` pods run, none of which is among `old_pods`.
     fn await_running_pods(&self, count: usize, old_pods: &[Value]) -> Vec<Value> {
         until("the pods run", FORMATION_TIMEOUT, || {
@@ -144,6 +172,28 @@ fn contains(value: &Value, part: &Value) -> bool {
         }),
         _ => value == part,
     }
+}
+
+#[test]
+fn a_backup_of_617c2f7c_restores_whole() {
+    RestoredNode::start("617c2f7c", "released", &[]).assert_restores_shop();
+}
+
+#[test]
+fn a_backup_of_617c2f7c_restores_whole_with_only_a_later_secret() {
+    const NEW_SECRET: &str = "a-later-secret-0123456789abcdefghij";
+    const ANSWER: &str = r"-o=jsonpath={.metadata.annotations.kagero\.dev/backup-key}";
+    let fixture = Path::new(RELEASES).join("617c2f7c");
+    let mut first = RestoredNode::start_from(&fixture, "released", NEW_SECRET, &[]);
+    until("the old secret is not needed", FORMATION_TIMEOUT, || {
+        let answer = first.kubectl(&["get", "namespace/kube-system", ANSWER])?;
+        answer.contains(r#""backup":"#).then_some(()).ok_or(answer)
+    });
+    first.unshare.kill().unwrap();
+    fs::write(first.folder.path().join("secret"), NEW_SECRET).unwrap();
+    let mut second = RestoredNode::start_from(first.folder.path(), "released", "", &[]);
+    second.fixture = fixture;
+    second.assert_restores_shop();
 }
 
 #[test]
