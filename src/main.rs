@@ -31,5 +31,6 @@ fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().collect();
     kagero_batch::runner::run_if_asked(&arguments)
         .or_else(|| kagero_compose::in_pod::run_if_asked(&arguments))
+        .or_else(|| kagero_restic::run_if_asked(&arguments))
         .unwrap_or_else(|| kagero::cli::main(arguments))
 }

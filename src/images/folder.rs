@@ -6,11 +6,11 @@
 //! Packing and unpacking block, so run them on a separate thread.
 
 use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufRead, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -20,6 +20,8 @@ use tar::{Builder, EntryType, Header};
 
 use crate::layer::{FreeSpace, unpack_uncompressed};
 
+/// How deep the directories of a folder may be nested, so that it can be unpacked.
+pub const FOLDER_DEPTH_MAX: usize = crate::layer::DEPTH_MAX;
 /// zstd's fastest regular level, because the archive must be sent to the other machine within seconds.
 const COMPRESSION_LEVEL: i32 = 1;
 /// Linux's limit for the list of extended attribute names, and for one value.
@@ -163,11 +165,6 @@ impl<W: Write> Packer<'_, W> {
         }
         if !metadata.is_symlink() {
             for (name, value) in read_xattrs(full_path)? {
-                let name = name.into_string().map_err(|name| {
-                    let message =
-                        format!("the name of its attribute {} is not UTF-8", name.display());
-                    io::Error::new(io::ErrorKind::InvalidData, message)
-                })?;
                 records.push((format!("SCHILY.xattr.{name}"), value));
             }
         }
@@ -176,27 +173,32 @@ impl<W: Write> Packer<'_, W> {
     }
 }
 
-/// A path that leads to an open directory, wherever that is moved.
-fn path_of(dir: &OwnedFd) -> PathBuf {
+/// A path that leads to an open file or directory, wherever that is moved.
+pub fn path_of(dir: &impl AsRawFd) -> PathBuf {
     format!("/proc/self/fd/{}", dir.as_raw_fd()).into()
 }
 
 /// Reads all extended attributes of a file. Machine-specific attributes, such as SELinux labels, are dropped later,
 /// during unpacking.
-fn read_xattrs(full_path: &Path) -> io::Result<Vec<(OsString, Vec<u8>)>> {
+pub fn read_xattrs(full_path: &Path) -> io::Result<Vec<(String, Vec<u8>)>> {
+    // Most files have none, and need no large buffer.
+    if let Ok(0) | Err(Errno::NOTSUP) = llistxattr(full_path, &mut [0_u8; 1][..]) {
+        return Ok(Vec::new());
+    }
     let mut names = vec![0; ATTRIBUTE_BYTES_MAX];
-    let length = match llistxattr(full_path, &mut names[..]) {
-        Ok(0) | Err(Errno::NOTSUP) => return Ok(Vec::new()),
-        length => length?,
-    };
+    let length = llistxattr(full_path, &mut names[..])?;
     names.truncate(length);
     let names = names.split(|byte| *byte == 0);
     let mut attributes = Vec::new();
     for name in names.filter(|name| !name.is_empty()) {
         let mut value = vec![0; ATTRIBUTE_BYTES_MAX];
         let length = lgetxattr(full_path, name, &mut value[..])?;
-        value.truncate(length);
-        attributes.push((OsString::from_vec(name.to_vec()), value));
+        let name = str::from_utf8(name).map_err(|_| {
+            let name = OsStr::from_bytes(name).display();
+            let message = format!("the name of its attribute {name} is not UTF-8");
+            io::Error::new(io::ErrorKind::InvalidData, message)
+        })?;
+        attributes.push((name.to_owned(), value[..length].to_vec()));
     }
     Ok(attributes)
 }

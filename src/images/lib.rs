@@ -52,8 +52,12 @@ mod testing;
 
 pub use blobs::{Blobs, referenced_digests};
 pub use credentials::{Credentials, CredentialsError};
+#[doc(hidden)] // shared with the backups in `restic`
+pub use folder::{FOLDER_DEPTH_MAX, path_of, read_xattrs};
 pub use folder::{pack_folder, unpack_folder};
 pub use garbage::{CollectionReport, Limits, RemoveError};
+#[doc(hidden)]
+pub use kagero_image_format::digest::Hasher;
 pub use kagero_image_format::{
     Digest, DigestError, ImageConfig, ImageError, NameError, Package, Platform, Reference, Version,
 };

@@ -20,6 +20,7 @@ mod ingress;
 mod network;
 mod recover;
 mod registry;
+mod restic;
 mod restore;
 mod streams;
 mod ui;

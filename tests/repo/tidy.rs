@@ -25,7 +25,9 @@ const ROOMS: [&[&str]; 14] = [
     &["schedule", "control", "agent", "io", "apply"],
     &["protocol", "cloud"],
     &["env", "client"],
-    &["cluster", "host", "batch", "compose", "tenant", "ui"],
+    &[
+        "cluster", "host", "restic", "batch", "compose", "tenant", "ui",
+    ],
     &["keeping"],
     &["api", "machine"],
     &["leader", "http"],
@@ -36,7 +38,9 @@ const ROOMS: [&[&str]; 14] = [
 /// Imports between rooms, as `(importer, imported)`, that are forbidden although the order of `ROOMS` would allow them.
 const FORBIDDEN_IMPORTS: [(&str, &str); 2] = [("store", "raft"), ("resource", "raft")];
 /// Rooms that no part of a node may import: only `cli` and the rooms of commands.
-const OUTSIDE_A_NODE: [&str; 6] = ["host", "client", "batch", "compose", "tenant", "ui"];
+const OUTSIDE_A_NODE: [&str; 7] = [
+    "host", "restic", "client", "batch", "compose", "tenant", "ui",
+];
 /// Modules of the actors' crates, in order: each may import only from those before it. The other modules may import
 /// all of them.
 const ACTOR_MODULES: [&str; 9] = [

@@ -27,6 +27,14 @@ impl VolumeStore {
         self.disk().pack(name)
     }
 
+    /// Where this host has the content of a PersistentVolume's folder. Mounts its file system, if it has one.
+    #[doc(hidden)]
+    pub async fn mounted_folder(&self, name: &str) -> io::Result<PathBuf> {
+        let dir = self.data_dir.join(folder::STORAGE_DIR);
+        let path = dir.join(folder::validate_name(name)?);
+        run_blocking(move || sized::mount(&path).map(|()| path)).await
+    }
+
     /// Creates the folder of a PersistentVolume from the output of [`Self::pack_folder`], and returns its path. The
     /// folder appears only once it is complete and synced to disk. `size` limits its content, in bytes.
     pub async fn unpack_folder(

@@ -1,0 +1,247 @@
+//! [`Backend`]: the repository's files, for rustic. rustic asks for one small piece after the other, so this reads ahead
+//! and keeps some in memory.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard};
+
+use bytes::Bytes;
+use ring::digest::{SHA256, digest};
+use rustic_core::{ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
+
+use crate::wire::{self, Message};
+
+/// No file but a pack is larger: a full index has 3 MB. With the next bound, it keeps a forged repository from filling the
+/// node's memory.
+const FILE_BYTES_MAX: u64 = 8 << 20;
+/// The largest blob. That of a directory with a million files has about 60 MB.
+const BLOB_BYTES_MAX: u64 = 128 << 20;
+/// The size of a pack of directories.
+pub(crate) const TREE_PACK_BYTES: u64 = 512 << 10;
+/// How much of such packs stays in memory: enough for 200,000 files.
+const TREES_BYTES_MAX: usize = 12 << 20;
+/// Reading a gap of this size costs less than another request.
+const GAP_BYTES_MAX: u64 = 64 << 10;
+
+/// The process works on one repository, whose files never change.
+static CACHE: Mutex<Cache> = Mutex::new(Cache {
+    files: BTreeMap::new(),
+    trees: VecDeque::new(),
+    ahead: Vec::new(),
+    indexes: Vec::new(),
+    last_written: None,
+});
+
+struct Cache {
+    /// All but packs, by name. `None` is missing or damaged.
+    files: BTreeMap<String, Option<Bytes>>,
+    trees: VecDeque<Part>,
+    ahead: Vec<Part>,
+    /// The result of the last [`list_indexes`].
+    indexes: Vec<Id>,
+    last_written: Option<Id>,
+}
+
+struct Part {
+    pack: Id,
+    offset: u64,
+    bytes: Bytes,
+}
+
+impl Part {
+    fn get(&self, pack: &Id, range: &Range<u64>) -> Option<Bytes> {
+        let start = range.start.checked_sub(self.offset)? as usize;
+        let end = (range.end - self.offset) as usize;
+        (self.pack == *pack && end <= self.bytes.len()).then(|| self.bytes.slice(start..end))
+    }
+}
+
+impl Cache {
+    fn keep_trees(&mut self, part: Part) {
+        while self
+            .trees
+            .iter()
+            .map(|part| part.bytes.len())
+            .sum::<usize>()
+            > TREES_BYTES_MAX
+        {
+            self.trees.pop_front();
+        }
+        self.trees.push_back(part);
+    }
+}
+
+fn cache() -> MutexGuard<'static, Cache> {
+    CACHE.lock().expect("a panic ends the process")
+}
+
+pub(crate) fn hash(bytes: &[u8]) -> Id {
+    Id::new(
+        digest(&SHA256, bytes)
+            .as_ref()
+            .try_into()
+            .expect("it has 256 bits"),
+    )
+}
+
+pub(crate) fn name(kind: FileType, id: &Id) -> String {
+    let id = id.to_hex();
+    match kind {
+        FileType::Config => "config".to_owned(),
+        FileType::Pack => format!("data/{}/{}", &id[..2], id.as_str()),
+        _ => format!("{}/{}", kind.dirname(), id.as_str()),
+    }
+}
+
+pub(crate) fn damage(kind: FileType, id: &Id) -> String {
+    format!("its file {} is missing or was changed", name(kind, id))
+}
+
+/// The files of a kind, with their sizes. Other names, such as those of unfinished uploads, are left out.
+pub(crate) fn list(kind: FileType) -> BTreeMap<Id, u32> {
+    let files = wire::list(kind.dirname())
+        .into_iter()
+        .filter_map(|(file, size)| {
+            let id = file.rsplit('/').next()?.parse().ok()?;
+            (name(kind, &id) == file).then_some((id, size.try_into().unwrap_or(u32::MAX)))
+        });
+    files.collect()
+}
+
+/// Reads whole files, and checks that each has the hash that is its name.
+pub(crate) fn read_files(kind: FileType, ids: &[Id]) -> Vec<Option<Bytes>> {
+    let files = &mut cache().files;
+    let unknown = ids.iter().filter(|id| !files.contains_key(&name(kind, id)));
+    let unknown: Vec<_> = unknown.collect();
+    let parts = unknown.iter().map(|id| (name(kind, id), 0..FILE_BYTES_MAX));
+    for (bytes, id) in wire::read(parts.collect()).into_iter().zip(unknown) {
+        let is_whole = !bytes.is_empty() && (kind == FileType::Config || hash(&bytes) == *id);
+        files.insert(name(kind, id), is_whole.then_some(bytes));
+    }
+    ids.iter()
+        .map(|id| files[&name(kind, id)].clone())
+        .collect()
+}
+
+/// Lists the index files. rustic sees those of them that are whole, until the next call.
+pub(crate) fn list_indexes() -> Vec<Id> {
+    let ids: Vec<_> = list(FileType::Index).into_keys().collect();
+    cache().indexes.clone_from(&ids);
+    ids
+}
+
+/// Whether an index file has been removed since [`list_indexes`].
+pub(crate) fn was_pruned() -> bool {
+    let listed = list(FileType::Index);
+    cache().indexes.iter().any(|id| !listed.contains_key(id))
+}
+
+/// rustic does not tell the id of a snapshot that it is given to store.
+pub(crate) fn last_written() -> Id {
+    cache().last_written.expect("a file was written")
+}
+
+fn read_parts(mut parts: Vec<(Id, Range<u64>)>) -> Vec<Part> {
+    parts.retain(|(_, range)| (1..=BLOB_BYTES_MAX).contains(&(range.end - range.start)));
+    let named = parts
+        .iter()
+        .map(|(pack, range)| (name(FileType::Pack, pack), range.clone()));
+    let read = wire::read(named.collect()).into_iter().zip(parts);
+    read.map(|(bytes, (pack, range))| Part {
+        pack,
+        offset: range.start,
+        bytes,
+    })
+    .collect()
+}
+
+/// Fetches these parts of packs with few requests, in place of those of the last call.
+pub(crate) fn read_ahead(mut parts: Vec<(Id, Range<u64>)>) {
+    parts.sort_unstable_by_key(|(pack, range)| (*pack, range.start));
+    let mut gaps = 0;
+    parts.dedup_by(|(pack, next), (last_pack, last)| {
+        let gap = next.start.saturating_sub(last.end);
+        let joins = pack == last_pack && gap <= GAP_BYTES_MAX && gaps + gap <= FILE_BYTES_MAX;
+        if joins {
+            gaps += gap;
+            last.end = last.end.max(next.end);
+        }
+        joins
+    });
+    cache().ahead.clear();
+    cache().ahead = read_parts(parts);
+}
+
+pub(crate) struct Backend;
+
+impl ReadBackend for Backend {
+    fn location(&self) -> String {
+        "the repository".to_owned()
+    }
+
+    fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
+        let ids = match kind {
+            FileType::Pack | FileType::Key => return Ok(list(kind).into_iter().collect()),
+            FileType::Config => vec![Id::default()],
+            FileType::Index => cache().indexes.clone(),
+            FileType::Snapshot => list(kind).into_keys().collect(),
+        };
+        // A damaged file must not spoil the versions that do not need it.
+        let files = read_files(kind, &ids).into_iter().zip(ids);
+        Ok(files
+            .filter_map(|(bytes, id)| Some((id, bytes?.len() as u32)))
+            .collect())
+    }
+
+    fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        let bytes = read_files(kind, &[*id]).remove(0);
+        bytes.ok_or_else(|| RusticError::new(ErrorKind::Backend, damage(kind, id)))
+    }
+
+    fn read_partial(
+        &self,
+        kind: FileType,
+        id: &Id,
+        is_tree: bool,
+        offset: u32,
+        length: u32,
+    ) -> RusticResult<Bytes> {
+        let range = u64::from(offset)..u64::from(offset) + u64::from(length);
+        let mut cache = cache();
+        let mut parts = cache.ahead.iter().chain(&cache.trees);
+        let bytes = parts.find_map(|part| part.get(id, &range)).or_else(|| {
+            let wanted = if is_tree {
+                0..range.end + TREE_PACK_BYTES
+            } else {
+                range.clone()
+            };
+            let part = read_parts(vec![(*id, wanted)]).pop()?;
+            let bytes = part.get(id, &range);
+            if is_tree {
+                cache.keep_trees(part);
+            }
+            bytes
+        });
+        bytes.ok_or_else(|| RusticError::new(ErrorKind::Backend, damage(kind, id)))
+    }
+
+    fn warmup_path(&self, kind: FileType, id: &Id) -> String {
+        name(kind, id)
+    }
+}
+
+impl WriteBackend for Backend {
+    fn write_bytes(&self, kind: FileType, id: &Id, _: bool, bytes: Bytes) -> RusticResult<()> {
+        let (name, removes) = (name(kind, id), false);
+        cache().files.remove(&name);
+        cache().last_written = Some(*id);
+        wire::tell(&Message::Change { name, removes }, &bytes);
+        Ok(())
+    }
+
+    fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
+        let (name, removes) = (name(kind, id), true);
+        wire::tell(&Message::Change { name, removes }, &[]);
+        Ok(())
+    }
+}
