@@ -21,13 +21,14 @@ use kagero_env::fair_tasks::{FairTasks, TaskFlow};
 use kagero_env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
 use kagero_env::lanes::OnLane;
 use kagero_env::network::{Listener, PeerRole};
+use kagero_keeping::backup::remote::{DepotServer, Lender};
 use kagero_keeping::follow::service::FollowerService;
 use kagero_keeping::membership::workers::WorkerService;
 use kagero_machine::worker::agent::NodeAgent;
 use kagero_machine::worker::session::{
     LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded, SessionOpened, SessionSlowed,
 };
-use kagero_protocol::dial::{AcceptedConnection, receive_hello_with_budget};
+use kagero_protocol::dial::{Accepted, AcceptedConnection, receive_any_hello};
 use kagero_protocol::roles::Role;
 use kagero_protocol::streams::ToPod;
 use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener, ToLeader, ToNode};
@@ -96,13 +97,29 @@ pub async fn serve(listener: Box<dyn Listener>, router: PeerRouter) {
 impl PeerPort {
     /// Accepts connections from other nodes. Never returns.
     pub async fn serve(self, listener: Box<dyn Listener>) {
+        let lender = OnLane::new(Rc::new(Lender::new(
+            None,
+            self.workers.cluster_view.clone(),
+            0,
+        )));
+        self.serve_lending(listener, lender).await;
+    }
+
+    /// Like [`Self::serve`], and serves the backups of other nodes' volumes.
+    #[doc(hidden)]
+    pub async fn serve_lending(self, listener: Box<dyn Listener>, lender: OnLane<Lender>) {
+        let depot = Rc::new(DepotServer::new(
+            lender,
+            self.workers.clone(),
+            self.budget.clone(),
+        ));
         let (leave_group, mut raft_connections) = mpsc::unbounded_channel();
         kagero_env::task::spawn_group(async move {
             // Accepting includes all TLS handshakes, so it must yield by its time.
             let tasks = FairTasks::start();
             tasks.spawn(
                 TaskFlow::default(),
-                accept(listener, Rc::new(self), leave_group),
+                accept(listener, Rc::new(self), depot, leave_group),
             );
             std::future::pending::<()>().await;
         });
@@ -126,6 +143,7 @@ impl PeerPort {
 async fn accept(
     mut listener: Box<dyn Listener>,
     port: Rc<PeerPort>,
+    depot: Rc<DepotServer>,
     leave_group: mpsc::UnboundedSender<LocalBoxFuture<'static, ()>>,
 ) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
@@ -141,16 +159,19 @@ async fn accept(
                     continue;
                 }
                 let (port, budget) = (port.clone(), port.budget.clone());
-                let leave_group = leave_group.clone();
+                let (depot, leave_group) = (depot.clone(), leave_group.clone());
                 let is_unauthenticated = peer_role == PeerRole::Unauthenticated;
                 let is_member = peer_role == PeerRole::Member;
                 let task = async move {
-                    match receive_hello_with_budget(stream, &budget).await {
-                        Ok(AcceptedConnection {
+                    match receive_any_hello(stream, &budget).await {
+                        Ok(Accepted::Backups(stream, node)) => {
+                            depot.serve(stream, peer_role, node).await;
+                        }
+                        Ok(Accepted::General(AcceptedConnection {
                             outbox,
                             mut inbox,
                             from,
-                        }) => {
+                        })) => {
                             if !is_member {
                                 inbox.limit_frame_size(UNTRUSTED_FRAME_BYTES_MAX);
                             }

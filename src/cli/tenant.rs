@@ -42,6 +42,8 @@ mod tests {
         for (key, value, cause) in [
             ("audti", "all", "unknown setting `audti`"),
             ("audit", "some", "invalid value 'some'"),
+            ("backup-volumes", "6h", "needs --snapshots"),
+            ("backup-volumes", "often", "1m to 365d"),
             ("pod-cidr", "10.43.0.0/16", "overlaps"),
         ] {
             let error = check(key, value).unwrap_err();

@@ -10,6 +10,7 @@ use kagero_cluster::rpc::RpcClient;
 use kagero_env::frames::Budget;
 use kagero_env::lanes::{LaneEnv, OnLane};
 use kagero_env::signer::Signer;
+use kagero_keeping::backup::remote::Lender;
 use kagero_keeping::follow::service::FollowerService;
 use kagero_keeping::membership::workers::{CallQueue, RevocationCache, WorkerService};
 use kagero_protocol::dial::PeerIntroduction;
@@ -18,17 +19,19 @@ use super::port::Port;
 use super::wiring::{Ends, Feeds, Wiring};
 use super::{Options, StartError};
 
-/// `router` stays on the current lane.
+/// `router` and `lender` stay on the current lane.
 pub(super) async fn start(
     port: Port,
     wiring: Wiring,
     ends: Ends,
     options: &Options,
     router: PeerRouter,
+    lender: Lender,
 ) -> Result<(), StartError> {
     let (config, history) = (options.consensus.clone(), options.history);
     let (leader_session, agent) = (router.leader_session.clone(), router.agent.clone());
     let router = OnLane::new(Rc::new(router));
+    let lender = OnLane::new(Rc::new(lender));
     let started = port.serve(move |env, listener| {
         env.machine.measure_event_loop_lag(&wiring.registry)?;
         ends.rpc_client.start(RpcClient::new(env.network.clone()));
@@ -54,6 +57,7 @@ pub(super) async fn start(
         let peer = RaftPeer::new(wiring.id, config, clock, entropy, listeners, metrics)
             .with_history(history)
             .with_keeping(wiring.keeping.clone(), env)
+            .with_warnings(wiring.disk_link.clone())
             .with_load(wiring.memory(env), wiring.cache_lag.clone())
             .with_brake(move |bytes| control.has_room(bytes) && duties.has_room(bytes));
         let (workers, followers, pod_streams) = peer_services(env, &wiring);
@@ -68,7 +72,7 @@ pub(super) async fn start(
             followers,
             router,
         };
-        kagero_env::task::spawn(port.serve(listener));
+        kagero_env::task::spawn(port.serve_lending(listener, lender));
         Ok(())
     });
     started.await

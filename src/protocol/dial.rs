@@ -36,6 +36,10 @@ struct Hello {
     /// Whether the dialling node can read a slowdown ([`Outbox::slow_down`]).
     #[serde(default)]
     slows: bool,
+    /// The connection has the frames of `actors/keeping/backup/remote`, for the node of this name. Release 617c2f7c
+    /// ignores this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    backups_of: Option<String>,
 }
 
 /// The id of a Raft peer that dials, and how it is reached.
@@ -48,6 +52,7 @@ pub struct PeerIntroduction {
 }
 
 const PROTOCOL_VERSION: u32 = 1;
+const NO_MEMBER: &str = "the node there has no cluster secret";
 
 /// How many times less often a worker's connections check each other in a cluster with this many nodes. So 5,000 idle
 /// nodes cost the members no more than 1,000.
@@ -80,7 +85,19 @@ pub async fn dial(
 ) -> Result<Connection, DialError> {
     match dial_any_role(network, address, from).await? {
         (connection, PeerRole::Member) => Ok(connection),
-        _ => Err(io_error("the node there has no cluster secret")),
+        _ => Err(io_error(NO_MEMBER)),
+    }
+}
+
+/// Like [`dial`], for a connection about the backups of `node`.
+pub async fn dial_for_backups(
+    network: &dyn Network,
+    address: &str,
+    node: &str,
+) -> Result<BoxStream, DialError> {
+    match connect(network, address, None, Some(node.to_owned())).await? {
+        (stream, PeerRole::Member) => Ok(stream),
+        _ => Err(io_error(NO_MEMBER)),
     }
 }
 
@@ -116,6 +133,21 @@ pub async fn dial_any_role(
     address: &str,
     from: Option<PeerIntroduction>,
 ) -> Result<(Connection, PeerRole), DialError> {
+    let (stream, peer_role) = connect(network, address, from, None).await?;
+    let (outbox, mut inbox): Connection = frames::open(stream);
+    if peer_role != PeerRole::Member {
+        inbox.limit_values(WORKER_VALUES_MAX);
+    }
+    Ok(((outbox, inbox), peer_role))
+}
+
+/// Opens a stream, and sends the hello.
+async fn connect(
+    network: &dyn Network,
+    address: &str,
+    from: Option<PeerIntroduction>,
+    backups_of: Option<String>,
+) -> Result<(BoxStream, PeerRole), DialError> {
     let connecting = async {
         let (mut stream, peer_role) = network
             .connect_to_any(address)
@@ -127,14 +159,11 @@ pub async fn dial_any_role(
                 protocol: PROTOCOL_VERSION,
                 from,
                 slows: true,
+                backups_of,
             },
         )
         .await?;
-        let (outbox, mut inbox): Connection = frames::open(stream);
-        if peer_role != PeerRole::Member {
-            inbox.limit_values(WORKER_VALUES_MAX);
-        }
-        Ok::<_, ConnectionError>(((outbox, inbox), peer_role))
+        Ok::<_, ConnectionError>((stream, peer_role))
     };
     let connected = timeout(Duration::from_millis(DIAL_TIMEOUT_MS), connecting).await;
     let connected = connected.map_err(|_| DialError::TimedOut)?;
@@ -164,23 +193,45 @@ pub async fn receive_hello(stream: BoxStream) -> Result<AcceptedConnection, Conn
 
 /// Like [`receive_hello`], but the connection shares a memory budget with other connections.
 pub async fn receive_hello_with_budget(
-    mut stream: BoxStream,
+    stream: BoxStream,
     budget: &Budget,
 ) -> Result<AcceptedConnection, ConnectionError> {
+    match receive_any_hello(stream, budget).await? {
+        Accepted::General(connection) => Ok(connection),
+        Accepted::Backups(..) => Err(ConnectionError::WrongProtocol),
+    }
+}
+
+/// An incoming connection, by the frames that it carries.
+pub enum Accepted {
+    /// Those of `wire.rs`.
+    General(AcceptedConnection),
+    /// It comes from [`dial_for_backups`], with this name. Nothing has proved the name.
+    Backups(BoxStream, String),
+}
+
+/// Like [`receive_hello_with_budget`], for all kinds of connections.
+pub async fn receive_any_hello(
+    mut stream: BoxStream,
+    budget: &Budget,
+) -> Result<Accepted, ConnectionError> {
     let hello: Hello = read_hello(&mut stream).await?;
     if hello.protocol != PROTOCOL_VERSION {
         let incompatibility = Incompatibility::of_messages(hello.protocol, PROTOCOL_VERSION);
         return Err(incompatibility.refuse(&mut stream).await);
     }
+    if let Some(node) = hello.backups_of {
+        return Ok(Accepted::Backups(stream, node));
+    }
     let (outbox, inbox) = frames::open_with_budget(stream, budget);
     if hello.slows {
         outbox.allow_slowdown();
     }
-    Ok(AcceptedConnection {
+    Ok(Accepted::General(AcceptedConnection {
         outbox,
         inbox,
         from: hello.from,
-    })
+    }))
 }
 
 impl DialError {

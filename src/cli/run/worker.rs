@@ -29,6 +29,11 @@ impl RunArgs {
             ("--init", self.init),
             ("--auto-recover", self.auto_recover),
             ("--snapshots", self.snapshots.is_some()),
+            (
+                "--backup-volumes",
+                self.secret.state.backup_volumes.is_some(),
+            ),
+            ("--restore-from", self.secret.state.restore_from.is_some()),
             ("--dns-command", self.dns_command.is_some()),
             ("--manifests", self.manifests.is_some()),
         ];

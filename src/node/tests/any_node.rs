@@ -30,11 +30,11 @@ use super::workers::{
 use crate::Options;
 use crate::tests::host::{Host, options};
 
-const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
-const CLAIM: &str = "/api/v1/namespaces/default/persistentvolumeclaims/db";
+pub(super) const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+pub(super) const CLAIM: &str = "/api/v1/namespaces/default/persistentvolumeclaims/db";
 
 /// Starts a node whose volumes are on a new disk.
-async fn start_with_volumes(mut env: Env, options: Options) -> (Host, Arc<MemoryDisk>) {
+pub(super) async fn start_with_volumes(mut env: Env, options: Options) -> (Host, Arc<MemoryDisk>) {
     let disk = Arc::new(MemoryDisk::default());
     let mut runtime = IdleRuntime::new(Rc::new(Cell::new(Duration::ZERO)));
     runtime.volume_store = Some(VolumeStore::on_disk(disk.clone()));
@@ -43,7 +43,7 @@ async fn start_with_volumes(mut env: Env, options: Options) -> (Host, Arc<Memory
 }
 
 /// Starts `count` nodes with the secret and an object store, one after the other. The first three are the voters.
-async fn start_members(net: &TestNet, count: u16) -> Vec<(Host, Arc<MemoryDisk>)> {
+pub(super) async fn start_members(net: &TestNet, count: u16) -> Vec<(Host, Arc<MemoryDisk>)> {
     let (bucket, mut machines) = (MemoryObjectStore::default(), Vec::new());
     for number in 1..=count {
         let mut env = env(net, number.into());
@@ -64,7 +64,7 @@ fn has_replica(host: &Host) -> bool {
 }
 
 /// Creates the claim `db` for a node, and waits until it is bound.
-async fn create_claim(client: &Client, node: &str) {
+pub(super) async fn create_claim(client: &Client, node: &str) {
     let node_path = format!("/api/v1/nodes/{node}");
     retry_until_ok("a ready node", async || {
         let node = client

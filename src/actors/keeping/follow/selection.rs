@@ -2,7 +2,7 @@
 //!
 //! | topic | a node with the secret | a worker |
 //! |---|---|---|
-//! | volumes | its pods; all Nodes, volumes, claims and StorageClasses | its pods and its Node; the volumes that are or were on it, the claims that are scheduled to it, and their claims, volumes and classes |
+//! | volumes | its pods; all Nodes, volumes, claims and StorageClasses | its pods and its Node; the volumes that are or were on it, the claims that are scheduled to it or have given up a folder on it, and their claims, volumes and classes |
 //! | Ingresses | the Ingresses that Kagero serves, the Secrets that they name, ACME's challenges, its pods with a host port, the Leases of moving addresses, all IngressClasses, Nodes, Services and EndpointSlices | the same, if its token allows the topic |
 //!
 //! An object is selected by its kind, by its content, or because an object that is selected by its content names it.
@@ -14,6 +14,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::networking::v1::Ingress;
 use kagero_control::volumes::local_path;
+use kagero_control::volumes::refill::former_nodes;
 use kagero_protocol::workers::Topic;
 use kagero_records::traffic::{self, named_secrets};
 use kagero_resource::cache::ingresses::is_served_in;
@@ -270,10 +271,12 @@ pub(super) fn node_of_pod(json: &[u8]) -> Option<String> {
     Some(pod.spec.node_name)
 }
 
-/// Selects a claim that was scheduled to the node. It names its class, and its volume, which may still be on another node.
+/// Selects a claim that was scheduled to the node, or has given up a folder there. It names its class, and its volume,
+/// which may be on another node.
 fn own_claim(_: &View, node: &str, json: &[u8]) -> Option<Vec<String>> {
     let claim: PersistentVolumeClaim = serde_json::from_slice(json).ok()?;
-    (annotation(&claim.metadata, SELECTED_NODE) == Some(node)).then(|| {
+    let is_selected = annotation(&claim.metadata, SELECTED_NODE) == Some(node);
+    (is_selected || former_nodes(&claim.metadata).any(|name| name == node)).then(|| {
         let (volume, class) = (local_path::volume_name(&claim.metadata), class_name(&claim));
         vec![
             format!("{VOLUMES_PREFIX}/{volume}"),

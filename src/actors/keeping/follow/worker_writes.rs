@@ -3,27 +3,30 @@
 //!
 //! | object | write |
 //! |---|---|
-//! | PersistentVolume | create it on the worker, for a claim that waits for a volume there |
-//! | PersistentVolume on the worker | set its generation; remove its folder's finalizer |
+//! | PersistentVolume | create it on the worker, for a claim that waits for a volume there; it may name only the backup that the claim asks for |
+//! | PersistentVolume on the worker | set its generation; say whether its folder is missing; remove its folder's finalizer |
 //! | announcement of a found folder | create it for one of the worker's claims; delete it |
 //! | one of the worker's claims | ask for another node; remove the operator's choice of a folder; answer a request for a backup |
 //! | the worker's Node | say whether it serves Ingresses, and offer to hold moving addresses, if its token allows that |
 //! | Event | create it about the worker's Node, volumes or claims |
 //!
-//! A claim is the worker's if it was scheduled to it, or has its volume there. A worker has no object store, so it has
-//! no part in moves and restores.
+//! A claim is the worker's if it was scheduled to it, or has its volume there. For announcements and Events, a claim
+//! that has given up a folder there counts too. A worker has no part in moves, and orders no refill.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::volumes::found::{self, FoundFolder};
 use kagero_control::volumes::local_path::{should_provision, volume_name};
+use kagero_control::volumes::refill::{FOLDER_MISSING, former_nodes};
 use kagero_control::{EventSource, Level, event};
+use kagero_records::claim_backups::{Backup, ClaimBackups};
 use kagero_resource::cache::addresses::{OFFER, OFFER_BYTES_MAX};
 use kagero_resource::cache::ingresses::{SERVES_INGRESS, SERVES_OWN_ADDRESSES};
 use kagero_resource::cache::storage::{
     FOLDER_FINALIZER, FOUND_FOR, GENERATION, LOCAL_PATH, NODE_LOST_POLICY, PROVISIONED_BY,
-    SELECTED_NODE, SIZE_POLICY, USE_FOLDER, VOLUME_PROTECTION, annotation, class_name, folder_node,
+    RESTORE_FROM, SELECTED_NODE, SIZE_POLICY, USE_FOLDER, VOLUME_PROTECTION, annotation,
+    class_name, folder_node,
 };
 use kagero_resource::limits::{CAUSE_BYTES_MAX, truncated, without_middle};
 use kagero_resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb, Writer};
@@ -36,6 +39,8 @@ use serde_json::{Value, json};
 
 use super::selection::{CLAIMS_PREFIX, VOLUMES_PREFIX};
 use crate::backup;
+use crate::backup::source::{Source, decide};
+use crate::folders::state::key_of;
 use crate::membership::workers::owns_node_name;
 
 /// The longest path that Linux accepts.
@@ -218,11 +223,12 @@ fn is_own_claim(view: &View, node: &str, claim: &ObjectMeta) -> bool {
         || own_volume(view, node, &volume_name(claim)).is_some()
 }
 
-/// Reads the worker's claim that a reference names.
+/// Reads the claim that a reference names, if it is the worker's, or has given up a folder there.
 fn own_claim(view: &View, node: &str, reference: &Value) -> Option<PersistentVolumeClaim> {
     let (namespace, name) = (text(&reference["namespace"]), text(&reference["name"]));
     let claim: PersistentVolumeClaim = read(view, &format!("{CLAIMS_PREFIX}{namespace}/{name}"))?;
-    is_own_claim(view, node, &claim.metadata).then_some(claim)
+    let has_left = former_nodes(&claim.metadata).any(|name| name == node);
+    (has_left || is_own_claim(view, node, &claim.metadata)).then_some(claim)
 }
 
 fn check_volume_patch(
@@ -236,8 +242,10 @@ fn check_volume_patch(
         "change another node's volume",
     )?;
     let meta = &volume.metadata;
-    check_patch(patch, &["finalizers"], |name, value| {
-        name == GENERATION && is_generation(value, now)
+    check_patch(patch, &["finalizers"], |name, value| match name {
+        GENERATION => is_generation(value, now),
+        FOLDER_MISSING => value.is_null() || value == "true",
+        _ => false,
     })?;
     let Some(finalizers) = patch["metadata"].get("finalizers") else {
         return Ok(());
@@ -276,6 +284,9 @@ fn new_volume(view: &View, node: &str, object: &Value, now: Timestamp) -> Result
     )?;
     if annotations.get(FOUND_FOR).is_none() {
         check_new_volume(&claim, node, object)?;
+        if let Some(origin) = annotations.get(RESTORE_FROM) {
+            check_origin(view, &claim, text(origin))?;
+        }
         return Ok(WRITER.create(ResourceName::of::<PersistentVolume>(), "", object.clone()));
     }
     let (prefix, suffix) = (
@@ -299,6 +310,15 @@ fn new_volume(view: &View, node: &str, object: &Value, now: Timestamp) -> Result
         .announce_request(path))
 }
 
+/// A lost volume is refilled from its origin, so a false one would bring the worker another claim's data.
+fn check_origin(view: &View, claim: &PersistentVolumeClaim, origin: &str) -> Result<(), Status> {
+    let origin =
+        Backup::parse(origin).ok_or_else(|| forbidden("name an origin that is no backup"))?;
+    let record = ClaimBackups::of(view, &key_of(&claim.metadata));
+    let is_asked_for = decide(view, claim, &record) == Source::Backup(origin);
+    is_asked_for.then_some(()).ok_or_else(outdated)
+}
+
 fn check_new_volume(
     claim: &PersistentVolumeClaim,
     node: &str,
@@ -319,7 +339,14 @@ fn check_new_volume(
         _ => false,
     })?;
     check_fields(&meta["annotations"], |name, _| {
-        [PROVISIONED_BY, GENERATION, NODE_LOST_POLICY, SIZE_POLICY].contains(&name)
+        [
+            PROVISIONED_BY,
+            GENERATION,
+            NODE_LOST_POLICY,
+            SIZE_POLICY,
+            RESTORE_FROM,
+        ]
+        .contains(&name)
     })?;
     check_fields(spec, |name, _| VOLUME_SPEC_FIELDS.contains(&name))?;
     require(

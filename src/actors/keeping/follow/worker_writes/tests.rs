@@ -6,10 +6,12 @@ use std::time::SystemTime;
 use k8s_openapi::api::storage::v1::StorageClass;
 use kagero_cluster::testing::store::write;
 use kagero_control::volumes::local_path;
+use kagero_control::volumes::refill::GIVEN_UP_ON;
 use kagero_env::entropy::Entropy;
 use kagero_protocol::registration::register;
 use kagero_protocol::testing::contact;
 use kagero_raft::PeerId;
+use kagero_records::claim_backups::REFILL_FROM;
 use kagero_resource::cache::storage::{FORMER_NODE, RESTORE_FROM, SAVED, STORAGE_PROVISIONER};
 use kagero_store::Store;
 use kagero_trust::INGRESS_LABEL;
@@ -74,6 +76,12 @@ impl Cluster {
 
     fn claim(&self, name: &str) -> PersistentVolumeClaim {
         read(&self.store.view(), &format!("{CLAIMS_PREFIX}a/{name}")).unwrap()
+    }
+
+    fn annotate(&mut self, name: &str, added: Value) {
+        let mut claim = json!(self.claim(name));
+        json_patch::merge(&mut claim, &annotations(added));
+        self.put(&format!("{CLAIMS_PREFIX}a/{name}"), &claim);
     }
 
     fn create_request(&self, claim: &str, node: &str) -> Request {
@@ -148,6 +156,17 @@ fn a_worker_creates_only_a_folder_on_itself_for_a_claim_that_waits_for_it() {
 }
 
 #[test]
+fn a_new_volume_names_only_the_backup_that_its_claim_asks_for() {
+    let mut cluster = Cluster::new();
+    let from = |claim: &str| json!({RESTORE_FROM: format!("backups/volumes/a/{claim}/20270101T000000Z_{claim}")});
+    cluster.annotate("own", from("own"));
+    let request = cluster.create_request("own", "n4");
+    let codes =
+        ["own", "other"].map(|claim| cluster.code(&changed(&request, &annotations(from(claim)))));
+    assert_eq!(codes, [0, 409]);
+}
+
+#[test]
 fn a_worker_changes_only_its_own_volumes_at_the_version_that_was_checked() {
     let mut cluster = Cluster::new();
     let other = cluster.add_volume(&cluster.create_request("other", "n1"));
@@ -160,8 +179,11 @@ fn a_worker_changes_only_its_own_volumes_at_the_version_that_was_checked() {
             json!({"metadata": {"finalizers": []}}),
             json!({"metadata": {"annotations": "all"}}),
             annotations(json!({SAVED: "1"})),
+            annotations(json!({REFILL_FROM: "empty"})),
         ],
     );
+    let missing = annotations(json!({FOLDER_MISSING: "true"}));
+    assert_eq!(cluster.code(&changed(&allowed, &missing)), 0);
     let version =
         body(&mut cluster.rebuild(&allowed).unwrap())["metadata"]["resourceVersion"].clone();
     assert_eq!(version, cluster.store.revision().to_string());
@@ -206,6 +228,14 @@ fn a_worker_announces_folders_only_for_its_own_claims() {
         refused.map(|request| cluster.code(&request)),
         [403, 409, 409]
     );
+    cluster.annotate("other", json!({GIVEN_UP_ON: "n7 n4"}));
+    assert_eq!(cluster.code(&announce("other", "n4")), 0);
+    assert_eq!(cluster.code(&cluster.create_request("other", "n4")), 409);
+    let other = cluster.claim("other").metadata;
+    assert_eq!(
+        cluster.code(&local_path::remove_choice_request(&other)),
+        403
+    );
     for (request, code) in [(allowed, 0), (announce("own", "n1"), 409)] {
         let volume = cluster.add_volume(&request);
         assert_eq!(
@@ -226,6 +256,8 @@ fn a_worker_cannot_draw_a_claim_or_a_backup_to_itself() {
             annotations(json!({SELECTED_NODE: "n1"})),
             annotations(json!({RESTORE_FROM: "backups/volumes/a/other/1"})),
             annotations(json!({USE_FOLDER: "empty"})),
+            annotations(json!({REFILL_FROM: "backups/volumes/a/other/1"})),
+            annotations(json!({GIVEN_UP_ON: "n4"})),
             json!({"spec": {"volumeName": "pvc-other"}}),
         ],
     );

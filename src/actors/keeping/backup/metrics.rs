@@ -1,0 +1,101 @@
+//! The leader's metrics about each claim's backups. They are read from the state at each scrape.
+
+use jiff::Timestamp;
+use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_cluster::replica::StoreHandle;
+use kagero_records::claim_backups::{ClaimBackups, interval_of};
+use kagero_store::View;
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::MetricFamily;
+use prometheus::{IntGaugeVec, Opts, Registry};
+use tokio::sync::watch;
+
+use super::metadata_of;
+use crate::folders::state::claim_key;
+
+const GAUGES: [(&str, &str); 4] = [
+    (
+        "kagero_volume_backup_timestamp_seconds",
+        "The moment that the claim's newest backup holds; 0 without one",
+    ),
+    (
+        "kagero_volume_backup_verified_timestamp_seconds",
+        "When a backup of the claim was last read back; 0 if never",
+    ),
+    (
+        "kagero_volume_backup_failing",
+        "1 if the last attempt to back up the claim has failed",
+    ),
+    (
+        "kagero_volume_backups_damaged",
+        "The claim's backups that cannot be restored",
+    ),
+];
+
+/// Registers the metrics; fails if the registry has them already.
+pub fn register(
+    registry: &Registry,
+    cluster_view: watch::Receiver<Option<ClusterView>>,
+) -> prometheus::Result<()> {
+    let described = gauges();
+    registry.register(Box::new(BackupMetrics {
+        cluster_view,
+        described,
+    }))
+}
+
+struct BackupMetrics {
+    cluster_view: watch::Receiver<Option<ClusterView>>,
+    /// These stay empty, because scrapes may run at once.
+    described: [IntGaugeVec; 4],
+}
+
+impl Collector for BackupMetrics {
+    fn desc(&self) -> Vec<&Desc> {
+        self.described.iter().flat_map(Collector::desc).collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let view = self
+            .cluster_view
+            .view_if(|state| state.soft_state.is_leading);
+        view.as_ref().map(measure).unwrap_or_default()
+    }
+}
+
+fn gauges() -> [IntGaugeVec; 4] {
+    GAUGES.map(|(name, help)| {
+        // The labels of `kubelet_volume_stats_*`.
+        IntGaugeVec::new(
+            Opts::new(name, help),
+            &["namespace", "persistentvolumeclaim"],
+        )
+        .expect("the names are valid")
+    })
+}
+
+fn measure(view: &View) -> Vec<MetricFamily> {
+    let gauges = gauges();
+    for record in ClaimBackups::all(view) {
+        let claim = view.get(&claim_key(&record.key())).and_then(metadata_of);
+        let Some(claim) = claim.filter(|claim| interval_of(claim).is_some()) else {
+            continue;
+        };
+        let newest = record
+            .newest
+            .as_ref()
+            .filter(|backup| claim.uid.as_ref() == Some(&backup.uid));
+        let values = [
+            newest.map_or(0, |backup| backup.time.as_second()),
+            record.verified.map_or(0, Timestamp::as_second),
+            record.failure.is_some().into(),
+            record.damaged.len() as i64,
+        ];
+        for (gauge, value) in gauges.iter().zip(values) {
+            gauge
+                .with_label_values(&[record.namespace.as_str(), record.claim.as_str()])
+                .set(value);
+        }
+    }
+    gauges.iter().flat_map(Collector::collect).collect()
+}
