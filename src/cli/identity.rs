@@ -161,6 +161,14 @@ impl Identity {
             folders: Vec::new(),
         };
         if !options.local_snapshots {
+            let folder = &identity.own.data_dir;
+            identity.earlier =
+                kept_cluster(folder)
+                    .zip(record_in(folder))
+                    .map(|(cluster, record)| Record {
+                        cluster: Some(cluster),
+                        ..record
+                    });
             return Ok(identity);
         }
         let own = &identity.own;
@@ -196,6 +204,7 @@ impl Identity {
 
     /// What the node says instead of founding an empty cluster; `None` if it may found one.
     pub fn objection(&self) -> Option<String> {
+        const NO_COPY: &str = "has no copy of it";
         let Some(earlier) = &self.earlier else {
             return self.damaged.first().map(|damage| {
                 format!(
@@ -210,16 +219,29 @@ impl Identity {
         }
         let (name, cluster) = (&earlier.name, earlier.cluster.as_ref()?);
         let (folder, state) = (earlier.data_dir.display(), self.own.data_dir.join(FOLDER));
-        let remedy = if earlier.data_dir == self.own.data_dir {
-            "Mount or bring back that folder".to_owned()
+        let (fault, remedy) = if self.folders.is_empty() {
+            (
+                "is ignored because of `local-snapshots: false`",
+                "Remove that setting".to_owned(),
+            )
+        } else if earlier.data_dir == self.own.data_dir {
+            (NO_COPY, "Mount or bring back that folder".to_owned())
         } else {
-            format!("Set `name: {name}` and `data-dir: {folder}`")
+            (
+                NO_COPY,
+                format!("Set `name: {name}` and `data-dir: {folder}`"),
+            )
         };
         Some(format!(
-            "node {name} was in cluster {cluster}, but {} has no copy of it. {remedy} and restart the node, or start \
+            "node {name} was in cluster {cluster}, but {} {fault}. {remedy} and restart the node, or start \
              another member. To begin with an empty cluster, stop the node and run `kagero reset --data-dir {folder}`",
             state.display()
         ))
+    }
+
+    /// Whether the data directory has a cluster.
+    pub fn has_state(&self) -> bool {
+        kept_cluster(&self.own.data_dir).is_some()
     }
 
     /// The objection, if the data directory indeed lacks the cluster.

@@ -39,6 +39,21 @@ pub fn write_with(
     result.and_then(|()| sync_folder(folder))
 }
 
+/// Like [`write_with`] without a draft, in a folder that exists. A power cut or a failure meanwhile may leave any part of the
+/// content, so the reader must know what that means. In return, ext4 needs one transaction for all that `fill` does.
+pub fn write_in_place(
+    path: &Path,
+    mode: u32,
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true).mode(mode);
+    let mut file = options.open(path)?;
+    fill(&mut file)?;
+    file.sync_all()?;
+    sync_folder(folder_of(path))
+}
+
 /// Renames a file or a folder for good. The caller must have synced its content.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     rename_unsynced(from, to)?;

@@ -61,11 +61,7 @@ pub(super) async fn start(
         .login
         .as_ref()
         .map(|login| (login.rules.clone(), login.issuer.portable()));
-    let (audit, voters, is_stopping) = (
-        options.audit.clone(),
-        options.voters,
-        actors.is_stopping.clone(),
-    );
+    let (audit, is_stopping) = (options.audit.clone(), actors.is_stopping.clone());
     let (joiner, mut cluster_id) = (actors.joiner.clone(), actors.cluster_id.clone());
     let started = port.serve(move |env, mut listener| {
         listener = listen_also_at(&moving_addresses, &*env.network, listener, address)?;
@@ -85,7 +81,7 @@ pub(super) async fn start(
                 cluster_view.clone(),
                 find_replicas,
                 own,
-                voters,
+                wiring.rpc_client.clone(),
             );
         }
         let proxy = ApiProxy::new(

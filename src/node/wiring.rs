@@ -52,7 +52,7 @@ pub(super) struct Wiring {
     pub machine_metrics: MachineMetrics,
     pub snapshot_status: watch::Sender<Option<SnapshotStatus>>,
     pub keeping: Option<KeepingOptions>,
-    disk_link: Option<Arc<DiskLink>>,
+    pub disk_link: Option<Arc<DiskLink>>,
     accounts: Accounts,
     proposal_ids: ProposalIds,
     voters: usize,

@@ -4,7 +4,7 @@
 use kagero_io::memory::MemoryUsage;
 use kagero_raft::{Rejected, Term};
 use kagero_resource::Status;
-use kagero_store::{ProposalId, Revision, Transaction};
+use kagero_store::{Outcome, ProposalId, Revision, Transaction};
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of Events in the state. New Events beyond this number are rejected. While there are more than
@@ -30,6 +30,29 @@ pub struct Commit {
     pub retry_planned_at: Option<Revision>,
     /// The transactions. Each transaction succeeds or fails independently of the others.
     pub transactions: Vec<(ProposalId, Transaction)>,
+}
+
+/// A bit in the sequence numbers of a node that calls [`take_warning`]. Release 617c2f7c never counts so far.
+pub const TAKES_WARNING: u64 = 1 << 62;
+
+/// The leader's warning that it may not keep a [`Commit`], as an extra outcome after those of the transactions. The answer
+/// is a released type, and has no other place for it. Only for a commit with [`TAKES_WARNING`].
+pub fn warning_outcome(warning: String) -> Outcome {
+    Outcome::Conflict {
+        key: warning,
+        actual: 0,
+    }
+}
+
+/// Removes the [`warning_outcome`] from the answer to a commit of `count` transactions, if it has one.
+pub fn take_warning(
+    outcomes: &mut Vec<Result<Outcome, ProposeError>>,
+    count: usize,
+) -> Option<String> {
+    match outcomes.split_off(count.min(outcomes.len())).pop()? {
+        Ok(Outcome::Conflict { key, .. }) => Some(key),
+        _ => None,
+    }
 }
 
 /// Why a proposal was not executed, or why its outcome is unknown.

@@ -32,7 +32,7 @@ const CONFIRMATION_DELAY: Duration = Duration::from_secs(1);
 /// A member that keeps up lacks only the entries that are on their way, which are far fewer.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 /// The smallest number of voters that keeps a majority without one of them.
-const TOLERANT_SIZE: usize = 3;
+pub const TOLERANT_VOTERS_MIN: usize = 3;
 
 /// What is going to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +117,7 @@ impl Facts {
             return Err(Refusal::UnknownNode(name.to_owned()));
         }
         self.check_voters(name)?;
+        self.check_disks(name)?;
         match self.budgets.iter().find(|budget| budget.is_exceeded()) {
             Some(budget) => Err(Refusal::Budget(budget.clone())),
             None => Ok(()),
@@ -169,6 +170,25 @@ impl Facts {
         Ok(())
     }
 
+    /// The member `name` must not leave the state to others of which none can save it, because a disk fails.
+    fn check_disks(&self, name: &str) -> Result<(), Refusal> {
+        let members = &self.status.members;
+        let staying_with = |farewell: Farewell| {
+            members.iter().find(|member| {
+                let process = self.nodes.get(&member.name);
+                member.name != name
+                    && self.absence(member).is_none()
+                    && process.is_some_and(|it| it.farewell == farewell)
+            })
+        };
+        let is_needed =
+            members.iter().any(|it| it.name == name) && staying_with(Farewell::KeepsCopy).is_none();
+        match staying_with(Farewell::CannotSave) {
+            Some(member) if is_needed => Err(Refusal::DiskFails(member.name.clone())),
+            _ => Ok(()),
+        }
+    }
+
     /// The others are no majority, so the voter `name` must give them its vote, or take the state through its restart.
     fn check_needed_voter(&self, name: &str) -> Result<(), Refusal> {
         let (mut present, mut away) = (0, Vec::new());
@@ -179,11 +199,11 @@ impl Facts {
                 Some(absence) => away.push((other.clone(), absence)),
             }
         }
-        if present < TOLERANT_SIZE && !away.is_empty() {
-            away.truncate(TOLERANT_SIZE);
+        if present < TOLERANT_VOTERS_MIN && !away.is_empty() {
+            away.truncate(TOLERANT_VOTERS_MIN);
             return Err(Refusal::Away(away));
         }
-        if present.min(self.status.voters_wanted) >= TOLERANT_SIZE {
+        if present.min(self.status.voters_wanted) >= TOLERANT_VOTERS_MIN {
             return Err(Refusal::VotersChange);
         }
         let farewell = |name: &str| self.nodes.get(name).map(|it| it.farewell);
@@ -197,7 +217,9 @@ impl Facts {
         match self.status.snapshots.as_deref() {
             _ if farewell(name) == Some(Farewell::KeepsCopy) => Ok(()),
             Some(snapshots) if snapshots.problem.is_empty() => Ok(()),
-            _ if farewell(name) == Some(Farewell::CannotSave) => Err(Refusal::DiskFails),
+            _ if farewell(name) == Some(Farewell::CannotSave) => {
+                Err(Refusal::DiskFails(name.to_owned()))
+            }
             Some(snapshots) => Err(Refusal::SnapshotsFail(snapshots.problem.clone())),
             None => Err(Refusal::OnlyCopy),
         }

@@ -92,6 +92,8 @@ pub(crate) struct Shared {
     pub(super) usage: watch::Receiver<ClusterUsage>,
     /// Tells whether this node's disk takes writes.
     pub(super) disk: Option<std::sync::Arc<kagero_cluster::disk_link::DiskLink>>,
+    /// What came with the outcomes of the last commit, if another node leads.
+    pub(super) leaders_warning: Rc<std::cell::RefCell<Option<String>>>,
     /// Lets one task at a time read the history, which is the list of past changes that a new watch needs.
     pub(super) history_lock: Rc<Semaphore>,
     /// Limits how many watches may wait to read the history. Each waiting watch holds one permit.

@@ -115,6 +115,7 @@ impl StoreService {
             backup_status: watch::channel(None).1,
             usage: watch::channel(ClusterUsage::default()).1,
             disk: None,
+            leaders_warning: Rc::default(),
             history_lock: Rc::new(Semaphore::new(1)),
             history_queue: Rc::new(Semaphore::new(HISTORY_QUEUE_MAX)),
         });

@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kagero_control::machines::{LEDGER_NAME, LEDGER_NAMESPACE};
+use kagero_protocol::gate::TOLERANT_VOTERS_MIN;
 use kagero_protocol::wire::Contact;
 use kagero_raft::{Configuration, PeerId};
 use tokio::sync::Notify;
-
-/// The fewest voters of which one may lose its power without taking acknowledged writes with it.
-pub const TOLERANT_VOTERS_MIN: usize = 3;
 
 /// Whether a running cluster writes this key by itself, and can write it again after a restore. It causes no disk write.
 pub fn is_bookkeeping(key: &str) -> bool {
@@ -76,8 +74,12 @@ impl VotingNodes {
 pub struct Troubles {
     /// The disk takes no new file. What is left of the reserved room is for deletions.
     pub is_disk_full: bool,
-    /// The warning for clients while changes do not reach the disk at all.
+    /// The warning for clients while changes, or new voters, do not reach this node's disk.
     pub unkept: Option<String>,
+    /// The same, while the Node of another voter says so of its disk.
+    pub unkept_elsewhere: Option<String>,
+    /// The warning for clients while there is no journal.
+    pub unjournaled: Option<String>,
     /// Why there is no journal.
     pub journal: Option<String>,
 }
@@ -91,6 +93,17 @@ pub struct DiskLink {
 }
 
 impl DiskLink {
+    /// The gravest warning for the client of a write, if any.
+    pub fn warning(&self) -> Option<String> {
+        let troubles = self.troubles();
+        let warnings = [
+            &troubles.unkept,
+            &troubles.unkept_elsewhere,
+            &troubles.unjournaled,
+        ];
+        warnings.into_iter().find_map(Clone::clone)
+    }
+
     /// Reads or changes the troubles.
     pub fn troubles(&self) -> MutexGuard<'_, Troubles> {
         self.troubles.lock().unwrap_or_else(PoisonError::into_inner)

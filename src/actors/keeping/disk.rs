@@ -32,6 +32,7 @@ use crate::membership::joiner::reunion::may_back;
 
 mod changes;
 pub mod keeper;
+mod marks;
 mod pace;
 pub(crate) mod reading;
 pub mod risk;
@@ -209,7 +210,7 @@ impl Disk {
     }
 
     /// For the clean stop of a process that has no newer state than it has found. Writes that as a copy, unless it is one:
-    /// the journal ends with the boot, and earlier releases read no changes.
+    /// the journal ends with the boot, and earlier releases read neither changes nor their base.
     #[doc(hidden)]
     pub async fn save_inherited(&self) -> Result<(), ObjectsError> {
         if !self.keeps_copies() || self.memory().copy.is_none() {
@@ -223,7 +224,10 @@ impl Disk {
                 self.remove_journal(|_| true);
                 Ok(())
             }
-            Some(found) if found.snapshot.name.starts_with(segment::FOLDER) => {
+            Some(found)
+                if found.snapshot.name.starts_with(segment::FOLDER)
+                    || found.snapshot.name.ends_with(BASE_SUFFIX) =>
+            {
                 self.write_found(&found, PLAIN_SUFFIX).await
             }
             _ => Ok(()),
@@ -297,6 +301,11 @@ impl Disk {
         } = name;
         memory.archived =
             (memory.remembered.cluster == Some(cluster)).then_some(Position { epoch, term, index });
+    }
+
+    /// Takes [`Self::note_archived`] back, so that the node with the newest copy becomes the founder.
+    pub(crate) fn forget_archived(&self) {
+        self.memory.borrow_mut().archived = None;
     }
 
     /// Where the files are, for messages.

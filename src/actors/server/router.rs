@@ -8,6 +8,7 @@ use kagero_api::store_service::{
     GetClusterView, GetStatusIfLeading, GetUsageIfLeading, StoreService,
 };
 use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_cluster::raft::peer::keeping::GetWarning;
 use kagero_cluster::raft::peer::{Propose, RaftPeer};
 use kagero_cluster::raft::state_quota::WriteOrigin;
 use kagero_cluster::rpc::{RpcClient, RpcError, RpcRequest};
@@ -27,7 +28,7 @@ use kagero_keeping::recovery::{GetRecoveryReport, RecoveryCoordinator};
 use kagero_keeping::registry::image_service::ImageService;
 use kagero_machine::worker::agent::NodeAgent;
 use kagero_machine::worker::session::{GetCurrentLeader, LeaderSession};
-use kagero_protocol::commit::Commit;
+use kagero_protocol::commit::{Commit, TAKES_WARNING, warning_outcome};
 use kagero_protocol::errors;
 use kagero_protocol::wire::{Answer, Call, Contact, Identity};
 use kagero_raft::{ClusterId, PeerId};
@@ -92,12 +93,16 @@ pub(super) async fn commit(peer: &Addr<RaftPeer>, commit: Commit) -> Result<Answ
     // If this node loses its leadership, it may learn the outcomes much later than the new leader. After the
     // timeout, the caller can ask the new leader.
     let limit = Duration::from_millis(COMMIT_TIMEOUT_MS);
+    let first = commit.transactions.first();
+    let takes_warning = first.is_some_and(|(id, _)| id.sequence & TAKES_WARNING != 0);
     let proposal = Propose::of(commit, WriteOrigin::Client);
     let outcomes = timeout(limit, peer.send(proposal)).await;
     let outcomes = outcomes.ok().and_then(Result::ok);
-    outcomes
-        .map(Answer::Committed)
-        .ok_or_else(errors::outcome_unknown)
+    let mut outcomes = outcomes.ok_or_else(errors::outcome_unknown)?;
+    if takes_warning && let Ok(Some(warning)) = peer.send(GetWarning).await {
+        outcomes.push(Ok(warning_outcome(warning)));
+    }
+    Ok(Answer::Committed(outcomes))
 }
 
 impl PeerRouter {

@@ -172,6 +172,17 @@ async fn without_local_snapshots_nothing_is_written() {
     assert!(entries(root.path()).is_empty());
 }
 
+#[actix::test]
+async fn turning_local_snapshots_off_empties_no_cluster() {
+    let (_root, host) = machine();
+    let objection = || identity(&host, "--init --local-snapshots false").objection();
+    assert_eq!(objection(), None);
+    run(&host, "--init").await;
+    assert!(objection().unwrap().contains("`local-snapshots: false`"));
+    fs::remove_dir_all(host.data_root.join("old/state")).unwrap();
+    assert_eq!(objection(), None);
+}
+
 #[test]
 fn nodes_that_share_a_machine_have_no_fixed_folder() {
     for (flags, is_installed, count) in [

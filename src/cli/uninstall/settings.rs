@@ -141,7 +141,9 @@ fn is_mount_point_error(error: &io::Error) -> bool {
 fn is_made_by_node(path: &Path, name: &str) -> io::Result<bool> {
     let is_expected_name: fn(&str) -> bool = match name {
         // The folder `keeper` belongs to the parent process of pods that run without containers.
-        RUNTIME_FOLDER | "keeper" => |name| RUNTIME_FOLDER_ENTRIES.contains(&name),
+        RUNTIME_FOLDER | "keeper" => {
+            |name| RUNTIME_FOLDER_ENTRIES.contains(&name) || name.starts_with("discarded-")
+        }
         "registry" => {
             |name| name.starts_with("upload-") || name.parse::<kagero_images::Digest>().is_ok()
         }
@@ -160,7 +162,8 @@ fn is_made_by_node(path: &Path, name: &str) -> io::Result<bool> {
         _ => return Ok(NODE_FILES.contains(&name)),
     };
     for entry in fs::read_dir(path)? {
-        if !is_expected_name(&entry?.file_name().to_string_lossy()) {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if !is_expected_name(&name) && !name.starts_with(kagero_durable::DRAFT_PREFIX) {
             return Ok(false);
         }
     }
@@ -213,6 +216,8 @@ mod tests {
                 .unwrap();
             fs::create_dir_all(data_path("pods").join(UUID)).unwrap();
             fs::create_dir_all(data_path("c/sandboxes")).unwrap();
+            fs::create_dir_all(data_path("c/discarded-1")).unwrap();
+            fs::create_dir_all(data_path("configurations/.kagero-draft-0")).unwrap();
             fs::create_dir_all(data_path("registry/upload-1")).unwrap();
             fs::create_dir_all(data_path("state.1/changes")).unwrap();
             fs::create_dir_all(data_path("journal")).unwrap();

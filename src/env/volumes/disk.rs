@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
@@ -156,14 +155,11 @@ impl FolderDisk for HostDisk {
             folder::make_lasting_dirs(&disk.dir, disk.parents_mode)?;
             folder::make_lasting_dirs(&dir, CLOSED_MODE)?;
             // With no sync in between, ext4 stores both in one transaction instead of three, which saves 40 KB.
-            let mut options = fs::File::options();
-            options.write(true).create(true).truncate(true).mode(0o600);
-            let mut record = options.open(dir.join(&name))?;
-            record.write_all(&content)?;
-            make_dir(&disk.dir.join(&name), EMPTY_DIR_MODE)?;
-            record.sync_all()?;
-            sync_folder(&disk.dir.join(&name))?;
-            sync_folder(&dir)
+            kagero_durable::write_in_place(&dir.join(&name), 0o600, |record| {
+                record.write_all(&content)?;
+                make_dir(&disk.dir.join(&name), EMPTY_DIR_MODE)
+            })?;
+            sync_folder(&disk.dir.join(&name))
         })
         .await
     }

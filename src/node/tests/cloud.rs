@@ -132,14 +132,6 @@ async fn start_three_with(
         voters == Some(3)
     };
     eventually("three voters", || hosts.iter().all(has_three_voters)).await;
-    // A dead voter without a Node loses its vote.
-    let has_three_nodes = |host: &Host| {
-        let cluster_view = host.node.cluster_view.borrow();
-        cluster_view
-            .as_ref()
-            .is_some_and(|it| it.view.range("nodes/").count() >= 3)
-    };
-    eventually("three Nodes", || hosts.iter().all(has_three_nodes)).await;
     hosts
 }
 

@@ -1,9 +1,12 @@
 //! Tests of the gate for planned restarts, of readiness, and of the votes of deleted Nodes.
 
+use std::rc::Rc;
+
 use futures::future::join_all;
 use kagero_client::client::{Client, ClientError};
 use kagero_cluster::testing::host::retry_until_ok;
 use kagero_env::testing::network::TestNet;
+use kagero_env::testing::runtime::IdleRuntime;
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 
@@ -115,4 +118,44 @@ async fn a_node_that_restarts_under_a_notice_serves_the_api() {
     sleep(SETTLING_TIME).await;
     let node = own.get("/api/v1/nodes/n4").await.unwrap();
     assert!(node["metadata"]["annotations"]["kagero.dev/eviction"].is_string());
+}
+
+#[actix::test]
+async fn a_founder_that_dies_without_a_node_keeps_its_vote_until_it_is_deleted() {
+    tokio::time::pause();
+    let net = TestNet::default();
+    let mut hosts = join_all((1..=3).map(|it| Host::start(&net, options(it), it.into()))).await;
+    let mut cluster_view = hosts[2].node.cluster_view.clone();
+    drop(cluster_view.wait_for(Option::is_some).await.unwrap());
+    sleep(Duration::from_millis(1)).await;
+    hosts.pop();
+    let last_view = cluster_view.borrow().clone().unwrap().view;
+    assert!(last_view.get("nodes//n3").is_none());
+    sleep(SETTLING_TIME).await;
+    let client = hosts[0].client(&net);
+    assert_eq!(roles(&client).await.len(), 3);
+    client.delete("/api/v1/nodes/n3").await.unwrap();
+    wait_for_voters(&client, 2).await;
+}
+
+#[actix::test]
+async fn a_node_serves_the_api_with_a_failing_runtime_or_more_voters_than_the_leader() {
+    tokio::time::pause();
+    let (net, mut hosts) = (TestNet::default(), Vec::new());
+    for number in 1..=4 {
+        let mut env = kagero_cluster::testing::host::env(&net, number.into());
+        if number == 2 {
+            let mut runtime = IdleRuntime::new(Rc::default());
+            runtime.network_problem = Some("no bridge".to_owned());
+            env.runtime = Rc::new(runtime);
+        }
+        let mut options = options(number);
+        options.seeds.truncate(1);
+        options.voters = if number == 4 { 5 } else { 1 };
+        let host = Host::start_in(env, options).await;
+        let client = host.client(&net);
+        retry_until_ok("the API", || client.get("/api/v1/nodes")).await;
+        assert_eq!(host.node.cluster_view.borrow().is_some(), number < 4);
+        hosts.push(host);
+    }
 }

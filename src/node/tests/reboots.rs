@@ -25,7 +25,9 @@ use crate::{Keeping, Setup};
 mod crashes;
 mod epochs;
 mod machines;
+mod stores;
 mod synced;
+mod warnings;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const STATUS: &str = "/kagero/v1/status";

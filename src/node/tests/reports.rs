@@ -3,13 +3,13 @@
 use kagero_cluster::testing::host::retry_until_ok;
 use kagero_env::testing::network::TestNet;
 
-use super::workers::{start_pair, wait_for_worker_node};
+use super::workers::{start_member_and_worker, wait_for_worker_node};
 
 #[actix::test]
 async fn members_and_workers_answer_for_themselves() {
     tokio::time::pause();
     let net = TestNet::default();
-    let (member, worker) = start_pair(&net, false).await;
+    let (member, worker) = start_member_and_worker(&net).await;
     let client = member.client(&net);
     let node = wait_for_worker_node(&client).await;
     let port = &node["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"];

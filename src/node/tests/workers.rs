@@ -78,11 +78,6 @@ pub(super) fn worker_identity_with_key(number: u8) -> PeerRole {
 
 /// Starts a cluster that has one member (n1) and one worker (n4).
 pub(super) async fn start_member_and_worker(net: &TestNet) -> (Host, Host) {
-    start_pair(net, true).await
-}
-
-/// A worker that `claims_vote` waits for a replica, and serves no API meanwhile.
-pub(super) async fn start_pair(net: &TestNet, claims_vote: bool) -> (Host, Host) {
     let start = async |number: u16, peer_role: PeerRole| {
         let mut node_env = env(net, number.into());
         node_env.network = net.network_as(peer_role.clone(), &secret());
@@ -92,7 +87,6 @@ pub(super) async fn start_pair(net: &TestNet, claims_vote: bool) -> (Host, Host)
         options.labels = BTreeMap::from([("pool".to_owned(), "database".to_owned())]);
         if peer_role != PeerRole::Member {
             options.pod_cidr = "192.0.2.0/24".to_owned();
-            options.may_vote = claims_vote;
         }
         Host::start_in(node_env, options).await
     };

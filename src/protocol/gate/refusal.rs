@@ -38,11 +38,11 @@ pub enum Refusal {
     /// The newest writes are only in the node's memory, for this reason.
     #[error("a restart would lose writes: {NO_COPY}, and its snapshots fail: {0}")]
     SnapshotsFail(String),
-    /// The newest writes are only in the machine's memory.
+    /// The newest writes would be only in memory, because this member's disk fails.
     #[error(
-        "it is the only member, and cannot write the state to its disk: make room there (see `kagero status`)"
+        "{0} cannot write the state to its disk, and no other member would keep it: make room there (see `kagero status`)"
     )]
-    DiskFails,
+    DiskFails(String),
     /// The node has more pods of this budget than may stop.
     #[error(
         "the disruption budget {}/{} lets {} of its pods stop, and the node has {}. Wait until its other pods are ready, move \
@@ -88,7 +88,7 @@ impl From<Refusal> for Status {
             Refusal::EarlierRelease(_) => (409, "EarlierRelease"),
             Refusal::OnlyCopy => (409, "OnlyCopy"),
             Refusal::SnapshotsFail(_) => (409, "SnapshotsFail"),
-            Refusal::DiskFails => (409, "DiskFails"),
+            Refusal::DiskFails(_) => (409, "DiskFails"),
             Refusal::Budget(_) => (409, "DisruptionBudget"),
         };
         Self::new(code, reason, refusal.to_string())

@@ -114,7 +114,20 @@ fn the_only_voter_needs_a_standby_a_local_copy_or_working_snapshots() {
     }));
     assert_eq!(facts.decide("n0"), Err(Refusal::SnapshotsFail(problem)));
     facts.node(0).farewell = Farewell::CannotSave;
-    assert_eq!(facts.decide("n0"), Err(Refusal::DiskFails));
+    assert_eq!(facts.decide("n0"), Err(Refusal::DiskFails("n0".into())));
+}
+
+#[test]
+fn the_last_working_disk_stays_and_a_failing_one_may_go() {
+    for (voters, standbys) in [(2, 0), (1, 1), (3, 0)] {
+        let mut facts = cluster(voters, standbys);
+        for index in 1..voters + standbys {
+            assert_eq!(facts.decide("n0"), Ok(()));
+            facts.node(index).farewell = Farewell::CannotSave;
+        }
+        assert_eq!(facts.decide("n0"), Err(Refusal::DiskFails("n1".into())));
+        assert_eq!(facts.decide("n1"), Ok(()));
+    }
 }
 
 #[test]

@@ -20,7 +20,7 @@ use kagero_cluster::raft::cluster_view::ClusterView;
 pub(super) use kagero_cluster::raft::peer::Outcomes;
 use kagero_cluster::raft::peer::Propose;
 use kagero_cluster::raft::state_quota::WriteOrigin;
-use kagero_protocol::commit::{Commit, ProposeError};
+use kagero_protocol::commit::{Commit, ProposeError, TAKES_WARNING, take_warning};
 use kagero_protocol::errors::{is_not_leader, is_outcome_unknown, no_leader, outcome_unknown};
 use kagero_protocol::parts::split_by_size;
 use kagero_protocol::wire::{Answer, Call};
@@ -35,7 +35,7 @@ use super::{LeaderClient, LeaderLocation, deadline_in, unexpected_answer};
 
 /// The first sequence number in the ids of the transactions that a node sends to the leader. The Raft peer numbers its
 /// own proposals from 1, so the two ranges do not overlap.
-const FIRST_SEQUENCE_NUMBER: u64 = 1 << 63;
+const FIRST_SEQUENCE_NUMBER: u64 = (1 << 63) | TAKES_WARNING;
 /// The approximate size limit for the transactions in one call (RPC) to the leader, in bytes. A call with a single
 /// transaction may be larger (an object has 1.5 MiB at most).
 const CALL_BYTES_MAX: usize = 2 << 20;
@@ -123,6 +123,7 @@ impl LeaderClient {
             commit.retry_planned_at = unanswered_term.map(|_| planned_at);
             let attempt = match leader {
                 LeaderLocation::Here => {
+                    self.leaders_warning.take();
                     let proposal = Propose::of(commit.clone(), WriteOrigin::Client);
                     Ok(self.propose(proposal, deadline).await)
                 }
@@ -200,7 +201,10 @@ impl LeaderClient {
         tokio::select! {
             biased;
             answer = self.forward(address, call, deadline) => match answer? {
-                Answer::Committed(outcomes) if outcomes.len() == commit.transactions.len() => Ok(outcomes),
+                Answer::Committed(mut outcomes) if outcomes.len() >= commit.transactions.len() => {
+                    self.leaders_warning.replace(take_warning(&mut outcomes, commit.transactions.len()));
+                    Ok(outcomes)
+                }
                 other => Err(unexpected_answer(&other)),
             },
             Ok(_) = leader_changed => Err(outcome_unknown()),

@@ -97,11 +97,8 @@ impl LeaderClient {
             }
         }
         let mut replies = self.write(requests, Committer::AnyLeader, lock).await;
-        if let Some(warning) = self
-            .disk
-            .as_ref()
-            .and_then(|disk| disk.troubles().unkept.clone())
-        {
+        let own = self.disk.as_ref().and_then(|disk| disk.warning());
+        if let Some(warning) = self.leaders_warning.borrow().clone().or(own) {
             for reply in replies.iter_mut().flatten() {
                 reply.warnings.insert(0, warning.clone());
             }

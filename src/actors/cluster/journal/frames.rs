@@ -7,7 +7,14 @@
 //!
 //! Numbers are little-endian, and a record is MessagePack with named fields. The checksum tells a torn write from a
 //! wrong key. The seal covers the file's name and the record's number.
+//!
+//! A *compressed* record begins with a byte that MessagePack never uses. Those of one file form one DEFLATE stream, so an
+//! object that is written again costs little more than what has changed in it.
 
+use std::io::{self, Write};
+
+use flate2::Compression;
+use flate2::write::{DeflateDecoder, DeflateEncoder};
 use kagero_store::checksum;
 use kagero_trust::ClusterSecret;
 use kagero_trust::sealed_object::{OpenError, SealedObject};
@@ -16,12 +23,18 @@ use serde::de::DeserializeOwned;
 
 /// What a frame adds to its content.
 pub const FRAME_BYTES: usize = 16;
+const COMPRESSED: u8 = 0xc1;
+/// A larger record stays as it is: to compress it would hold up its thread, and all writes that wait for it.
+const COMPRESSED_BYTES_MAX: usize = 16 << 10;
+/// The fastest level that adapts its codes to the content.
+const COMPRESSION_LEVEL: u32 = 2;
 
 /// Turns the records of one file into its bytes.
 pub struct Writer {
     cipher: Option<SealedObject>,
     /// The content of the first frame, until it goes out with the first record.
     header: Option<Vec<u8>>,
+    compressor: Option<DeflateEncoder<Vec<u8>>>,
 }
 
 impl Writer {
@@ -30,13 +43,38 @@ impl Writer {
         let sealed = secret.map(|secret| SealedObject::create(secret, name, salt));
         let (header, cipher) = sealed.unzip();
         let header = Some(header.unwrap_or_default());
-        Self { cipher, header }
+        Self {
+            cipher,
+            header,
+            compressor: None,
+        }
     }
 
     /// The bytes that append `record`. If they are not written, no later record can be read.
     pub fn encode(&mut self, record: &impl Serialize) -> Vec<u8> {
         let content = rmp_serde::to_vec_named(record);
         self.frame(content.expect("writing to a Vec cannot fail"))
+    }
+
+    /// Like [`Self::encode`], but compresses a small record. Also returns the record's size before that.
+    pub fn encode_compressed(&mut self, record: &impl Serialize) -> (Vec<u8>, usize) {
+        let mut content = rmp_serde::to_vec_named(record).expect("writing to a Vec cannot fail");
+        let size = content.len();
+        if size <= COMPRESSED_BYTES_MAX {
+            content = self
+                .compress(&content)
+                .expect("writing to a Vec cannot fail");
+        }
+        (self.frame(content), size)
+    }
+
+    fn compress(&mut self, content: &[u8]) -> io::Result<Vec<u8>> {
+        let begin = || DeflateEncoder::new(Vec::new(), Compression::new(COMPRESSION_LEVEL));
+        let stream = self.compressor.get_or_insert_with(begin);
+        stream.get_mut().push(COMPRESSED);
+        stream.write_all(content)?;
+        stream.flush()?;
+        Ok(std::mem::take(stream.get_mut()))
     }
 
     fn frame(&mut self, mut content: Vec<u8>) -> Vec<u8> {
@@ -89,6 +127,7 @@ impl End {
 pub struct Reader<'a> {
     cipher: Option<SealedObject>,
     rest: &'a [u8],
+    decompressor: Option<DeflateDecoder<Vec<u8>>>,
 }
 
 impl<'a> Reader<'a> {
@@ -106,16 +145,28 @@ impl<'a> Reader<'a> {
                 header,
             )?),
         };
-        Ok(Self { cipher, rest })
+        Ok(Self {
+            cipher,
+            rest,
+            decompressor: None,
+        })
     }
 
     /// The next record.
     pub fn read<T: DeserializeOwned>(&mut self) -> Result<T, End> {
         let mut content = take_frame(&mut self.rest)?.to_vec();
-        let record = match &mut self.cipher {
+        let mut record: &[u8] = match &mut self.cipher {
             Some(cipher) => cipher.open_piece(&mut content, false)?,
             None => &content,
         };
+        if let [COMPRESSED, compressed @ ..] = record {
+            let begin = || DeflateDecoder::new(Vec::new());
+            let stream = self.decompressor.get_or_insert_with(begin);
+            stream.get_mut().clear();
+            let result = stream.write_all(compressed).and_then(|()| stream.flush());
+            result.map_err(rmp_serde::decode::Error::InvalidDataRead)?;
+            record = stream.get_ref();
+        }
         Ok(rmp_serde::from_slice(record)?)
     }
 }
@@ -204,6 +255,21 @@ mod tests {
                     other => panic!("byte {at}: {other:?}"),
                 }
             }
+        }
+    }
+
+    #[test]
+    fn compressed_records_share_their_text_and_mix_with_others() {
+        let noise =
+            |words: u64| -> Vec<u64> { (0..words).map(|it| checksum(&it.to_le_bytes())).collect() };
+        let records = [100, 100, 5_000, 0, 1_800, 1_800, 1_800, 100].map(noise);
+        let mut writer = Writer::new(Some(&secret(1)), "a", [3; 32]);
+        let frames = records.each_ref().map(|it| writer.encode_compressed(it).0);
+        assert!(frames[0].len() > 800 && frames[1].len() < 100);
+        let file = frames.concat();
+        let mut reader = Reader::new(Some(&secret(1)), "a", &file).unwrap();
+        for record in records {
+            assert_eq!(reader.read::<Vec<u64>>().unwrap(), record);
         }
     }
 

@@ -211,6 +211,7 @@ pub struct RaftPeer {
     extra_contacts: BTreeMap<PeerId, Bytes>,
     /// `None` if the node keeps its entries only in this process.
     keeping: Option<keeping::Keeping>,
+    warnings: Option<Arc<crate::disk_link::DiskLink>>,
     /// Whether the process has saved its last state. It then enters no epoch.
     has_retired: bool,
 }
@@ -245,6 +246,7 @@ impl RaftPeer {
             timer_due: Duration::ZERO,
             extra_contacts: BTreeMap::new(),
             keeping: None,
+            warnings: None,
             has_retired: false,
         }
     }

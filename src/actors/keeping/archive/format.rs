@@ -18,6 +18,11 @@ use serde::{Deserialize, Serialize};
 pub(super) const FOLDER: &str = "snapshots/";
 const SUFFIX: &str = ".kagero";
 
+/// Precedes the header in [`encode_base`], and so must never change. Release 617c2f7c quotes it in its error. Only the words
+/// "another cluster secret" keep that release from falling back to an older copy.
+const BASE_NOTICE: &str = "\"a later Kagero did not stop cleanly, and only it can read the last changes. Start it once more, \
+    and stop it before you go back. Neither another cluster secret nor a reset is needed\"";
+
 const LENGTH_BYTES: usize = size_of::<u32>();
 const CHECKSUM_BYTES: usize = size_of::<u64>();
 
@@ -148,7 +153,17 @@ impl SnapshotName {
 
 /// Encodes a snapshot. The result is a list of pieces, so that the large body need not be copied.
 pub fn encode(header: &Header, body: Bytes) -> Vec<Bytes> {
+    encode_after("", header, body)
+}
+
+/// Like [`encode`], for a copy that is outdated without the changes after it. Release 617c2f7c refuses it.
+pub(crate) fn encode_base(header: &Header, body: Bytes) -> Vec<Bytes> {
+    encode_after(BASE_NOTICE, header, body)
+}
+
+fn encode_after(notice: &str, header: &Header, body: Bytes) -> Vec<Bytes> {
     let header = serde_json::to_vec(header).expect("a header has only string keys");
+    let header = [notice.as_bytes(), header.as_slice()].concat();
     let header_length = u32::try_from(header.len()).expect("a header has only a few hundred bytes");
     let mut length_and_header = BytesMut::with_capacity(LENGTH_BYTES + header.len());
     length_and_header.put_u32_le(header_length);
@@ -182,7 +197,8 @@ pub fn decode(bytes: &Bytes) -> Result<(Header, Bytes), SnapshotError> {
     if trailer_checksum(&header, &rest) != expected_checksum {
         return Err(SnapshotError::Checksum);
     }
-    Ok((serde_json::from_slice(&header)?, rest))
+    let json = header.strip_prefix(BASE_NOTICE.as_bytes());
+    Ok((serde_json::from_slice(json.unwrap_or(&header))?, rest))
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use k8s_openapi::api::core::v1::Node;
 use kagero_cluster::disk_link::VotingNodes;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::raft::peer::RaftPeer;
@@ -20,13 +19,9 @@ use kagero_control::{EventSource, Level, event};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::objects::ObjectsError;
-use kagero_protocol::gate::STATE_UNSAVED;
 use kagero_protocol::messages::Submit;
 use kagero_protocol::standing::{Members, Remembered};
 use kagero_raft::{ClusterId, Configuration};
-use kagero_resource::{ObjectKey, Writer};
-use kagero_store::View;
-use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -40,10 +35,6 @@ pub const COPY_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How often a node without a replica asks who the members are.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(60);
-
-const WRITER: Writer = Writer {
-    user: "system:kagero:snapshots",
-};
 
 /// What this node's newest copy lacks.
 #[derive(Clone, Debug, Default)]
@@ -231,24 +222,6 @@ impl Keeper {
                 .remove_journal(|number| inherited.contains(&number));
         }
         Ok(())
-    }
-
-    /// Makes this node's Node tell the gate for restarts whether the disk fails, unless it does so in `view`.
-    pub(super) fn mark_node(&self, view: &View, is_failing: bool) {
-        let node = view.get(&format!("nodes//{}", self.node));
-        let is_marked =
-            node.map(|node| memchr::memmem::find(&node.value, STATE_UNSAVED.as_bytes()).is_some());
-        if is_marked.is_none_or(|is_marked| is_marked == is_failing) {
-            return;
-        }
-        let condition = if is_failing {
-            json!({"type": STATE_UNSAVED, "status": "True", "reason": "LocalSnapshotFailed"})
-        } else {
-            json!({"type": STATE_UNSAVED, "$patch": "delete"})
-        };
-        let key = ObjectKey::new("", &self.node);
-        let patch = WRITER.merge_status::<Node>(&key, json!({"conditions": [condition]}));
-        self.submit.do_send(Submit(vec![patch]));
     }
 
     /// Writes to the log, and an Event about this node.

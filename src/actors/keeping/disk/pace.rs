@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::changes::{Urgency, counts, urgency};
 use super::keeper::{COPY_INTERVAL, Keeper, RETRY_DELAY};
+use super::marks::{self, Marks};
 
 /// The last written state stays in memory, to find the changes. If this much of it is deleted, it is replaced at once.
 const DELETED_BYTES_MAX: u64 = 4 << 20;
@@ -53,7 +54,10 @@ pub(super) struct Pace {
     need: Urgency,
     write_failure: Option<Failure>,
     compaction_failure: Option<Failure>,
+    /// Of the record of new voters.
+    record_failure: Option<Failure>,
     has_journal_failed: bool,
+    marks: Marks,
 }
 
 impl Pace {
@@ -66,6 +70,7 @@ impl Pace {
                 () = sleep_until(timers::deadline(timers::GRID)) => false,
             };
             self.report_journal(&keeper);
+            self.marks.exchange(&keeper);
             let mut writer = keeper.disk.writer.lock().await;
             let fingerprint = keeper.disk.objects.encryption_fingerprint();
             if self
@@ -111,14 +116,12 @@ impl Pace {
                 self.write_failure = Failure::of(result);
                 self.report_disk(&keeper);
             }
-            // A disk that fails must not keep the cluster down. `keep_members` tries again.
-            if (has_new_voters || enters_epoch)
-                && let Err(error) = keeper
-                    .remember_configuration(Some(state.cluster.epoch))
-                    .await
-            {
-                tracing::warn!(%error, "the voters change although this node cannot record them");
+            let epoch = (has_new_voters || enters_epoch).then_some(state.cluster.epoch);
+            if epoch.is_some() || self.record_failure.as_ref().is_some_and(Failure::may_retry) {
+                self.record_failure = Failure::of(keeper.remember_configuration(epoch).await);
+                self.report_disk(&keeper);
             }
+            // Also after a failure, of which clients are warned: a disk must not keep the cluster down.
             if let Some(receipt) = receipt {
                 keeper.peer.do_send(receipt);
             }
@@ -138,6 +141,7 @@ impl Pace {
             self.need > Urgency::None
                 || self.written.is_none()
                 || self.compaction_failure.is_some()
+                || self.record_failure.is_some()
                 || self.compared.as_ref().map(View::revision) != Some(current.view.revision())
         })
     }
@@ -186,9 +190,6 @@ impl Pace {
 
     /// Shows a failure to clients and in the status, and the first one of a series also in the log and as an Event.
     fn report_disk(&self, keeper: &Keeper) {
-        if let Some(view) = &self.compared {
-            keeper.mark_node(view, self.write_failure.is_some());
-        }
         let failure = self
             .write_failure
             .as_ref()
@@ -196,13 +197,10 @@ impl Pace {
         {
             let mut troubles = keeper.disk.link.troubles();
             troubles.is_disk_full = failure.is_some();
-            troubles.unkept = self.write_failure.as_ref().map(|_| {
-                format!(
-                    "node {} cannot write to its disk, so a reboot may undo this change: make room there (see `kagero status`)",
-                    keeper.node
-                )
-            });
+            let is_unkept = self.write_failure.is_some() || self.record_failure.is_some();
+            troubles.unkept = is_unkept.then(|| marks::warning(&keeper.node));
         }
+        let failure = failure.or(self.record_failure.as_ref());
         let problem = failure.map(|Failure { error, .. }| {
             format!("{error}. The last good copy stays, and is getting old: make room on that disk, or repair it")
         });

@@ -26,6 +26,8 @@ const ROOM_BYTES: u64 = 2 << 20;
 const AHEAD_BYTES: u64 = 256 << 10;
 /// More changes than this go into a copy, which is encoded in steps.
 const RECORD_BYTES_MAX: u64 = 32 << 20;
+/// Before compression, the records may take this many times a segment's limit. That bounds the time to read them.
+const EXPANSION_MAX: u64 = 4;
 /// The most that a change adds to its key and its value, and a record to its changes.
 const OVERHEAD_BYTES: (u64, u64) = (128, 1_024);
 
@@ -52,6 +54,7 @@ pub(super) struct Segment {
     name: String,
     frames: Writer,
     used: u64,
+    uncompressed: u64,
     /// Beyond this, the next copy is due.
     limit: u64,
     room: u64,
@@ -87,6 +90,7 @@ impl Segment {
             files,
             name,
             used: 0,
+            uncompressed: 0,
             limit,
             room,
             state: state.clone(),
@@ -94,7 +98,7 @@ impl Segment {
     }
 
     pub(super) fn is_copy_due(&self) -> bool {
-        self.used > self.limit
+        self.used > self.limit || self.uncompressed > EXPANSION_MAX * self.limit
     }
 
     /// Appends the changes up to `state`, and syncs them. Returns `None`, and writes nothing, if they are too many.
@@ -110,12 +114,13 @@ impl Segment {
         for (key, record) in view.changes_since(self.state.snapshot.view()) {
             bytes_max += OVERHEAD_BYTES.0
                 + (key.len() + record.map_or(0, |record| record.value.len())) as u64;
-            if bytes_max > RECORD_BYTES_MAX {
+            // After a record that fills the room by itself, a copy would write the same again at once.
+            if bytes_max > RECORD_BYTES_MAX.min(self.room) {
                 return Ok(None);
             }
             changes.push((Cow::Borrowed(key), record.map(Cow::Borrowed)));
         }
-        let mut bytes = self.frames.encode(&Step {
+        let (mut bytes, size) = self.frames.encode_compressed(&Step {
             from: self.state.position(),
             to: state.position(),
             revision: view.revision(),
@@ -123,6 +128,7 @@ impl Segment {
             is_synced,
             changes,
         });
+        self.uncompressed += size as u64;
         let failure = |error: std::io::Error| disk.objects.error("write", &self.name, &error);
         let end = self.used + bytes.len() as u64;
         let ahead = end.next_multiple_of(AHEAD_BYTES);

@@ -170,7 +170,11 @@ async fn write_copy(
         keeper.remember_configuration(None).await?;
     }
     let header = Header::of(state, keeper.clock.wall_time(), &keeper.node);
-    let pieces = archive::encode(&header, encode(state.snapshot.clone()).await);
+    let body = encode(state.snapshot.clone()).await;
+    let pieces = match suffix {
+        BASE_SUFFIX => archive::encode_base(&header, body),
+        _ => archive::encode(&header, body),
+    };
     keeper
         .disk
         .create(&copy_name(sequence, state.cluster.id, suffix), pieces)

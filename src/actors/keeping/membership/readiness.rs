@@ -3,12 +3,15 @@
 
 use std::time::Duration;
 
-use actix::Recipient;
+use actix::{Addr, Recipient};
 use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_cluster::rpc::{RpcClient, RpcError};
+use kagero_protocol::wire::{Answer, Call};
 use kagero_raft::{ClusterId, MembershipLimits};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::formation::call;
 use super::joiner::apis::FindReplicas;
 
 /// The pause between two questions to the members, while a node waits for the replica that it is due.
@@ -38,16 +41,15 @@ pub fn check(cluster_view: Option<&ClusterView>, name: &str) -> Result<(), Strin
     Ok(())
 }
 
-/// Follows `cluster`, but not before the node at `address` has a replica, or others have all places. A node that has a
+/// Follows `cluster`, but not before the node at `address` has a replica, or the leader has none for it. A node that has a
 /// cluster and no replica passes its API on to a member, whose `/readyz` says nothing about this node.
 pub fn cluster_once_settled(
     mut cluster: watch::Receiver<Option<ClusterId>>,
     mut cluster_view: watch::Receiver<Option<ClusterView>>,
     find_replicas: Recipient<FindReplicas>,
     address: String,
-    voters_wanted: usize,
+    rpc_client: Addr<RpcClient>,
 ) -> watch::Receiver<Option<ClusterId>> {
-    let members_max = voters_wanted + MembershipLimits::default().standbys_max;
     let (sender, settled) = watch::channel(None);
     kagero_env::task::spawn(async move {
         if cluster.wait_for(Option::is_some).await.is_err() {
@@ -58,7 +60,7 @@ pub fn cluster_once_settled(
             .is_err()
         {
             let members = find_replicas.send(FindReplicas).await.unwrap_or_default();
-            if members.len() >= members_max && !members.contains(&address) {
+            if !members.contains(&address) && has_no_place(&rpc_client, &members, &address).await {
                 break;
             }
         }
@@ -70,4 +72,22 @@ pub fn cluster_once_settled(
         }
     });
     settled
+}
+
+/// Whether the leader, which is one of `members`, has no place for the node at `address`. Only its `--voters` counts.
+async fn has_no_place(rpc_client: &Addr<RpcClient>, members: &[String], address: &str) -> bool {
+    for member in members {
+        match call(rpc_client, member, Call::GetClusterStatus).await {
+            Ok(Answer::ClusterStatus(status)) => {
+                let places = status.voters_wanted + MembershipLimits::default().standbys_max;
+                return status.members.len() >= places
+                    && status.members.iter().all(|it| it.address != address);
+            }
+            // The cluster knows this node as a worker.
+            Err(RpcError::Refused(status)) if status.code == 403 => return true,
+            // This member does not lead, or is away.
+            _ => {}
+        }
+    }
+    false
 }

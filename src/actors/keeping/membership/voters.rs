@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use departed::remove_departed;
+use founders::Founders;
 use futures::future::{LocalBoxFuture, OptionFuture};
 use k8s_openapi::api::core::v1::Node;
 use kagero_cluster::periodic::{VaryingTimer, every_varying};
@@ -30,7 +31,7 @@ use kagero_raft::{
 use kagero_resource::Status;
 use kagero_resource::cache::nodes::is_ready;
 use kagero_store::{Revision, View};
-use known_nodes::{KnownNode, KnownNodes};
+use known_nodes::KnownNodes;
 use token_limit::TokenLimit;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -46,6 +47,7 @@ use super::workers::{
 };
 
 mod departed;
+mod founders;
 mod known_nodes;
 mod token_limit;
 
@@ -78,6 +80,7 @@ pub struct Membership {
     /// The newest state, while this node leads.
     view: Option<View>,
     nodes: KnownNodes,
+    founders: Founders,
     /// Limits how many nodes may join with one token.
     token_limit: TokenLimit,
     /// Held while a new worker's Node is written. All new Nodes change the one record of pod ranges, so of several
@@ -121,6 +124,7 @@ impl Membership {
             voters_wanted,
             view: None,
             nodes: KnownNodes::default(),
+            founders: Founders::default(),
             token_limit: TokenLimit::default(),
             registration_lock: Rc::default(),
             is_busy: false,
@@ -170,7 +174,8 @@ impl Membership {
                 .or_insert_with(|| MemberCandidate {
                     // A dead node's Node object stays Ready for a few seconds. The node must not become a member again.
                     proven_dead: self.instances.is_gone(node.id),
-                    silent: self.silence(node),
+                    // Ready or not: a node whose runtime fails needs its replica to serve the API.
+                    silent: self.last_contact.silence(node.id, Instant::now()),
                     has_notice: node.candidate.has_notice
                         && self.newcomers.get(&node.contact.name) != Some(&node.id),
                     ..node.candidate.clone()
@@ -180,15 +185,6 @@ impl Membership {
             candidate.proven_dead |= self.stopping.contains(id);
         }
         candidates
-    }
-
-    /// How long a node that is not a member has been silent; [`Duration::MAX`] if its Node is not ready.
-    fn silence(&self, node: &KnownNode) -> Duration {
-        if node.ready {
-            self.last_contact.silence(node.id, Instant::now())
-        } else {
-            Duration::MAX
-        }
     }
 
     /// Checks the membership as soon as possible.
@@ -302,6 +298,7 @@ impl Handler<BecameLeader> for Membership {
 
     fn handle(&mut self, BecameLeader { view, .. }: BecameLeader, ctx: &mut Self::Context) {
         self.nodes = KnownNodes::of(&view);
+        self.founders = Founders::of(&self.nodes);
         self.view = Some(view);
         self.fast_checks_until = Instant::now() + FAST_CHECK_PERIOD;
         self.set_timer(ctx);
@@ -400,9 +397,15 @@ impl Handler<RaftStatusReceived> for Membership {
         if self.transfer_leadership(&status, &candidates) {
             return self.finish_check(ctx);
         }
+        for registration in self.founders.register_silent(&status, &self.nodes) {
+            self.submit.do_send(Submit(vec![registration]));
+        }
         let wanted = self.voters_wanted;
         let plan = plan_membership(&status, &candidates, wanted, &MembershipLimits::default());
-        let may_return = |name: &str| self.nodes.named(name).is_some_and(|it| it.contact.may_vote);
+        let may_return = |name: &str| {
+            self.founders.awaits(name)
+                || self.nodes.named(name).is_some_and(|it| it.contact.may_vote)
+        };
         let Some(change) = plan.or_else(|| remove_departed(&status, &candidates, may_return))
         else {
             return self.finish_check(ctx);

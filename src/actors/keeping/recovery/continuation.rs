@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use kagero_cluster::disk_link::TOLERANT_VOTERS_MIN;
+use kagero_protocol::gate::TOLERANT_VOTERS_MIN;
 use kagero_protocol::machine::is_same_machine;
 use kagero_protocol::standing::{Backing, ListedNode, Members, Memory};
 use kagero_raft::{

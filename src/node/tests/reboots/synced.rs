@@ -1,6 +1,7 @@
 //! Tests of the changes that are appended to the disk, and of the writes that wait for them.
 
 use kagero_client::client::Patch;
+use kagero_keeping::archive::Header;
 use tokio::time::Instant;
 
 use super::*;
@@ -171,5 +172,43 @@ async fn the_standby_of_a_single_voter_makes_up_for_its_disk() {
     machines.disks.remove(&1);
     machines.seeds = vec![1, 2];
     machines.boot(&[1, 2]).await;
+    assert!(machines.has("last").await);
+}
+
+#[actix::test]
+async fn release_617c2f7c_reads_the_newest_copy_only_after_a_clean_stop() {
+    let read_header = |machines: &Machines| {
+        let file = machines.disks[&1].objects.borrow()[&machines.newest_copy(1)].clone();
+        let (length, rest) = file.split_first_chunk().unwrap();
+        serde_json::from_slice::<Header>(&rest[..u32::from_le_bytes(*length) as usize])
+    };
+    let mut machines = cluster(1).await;
+    machines.write("last").await;
+    machines.cut_power(&[1]).await;
+    let refusal = read_header(&machines).unwrap_err().to_string();
+    assert!(refusal.contains("another cluster secret"), "{refusal}");
+    machines.boot(&[1]).await;
+    machines.stop(&[1]).await;
+    read_header(&machines).unwrap();
+}
+
+#[actix::test]
+async fn changes_that_outgrow_the_room_at_once_are_written_only_as_a_copy() {
+    let mut machines = cluster(1).await;
+    sleep(Duration::from_secs(5)).await;
+    let (segment, client) = (
+        machines.disks[&1].names("changes/").remove(0),
+        machines.client(),
+    );
+    let before = machines.disks[&1].objects.borrow()[&segment].len();
+    let lease =
+        json!({"metadata": {"generateName": "a-", "annotations": {"a": "x".repeat(250_000)}}});
+    for _ in 0..18 {
+        client.post(crashes::LEASES, &lease).await.unwrap();
+    }
+    machines.write("last").await;
+    assert_eq!(machines.disks[&1].objects.borrow()[&segment].len(), before);
+    machines.cut_power(&[1]).await;
+    machines.boot(&[1]).await;
     assert!(machines.has("last").await);
 }

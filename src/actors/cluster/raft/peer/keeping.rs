@@ -41,6 +41,11 @@ pub struct KeepingOptions {
 #[rtype(result = "Option<WholeLog>")]
 pub struct GetWholeLog;
 
+/// Get [`DiskLink::warning`]. After a proposal's outcome, it covers that proposal.
+#[derive(Message)]
+#[rtype(result = "Option<String>")]
+pub struct GetWarning;
+
 /// A peer's log.
 pub struct WholeLog {
     /// The state after the committed entries.
@@ -189,8 +194,12 @@ impl Keeping {
         }
         if let Some(journal) = &mut self.journal {
             journal.renew(member.cluster, &member.raft, &member.store, has_ticked);
-            if has_ticked {
-                self.options.link.troubles().journal = journal.problem().map(str::to_owned);
+            if has_ticked || journal.problem().is_some() {
+                let (mut troubles, node) = (self.options.link.troubles(), &self.options.node);
+                troubles.journal = journal.problem().map(str::to_owned);
+                troubles.unjournaled = journal.problem().map(|_| {
+                    format!("node {node} cannot write its journal, so a crash loses what a power cut would: make room in its --run-dir")
+                });
             }
         }
         let must_record = self.options.sync_writes.is_some()
@@ -220,6 +229,14 @@ impl RaftPeer {
             has_receipt: false,
             word: Word::default(),
         });
+        self
+    }
+
+    /// Sets where the answer to [`GetWarning`] comes from.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_warnings(mut self, link: Option<Arc<DiskLink>>) -> Self {
+        self.warnings = link;
         self
     }
 
@@ -287,6 +304,14 @@ impl Handler<GetWholeLog> for RaftPeer {
                 }),
             }
         }))
+    }
+}
+
+impl Handler<GetWarning> for RaftPeer {
+    type Result = Option<String>;
+
+    fn handle(&mut self, _: GetWarning, _: &mut Self::Context) -> Self::Result {
+        self.warnings.as_ref()?.warning()
     }
 }
 
