@@ -227,6 +227,7 @@ impl RunArgs {
         self.cloud.check()?;
         self.check_worker()?;
         self.check_runtime()?;
+        self.check_restore_from()?;
         let advertised_address = self.advertise.as_ref().unwrap_or(&self.listen);
         self.network.check(ip(advertised_address))?;
         let has_other_seeds = self.seeds.iter().any(|seed| *seed != self.listen);
@@ -240,6 +241,9 @@ impl RunArgs {
             return Err(
                 "--auto-recover needs --snapshots: the object store has the list of nodes to ask, and prevents two recoveries at once".into(),
             );
+        }
+        if self.secret.state.backup_volumes.is_some() && self.snapshots.is_none() {
+            return Err("--backup-volumes needs --snapshots: the backups go to that store".into());
         }
         if self.init && self.voter == VoterChoice::Never {
             return Err("--init needs a node that may vote: leave out --voter never".into());
@@ -450,6 +454,7 @@ mod runtime;
 mod secret;
 pub(super) mod shutdown;
 mod start;
+mod stores;
 #[cfg(test)]
 mod tests;
 mod worker;

@@ -10,6 +10,7 @@
 //! a node overwrites its own volume when it retries an upload.
 
 use std::io;
+use std::ops::Range;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -39,7 +40,7 @@ pub struct ObjectsError {
     pub reason: String,
 }
 
-/// Why [`Objects::read_sealed`] has failed.
+/// Why [`Objects::read_sealed`] or [`Objects::download_sealed`] has failed.
 #[doc(hidden)]
 #[derive(Debug)]
 pub enum ReadError {
@@ -59,6 +60,12 @@ pub trait Objects {
     /// Writes an object, given in pieces, unless one with this name exists. Returns whether the object was written. If
     /// several writers try at the same time, exactly one succeeds.
     async fn create(&self, name: &str, pieces: Vec<Bytes>) -> Result<bool, ObjectsError>;
+
+    /// If not, several calls of [`Self::create`] at the same time may all succeed, and the last one's content stays.
+    #[doc(hidden)]
+    async fn has_conditional_writes(&self) -> Result<bool, ObjectsError> {
+        Ok(true)
+    }
 
     /// Reads an object; `None` if it does not exist. An object larger than `bytes_max` is an error, and is not read.
     async fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, ObjectsError>;
@@ -85,9 +92,42 @@ pub trait Objects {
         Ok(read.map(|content| stream::iter([Ok(content)]).boxed_local()))
     }
 
+    /// Like [`Self::download`], with the cause of a failure. A damaged header has the operation [`OPERATION_DECRYPT`].
+    /// For an error of a piece, ask [`crate::sealed::is_damage`].
+    #[doc(hidden)]
+    async fn download_sealed(&self, name: &str) -> Result<Option<Pieces>, ReadError> {
+        self.download(name).await.map_err(by_former_text)
+    }
+
     /// The sorted names of all objects below a folder. For example, `a/` contains `a/b` and `a/b/c`. Fails if there are
     /// more than [`LISTED_NAMES_MAX`] objects.
     async fn list(&self, folder: &str) -> Result<Vec<String>, ObjectsError>;
+
+    /// Like [`Self::list`], with each object's size as it is stored.
+    #[doc(hidden)]
+    async fn list_sizes(&self, folder: &str) -> Result<Vec<(String, u64)>, ObjectsError> {
+        let mut sizes = Vec::new();
+        for name in self.list(folder).await? {
+            let content = self.read(&name, u64::MAX).await?;
+            sizes.extend(content.map(|content| (name, content.len() as u64)));
+        }
+        Ok(sizes)
+    }
+
+    /// Reads a part of an object as it is stored. The part ends early where the object does.
+    #[doc(hidden)]
+    async fn read_part(&self, name: &str, part: Range<u64>) -> Result<Option<Bytes>, ObjectsError> {
+        Ok(self.read(name, u64::MAX).await?.map(|content| {
+            let end = part.end.min(content.len() as u64);
+            content.slice(part.start.min(end) as usize..end as usize)
+        }))
+    }
+
+    /// A key that is derived from the secret of [`Self::encryption_fingerprint`].
+    #[doc(hidden)]
+    fn derive_key(&self, _purpose: &str) -> Option<[u8; 32]> {
+        None
+    }
 
     /// The fingerprint of the secret that new objects are encrypted with; `None` if the store does not encrypt.
     fn encryption_fingerprint(&self) -> Option<String> {

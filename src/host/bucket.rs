@@ -6,6 +6,7 @@
 
 use std::ffi::OsString;
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -15,10 +16,13 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use kagero_env::objects::{LISTED_NAMES_MAX, Objects, ObjectsError, Pieces};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
+use object_store::prefix::PrefixStore;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart};
+use tokio::sync::OnceCell;
 use url::Url;
 
-pub use self::abilities::{check, check_until_fine};
+pub use self::abilities::{Report, check, check_until_fine, examine, examine_until_usable};
+use self::remedy::Cause;
 
 mod abilities;
 mod remedy;
@@ -74,6 +78,8 @@ pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     /// The folder of a `file://` store.
     folder: Option<PathBuf>,
+    /// Whether it has conditional writes. The first write finds out.
+    has_conditions: OnceCell<bool>,
 }
 
 impl Bucket {
@@ -84,6 +90,27 @@ impl Bucket {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         };
         Self::open_with(text, std::env::vars_os().filter_map(to_strings))
+    }
+
+    /// Like [`Self::open`], but a folder may be missing. Each operation fails until it is there.
+    #[doc(hidden)]
+    pub fn open_even_if_missing(text: &str) -> Result<Self, BucketError> {
+        match Self::open(text) {
+            Err(BucketError::NoFolder(folder)) => {
+                let prefix =
+                    Path::from_absolute_path(folder.trim_end_matches('/')).map_err(Error::from)?;
+                Ok(Self {
+                    url: text.trim_end_matches('/').to_owned(),
+                    store: Arc::new(PrefixStore::new(
+                        LocalFileSystem::new().with_fsync(true),
+                        prefix,
+                    )),
+                    folder: Some(folder.into()),
+                    has_conditions: OnceCell::new_with(Some(true)),
+                })
+            }
+            opened => opened,
+        }
     }
 
     /// Like [`Self::open`], with the given environment variables.
@@ -122,14 +149,47 @@ impl Bucket {
         Ok(Self {
             url,
             store,
+            has_conditions: OnceCell::new_with(root_folder.is_some().then_some(true)),
             folder: root_folder,
         })
     }
 
     /// The error for a failed request, with what the operator can do about it.
     fn failure(&self, operation: &'static str, name: &str, error: &Error) -> ObjectsError {
-        let reason = remedy::explain(error, operation, self.folder.is_some());
+        let reason = remedy::explain(error, self.folder.is_some());
         self.error(operation, name, &reason)
+    }
+
+    /// Returns false if the store says that the object exists.
+    async fn put(&self, name: &str, payload: PutPayload, mode: PutMode) -> Result<bool, Error> {
+        match self
+            .store
+            .put_opts(&Path::from(name), payload, mode.into())
+            .await
+        {
+            Ok(_) => Ok(true),
+            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Creates a test object twice.
+    async fn try_conditions(&self) -> Result<bool, ObjectsError> {
+        let name = format!("{}-twice", abilities::test_name());
+        let mut is_written = true;
+        for _ in 0..2 {
+            is_written = match self
+                .put(&name, abilities::CONTENT.into(), PutMode::Create)
+                .await
+            {
+                Err(error) if Cause::of(&error) == Cause::Unsupported => return Ok(false),
+                result => result.map_err(|error| self.failure("write", &name, &error))?,
+            };
+        }
+        if let Err(error) = self.delete(&name).await {
+            tracing::warn!(%error, "a test object stays in the store");
+        }
+        Ok(!is_written)
     }
 
     /// Returns an error if the folder of a `file://` store has vanished (it was probably unmounted). Without this
@@ -159,13 +219,38 @@ impl Objects for Bucket {
 
     async fn create(&self, name: &str, pieces: Vec<Bytes>) -> Result<bool, ObjectsError> {
         self.check_mounted("write", name).await?;
-        let payload: PutPayload = pieces.into_iter().collect();
+        let mode = if self.has_conditional_writes().await? {
+            PutMode::Create
+        } else {
+            // Unlike the answer to HEAD, this one names the cause of a failure. An object's content is not read.
+            match self.store.get(&Path::from(name)).await {
+                Ok(_) => return Ok(false),
+                Err(Error::NotFound { .. }) => PutMode::Overwrite,
+                Err(error) => return Err(self.failure("write", name, &error)),
+            }
+        };
+        let written = self.put(name, pieces.into_iter().collect(), mode).await;
+        written.map_err(|error| self.failure("write", name, &error))
+    }
+
+    async fn has_conditional_writes(&self) -> Result<bool, ObjectsError> {
+        self.has_conditions
+            .get_or_try_init(|| self.try_conditions())
+            .await
+            .copied()
+    }
+
+    async fn read_part(&self, name: &str, part: Range<u64>) -> Result<Option<Bytes>, ObjectsError> {
+        self.check_mounted("read", name).await?;
         let path = Path::from(name);
-        let put = self.store.put_opts(&path, payload, PutMode::Create.into());
-        match put.await {
-            Ok(_) => Ok(true),
-            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(false),
-            Err(error) => Err(self.failure("write", name, &error)),
+        match self.store.get_range(&path, part.clone()).await {
+            Ok(content) => Ok(Some(content)),
+            Err(Error::NotFound { .. }) => Ok(None),
+            // Stores refuse a part without any byte, as of an object that was cut off.
+            Err(error) => match self.store.head(&path).await {
+                Ok(meta) if part.start >= meta.size.min(part.end) => Ok(Some(Bytes::new())),
+                _ => Err(self.failure("read", name, &error)),
+            },
         }
     }
 
@@ -199,7 +284,7 @@ impl Objects for Bucket {
                 Some(Err(error)) => break Err(error.to_string()),
                 Some(Ok(piece)) => {
                     if let Err(error) = parts.wait_for_capacity(CONCURRENT_PARTS_MAX).await {
-                        break Err(error.to_string());
+                        break Err(remedy::explain(&error, self.folder.is_some()));
                     }
                     bytes += piece.len() as u64;
                     parts.put(piece);
@@ -240,11 +325,15 @@ impl Objects for Bucket {
     }
 
     async fn list(&self, folder: &str) -> Result<Vec<String>, ObjectsError> {
+        let objects = self.list_sizes(folder).await?;
+        Ok(objects.into_iter().map(|(name, _)| name).collect())
+    }
+
+    async fn list_sizes(&self, folder: &str) -> Result<Vec<(String, u64)>, ObjectsError> {
         self.check_mounted("list", folder).await?;
         let objects = self.store.list(Some(&Path::from(folder)));
-        let names = objects.map_ok(|object| object.location.to_string());
-        let names: Result<Vec<String>, Error> =
-            names.take(LISTED_NAMES_MAX + 1).try_collect().await;
+        let names = objects.map_ok(|object| (object.location.to_string(), object.size));
+        let names: Result<Vec<_>, Error> = names.take(LISTED_NAMES_MAX + 1).try_collect().await;
         let mut names = names.map_err(|error| self.failure("list", folder, &error))?;
         if names.len() > LISTED_NAMES_MAX {
             let reason = format!(
@@ -259,8 +348,10 @@ impl Objects for Bucket {
     async fn delete(&self, name: &str) -> Result<(), ObjectsError> {
         self.check_mounted("delete", name).await?;
         match self.store.delete(&Path::from(name)).await {
-            Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(self.failure("delete", name, &error)),
+            Err(error) if Cause::of(&error) != Cause::NoObject => {
+                Err(self.failure("delete", name, &error))
+            }
+            _ => Ok(()),
         }
     }
 }
@@ -405,14 +496,24 @@ mod tests {
 
     #[actix::test]
     async fn an_object_in_a_bucket_is_never_overwritten() {
-        let server = Server::start("backups", "me");
-        let bucket = client(&server, "me");
-        assert_archive_guarantees(&bucket).await;
-        assert_eq!(
-            server.keys(),
-            ["one/a/b/1"],
-            "keys should be below the URL's path"
-        );
+        for flaw in [
+            Flaw::default(),
+            Flaw::IgnoresConditions,
+            Flaw::RefusesConditions,
+        ] {
+            let server = Server::start_with("backups", "me", flaw);
+            let bucket = client(&server, "me");
+            assert_eq!(
+                bucket.has_conditional_writes().await,
+                Ok(flaw == Flaw::default())
+            );
+            assert_archive_guarantees(&bucket).await;
+            assert_eq!(
+                server.keys(),
+                ["one/a/b/1"],
+                "keys should be below the URL's path"
+            );
+        }
     }
 
     #[actix::test]
@@ -440,8 +541,8 @@ mod tests {
     #[actix::test]
     async fn the_check_names_what_a_store_lacks_and_leaves_nothing() {
         for (flaw, expected) in [
-            (Flaw::IgnoresConditions, "ignores conditional writes"),
-            (Flaw::RefusesConditions, "needs conditional writes"),
+            (Flaw::IgnoresConditions, "no conditional writes"),
+            (Flaw::RefusesConditions, "no conditional writes"),
             (Flaw::ListsLate, "strong consistency"),
             (Flaw::NoBulkDelete, "AWS_DISABLE_BULK_DELETE"),
             (Flaw::NoMultipart, "needs multipart uploads"),
@@ -449,8 +550,33 @@ mod tests {
             let server = Server::start_with("backups", "me", flaw);
             let error = check(&client(&server, "me")).await.unwrap_err();
             assert!(error.reason.contains(expected), "{error}");
+            let has_last_step = error.reason.contains("needs multipart uploads");
+            assert_eq!(has_last_step, flaw != Flaw::NoBulkDelete, "{error}");
             assert_eq!(server.keys(), [""; 0]);
         }
+    }
+
+    #[tokio::test]
+    async fn a_folder_that_comes_late_gives_sizes_and_parts() {
+        let parent = tempfile::tempdir().unwrap();
+        let folder = parent.path().join("store");
+        let bucket =
+            Bucket::open_even_if_missing(&format!("file://{}/", folder.display())).unwrap();
+        assert!(bucket.create("a/b", vec!["whole".into()]).await.is_err());
+        std::fs::create_dir(&folder).unwrap();
+        assert!(bucket.create("a/b", vec!["whole".into()]).await.unwrap());
+        assert!(folder.join("a/b").exists());
+        assert_eq!(
+            bucket.list_sizes("a/").await.unwrap(),
+            [("a/b".to_owned(), 5)]
+        );
+        for (part, content) in [(1..3, "ho"), (3..9, "le"), (5..9, ""), (2..2, "")] {
+            assert_eq!(
+                bucket.read_part("a/b", part).await.unwrap().unwrap(),
+                content
+            );
+        }
+        assert_eq!(bucket.read_part("a/c", 0..1).await, Ok(None));
     }
 
     #[tokio::test]

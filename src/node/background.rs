@@ -11,9 +11,8 @@ use actix::prelude::*;
 use kagero_api::store_service::StoreService;
 use kagero_cluster::metrics::{MachineMetrics, QuotaMetrics};
 use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::raft::peer::{LeaderListener, RaftPeer};
+use kagero_cluster::raft::peer::LeaderListener;
 use kagero_cluster::replica::{Replica, StoreHandle};
-use kagero_cluster::rpc::RpcClient;
 use kagero_control::machines::Ledger;
 use kagero_env::Env;
 use kagero_env::signer::Signer;
@@ -37,7 +36,6 @@ use kagero_machine::worker::planned_stop::PlannedStop;
 use kagero_machine::worker::routes::keep_routes_updated;
 use kagero_machine::worker::termination_watcher::{Collaborators, TerminationWatcher};
 use kagero_protocol::messages::{SnapshotStatus, Submit};
-use kagero_protocol::wire::Contact;
 use kagero_raft::{ClusterId, PeerId};
 use kagero_store::View;
 use tokio::sync::watch;
@@ -46,20 +44,14 @@ use super::wiring::Wiring;
 use super::{NodeActors, Options};
 
 /// Builds this node's handle to the archive. Returns `None` if no object store is configured.
-pub(super) fn archive_owner(
-    env: &Env,
-    options: &Options,
-    (id, contact): (PeerId, &Contact),
-    rpc_client: &Addr<RpcClient>,
-    peer: &Addr<RaftPeer>,
-) -> Option<ArchiveOwner> {
+pub(super) fn archive_owner(env: &Env, options: &Options, wiring: &Wiring) -> Option<ArchiveOwner> {
     let objects = env.objects.clone()?;
     Some(ArchiveOwner {
-        archive: Archive::new(objects),
-        rpc_client: rpc_client.clone(),
-        peer: peer.clone(),
-        id,
-        contact: contact.clone(),
+        archive: Archive::new(objects).with_state(wiring.newest.clone()),
+        rpc_client: wiring.rpc_client.clone(),
+        peer: wiring.peer.clone(),
+        id: wiring.id,
+        contact: wiring.contact.clone(),
         seeds: options.seeds.clone(),
         clock: env.clock.clone(),
     })

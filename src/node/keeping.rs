@@ -7,6 +7,7 @@ use kagero_cluster::disk_link::{DiskLink, SyncWrites};
 use kagero_cluster::raft::peer::keeping::KeepingOptions;
 use kagero_env::Env;
 use kagero_env::objects::{Objects, ObjectsError};
+use kagero_env::repositories::Engine;
 use kagero_env::state_files::{JournalFolder, ReservedFiles};
 use kagero_keeping::disk::{Disk, Parts};
 use kagero_keeping::membership::joiner::precautions::Precautions;
@@ -25,8 +26,14 @@ pub struct Keeping {
     pub sync_writes: SyncWrites,
     /// Whether the node should keep copies, and has no folder for them. It then warns the client of each write.
     pub lacks_disk: bool,
+    /// Another cluster's object store, which is only read. A cluster without a state begins with its newest snapshot.
+    pub restore_from: Option<Rc<dyn Objects>>,
     /// What follows from the machine's past.
     pub precautions: Precautions,
+    /// Copies volumes into their backups. Without one, each backup is the whole folder.
+    pub engine: Option<Rc<dyn Engine>>,
+    /// The time between the backups of claims that name none, such as `6h`.
+    pub backup_volumes: Option<String>,
 }
 
 impl Keeping {

@@ -26,6 +26,7 @@ use kagero_env::audit::AuditLog;
 use kagero_env::lanes::{Lane, LaneEnded, Lanes, OneThread};
 use kagero_env::objects::{Objects, ObjectsError};
 use kagero_http::Login;
+use kagero_keeping::archive::guard::Guarded;
 use kagero_keeping::archive::ownership::ArchiveOwner;
 use kagero_keeping::archive::snapshots::SaveNow;
 use kagero_keeping::disk::Disk;
@@ -377,7 +378,7 @@ pub fn start_keeping(
 }
 
 async fn start_parts(
-    env: Env,
+    mut env: Env,
     options: Options,
     mut setup: Setup,
     keeping: Keeping,
@@ -411,10 +412,19 @@ async fn start_parts(
         disk,
         api_address.port(),
         &mut setup,
-        keeping.precautions,
+        &keeping,
     )?;
+    // Whoever writes through `archive_owner` calls its `ensure_ownership`. All others get the guarded store.
+    env.objects = Guarded::wrap(
+        actors.archive_owner.clone(),
+        keeping.restore_from.clone(),
+        actors.cluster_id.clone(),
+    );
     let lanes = &*setup.lanes;
     let (images, registry) = registry::start(&env, &options, &actors, setup.pushed_images).await?;
+    let depots = backups::depots(&actors, &env, &options, keeping.engine);
+    let lender = backups::lender(&actors, &options, &depots);
+    backups::watch_claims(&actors, keeping.backup_volumes)?;
     let router = actors.peer_router(&env, images);
     let (replica, submit) = actors.volume_access(&env, &options, id);
     let warnings = NodeWarnings {
@@ -438,7 +448,8 @@ async fn start_parts(
         id,
         &wiring.registry,
     )?;
-    let has_unsaved_volumes = volumes::start(&actors, &env, &options, (replica, submit));
+    let has_unsaved_volumes =
+        volumes::start(&actors, &env, &options, (replica, submit), depots.clone());
     background::watch_termination(
         &actors,
         &env,
@@ -447,7 +458,8 @@ async fn start_parts(
         ingress.clone(),
     );
     background::follow_public_addresses(&actors, &env, setup.public_addresses);
-    let backups = backups::start(&actors, &env, &options, id);
+    let images = registry::replicate(&env, &actors, registry.as_ref());
+    let backups = backups::start(&actors, &env, &options, id, depots, images);
     background::start_pod_network(&actors, &env, &options, id);
     leader_lanes::start(lanes, &env, &options, &actors).await?;
     let moving = setup.addresses.as_ref().map(|it| it.settings.api.clone());
@@ -460,7 +472,7 @@ async fn start_parts(
         let port = api_address.port();
         actors.keep_addresses(&env, &options, addresses, warnings.clone(), port)
     });
-    cluster_lane::start(peer_port, wiring.clone(), ends, &options, router).await?;
+    cluster_lane::start(peer_port, wiring.clone(), ends, &options, router, lender).await?;
     Ok(Node {
         peer_address,
         api_address,

@@ -20,7 +20,6 @@ use kagero_keeping::disk::Disk;
 use kagero_keeping::disk::keeper::Keeper;
 use kagero_keeping::history;
 use kagero_keeping::history::History;
-use kagero_keeping::membership::joiner::precautions::Precautions;
 use kagero_keeping::membership::joiner::restore::RestoreState;
 use kagero_keeping::membership::joiner::{Joiner, JoinerConfig};
 use kagero_keeping::membership::voters::Membership;
@@ -37,7 +36,7 @@ use tokio::sync::watch;
 
 use super::contact::node_info;
 use super::wiring::{NODE_FEED_INTERVAL, Wiring};
-use super::{Options, Setup, StartError, background};
+use super::{Keeping, Options, Setup, StartError, background};
 
 /// The actors of the lane.
 pub(super) struct NodeActors {
@@ -120,6 +119,7 @@ fn build_joiner(
     rpc_client: Addr<RpcClient>,
     peer: &Addr<RaftPeer>,
     (archive, disk): (Option<Archive>, Option<Disk>),
+    keeping: &Keeping,
 ) -> Joiner {
     // A restore starts a new epoch (a generation of the cluster). `start_epoch` asks the Raft peer to do that.
     let (raft_peer, start_epoch) = (peer.clone().recipient(), peer.clone().recipient());
@@ -129,7 +129,10 @@ fn build_joiner(
         Some(archive) => RestoreState::new(archive, start_epoch, env.clock.clone()),
         None => RestoreState::without_archive(start_epoch, env.clock.clone()),
     };
+    let restore_state =
+        restore_state.restoring_from(keeping.restore_from.clone().map(Archive::new));
     joiner
+        .with_precautions(keeping.precautions.clone())
         .with_archive(restore_state.with_cloud(env.cloud.clone()))
         .with_disk(disk)
 }
@@ -142,7 +145,7 @@ impl NodeActors {
         disk: Option<Disk>,
         api_port: u16,
         setup: &mut Setup,
-        precautions: Precautions,
+        keeping: &Keeping,
     ) -> Result<Self, StartError> {
         let repository = setup.repository.take();
         let (id, contact) = (wiring.id, &wiring.contact);
@@ -152,8 +155,7 @@ impl NodeActors {
         let store_service = store_service
             .fed_by(wiring.feeds.node.clone(), NODE_FEED_INTERVAL)
             .start();
-        let archive_owner =
-            background::archive_owner(env, options, (id, contact), &rpc_client, &peer);
+        let archive_owner = background::archive_owner(env, options, &wiring);
         let Duties {
             submit,
             membership,
@@ -187,8 +189,9 @@ impl NodeActors {
             rpc_client.clone(),
             &peer,
             (archive, disk.clone()),
+            keeping,
         )
-        .with_precautions(precautions);
+        .with_state(wiring.newest.clone());
         let (cluster_id, exit_reason) = (joiner.subscribe(), joiner.exit_reason());
         let joiner = joiner.requiring_init(setup.requires_init).start();
         let keeper = disk.map(|disk| Keeper {

@@ -12,6 +12,7 @@ mod product;
 mod properties;
 mod raft;
 mod rules;
+mod stores;
 mod world;
 
 use std::collections::BTreeSet;
@@ -83,6 +84,10 @@ impl Tally {
     }
 
     fn check(&mut self, text: &str) {
+        if let Some(steps) = text.strip_prefix("store-steps=") {
+            let result = stores::check(steps).inspect(|states| self.states += states);
+            return self.note(text, result.map(|states| format!("{states} states")));
+        }
         let result = text.parse().and_then(|bounds| {
             let findings = check::check(&bounds, product::PRODUCT, HasDiscoveries::AnyFailures);
             self.states += findings.states;

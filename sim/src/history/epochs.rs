@@ -17,6 +17,8 @@ use crate::history::applied::{InitialState, WATCHED_PREFIX, to_state};
 const EPOCH_SHIFT: u32 = 40;
 /// Key prefix, followed by an epoch. The value is the last revision that is certainly in the epoch's initial state.
 const EPOCH_BEGAN_PREFIX: &str = "kagero-generation-began/";
+/// Key prefix, followed by an epoch. The value names the process that began it.
+const LINEAGE_PREFIX: &str = "kagero-lineage/";
 /// Key prefix, followed by a node's name. The value lists the pods that were bound to the node when an epoch began.
 const KNOWN_PODS_PREFIX: &str = "kagero-known-pods/";
 /// Key prefix of the recovery and restore records, followed by their kind and epoch.
@@ -116,12 +118,13 @@ fn read_origin_record<R: DeserializeOwned>(view: &View, kind: &str, epoch: u64) 
     serde_json::from_str(object["data"]["record.json"].as_str()?).ok()
 }
 
-/// Whether an epoch writes this key itself at its first revision: its origin record, its key under
-/// `EPOCH_BEGAN_PREFIX`, and the lists of the nodes' pods.
+/// Whether an epoch writes this key itself at its first revision: its origin record, its keys under
+/// `EPOCH_BEGAN_PREFIX` and `LINEAGE_PREFIX`, and the lists of the nodes' pods.
 pub fn is_written_at_epoch_start(key: &str, epoch: u64) -> bool {
     let is_origin_record = |kind| key == format!("{ORIGIN_RECORD_PREFIX}{kind}-{epoch}");
     key.starts_with(KNOWN_PODS_PREFIX)
         || key == format!("{EPOCH_BEGAN_PREFIX}{epoch}")
+        || key == format!("{LINEAGE_PREFIX}{epoch}")
         || is_origin_record("restore")
         || is_origin_record("recovery")
 }

@@ -3,7 +3,7 @@
 //! An *epoch* is one generation of a cluster: each bootstrap, restore or recovery begins a new epoch. The archive at
 //! one URL holds all epochs of one cluster.
 //!
-//! A node *claims* an epoch before it begins the epoch or saves any data for it. To do so, the node creates an object
+//! A node *claims* an epoch before it saves any data for it, and if it can, before it begins it. It creates an object
 //! that is named after the epoch. The object store lets only one node create that object. Claims are never removed. If
 //! a claimed epoch never began, a second object marks the claim as void.
 //!
@@ -14,15 +14,20 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_env::objects::{OPERATION_DECRYPT, Objects, ObjectsError};
 use kagero_raft::ClusterId;
 use kagero_store::Store;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 mod backups;
 mod claim;
 mod format;
+pub mod guard;
 mod history;
+mod images;
+pub mod lineage;
 mod node_list;
 pub mod node_lists;
 pub mod ownership;
@@ -31,15 +36,20 @@ pub mod restore_record;
 pub mod snapshots;
 #[cfg(test)]
 mod tests;
+pub mod trial;
 mod volumes;
 
 pub use backups::{ListedSnapshot, SnapshotKind, VolumeBackup};
 pub use claim::{Claim, ClaimRefused, EpochClaims, Purpose};
+pub(crate) use format::encode_base;
 pub use format::{Header, SnapshotError, SnapshotName, decode, encode};
+pub(crate) use images::blob_object;
 pub use node_list::{ListedNode, NodeList, NodeListName, listed_nodes};
 
 /// The timeout for listing, claiming and deleting. These operations transfer only a few KB.
 const SMALL_OBJECT_TIMEOUT_MS: u64 = 20_000;
+/// The same, while a cluster waits that can do without the store.
+const IMPATIENT_TIMEOUT_MS: u64 = 4_000;
 /// The timeout for transferring a snapshot. Enough for a few hundred MB at 10 Mbit/s.
 const SNAPSHOT_TIMEOUT_MS: u64 = 200_000;
 /// The size limit for node lists and claims. A list of 5,000 nodes is about ten times smaller than this limit, and a
@@ -129,12 +139,45 @@ pub struct FoundSnapshot {
 #[derive(Clone)]
 pub struct Archive {
     objects: Rc<dyn Objects>,
+    /// The state of the node that uses it. Without it, histories differ only in their epochs' numbers.
+    state: Option<watch::Receiver<Option<ClusterView>>>,
+    /// Takes the place of [`SMALL_OBJECT_TIMEOUT_MS`].
+    small_timeout_ms: u64,
 }
 
 impl Archive {
     /// An archive in this object store.
     pub fn new(objects: Rc<dyn Objects>) -> Self {
-        Self { objects }
+        Self {
+            objects,
+            state: None,
+            small_timeout_ms: SMALL_OBJECT_TIMEOUT_MS,
+        }
+    }
+
+    /// Lets [`ownership`] compare the claims with this node's state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_state(self, state: watch::Receiver<Option<ClusterView>>) -> Self {
+        Self {
+            state: Some(state),
+            ..self
+        }
+    }
+
+    /// For a cluster that can do without the store.
+    pub(crate) fn impatient(self) -> Self {
+        Self {
+            small_timeout_ms: IMPATIENT_TIMEOUT_MS,
+            ..self
+        }
+    }
+
+    /// Whether only one of two claims at the same time can win.
+    pub(crate) async fn orders_claims(&self) -> Result<bool, ArchiveError> {
+        let answer = self.objects.has_conditional_writes();
+        self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", "checks/", answer)
+            .await
     }
 
     /// The object store's URL, for messages.
@@ -172,6 +215,28 @@ impl Archive {
             };
             let winner = self.create_claim(&first_claim).await?;
             if winner.cluster != new_claim.cluster {
+                return Ok(winner);
+            }
+        }
+        self.create_claim(new_claim).await
+    }
+
+    /// Like [`Self::claim`], for a caller that has judged the claims up to `latest`. It first competes for the number after
+    /// that one, so it loses against any claim that it has not seen.
+    pub(crate) async fn claim_after(
+        &self,
+        latest: Option<u64>,
+        new_claim: &Claim,
+    ) -> Result<Claim, ArchiveError> {
+        let epoch = latest.map_or(0, |latest| latest.saturating_add(1));
+        if epoch < new_claim.epoch {
+            let winner = self
+                .create_claim(&Claim {
+                    epoch,
+                    ..new_claim.clone()
+                })
+                .await?;
+            if winner.claimant != new_claim.claimant {
                 return Ok(winner);
             }
         }
@@ -419,7 +484,10 @@ impl Archive {
         name: &str,
         future: impl Future<Output = Result<T, ObjectsError>>,
     ) -> Result<T, ArchiveError> {
-        let within = Duration::from_millis(timeout_ms);
+        let within = Duration::from_millis(match timeout_ms {
+            SMALL_OBJECT_TIMEOUT_MS => self.small_timeout_ms,
+            other => other,
+        });
         let timeout_error = |_| ArchiveError::Timeout {
             store: self.url().to_owned(),
             operation,

@@ -31,7 +31,7 @@ use kagero_env::entropy::Entropy;
 use kagero_protocol::current_leader::GetCurrentLeader;
 use kagero_protocol::errors::stopping;
 use kagero_protocol::machine::is_same_machine;
-use kagero_protocol::messages::{Recover, Recovery};
+use kagero_protocol::messages::{Recover, Recovery, RecoveryRecord};
 use kagero_protocol::recovery::{BeginEpoch, MakePromise, Promise, PromiseRefused};
 use kagero_protocol::registration::registered_nodes;
 use kagero_protocol::wire::{Answer, Call, Contact};
@@ -48,6 +48,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 
 use self::automatic::{AutoRecovery, Inquiry};
+use super::archive::lineage::Start;
 use super::archive::ownership::{ArchiveOwner, OwnershipError};
 use super::archive::{Claim, ListedNode, Purpose};
 use super::membership::cloud;
@@ -257,9 +258,7 @@ impl Dependencies {
         } else {
             cloud::gone_members(&*self.cloud, answers.silent_members()).await
         };
-        let processes = answers.processes();
-        let plan = plan_recovery(self.id, &answers.reports, &processes, &gone, &request.dead);
-        let mut plan = plan.map_err(|refused| conflict(refused.to_string()))?;
+        let mut plan = self.plan(&answers, &gone, &request.dead)?;
         if request.unattended {
             self.ensure_winner(&plan)?;
             self.ensure_dead(known_nodes, &answers, &inquiry).await?;
@@ -281,18 +280,28 @@ impl Dependencies {
         plan.position = self.collect_promises(&plan).await?;
         self.claim_epoch(&plan).await?;
         let mut record = recovery_record::describe(&plan, &self.contact.name);
-        record.time = time::text(self.clock.wall_time());
-        let revision = Some(self.begin_epoch(&plan, &record).await?);
-        tracing::warn!(
-            record.epoch,
-            record.winner,
-            "recovered from the loss of a majority"
-        );
+        let revision = Some(self.begin_epoch(&plan, &mut record).await?);
         Ok(Recovery {
             record,
             confirm: plan_token,
             revision,
         })
+    }
+
+    fn plan(
+        &self,
+        answers: &RecoveryAnswers,
+        gone: &BTreeSet<PeerId>,
+        declared_dead: &BTreeSet<String>,
+    ) -> Result<RecoveryPlan, Status> {
+        plan_recovery(
+            self.id,
+            &answers.reports,
+            &answers.processes(),
+            gone,
+            declared_dead,
+        )
+        .map_err(|refused| conflict(refused.to_string()))
     }
 
     /// Checks in the archive that no other cluster has continued from this cluster's state, and chooses the epoch to
@@ -327,8 +336,14 @@ impl Dependencies {
             time: time::text(self.clock.wall_time()),
         };
         let time_limit = Duration::from_millis(ARCHIVE_TIMEOUT_MS);
-        let claimed = timeout(time_limit, archive_owner.claim_recovery(&claim)).await;
-        claimed
+        let claiming = async {
+            if archive_owner.may_claim_after(plan.from).await? {
+                archive_owner.claim_recovery(&claim).await?;
+            }
+            Ok::<_, OwnershipError>(())
+        };
+        timeout(time_limit, claiming)
+            .await
             .map_err(archive_timeout)?
             .map_err(|error| match error {
                 OwnershipError::Archive(error) => {
@@ -488,13 +503,20 @@ impl Dependencies {
         }
     }
 
-    /// Asks the winner to begin the epoch.
+    /// Dates the record, and asks the winner to begin the epoch.
     async fn begin_epoch(
         &mut self,
         plan: &RecoveryPlan,
-        record: &kagero_protocol::messages::RecoveryRecord,
+        record: &mut RecoveryRecord,
     ) -> Result<Revision, Status> {
-        let operations = recovery_record::config_map_writes(record, &mut self.entropy);
+        record.time = time::text(self.clock.wall_time());
+        let mut operations = recovery_record::config_map_writes(record, &mut self.entropy);
+        let start = Start {
+            founder: plan.winner,
+            from: plan.position.epoch,
+            index: plan.position.index,
+        };
+        operations.push(start.write(plan.epoch));
         let survivors = plan.survivors();
         let survivors = survivors.map(|(id, member, _)| (id, member.contact.clone()));
         let cluster = ClusterId {
@@ -507,6 +529,17 @@ impl Dependencies {
             survivors: survivors.collect(),
             record: operations,
         };
+        let revision = self.ask_winner(plan, begin).await?;
+        tracing::warn!(
+            record.epoch,
+            record.winner,
+            record.may_be_lost,
+            "recovered from the loss of a majority"
+        );
+        Ok(revision)
+    }
+
+    async fn ask_winner(&self, plan: &RecoveryPlan, begin: BeginEpoch) -> Result<Revision, Status> {
         if plan.winner == self.id {
             return begin_locally(&self.peer, &self.leader_session, &self.joiner, begin).await;
         }

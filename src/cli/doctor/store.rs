@@ -20,16 +20,29 @@ pub(super) async fn check(node: &Preview) -> Vec<Finding> {
             ))];
         }
     };
-    vec![match timeout(ANSWER_TIMEOUT, bucket::check(&store)).await {
-        Ok(Ok(())) => Finding::fine(format!(
-            "{url} lists, reads, deletes, and writes conditionally and in parts"
-        )),
-        Ok(Err(error)) if !is_root() && error.reason.contains("(os error 13)") => {
-            Finding::needs_root(format!("write to {url}"))
-        }
-        Ok(Err(error)) => Finding::fault(error),
-        Err(_) => Finding::fault(format!(
+    let Ok(report) = timeout(ANSWER_TIMEOUT, bucket::examine(&store)).await else {
+        return vec![Finding::fault(format!(
             "{url} gives no result within {ANSWER_TIMEOUT:?}; check that it is up, that this machine reaches it, and that the node has credentials"
-        )),
-    }]
+        ))];
+    };
+    if !is_root()
+        && report
+            .faults
+            .iter()
+            .any(|it| it.reason.contains("(os error 13)"))
+    {
+        return vec![Finding::needs_root(format!("write to {url}"))];
+    }
+    let mut findings: Vec<_> = report.faults.into_iter().map(Finding::fault).collect();
+    findings.extend(
+        report
+            .limit
+            .map(|limit| Finding::fine(format!("{url}: {limit}"))),
+    );
+    if findings.is_empty() {
+        findings.push(Finding::fine(format!(
+            "{url} lists, reads, deletes, and writes conditionally and in parts"
+        )));
+    }
+    findings
 }

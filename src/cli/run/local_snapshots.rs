@@ -47,6 +47,18 @@ pub(super) struct StateArgs {
         default_value = "auto"
     )]
     pub(super) sync_writes: SyncChoice,
+    /// Another cluster's --snapshots, which is only read: to try its backups. A cluster without a state begins as a new one
+    /// with the newest snapshot there, and `kagero backup restore` finds the volumes. Needs that cluster's secret
+    #[arg(long, env = "KAGERO_RESTORE_FROM", value_name = "URL", value_parser = super::parse_store_url)]
+    pub(super) restore_from: Option<String>,
+    /// Back up every claim of local-path to --snapshots this often: 1m to 365d. A claim's annotation kagero.dev/backup
+    /// overrides it, also with `never`. All nodes with the secret need the same value
+    #[arg(long, env = "KAGERO_BACKUP_VOLUMES", value_name = "TIME", value_parser = check_interval)]
+    pub(super) backup_volumes: Option<String>,
+}
+
+fn check_interval(text: &str) -> Result<String, String> {
+    kagero_keeping::backup::parse_interval(text).map(|_| text.to_owned())
 }
 
 /// The open folder. No other process can open or reset it meanwhile.

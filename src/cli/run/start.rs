@@ -11,7 +11,6 @@ use kagero_env::hook::HookFile;
 use kagero_env::lanes::Threads;
 use kagero_env::objects::Objects;
 use kagero_env::worker_threads;
-use kagero_host::bucket::{self, Bucket};
 use kagero_keeping::membership::joiner::precautions::Precautions;
 use kagero_leader::manifests::follow::Repository;
 use kagero_machine::dns_command::DnsCommand;
@@ -21,7 +20,7 @@ use sd_notify::NotifyState;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::{RunArgs, cloud, containers, local_snapshots, logging, shutdown, worker};
+use super::{RunArgs, cloud, containers, local_snapshots, logging, shutdown, stores, worker};
 use crate::cli::identity::Identity;
 use crate::cli::real_env::{self, CLOSE_TIMEOUT};
 use crate::cli::{EXIT_USAGE, RuntimeChoice, machine, run_in_actix, signals};
@@ -29,6 +28,7 @@ use crate::cli::{EXIT_USAGE, RuntimeChoice, machine, run_in_actix, signals};
 /// The inputs that are read or opened before the node starts: the object store, the manifests and the credentials.
 pub(super) struct StartupInput {
     object_store: Option<Rc<dyn Objects>>,
+    restore_from: Option<Rc<dyn Objects>>,
     pub(super) manifests: Vec<Manifest>,
     repository: Option<Repository>,
     secret: Option<ClusterSecret>,
@@ -68,10 +68,9 @@ impl RunArgs {
 
     /// Opens the object store, and reads the secret and the manifests, so that errors are found before the node starts.
     pub(super) fn read_startup_input(&self) -> Result<StartupInput, String> {
-        let snapshots = self.snapshots.as_deref();
-        let bucket = snapshots.map(|url| Bucket::open(url).map_err(|error| (url, error)));
-        let bucket = bucket.transpose();
-        let bucket = bucket.map_err(|(url, error)| format!("--snapshots {url}: {error}"))?;
+        let object_store = self.open_store("--snapshots", self.snapshots.as_deref())?;
+        let restore_from =
+            self.open_store("--restore-from", self.secret.state.restore_from.as_deref())?;
         let manifests = self.following.open(self.manifests.as_deref());
         let (manifests, repository) = manifests.map_err(|error| format!("{error:#}"))?;
         let dns_hook = self.dns_command.as_deref().map(|path| {
@@ -80,7 +79,8 @@ impl RunArgs {
         });
         Ok(StartupInput {
             dns_hook: dns_hook.transpose()?,
-            object_store: bucket.map(|bucket| Rc::new(bucket) as Rc<dyn Objects>),
+            object_store,
+            restore_from,
             secret: self.secret.read_file()?,
             token: self
                 .secret
@@ -123,6 +123,9 @@ impl RunArgs {
             // With `--require-init`, `init` is for one start only.
             delays_init: self.config.is_some() && !self.require_init,
         };
+        keeping.engine = Some(Rc::new(kagero_restic::Restic::default()));
+        let interval = &self.secret.state.backup_volumes;
+        keeping.backup_volumes.clone_from(interval);
         let keeps_copies = keeping.reserved.is_some();
         keeping.lacks_disk = self.local_snapshots && !keeps_copies;
         identity.record_start().await;
@@ -155,10 +158,7 @@ impl RunArgs {
         let _lock = runtime_options.lock_run_dir()?;
         let state_folder =
             local_snapshots::StateFolder::open(&runtime_options, self.local_snapshots)?;
-        if let Some(store) = &input.object_store {
-            kagero_env::task::spawn(bucket::check_until_fine(Rc::clone(store)));
-        }
-        env.objects = input.object_store;
+        env.objects.clone_from(&input.object_store);
         let configured_id = self.machine_id.clone();
         let run_dir = &runtime_options.run_dir;
         let metadata = match configured_id {
@@ -197,9 +197,16 @@ impl RunArgs {
         let keeping = state_folder
             .as_ref()
             .map(|folder| folder.keeping(&self.secret.state));
+        let mut keeping = keeping.unwrap_or_default();
+        if let Some(store) = input.restore_from {
+            keeping.restore_from = Some(self.prepare_restore_from(store, &env, &identity).await?);
+        }
         let mut node = self
-            .start_as(identity, env, options, setup, keeping.unwrap_or_default())
+            .start_as(identity, env, options, setup, keeping)
             .await?;
+        if let Some(store) = input.object_store {
+            stores::start_check(store, node.warnings.clone());
+        }
         if let Some(renewer) = certificate_renewer {
             renewer.spawn_renewal(node.find_replicas.clone());
         }

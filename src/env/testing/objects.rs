@@ -30,6 +30,8 @@ pub struct MemoryObjectStore {
     pub response_delay: Rc<Cell<Duration>>,
     /// If true, reads fail.
     pub fails_reads: Rc<Cell<bool>>,
+    /// If true, the store says that it has no conditional writes.
+    pub lacks_conditions: Rc<Cell<bool>>,
     /// Number of operations so far.
     pub operation_count: Rc<Cell<usize>>,
 }
@@ -105,6 +107,10 @@ impl Objects for MemoryObjectStore {
             return Err(self.error("write", name, "the answer was lost"));
         }
         Ok(true)
+    }
+
+    async fn has_conditional_writes(&self) -> Result<bool, ObjectsError> {
+        Ok(!self.lacks_conditions.get())
     }
 
     async fn read(&self, name: &str, _: u64) -> Result<Option<Bytes>, ObjectsError> {

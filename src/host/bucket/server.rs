@@ -17,6 +17,7 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Flaw {
     NoBulkDelete,
+    /// Like Garage, it also reports a missing key to a deletion.
     IgnoresConditions,
     RefusesConditions,
     ListsLate,
@@ -118,7 +119,11 @@ async fn handle_request(
     let not_implemented =
         || HttpResponse::BadRequest().body("<Error><Code>NotImplemented</Code></Error>");
     match (request.method(), key) {
-        (&Method::PUT, _) if state.flaw == Flaw::RefusesConditions => not_implemented(),
+        (&Method::PUT, _)
+            if state.flaw == Flaw::RefusesConditions && header(header::IF_NONE_MATCH).is_some() =>
+        {
+            not_implemented()
+        }
         (&Method::POST, "") if state.flaw == Flaw::NoBulkDelete => not_implemented(),
         (&Method::GET, "") if state.flaw == Flaw::ListsLate => {
             HttpResponse::Ok().body(list_objects(&BTreeMap::new(), ""))
@@ -143,9 +148,17 @@ async fn handle_request(
             let key_elements = text.split("<Key>").skip(1);
             let mut answer = String::from("<DeleteResult>");
             for key in key_elements.filter_map(|rest| rest.split("</Key>").next()) {
-                objects.remove(key);
-                write!(answer, "<Deleted><Key>{key}</Key></Deleted>")
-                    .expect("writing to a string never fails");
+                let written = if objects.remove(key).is_none()
+                    && state.flaw == Flaw::IgnoresConditions
+                {
+                    write!(
+                        answer,
+                        "<Error><Code>NoSuchKey</Code><Key>{key}</Key><Message>no</Message></Error>"
+                    )
+                } else {
+                    write!(answer, "<Deleted><Key>{key}</Key></Deleted>")
+                };
+                written.expect("writing to a string never fails");
             }
             HttpResponse::Ok().body(answer + "</DeleteResult>")
         }

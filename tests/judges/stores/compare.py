@@ -97,8 +97,8 @@ def judge_flaws(store: S3) -> None:
     ignoring = Recorder(lambda request: store.forward(without(request, "if-none-match")))
     refusing = Recorder(lambda request: Answer(501) if "if-none-match" in request.headers else store.forward(request))
     flaws = {
-        "ignores conditional writes": store.variables(ignoring.url),
-        "needs conditional writes": store.variables(refusing.url),
+        "no conditional writes": store.variables(ignoring.url),
+        "refuses If-None-Match": store.variables(refusing.url),
         "set AWS_REGION": store.variables(Recorder(lambda _: Answer(301)).url),
         "set AWS_ALLOW_HTTP": store.variables(ignoring.url) | {"AWS_ALLOW_HTTP": "false"},
     }

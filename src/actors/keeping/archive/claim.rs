@@ -10,7 +10,7 @@
 //! cluster or to a cluster that is gone (its seeds and nodes hold no state). Then the node claims the epoch that
 //! follows the latest claimed one, by creating an object named after that epoch. Two nodes that do not know each other
 //! therefore try to create the same object, and only one of them succeeds. The winner either begins the epoch at once,
-//! or never begins it.
+//! or never begins it. Voters that have their own state need no claim to begin: `lineage.rs` decides whether they get one.
 //!
 //! A node that starts later sees the claim. It queries the claim's seeds and the *claimant*, the node that made the
 //! claim. The claimant keeps answering such queries while it can still begin the epoch (`joiner/restore.rs`). A claim
@@ -35,6 +35,8 @@ use bytes::Bytes;
 use kagero_raft::{ClusterId, PeerId, RecoveryReport};
 use serde::{Deserialize, Serialize};
 
+use super::lineage::TAKE_STORE;
+
 /// Folder of the claims.
 pub(super) const FOLDER: &str = "generations/";
 /// Suffix of a claim's object.
@@ -51,7 +53,7 @@ pub enum Purpose {
     Bootstrap,
     /// A majority of the voters was lost, and the surviving nodes continue the cluster.
     Recovery,
-    /// The epoch was already running when the archive was configured. The claim only marks the archive as in use.
+    /// The epoch began without the archive. The claim only marks the archive as in use.
     #[serde(rename = "keeping")]
     AlreadyRunning,
 }
@@ -102,11 +104,12 @@ pub enum ClaimRefused {
         /// The seeds of the claim.
         seeds: String,
     },
-    /// A later epoch was claimed first, by a cluster that was restored from the archive or by another recovery.
+    /// Another history of this cluster has the archive.
     #[error(
-        "epoch {epoch} of this cluster was claimed by {node} at {time}: another recovery was first, or a \
-         cluster was restored from a snapshot. If that failed, start Kagero on {node} again, which proves \
-         it, or remove the object {object}; then try again"
+        "epoch {epoch} of this cluster was claimed by {node} at {time} for another history: a restore from this store, or \
+         another recovery. To keep this cluster's state, stop the other one, run `kubectl annotate --overwrite namespace \
+         kube-system {TAKE_STORE}={epoch}`, then stop all members and start them. To keep the store's state, run `kagero \
+         reset` on each node. If that epoch never began, start Kagero on {node} again, which proves it, or remove {object}"
     )]
     Superseded {
         /// The epoch.
@@ -122,7 +125,7 @@ pub enum ClaimRefused {
     #[error(
         "the archive belongs to cluster {cluster:016x} (its epoch {epoch} was claimed by {node} at {time}): one URL \
          holds one cluster. Give this one another --snapshots, or, if the other is gone for good, move the \
-         folders {FOLDER} and snapshots/ away"
+         folders {FOLDER} and snapshots/ away. To give this one up and restore the other, run `kagero reset` on each node"
     )]
     OtherCluster {
         /// That cluster's id.

@@ -17,15 +17,19 @@ use actix::prelude::*;
 use futures::future::join_all;
 use kagero_cluster::raft::peer::RaftPeer;
 use kagero_cluster::raft::peer::recovery::GetRaftSummary;
+use kagero_cluster::replica::StoreHandle;
 use kagero_cluster::rpc as client;
 use kagero_cluster::rpc::RpcClient;
 use kagero_env::clock::Clock;
+use kagero_protocol::registration::decode_registered_node;
 use kagero_protocol::wire::{Answer, Call, Contact};
 use kagero_raft::{ClusterId, PeerId, ProcessInfo, RecoveryPlan, RecoveryReport};
 use kagero_resource::Status;
 use kagero_resource::request::time;
+use kagero_store::View;
 use tokio::time::Instant;
 
+use super::lineage::{Kin, Lineage};
 use super::{Archive, ArchiveError, Claim, ClaimRefused, Purpose};
 
 /// How long another node may take to report its Raft state. This is twice the timeout for connecting.
@@ -61,35 +65,126 @@ pub struct ArchiveOwner {
     pub clock: Rc<dyn Clock>,
 }
 
+/// A history that wants to use the archive.
+pub(crate) struct Contender<'a> {
+    pub(crate) cluster: u64,
+    pub(crate) lineage: Lineage,
+    /// Has its Nodes.
+    pub(crate) view: Option<View>,
+    /// The node that asks, which may have no Node yet.
+    pub(crate) own: &'a Contact,
+}
+
+impl Contender<'_> {
+    /// Judges the claims of the sorted `epochs`, the newest first. Returns the verdict, with the newest claim that is not
+    /// abandoned; `None` if there is no such claim.
+    pub(crate) async fn judge(
+        &self,
+        archive: &Archive,
+        epochs: &[u64],
+    ) -> Result<Option<(Kin, Claim)>, OwnershipError> {
+        let mut verdict: Option<(Kin, Claim)> = None;
+        for epoch in epochs.iter().rev() {
+            let claim = archive.claim_of(*epoch).await?;
+            if claim.cluster != self.cluster {
+                return Err(claim.other_cluster_error().into());
+            }
+            let kin = if self.lineage.has(&claim) {
+                Kin::Own
+            } else {
+                let saved = archive.newest_snapshot_name().await?.map(|name| name.epoch);
+                self.lineage.kin(&claim, self.has_machine_of(&claim), saved)
+            };
+            if kin != Kin::Abandoned {
+                let (worst, _) = verdict.get_or_insert((kin, claim));
+                *worst = kin.max(*worst);
+            }
+            if kin.is_final() {
+                break;
+            }
+        }
+        Ok(verdict)
+    }
+
+    fn has_machine_of(&self, claim: &Claim) -> bool {
+        let record = self
+            .view
+            .as_ref()
+            .and_then(|view| view.get(&format!("nodes//{}", claim.node)));
+        let node = record.and_then(|record| decode_registered_node(&record.value));
+        is_by(claim, self.own) || node.is_some_and(|(_, _, contact)| is_by(claim, &contact))
+    }
+}
+
+/// Whether this node has made the claim, on the same machine.
+pub(crate) fn is_by(claim: &Claim, node: &Contact) -> bool {
+    node.name == claim.node && node.machine_id == claim.machine
+}
+
 impl ArchiveOwner {
-    /// Makes sure that the archive belongs to this cluster, and that the cluster's present epoch is claimed.
+    /// Makes sure that the archive belongs to this cluster's history, and that the cluster's present epoch is claimed.
     pub async fn ensure_ownership(&self, cluster: ClusterId) -> Result<(), OwnershipError> {
-        let epoch_claims = self.archive.epoch_claims().await?;
-        for epoch in epoch_claims.after(cluster.epoch) {
+        let mut claims = self.archive.epoch_claims().await?;
+        while let Some(epoch) = claims.valid.pop_if(|epoch| *epoch > cluster.epoch) {
             let claim = self.archive.claim_of(epoch).await?;
             ensure_same_cluster(&claim, cluster)?;
             if !self.epoch_never_began(&claim).await? {
-                // A later epoch was started by a restore or a recovery. That epoch has replaced this node's epoch, so
-                // this node must no longer save its state to the archive.
                 return Err(claim.superseded_error().into());
             }
             self.archive.make_void(&claim).await?;
             let (epoch, node) = (claim.epoch, &claim.node);
             tracing::warn!(epoch, node, "made a claim void: its epoch never began");
         }
-        let newest_first = epoch_claims.valid.iter().rev();
-        let mut epochs_up_to_own = newest_first.filter(|epoch| **epoch <= cluster.epoch);
-        if let Some(epoch) = epochs_up_to_own.next() {
-            ensure_same_cluster(&self.archive.claim_of(*epoch).await?, cluster)?;
-            if *epoch == cluster.epoch {
-                return Ok(());
-            }
+        let contender = self.contender(cluster);
+        match contender.judge(&self.archive, &claims.valid).await? {
+            Some((Kin::Own, claim)) if claim.epoch == cluster.epoch => return Ok(()),
+            Some((kin, claim)) if kin.is_rival() => return Err(claim.superseded_error().into()),
+            _ => {}
         }
-        let winner = self
-            .archive
-            .claim(&self.claim_for_running_epoch(cluster))
-            .await?;
-        Ok(ensure_same_cluster(&winner, cluster)?)
+        if contender.view.is_none() && self.archive.state.is_some() {
+            let reason = "the leader has not claimed the store; if this lasts, see `kagero status`";
+            return Err(ArchiveError::from(
+                self.archive.objects.error("write", "anything", &reason),
+            )
+            .into());
+        }
+        let claim = self.claim_for_running_epoch(cluster, contender.lineage.founder());
+        let winner = self.archive.claim_after(claims.latest, &claim).await?;
+        ensure_same_cluster(&winner, cluster)?;
+        if winner.epoch == cluster.epoch && contender.lineage.has(&winner) {
+            return Ok(());
+        }
+        Err(winner.superseded_error().into())
+    }
+
+    /// This node's history. If the node has no state of this epoch, only the number is known.
+    fn contender(&self, cluster: ClusterId) -> Contender<'_> {
+        let view = self.archive.state.as_ref().and_then(StoreHandle::view);
+        let known = view.map(|view| (Lineage::of(&view), view));
+        let (lineage, view) = known
+            .filter(|(lineage, _)| lineage.epoch == cluster.epoch)
+            .unzip();
+        Contender {
+            cluster: cluster.id,
+            lineage: lineage.unwrap_or_else(|| Lineage {
+                epoch: cluster.epoch,
+                ..Lineage::default()
+            }),
+            view,
+            own: &self.contact,
+        }
+    }
+
+    /// Whether a recovery from this epoch may claim the next one. Otherwise it would take the archive from another history
+    /// by its number. [`Self::next_recovery_epoch`] judges the later claims.
+    pub(crate) async fn may_claim_after(&self, from: ClusterId) -> Result<bool, ArchiveError> {
+        let mut epochs = self.archive.epoch_claims().await?.valid;
+        epochs.retain(|epoch| *epoch <= from.epoch);
+        match self.contender(from).judge(&self.archive, &epochs).await {
+            Ok(verdict) => Ok(!verdict.is_some_and(|(kin, _)| kin.is_rival())),
+            Err(OwnershipError::ClaimRefused(_)) => Ok(false),
+            Err(OwnershipError::Archive(error)) => Err(error),
+        }
     }
 
     /// The epoch that a planned recovery may claim. This is `plan.epoch`, or a later epoch if failed attempts have left
@@ -194,15 +289,15 @@ impl ArchiveOwner {
         reports
     }
 
-    /// Builds the claim for an epoch that is already running.
-    fn claim_for_running_epoch(&self, cluster: ClusterId) -> Claim {
+    /// Builds the claim for an epoch that is already running. A claim in its `founder`'s name has no address.
+    fn claim_for_running_epoch(&self, cluster: ClusterId, founder: Option<PeerId>) -> Claim {
         Claim {
             cluster: cluster.id,
             epoch: cluster.epoch,
             purpose: Purpose::AlreadyRunning,
-            claimant: self.id,
+            claimant: founder.unwrap_or(self.id),
             node: self.contact.name.clone(),
-            address: self.contact.address.clone(),
+            address: founder.map_or_else(|| self.contact.address.clone(), |_| String::new()),
             machine: self.contact.machine_id.clone(),
             seeds: self.seeds.iter().cloned().collect(),
             time: time::text(self.clock.wall_time()),

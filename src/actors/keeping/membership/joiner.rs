@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use kagero_cluster::periodic::every_varying;
+use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::raft::peer::StartRaft;
 use kagero_cluster::rpc::RpcClient;
 use kagero_env::entropy::Entropy;
@@ -168,6 +169,8 @@ pub struct Joiner {
     restore_state: Option<RestoreState>,
     /// The node's own address in its pod network.
     gateway: watch::Receiver<Option<Gateway>>,
+    /// The node's replica.
+    state: watch::Receiver<Option<ClusterView>>,
 }
 
 /// What to do after a round of requests to the seeds.
@@ -232,6 +235,7 @@ impl Joiner {
             disk: None,
             restore_state: None,
             gateway: watch::channel(None).1,
+            state: watch::channel(None).1,
         }
     }
 
@@ -239,6 +243,13 @@ impl Joiner {
     #[must_use]
     pub fn with_pod_gateway(self, gateway: watch::Receiver<Option<Gateway>>) -> Self {
         Self { gateway, ..self }
+    }
+
+    /// Lets the joiner see that its cluster has had a leader, even one that never opened a session with this node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_state(self, state: watch::Receiver<Option<ClusterView>>) -> Self {
+        Self { state, ..self }
     }
 
     /// Lets the joiner ask the members that `disk` remembers, and restore their cluster. Needs [`Self::with_archive`],

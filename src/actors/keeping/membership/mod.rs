@@ -1,6 +1,7 @@
 //! Cluster membership: bootstrap, join, admission, voters, leadership transfer.
 
 pub mod admission;
+pub(crate) mod backing;
 pub mod certificate;
 pub(crate) mod cloud;
 pub mod formation;

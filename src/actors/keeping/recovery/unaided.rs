@@ -9,19 +9,21 @@ use kagero_cluster::epoch::recovery_record;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::replica::StoreHandle;
 use kagero_protocol::errors::stopping;
-use kagero_protocol::standing::{AskBacking, Backing, ListedNode};
+use kagero_protocol::standing::Backing;
 use kagero_protocol::wire::{Answer, Call, Contact};
-use kagero_raft::{PeerId, Position, RecoveryPlan, RecoveryReport, plan_recovery};
+use kagero_raft::{PeerId, Position, RecoveryPlan, RecoveryReport};
 use kagero_resource::Status;
-use kagero_resource::request::time;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::continuation::{Obstacle, Testimony, Verdict, decide, supersede_attempts};
-use super::{Dependencies, REPORT_TIMEOUT_MS, RecoveryAnswers, STEP_TIMEOUT_MS, conflict};
+use super::{Dependencies, REPORT_TIMEOUT_MS, RecoveryAnswers, conflict};
+use crate::membership::backing::{self, Backer};
 use crate::membership::joiner::standing::{GetStanding, IsUnrecorded, StepAside};
 
 /// The pause before each attempt. Most elections have ended by then.
 const PAUSE: Duration = Duration::from_secs(1);
+/// How long the cluster waits for an object store.
+const STORE_PATIENCE: Duration = Duration::from_secs(2);
 
 fn is_leaderless(view: &ClusterView) -> bool {
     view.soft_state.leader.is_none()
@@ -156,23 +158,18 @@ impl Dependencies {
             .silent_members()
             .filter(|(_, node)| answers.process_in_place_of(node).is_none());
         let silent: BTreeSet<PeerId> = silent.map(|(id, _)| id).collect();
-        let plan = plan_recovery(
-            self.id,
-            &answers.reports,
-            &answers.processes(),
-            &silent,
-            &BTreeSet::new(),
-        );
-        let mut plan = plan.map_err(|refused| conflict(refused.to_string()))?;
+        let mut plan = self.plan(answers, &silent, &BTreeSet::new())?;
         supersede_attempts(&mut plan, testimonies, &answers.reports);
-        self.choose_epoch(&mut plan).await?;
+        // This only skips the numbers of failed attempts. The leader claims the epoch, or reports why it cannot.
+        let chosen = timeout(STORE_PATIENCE, self.choose_epoch(&mut plan)).await;
+        if !matches!(chosen, Ok(Ok(()))) {
+            tracing::warn!("going on without the object store");
+        }
         self.collect_backing(&plan, testimonies).await?;
         if self.collect_promises(&plan).await? != position {
             return Err(conflict("a log has grown meanwhile"));
         }
-        self.claim_epoch(&plan).await?;
         let mut record = recovery_record::describe(&plan, &self.contact.name);
-        record.time = time::text(self.clock.wall_time());
         if is_lossless {
             "nothing: the survivors had every acknowledged write"
                 .clone_into(&mut record.may_be_lost);
@@ -187,14 +184,7 @@ impl Dependencies {
                 "a standby that does not answer".clone_into(&mut member.dead_reason);
             }
         }
-        self.begin_epoch(&plan, &record).await?;
-        tracing::warn!(
-            record.epoch,
-            record.winner,
-            record.may_be_lost,
-            "went on after the loss of a majority"
-        );
-        Ok(())
+        self.begin_epoch(&plan, &mut record).await.map(drop)
     }
 
     /// Has the successors record the winner. Otherwise they could restore the cluster beside it, if it is cut off.
@@ -212,26 +202,17 @@ impl Dependencies {
                 .node
                 .clone(),
         };
-        let mut asked = BTreeSet::new();
-        // A process may have answered at several addresses.
-        let backers = testimonies
-            .iter()
-            .filter(|it| it.can_back() && asked.insert(it.id));
-        let requests = backers.map(async |backer| {
-            let request = Call::Back(Box::new(AskBacking {
-                to: backer.id,
-                replaces: backer
-                    .memory
-                    .as_ref()
-                    .and_then(|it| it.remembered.backing.clone()),
-                backing: backing.clone(),
-            }));
-            let ListedNode { name, address, .. } = &backer.node;
-            let answer = self.call(address, request, STEP_TIMEOUT_MS).await;
-            answer
-                .map(drop)
-                .map_err(|error| conflict(format!("{name} does not agree: {error}")))
+        let backers = testimonies.iter().filter(|it| it.can_back()).map(|it| {
+            (
+                it.id,
+                Backer {
+                    name: &it.node.name,
+                    address: &it.node.address,
+                    memory: it.memory.as_ref(),
+                },
+            )
         });
-        join_all(requests).await.into_iter().collect()
+        let backed = backing::collect(&self.rpc_client, &backing, backers.collect()).await;
+        backed.map_err(|refusal| conflict(refusal.to_string()))
     }
 }

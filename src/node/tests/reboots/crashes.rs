@@ -48,7 +48,6 @@ impl Machines {
 #[actix::test]
 async fn no_crash_of_three_loses_a_lease() {
     let mut machines = cluster(3).await;
-    sleep(Duration::from_secs(5)).await;
     for (round, victims) in [&[1, 2, 3][..], &[1, 2], &[2, 3], &[1, 3]]
         .into_iter()
         .enumerate()
@@ -70,7 +69,6 @@ async fn no_crash_of_three_loses_a_lease() {
 #[actix::test]
 async fn the_survivor_of_two_goes_on_even_beside_an_empty_successor() {
     let mut machines = cluster(2).await;
-    sleep(Duration::from_secs(5)).await;
     for (round, kills_leader) in [true, false].into_iter().enumerate() {
         let victim = if kills_leader {
             machines.leader()
@@ -94,7 +92,6 @@ async fn the_survivor_of_two_goes_on_even_beside_an_empty_successor() {
 #[actix::test]
 async fn two_of_three_that_have_forgotten_need_the_operator() {
     let mut machines = cluster(3).await;
-    sleep(Duration::from_secs(5)).await;
     machines.lock("held").await;
     machines.cut_power(&[2, 3]).await;
     machines.boot(&[2, 3]).await;
@@ -160,7 +157,6 @@ async fn a_journal_without_room_is_reported_and_never_passes_for_whole() {
 #[actix::test]
 async fn a_reboot_between_a_crash_and_the_restore_loses_nothing() {
     let mut machines = cluster(3).await;
-    sleep(Duration::from_secs(5)).await;
     machines.lock("held").await;
     machines.kill(&[1, 2, 3]).await;
     machines.boot(&[1, 2, 3]).await;

@@ -10,6 +10,7 @@ pub(super) struct Machines {
     pub(super) bucket: Option<MemoryObjectStore>,
     /// Stores that a single machine sees instead of `bucket`.
     pub(super) own_buckets: BTreeMap<u16, MemoryObjectStore>,
+    pub(super) restore_from: Option<MemoryObjectStore>,
     pub(super) has_no_disks: bool,
     /// The lines of the secret that encrypts the disks.
     pub(super) secrets: Vec<&'static str>,
@@ -64,6 +65,10 @@ impl Machines {
                 journal: Some(Arc::new(self.journals.entry(number).or_default().clone())),
                 reserved: Some(Rc::new(self.disks[&number].clone())),
                 sync_writes: self.sync_writes,
+                restore_from: self
+                    .restore_from
+                    .as_ref()
+                    .map(MemoryObjectStore::as_objects),
                 ..Keeping::default()
             };
             let host = Host::run(

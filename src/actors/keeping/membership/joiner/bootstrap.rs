@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use actix::prelude::*;
+use kagero_cluster::replica::StoreHandle;
 use kagero_protocol::wire::Identity;
 use kagero_raft::{ClusterId, Configuration, PeerId};
 use rand::RngCore;
@@ -153,7 +154,7 @@ impl Joiner {
         self.exit_if_no_leader_is_possible(identities, &configuration);
     }
 
-    /// Exits if a majority of the initial voters has restarted or left before a leader connected, because then no
+    /// Exits if a majority of the initial voters has restarted or left before the first commit, because then no
     /// leader can ever be elected. Exiting is safe, because this process has voted only in the cluster that has failed.
     pub(super) fn exit_if_no_leader_is_possible(
         &self,
@@ -172,7 +173,8 @@ impl Joiner {
             .voters
             .intersection(&available.collect())
             .count();
-        if all_answered && voters < majority(configuration) {
+        let has_commits = self.state.is(|state| state.view.revision() > 0);
+        if !has_commits && all_answered && voters < majority(configuration) {
             request_exit(
                 &self.exit_reason,
                 "a majority of its cluster's first voters died before it had a leader: it must be started again"

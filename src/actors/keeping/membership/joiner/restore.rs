@@ -41,6 +41,7 @@ const LOADED_TTL_MS: u64 = 60_000;
 /// What a joiner needs to restore a cluster from the archive.
 pub struct RestoreState {
     archive: Option<Archive>,
+    restore_from: Option<Archive>,
     /// Knows whether the machines of silent voters are gone.
     cloud: Option<Rc<dyn Cloud>>,
     peer: Recipient<StartEpoch>,
@@ -95,6 +96,7 @@ impl RestoreState {
     pub fn without_archive(peer: Recipient<StartEpoch>, clock: Rc<dyn Clock>) -> Self {
         Self {
             archive: None,
+            restore_from: None,
             cloud: None,
             peer,
             clock,
@@ -112,6 +114,16 @@ impl RestoreState {
     pub fn with_cloud(self, cloud: Rc<dyn Cloud>) -> Self {
         let cloud = Some(cloud);
         Self { cloud, ..self }
+    }
+
+    /// Lets a cluster without a state begin with the newest snapshot of another one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn restoring_from(self, restore_from: Option<Archive>) -> Self {
+        Self {
+            restore_from,
+            ..self
+        }
     }
 
     pub(super) fn has_archive(&self) -> bool {
@@ -170,7 +182,9 @@ impl Joiner {
         reunion: Option<Reunion>,
         ctx: &mut Context<Self>,
     ) -> bool {
-        let has_source = |state: &&mut RestoreState| state.has_archive() || reunion.is_some();
+        let has_source = |state: &&mut RestoreState| {
+            state.has_archive() || state.restore_from.is_some() || reunion.is_some()
+        };
         let Some(restore_state) = self.restore_state.as_mut().filter(has_source) else {
             return false;
         };
@@ -277,6 +291,11 @@ impl Joiner {
         let restore_state = self.restore_state.as_ref()?;
         Some(RestorePlanner {
             archive: restore_state.archive.clone(),
+            // Another cluster's state is no more a substitute for a missing copy than an empty one.
+            restore_from: restore_state
+                .restore_from
+                .clone()
+                .filter(|_| self.objection().is_none()),
             disk: self.disk.clone(),
             cloud: restore_state.cloud.clone(),
             clock: restore_state.clock.clone(),

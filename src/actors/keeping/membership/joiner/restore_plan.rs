@@ -4,35 +4,38 @@
 //!
 //! Loading may take minutes, so it comes first. Then the planner asks the nodes that the archive lists, and after them
 //! the seeds (the nodes in `--seeds`). Claiming (reserving the epoch in the archive) comes last, so that a claimed
-//! epoch is almost always started. If the archive cannot be read, the planner fails instead of starting with an empty
-//! state, because waiting loses no data.
+//! epoch is almost always started. A majority of the voters with their state goes on without an archive that fails.
+//! Otherwise the planner fails, because waiting loses no data.
+
+mod loading;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use actix::prelude::*;
-use futures::future::join_all;
 use kagero_cluster::epoch::migration;
 use kagero_cluster::raft::start_epoch::StartEpoch;
 use kagero_cluster::rpc::RpcClient;
 use kagero_env::clock::Clock;
 use kagero_env::cloud::Cloud;
 use kagero_env::entropy::Entropy;
-use kagero_protocol::standing::{AskBacking, Backing};
-use kagero_protocol::wire::{Call, Identity};
+use kagero_protocol::standing::Backing;
+use kagero_protocol::wire::Identity;
 use kagero_raft::{BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId};
 use kagero_resource::request::time;
 use kagero_store::Store;
 use rand::RngCore;
 
+use super::super::backing::{self, Backer, NotBacked};
 use super::super::cloud::gone_members;
-use super::super::formation::{call, first_configuration};
+use super::super::formation::first_configuration;
 use super::JoinerConfig;
 use super::reunion::{Reunion, memory_of, waiting_for};
 use super::survivors::find_survivor;
+use crate::archive::lineage::Start;
 use crate::archive::{
     Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, ListedNode, Purpose, SnapshotName,
-    listed_nodes, restore_record,
+    listed_nodes, restore_record, trial,
 };
 use crate::disk::reading::Source;
 use crate::disk::{Disk, position_of};
@@ -78,8 +81,31 @@ pub(super) enum RestorePlanError {
     OtherAttempt,
     #[error("no cluster is formed: {0}")]
     VotersSilent(String),
-    #[error("no cluster is formed yet: {node} does not agree to a restore by this node: {reason}")]
-    NotBacked { node: String, reason: String },
+    #[error("no cluster is formed yet: {0}")]
+    NotBacked(#[from] NotBacked),
+    #[error(
+        "no cluster is formed yet: the node with the newest copy must compare it with the object store"
+    )]
+    NotNewest,
+    #[error(
+        "no cluster is formed: --restore-from {0} has no snapshot. Give it the URL that the other cluster has as --snapshots"
+    )]
+    NothingToCopy(String),
+    #[error(
+        "no cluster is formed: {0} has no conditional writes, so it cannot keep two machines from taking it over at once. If \
+         its cluster is gone for good, add --init (`init: true`) to one node, and restart that"
+    )]
+    Unordered(String),
+    #[error(
+        "no cluster is formed: the nodes' disks and {url} hold different histories ({node} claimed its epoch {epoch}). To keep \
+         the first, start a majority of the voters, or start without --snapshots; to restore the second, run `kagero reset` on \
+         each node"
+    )]
+    Forked {
+        url: String,
+        node: String,
+        epoch: u64,
+    },
     #[error(
         "no cluster is formed: the newest copy of its state cannot be read ({}). If the secret has changed, add the \
          former one as a further line of the secret's file; to give these copies up, run `kagero reset` on each node",
@@ -118,6 +144,14 @@ pub(super) struct LoadedArchive {
     source: Option<Source>,
     /// The cluster that the disks remember, with the epoch whose voters were proven dead.
     remembered: Option<ClusterId>,
+    /// Whether the restore can do without the archive.
+    has_majority: bool,
+    /// Why it does, for the operator.
+    left_out: Option<String>,
+    /// Whether `snapshot` is from `restore-from`.
+    is_trial: bool,
+    /// The nodes of another history in the archive.
+    rivals: BTreeMap<String, ListedNode>,
 }
 
 fn dead_epoch(reunion: &Reunion) -> ClusterId {
@@ -136,6 +170,18 @@ impl LoadedArchive {
     /// Whether this was loaded, and checked, for the same restore.
     pub(super) fn is_for(&self, reunion: Option<&Reunion>) -> bool {
         self.remembered == reunion.map(dead_epoch)
+            && (!self.has_majority || reunion.is_some_and(|it| it.has_majority))
+    }
+
+    /// Passes over a failure of the archive, if the restore can do without it. The leader then claims the epoch later.
+    fn tolerate(&self, result: Result<(), RestorePlanError>) -> Result<(), RestorePlanError> {
+        match result {
+            Err(RestorePlanError::Archive(error)) if self.has_majority => {
+                tracing::warn!(%error, "going on without the object store");
+                Ok(())
+            }
+            result => result,
+        }
     }
 
     /// The latest epoch in the archive and on the disks.
@@ -153,6 +199,7 @@ impl LoadedArchive {
 /// Reads the archive, asks other nodes, and claims an epoch.
 pub(super) struct RestorePlanner {
     pub(super) archive: Option<Archive>,
+    pub(super) restore_from: Option<Archive>,
     pub(super) disk: Option<Disk>,
     pub(super) cloud: Option<Rc<dyn Cloud>>,
     pub(super) clock: Rc<dyn Clock>,
@@ -162,155 +209,41 @@ pub(super) struct RestorePlanner {
 }
 
 impl RestorePlanner {
-    /// Loads the newest snapshot: the archive's, or the disk's if the nodes remember a cluster.
-    pub(super) async fn load(
-        &self,
-        reunion: Option<&Reunion>,
-    ) -> Result<LoadedArchive, RestorePlanError> {
-        if !self.config.contact.may_vote {
-            return Err(RestorePlanError::NoVoter);
-        }
-        let mut loaded = match &self.archive {
-            Some(archive) => self.load_archive(archive, reunion).await?,
-            None => LoadedArchive::default(),
-        };
-        let (Some(reunion), Some(disk)) = (reunion, &self.disk) else {
-            return Ok(loaded);
-        };
-        let on_disk = reunion.latest.id;
-        if let Some(archived) = loaded
-            .cluster()
-            .map(|cluster| cluster.id)
-            .filter(|id| *id != on_disk)
-        {
-            let url = loaded.url;
-            return Err(RestorePlanError::OtherClusterArchived {
-                on_disk,
-                archived,
-                url,
-            });
-        }
-        loaded.remembered = Some(dead_epoch(reunion));
-        let (found, skipped) = disk.read_newest().await.map_err(ArchiveError::from)?;
-        let found = found.filter(|found| found.snapshot.header.cluster == on_disk);
-        let source = found.as_ref().map(|found| found.source);
-        let (copy, place) = found.map(|found| (found.snapshot, found.place)).unzip();
-        let position = |snapshot: &Option<FoundSnapshot>| {
-            snapshot.as_ref().map(|found| position_of(&found.header))
-        };
-        // A copy that only lacks its secret is intact. To go on from an older state would be a rollback.
-        let is_outdated = position(&copy) >= position(&loaded.snapshot)
-            || position(&loaded.snapshot)
-                .is_some_and(|archived| archived.epoch < reunion.dead_epoch);
-        if is_outdated && skipped.lacks_secret {
-            return Err(RestorePlanError::NoReadableCopy(skipped.lines));
-        }
-        if position(&copy) >= position(&loaded.snapshot) {
-            if copy.is_some() && skipped.has_gap && !reunion.accepts_gap {
-                return Err(RestorePlanError::ChangesLost(skipped.lines));
-            }
-            (loaded.snapshot, loaded.source) = (copy, source);
-            loaded.url = place.unwrap_or_else(|| disk.url().to_owned());
-        }
-        if loaded.snapshot.is_none() && !reunion.unreadable.is_empty() {
-            return Err(RestorePlanError::NoReadableCopy(reunion.unreadable.clone()));
-        }
-        Ok(loaded)
-    }
-
-    /// Checks that this node may use the archive, and loads its newest snapshot.
-    async fn load_archive(
-        &self,
-        archive: &Archive,
-        reunion: Option<&Reunion>,
-    ) -> Result<LoadedArchive, RestorePlanError> {
-        let claims = archive.epoch_claims().await?;
-        let latest_claim = match claims.latest {
-            Some(epoch) => Some(archive.claim_of(epoch).await?),
-            None => None,
-        };
-        if let Some(epoch) = claims.valid.last().filter(|_| !self.config.init) {
-            self.ensure_is_over(archive, &archive.claim_of(*epoch).await?, reunion)
-                .await?;
-        }
-        let newest_name = archive.newest_snapshot_name().await?;
-        let claimed = latest_claim.as_ref().map(|claim| claim.cluster);
-        let has_copy = self
-            .disk
-            .as_ref()
-            .is_some_and(|disk| disk.memory().copy.is_some());
-        let snapshot = match archive.newest_snapshot(claimed).await {
-            Err(error @ ArchiveError::NoReadableSnapshot { .. })
-                if reunion.is_some() && has_copy =>
-            {
-                tracing::warn!(%error, "restoring from this node's own copy");
-                None
-            }
-            snapshot => snapshot?,
-        };
-        Ok(LoadedArchive {
-            latest_claim,
-            newest_name,
-            snapshot,
-            url: archive.url().to_owned(),
-            source: None,
-            remembered: None,
-        })
-    }
-
-    /// Checks that the claimed epoch no longer runs. Its seeds may have changed since the claim, so it is also enough that
-    /// its voters are proven dead, or that today's seeds are all of its nodes.
-    async fn ensure_is_over(
-        &self,
-        archive: &Archive,
-        claim: &Claim,
-        reunion: Option<&Reunion>,
-    ) -> Result<(), RestorePlanError> {
-        let (seeds, own) = (&self.config.seeds, &self.config.contact.address);
-        let Err(refusal) = claim.check_may_bootstrap(seeds, own) else {
-            return Ok(());
-        };
-        // For another cluster's archive, `load` has a better message.
-        if reunion.is_some_and(|reunion| {
-            reunion.latest.id != claim.cluster || reunion.latest.epoch >= claim.epoch
-        }) {
-            return Ok(());
-        }
-        let node_list = archive.newest_node_list(claim.cluster).await?;
-        let has_only_seeds = node_list.is_some_and(|list| {
-            list.epoch >= claim.epoch
-                && list
-                    .nodes
-                    .values()
-                    .all(|node| seeds.contains(&node.address))
-        });
-        if has_only_seeds {
-            Ok(())
+    /// The archive, unless the restore leaves it out.
+    fn archive_for(&self, loaded: &LoadedArchive) -> Option<Archive> {
+        let archive = self.archive.clone().filter(|_| loaded.left_out.is_none())?;
+        Some(if loaded.has_majority {
+            archive.impatient()
         } else {
-            Err(refusal.into())
-        }
+            archive
+        })
     }
 
     /// Checks that the archive has not changed since it was loaded, and that no node that the snapshot or the archive
     /// lists still has a newer state.
     pub(super) async fn survey(&self, loaded: &LoadedArchive) -> Result<(), RestorePlanError> {
-        let snapshot = loaded.snapshot.as_ref();
+        let snapshot = loaded.snapshot.as_ref().filter(|_| !loaded.is_trial);
         let view = snapshot.map(|snapshot| snapshot.store.view());
         let mut nodes = view
             .map(|view| listed_nodes(&view, std::iter::empty()))
             .unwrap_or_default();
-        if let Some(archive) = &self.archive {
-            let claims = archive.epoch_claims().await?;
-            let loaded_epoch = loaded.latest_claim.as_ref().map(|claim| claim.epoch);
-            if claims.latest != loaded_epoch
-                || archive.newest_snapshot_name().await? != loaded.newest_name
-            {
-                return Err(RestorePlanError::ArchiveChanged);
-            }
-            if let Some(cluster) = loaded.cluster() {
-                let node_list = archive.newest_node_list(cluster.id).await?;
-                nodes.extend(node_list.into_iter().flat_map(|node_list| node_list.nodes));
-            }
+        nodes.extend(loaded.rivals.clone());
+        if let Some(archive) = self.archive_for(loaded) {
+            let asking = async {
+                let claims = archive.epoch_claims().await?;
+                let loaded_epoch = loaded.latest_claim.as_ref().map(|claim| claim.epoch);
+                if claims.latest != loaded_epoch
+                    || archive.newest_snapshot_name().await? != loaded.newest_name
+                {
+                    return Err(RestorePlanError::ArchiveChanged);
+                }
+                if let Some(cluster) = loaded.cluster() {
+                    let node_list = archive.newest_node_list(cluster.id).await?;
+                    nodes.extend(node_list.into_iter().flat_map(|node_list| node_list.nodes));
+                }
+                Ok(())
+            };
+            loaded.tolerate(asking.await)?;
         }
         let Some(cluster) = loaded.cluster() else {
             return Ok(());
@@ -338,8 +271,9 @@ impl RestorePlanner {
             self.ensure_gone(&reunion.unproven).await?;
             self.collect_backing(claim.epoch, seeds).await?;
         }
-        if let Some(archive) = &self.archive {
-            Self::claim_in(archive, &claim).await?;
+        if let Some(archive) = self.archive_for(&loaded) {
+            let latest = loaded.latest_claim.as_ref().map(|claim| claim.epoch);
+            loaded.tolerate(Self::claim_in(&archive, latest, &claim).await)?;
         }
         tracing::info!(claim.epoch, "claimed an epoch");
         Ok(if loaded.cluster().is_none() {
@@ -380,35 +314,32 @@ impl RestorePlanner {
         };
         // A node may have answered at several addresses.
         let backers = answers.iter().filter_map(|(address, identity)| {
-            Some((identity.id, (address, identity, memory_of(identity)?)))
+            let (name, memory) = (&identity.contact.name, Some(memory_of(identity)?));
+            Some((
+                identity.id,
+                Backer {
+                    name,
+                    address,
+                    memory,
+                },
+            ))
         });
-        let backers: BTreeMap<_, _> = backers.collect();
-        let requests = backers
-            .into_values()
-            .map(async |(address, identity, memory)| {
-                if let Some(disk) = self.disk.as_ref().filter(|_| identity.id == self.config.id) {
-                    let recorded = disk.back(memory.remembered.backing.as_ref(), backing.clone());
-                    recorded.ok_or(RestorePlanError::OtherAttempt)?.await;
-                    return Ok(());
-                }
-                let request = Call::Back(Box::new(AskBacking {
-                    to: identity.id,
-                    replaces: memory.remembered.backing.clone(),
-                    backing: backing.clone(),
-                }));
-                let answer = call(&self.rpc_client, address, request).await;
-                answer
-                    .map(drop)
-                    .map_err(|error| RestorePlanError::NotBacked {
-                        node: identity.contact.name.clone(),
-                        reason: error.to_string(),
-                    })
-            });
-        join_all(requests).await.into_iter().collect()
+        let mut backers: BTreeMap<_, _> = backers.collect();
+        if let (Some(disk), Some(own)) = (&self.disk, backers.remove(&self.config.id)) {
+            let seen = own.memory.and_then(|it| it.remembered.backing.as_ref());
+            disk.back(seen, backing.clone())
+                .ok_or(RestorePlanError::OtherAttempt)?
+                .await;
+        }
+        Ok(backing::collect(&self.rpc_client, &backing, backers).await?)
     }
 
-    async fn claim_in(archive: &Archive, claim: &Claim) -> Result<(), RestorePlanError> {
-        let stored_claim = archive.claim(claim).await?;
+    async fn claim_in(
+        archive: &Archive,
+        latest: Option<u64>,
+        claim: &Claim,
+    ) -> Result<(), RestorePlanError> {
+        let stored_claim = archive.claim_after(latest, claim).await?;
         if stored_claim.claimant == claim.claimant && stored_claim != *claim {
             // The stored claim is from an earlier attempt that this process abandoned. The claim must not be used:
             // other nodes may have seen that this node was not starting the epoch, and claimed the next one.
@@ -462,6 +393,8 @@ impl RestorePlanner {
             snapshot,
             url,
             source,
+            left_out,
+            is_trial,
             ..
         }: LoadedArchive,
         reunion: Option<&Reunion>,
@@ -471,13 +404,15 @@ impl RestorePlanner {
         if let Some(reunion) = reunion {
             record
                 .skipped
-                .retain(|line| !reunion.unreadable.contains(line));
-            record.skipped.extend_from_slice(&reunion.unreadable);
+                .retain(|line| !reunion.damaged.contains(line));
+            record.skipped.extend_from_slice(&reunion.damaged);
+            record.skipped.extend(left_out);
             // A copy that could be read at the start may have been damaged since.
             let is_newest =
                 snapshot.as_ref().map(|found| position_of(&found.header)) >= reunion.newest_copy;
             let loss = match source {
-                _ if !is_newest => None,
+                // If the object store is ahead of the disks, what those say of themselves is outdated.
+                _ if !is_newest || source.is_none() => None,
                 Some(Source::Journal) if reunion.is_lossless => {
                     Some("nothing: the nodes' journals were whole")
                 }
@@ -504,6 +439,15 @@ impl RestorePlanner {
         });
         operations.extend(restore_record::removals(&store.view(), claim.epoch));
         operations.extend(migration::writes(&store.view(), now, &mut self.entropy));
+        let start = Start {
+            founder: claim.claimant,
+            from: record.from_epoch,
+            index,
+        };
+        operations.push(start.write(claim.epoch));
+        if is_trial {
+            operations.extend(trial::writes(&store.view()));
+        }
         StartEpoch {
             cluster: claim.cluster(),
             configuration: first_configuration([own_seed].into(), 1),
@@ -535,6 +479,7 @@ mod tests {
         };
         RestorePlanner {
             archive: Some(Archive::new(bucket.as_objects())),
+            restore_from: None,
             disk: None,
             cloud: None,
             clock: Rc::new(SystemClock::new()),

@@ -19,6 +19,7 @@ const STRAGGLERS_WAIT: Duration = Duration::from_secs(30);
 
 /// A restore that may go ahead.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub struct Reunion {
     /// The cluster, with the highest epoch that may have begun.
     pub latest: ClusterId,
@@ -34,6 +35,8 @@ pub struct Reunion {
     pub stragglers: BTreeSet<String>,
     /// Voters that the cloud must first report as gone.
     pub unproven: Vec<ListedNode>,
+    /// A majority of the voters has its state, so the restore needs no object store.
+    pub has_majority: bool,
     /// Clean stops and whole journals meet every quorum, so the newest copy has every acknowledged write.
     pub is_lossless: bool,
     /// Whether all voters have answered, with disks that can be read in full.
@@ -43,6 +46,8 @@ pub struct Reunion {
     pub accepts_gap: bool,
     /// The copies that cannot be read, each with the reason.
     pub unreadable: Vec<String>,
+    /// The same without the nodes whose data directory is empty. Those get a new copy when they join.
+    pub damaged: Vec<String>,
 }
 
 /// What a node's disk holds, if the node may found a cluster from it.
@@ -105,7 +110,8 @@ pub fn judge(
         .filter(|backing| backing.epoch > members.position.epoch)
         .collect();
     let mut unproven: Vec<&ListedNode> = backings.iter().map(|backing| &backing.node).collect();
-    if !members.is_quorum(|voter| copy_of(voter).is_some()) {
+    let has_copies = members.is_quorum(|voter| copy_of(voter).is_some());
+    if !has_copies {
         unproven.extend(members.all_voters());
     }
     let is_forced = memories().any(|(_, memory)| memory.is_forced);
@@ -175,12 +181,17 @@ pub fn judge(
             .max(),
         delay,
         stragglers,
+        has_majority: has_copies && unproven.is_empty(),
         unproven: unproven.into_iter().cloned().collect(),
         is_lossless: is_lossless && !may_miss_epoch,
         is_intact: !may_miss_epoch
             && members.all_voters().all(|voter| copy_of(voter).is_some())
             && memories().all(|(_, memory)| memory.unreadable.is_empty()),
         accepts_gap: is_forced || members.meets_every_quorum(has_intact_disk),
+        damaged: memories()
+            .filter(|(_, memory)| memory.remembered.cluster.is_some())
+            .flat_map(|(_, memory)| memory.unreadable.clone())
+            .collect(),
         unreadable: memories()
             .flat_map(|(_, memory)| memory.unreadable.clone())
             .collect(),

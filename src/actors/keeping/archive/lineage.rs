@@ -1,0 +1,153 @@
+//! Tells the histories of one cluster apart, and decides which of them may use the archive. This file does no I/O.
+//!
+//! Two histories can have the same cluster id and the same epoch numbers: one was restored from the archive, while the
+//! other went on from its disks. But a process is in one history only. So each epoch records its *founder* in the state,
+//! and a claim belongs to the history that has its claimant among the founders.
+
+use std::collections::BTreeMap;
+
+use kagero_raft::PeerId;
+use kagero_store::{Operation, View};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::archive::{Claim, Purpose};
+
+/// The start of the key of each epoch's [`Start`]. It is no object of the API, so no client can remove it.
+const KEY_PREFIX: &str = "kagero-lineage/";
+/// Annotation of the namespace `kube-system`: the epoch of the claim that the operator overrules.
+pub const TAKE_STORE: &str = "kagero.dev/take-store";
+/// A revision's epoch is above these bits.
+const REVISION_BITS: u32 = 40;
+
+/// How an epoch began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Start {
+    /// The process that began it.
+    pub founder: PeerId,
+    /// The epoch whose state it took.
+    pub from: u64,
+    /// The last log entry in that state.
+    pub index: u64,
+}
+
+impl Start {
+    /// The write that belongs into the first state of `epoch`.
+    pub(crate) fn write(self, epoch: u64) -> Operation {
+        let value = serde_json::to_vec(&self).expect("it has only numbers");
+        Operation::Put {
+            key: format!("{KEY_PREFIX}{epoch}"),
+            value: value.into(),
+        }
+    }
+}
+
+/// The epochs that have led to a state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Lineage {
+    /// The state's own epoch.
+    pub epoch: u64,
+    /// Lacks epoch 0, and the epochs of earlier releases. Those never began without their claim.
+    pub starts: BTreeMap<u64, Start>,
+    /// The value of [`TAKE_STORE`].
+    pub overruled: Option<u64>,
+}
+
+/// What a valid claim is to a history. Of several claims, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kin {
+    /// One of its machines made it, and no snapshot has followed.
+    Abandoned,
+    /// It is of this history.
+    Own,
+    /// The operator has given it up.
+    Overruled,
+    /// One of its machines made it, and has saved a state that this one does not come from.
+    Sibling,
+    /// Another machine made it.
+    Foreign,
+}
+
+impl Kin {
+    /// Whether the claims before this one do not matter.
+    pub fn is_final(self) -> bool {
+        !matches!(self, Self::Abandoned | Self::Sibling)
+    }
+
+    /// Whether it keeps the history from writing to the archive.
+    pub fn is_rival(self) -> bool {
+        self >= Self::Sibling
+    }
+}
+
+impl Lineage {
+    /// The lineage of a state.
+    pub(crate) fn of(view: &View) -> Self {
+        let starts = view.range(KEY_PREFIX).filter_map(|(key, record)| {
+            Some((
+                key[KEY_PREFIX.len()..].parse().ok()?,
+                serde_json::from_slice(&record.value).ok()?,
+            ))
+        });
+        let overruled = view.get("namespaces//kube-system").and_then(|record| {
+            let namespace: Value = serde_json::from_slice(&record.value).ok()?;
+            namespace["metadata"]["annotations"][TAKE_STORE]
+                .as_str()?
+                .parse()
+                .ok()
+        });
+        Self {
+            epoch: view.revision() >> REVISION_BITS,
+            starts: starts.collect(),
+            overruled,
+        }
+    }
+
+    /// The process that began the state's epoch, if that is recorded.
+    pub fn founder(&self) -> Option<PeerId> {
+        self.starts.get(&self.epoch).map(|start| start.founder)
+    }
+
+    /// Whether this state is in the epoch of `earlier`, or has left it with the log entry `index`.
+    pub fn continues(&self, earlier: &Self, index: u64) -> bool {
+        let epoch = earlier.epoch;
+        self.has_number(epoch)
+            && self.starts.get(&epoch) == earlier.starts.get(&epoch)
+            && self
+                .starts
+                .values()
+                .all(|it| it.from != epoch || it.index >= index)
+    }
+
+    /// `saved` is the epoch of the archive's newest snapshot.
+    pub fn kin(&self, claim: &Claim, is_own_machine: bool, saved: Option<u64>) -> Kin {
+        if self.has(claim) {
+            Kin::Own
+        } else if self.overruled == Some(claim.epoch) {
+            Kin::Overruled
+        } else if !is_own_machine {
+            Kin::Foreign
+        } else if saved < Some(claim.epoch) {
+            Kin::Abandoned
+        } else {
+            Kin::Sibling
+        }
+    }
+
+    /// Whether a claim is of this history.
+    pub fn has(&self, claim: &Claim) -> bool {
+        // A leader of an earlier release claims a running epoch in its own name, with its address.
+        let names_founder = claim.purpose != Purpose::AlreadyRunning || claim.address.is_empty();
+        let is_comparable = names_founder && self.starts.contains_key(&claim.epoch);
+        let mut since = self.starts.range(claim.epoch..);
+        since.any(|(_, start)| start.founder == claim.claimant)
+            || (!is_comparable && self.has_number(claim.epoch))
+    }
+
+    /// Whether this history has reached an epoch's number, and has not skipped it.
+    fn has_number(&self, epoch: u64) -> bool {
+        let next = self.starts.range(epoch..).next();
+        epoch <= self.epoch
+            && next.is_none_or(|(next, start)| *next == epoch || start.from >= epoch)
+    }
+}

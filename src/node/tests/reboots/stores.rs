@@ -1,0 +1,186 @@
+//! Tests of machines with disks and an object store: the store fails, or another cluster reads or takes it.
+
+use kagero_client::client::Patch;
+use kagero_keeping::archive::guard::Guarded;
+use kagero_keeping::archive::lineage::TAKE_STORE;
+use tokio::sync::watch;
+
+use super::*;
+
+/// A cluster whose store has the ConfigMap `before`.
+async fn with_store(count: u16) -> (Machines, MemoryObjectStore) {
+    let store = MemoryObjectStore::default();
+    let machines = Machines {
+        bucket: Some(store.clone()),
+        ..Machines::default()
+    }
+    .cluster(count)
+    .await;
+    assert_eq!(machines.save("before").await, "");
+    (machines, store)
+}
+
+/// Machine 9 with `--init`, in a network of its own. It is not started.
+fn spare(store: &MemoryObjectStore) -> Machines {
+    Machines {
+        seeds: vec![9],
+        with_init: Some(9),
+        bucket: Some(store.clone()),
+        starts: 100,
+        ..Machines::default()
+    }
+}
+
+impl Machines {
+    /// Writes, and returns why the store has not taken that; "" if it has.
+    async fn save(&self, name: &str) -> String {
+        self.write(name).await;
+        sleep(Duration::from_secs(45)).await;
+        self.status().await["snapshots"]["problem"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    }
+
+    async fn restart(&mut self) {
+        let all = self.seeds.clone();
+        self.stop(&all).await;
+        self.boot(&all).await;
+        self.await_ready().await;
+    }
+
+    /// Whether a backup of a volume could write and delete.
+    async fn may_change_store(&self) -> [bool; 2] {
+        let node = &self.hosts.values().last().unwrap().node;
+        let cluster = node
+            .cluster_view
+            .borrow()
+            .as_ref()
+            .map(|it| it.soft_state.cluster);
+        let store =
+            Guarded::wrap(node.archive_owner.clone(), None, watch::channel(cluster).1).unwrap();
+        [
+            store.create("a", Vec::new()).await.is_ok(),
+            store.delete("a").await.is_ok(),
+        ]
+    }
+}
+
+#[actix::test]
+async fn voters_start_without_their_store_and_claim_it_later() {
+    let (mut machines, store) = with_store(2).await;
+    for fault in [&store.broken, &store.is_full] {
+        fault.set(true);
+        machines.restart().await;
+        fault.set(false);
+    }
+    store.delay.set(Duration::from_secs(3_600));
+    machines.restart().await;
+    let skipped = machines.status().await["restore"]["skipped"].to_string();
+    assert!(skipped.contains("may have had a newer state"), "{skipped}");
+    machines.kill(&[1]).await;
+    machines.boot(&[1]).await;
+    machines.settle().await;
+    store.delay.set(Duration::ZERO);
+    assert_eq!(machines.save("after").await, "");
+    let mut new = spare(&store);
+    new.boot(&[9]).await;
+    assert!(new.has("before").await && new.has("after").await);
+}
+
+#[actix::test]
+async fn no_epoch_number_takes_a_store_back_but_the_operator_does() {
+    let (mut machines, store) = with_store(2).await;
+    let mut trial = spare(&store);
+    trial.boot(&[9]).await;
+    trial.await_ready().await;
+    trial.restart().await;
+    assert_eq!(trial.save("trial").await, "");
+    // Below, at and above the trial's number.
+    for epoch in 1..=3 {
+        machines.restart().await;
+        assert_eq!(machines.status().await["epoch"], epoch);
+        let problem = machines.save(&format!("in-{epoch}")).await;
+        assert!(problem.contains(&format!("{TAKE_STORE}=2")), "{problem}");
+        assert_eq!(machines.may_change_store().await, [false; 2]);
+    }
+    let word = json!({"metadata": {"annotations": {TAKE_STORE: "2"}}});
+    machines
+        .client()
+        .patch("/api/v1/namespaces/kube-system", Patch::Merge, &word)
+        .await
+        .unwrap();
+    machines.restart().await;
+    assert_eq!(machines.save("back").await, "");
+    assert!(machines.has("in-1").await && !machines.has("trial").await);
+    assert_eq!(machines.may_change_store().await, [true; 2]);
+    assert_eq!(trial.may_change_store().await, [false; 2]);
+}
+
+#[actix::test]
+async fn a_disk_that_was_rolled_back_follows_the_store_and_admits_a_loss() {
+    let (mut machines, _) = with_store(1).await;
+    machines.stop(&[1]).await;
+    let old_files = machines.disks[&1].objects.borrow().clone();
+    machines.boot(&[1]).await;
+    assert_eq!(machines.save("after").await, "");
+    machines.cut_power(&[1]).await;
+    machines.disks[&1].objects.replace(old_files);
+    machines.boot(&[1]).await;
+    assert!(machines.has("after").await);
+    let loss = machines.status().await["restore"]["mayBeLost"].to_string();
+    assert!(loss.contains("every write"), "{loss}");
+}
+
+#[actix::test]
+async fn a_trial_only_reads_and_knows_none_of_the_other_nodes() {
+    let (machines, store) = with_store(1).await;
+    sleep(Duration::from_secs(60)).await;
+    let objects = store.objects.borrow().clone();
+    let mut trial = Machines {
+        net: machines.net.clone(),
+        restore_from: Some(store.clone()),
+        ..spare(&MemoryObjectStore::default())
+    };
+    trial.boot(&[9]).await;
+    assert_eq!(trial.save("trial").await, "");
+    trial.restart().await;
+    assert!(trial.has("before").await && trial.has("trial").await);
+    assert_ne!(
+        trial.status().await["clusterId"],
+        machines.status().await["clusterId"]
+    );
+    assert_eq!(
+        trial
+            .client()
+            .get("/api/v1/nodes/n1")
+            .await
+            .unwrap_err()
+            .code(),
+        Some(404)
+    );
+    assert!(store.objects.borrow().eq(&objects));
+}
+
+#[actix::test]
+async fn only_the_operator_takes_over_a_store_without_conditional_writes() {
+    let (mut machines, store) = with_store(1).await;
+    store.lacks_conditions.set(true);
+    machines.restart().await;
+    machines.stop(&[1]).await;
+    machines.disks.clear();
+    machines.journals.clear();
+    let name = store.names("generations/").pop().unwrap();
+    let mut claim: Value = serde_json::from_slice(&store.objects.borrow()[&name]).unwrap();
+    claim["machine"] = "the lost one".into();
+    store
+        .objects
+        .borrow_mut()
+        .insert(name, claim.to_string().into());
+    machines.boot(&[1]).await;
+    let complaint = machines.complaint().await;
+    assert!(complaint.contains("no conditional writes"), "{complaint}");
+    machines.with_init = Some(1);
+    machines.restart().await;
+    assert!(machines.has("before").await);
+}
