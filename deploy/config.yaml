@@ -203,6 +203,10 @@ seeds:
 # the duration of one upload may be lost.
 #snapshot-interval: 60s
 
+# Back up every claim of local-path to `snapshots` this often, also on workers: 1m to 365d. A claim's annotation
+# kagero.dev/backup overrides it, also with `never`. The same on every node with the secret. Default: none.
+#backup-volumes: 6h
+
 # Folder of manifests (*.yaml, *.yml, *.json; not its subfolders), in order of name, applied once when the cluster has
 # formed: created, or merged into what the snapshot had. The same on every node. Default: none.
 # Or a URL that the cluster follows, with subfolders and pruning (docs/guides/git.md): a repository's archive, such as
