@@ -1,4 +1,4 @@
-"""An S3 store that, like Garage, ignores If-None-Match and reports the deletion of a missing key. It has no multipart uploads."""
+"""An S3 store that, like Garage, ignores If-None-Match and reports the deletion of a missing key."""
 
 import re
 from http.server import BaseHTTPRequestHandler, HTTPServer
