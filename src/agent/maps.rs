@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeSpec, Secret};
+use kagero_records::volume_leases::{LEASE, VolumeLease};
 use kagero_resource::cache::reads::ReadTarget;
+use kagero_resource::cache::storage::annotation;
 
 /// The data of a ConfigMap or a Secret, or the spec of a PersistentVolume. Invariants: `entries` is sorted by key. Each
 /// key and each value begins where the previous key or value ends.
@@ -117,7 +119,11 @@ const VOLUME_SPEC: &str = "spec";
 impl From<PersistentVolume> for Data {
     fn from(volume: PersistentVolume) -> Self {
         let spec = serde_json::to_vec(&volume.spec).expect("serialising a spec cannot fail");
-        Self::new(vec![(VOLUME_SPEC.to_owned(), spec, false)])
+        let mut pairs = vec![(VOLUME_SPEC.to_owned(), spec, false)];
+        if let Some(lease) = annotation(&volume.metadata, LEASE) {
+            pairs.push((LEASE.to_owned(), lease.into(), false));
+        }
+        Self::new(pairs)
     }
 }
 
@@ -125,6 +131,11 @@ impl Data {
     /// The size of all values, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.values.len()
+    }
+
+    /// The lease of the PersistentVolume from which this data was created.
+    pub(super) fn volume_lease(&self) -> Option<VolumeLease> {
+        VolumeLease::parse(self.get(LEASE)?.value)
     }
 
     /// Decodes the spec of the PersistentVolume from which this data was created.

@@ -11,6 +11,7 @@
 mod admission;
 mod claims;
 mod definitions;
+mod fences;
 mod halt;
 mod pressure;
 mod rounds;
@@ -31,7 +32,7 @@ use super::maps::Maps;
 use super::operation::{
     Action, Desired, Input, LeaderTerm, LeaseGrant, Operation, Refusal, Report,
 };
-use super::pod::{PodState, RenderLimiter, Slot, StepContext};
+use super::pod::{Enforcement, PodState, RenderLimiter, Slot, StepContext};
 use super::render::{self, NodeInfo};
 use super::status;
 use super::types::{Assignment, ContainerRecord, Inventory, PodRef, SandboxRecord, Uid};
@@ -71,6 +72,9 @@ pub struct Agent {
     inherited_leases: Leases,
     /// The same for the pods that were tied.
     inherited_ties: BTreeSet<Uid>,
+    /// The same for the deadlines of the runtime's fence.
+    inherited_deadlines: Leases,
+    enforcement: Enforcement,
     /// Set once the node stops its pods.
     halt_deadline: Option<Duration>,
     /// For each resource: until when the node counts as under pressure.
@@ -111,6 +115,8 @@ impl Agent {
             lease: None,
             inherited_leases: Leases::new(),
             inherited_ties: BTreeSet::new(),
+            inherited_deadlines: Leases::new(),
+            enforcement: Enforcement::Unsupported,
             halt_deadline: None,
             pressure_until: BTreeMap::new(),
             disk_bytes: 0,
@@ -440,6 +446,7 @@ impl Agent {
             .filter(|lease| lease.leader_term == grant.leader_term);
         let until = previous_lease.map_or(grant.until, |lease| lease.until.max(grant.until));
         self.lease = Some(LeaseGrant { until, ..grant });
+        self.renew_fences(until);
         for state in self.pods.values_mut() {
             if state.pod.unique && state.desired.is_some() {
                 state.extend_lease(until);
@@ -499,6 +506,7 @@ impl Agent {
                 .entry(uid)
                 .and_modify(|state| state.is_tied = true);
         }
+        self.adopt_deadlines();
         let mut is_stale = false;
         for (uid, state) in &mut self.pods {
             let (_, sandboxes, containers) = found_by_uid
@@ -556,6 +564,7 @@ impl Agent {
             stopping_writer,
         };
         state.halt_deadline = self.halt_deadline;
+        state.update_fence(&self.enforcement);
         state.plan(may_kill, &mut step);
         state.emit_events(actions);
         report_status(state, &self.node, wall_time, actions);

@@ -225,6 +225,9 @@ impl<'a> StatusBuilder<'a> {
             value.condition(name, old, completed_reason.is_some(), wall_time)
         });
         let mut conditions: Vec<_> = conditions.collect();
+        if let Some(fence) = self.pod_state.fence.as_ref().filter(|_| !has_ended) {
+            fence.answer(&mut conditions[0]);
+        }
         let resize_condition = self.resize_condition().filter(|_| !has_ended);
         for mut condition in resize_condition
             .into_iter()

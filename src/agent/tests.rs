@@ -15,6 +15,7 @@ use super::*;
 
 mod admission;
 mod assignments;
+mod fence;
 mod halt;
 mod limits;
 mod machine_resources;

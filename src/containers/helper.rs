@@ -10,6 +10,8 @@ pub(crate) const START_KEEPER: &str = "start-keeper";
 pub(crate) const KEEPER: &str = "keeper";
 /// The file in the state directory that gets the keeper's error messages.
 pub(crate) const KEEPER_LOG: &str = "keeper.log";
+/// Kills pods at their deadlines.
+pub(crate) const FENCE: &str = "fence";
 /// Sets up a container and executes the container's command.
 pub(crate) const CONTAINER: &str = "container";
 /// Mounts a container's root file system and executes an external OCI runtime, such as runc.

@@ -9,10 +9,10 @@ use std::process::{Command, ExitCode, Stdio};
 
 use crate::containers::exec::plain::become_command;
 use crate::helper::{
-    CONTAINER, EXEC, KEEPER, KEEPER_LOG, PAUSE, PLAIN_EXEC, PLAIN_PROCESS, RUNTIME, SANDBOX,
+    CONTAINER, EXEC, FENCE, KEEPER, KEEPER_LOG, PAUSE, PLAIN_EXEC, PLAIN_PROCESS, RUNTIME, SANDBOX,
     START_KEEPER, arguments_before,
 };
-use crate::{inside, keeper, pause, plain, sandbox};
+use crate::{fence, inside, keeper, pause, plain, sandbox};
 
 /// Runs a helper process. `arguments` are the helper's name, a directory, and any further arguments of that helper.
 ///
@@ -29,6 +29,7 @@ pub fn run_helper(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let result = match helper_name.to_str() {
         Some(START_KEEPER) => start_keeper(directory, cgroup),
         Some(KEEPER) => keeper::run(directory, &cgroup.to_string_lossy()),
+        Some(FENCE) => fence::run(directory),
         Some(CONTAINER) => Err(inside::become_container(directory)),
         Some(RUNTIME) => Err(inside::become_external_runtime(directory, &arguments[2..])),
         // Runs a command directly on the host, without a container.

@@ -37,6 +37,7 @@ mod containers;
 mod description;
 mod devices;
 mod error;
+mod fence;
 mod helper;
 mod helper_main;
 mod inside;
@@ -67,6 +68,7 @@ pub use description::{
     Namespaces, Propagation, Resources, UserNamespace,
 };
 pub use error::{Error, StartError};
+pub use fence::{FenceProcess, FencedPods};
 pub use helper_main::run_helper;
 pub use inside::copy::from_image as copy_from_image;
 pub use loopback::connect;

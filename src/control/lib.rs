@@ -113,6 +113,7 @@ pub fn controllers(bootstrap: Bootstrap) -> Vec<Box<dyn Controller>> {
         Box::new(Ingresses),
         Box::new(VolumeClaims),
         Box::new(Volumes),
+        Box::new(volumes::failover::Failovers),
         Box::new(EphemeralVolumes),
         Box::new(EndpointSlices),
         Box::new(WholeEndpoints),

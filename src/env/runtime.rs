@@ -5,6 +5,7 @@
 //! A runtime must not depend on state in memory: after a restart, [`ContainerRuntime::list`] must find everything
 //! again. A runtime makes no decisions. The module `agent` decides what to restart, pull or remove.
 
+mod fence;
 mod freeze;
 mod none;
 mod spool;
@@ -23,6 +24,7 @@ use jiff::Timestamp;
 use kagero_images::Credentials;
 use tokio::sync::{mpsc, watch};
 
+pub use self::fence::Fence;
 pub use self::freeze::{FreezeError, Frozen, FrozenContainers};
 pub use self::none::NoRuntime;
 pub use self::spool::spool;
@@ -152,6 +154,12 @@ pub trait ContainerRuntime {
 
     /// The containers that [`freeze`](Self::freeze) has stopped. They cannot answer probes.
     fn frozen(&self) -> Option<&FrozenContainers> {
+        None
+    }
+
+    /// `None` if nothing can stop this runtime's containers without the node's process.
+    #[doc(hidden)]
+    fn fence(&self) -> Option<&dyn Fence> {
         None
     }
 

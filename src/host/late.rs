@@ -15,7 +15,7 @@ use kagero_backoff::Backoff;
 use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use kagero_env::runtime::stats::Stats;
 use kagero_env::runtime::{
-    ContainerRuntime, FreezeError, Frozen, FrozenContainers, Gateway, ListError, LogError,
+    ContainerRuntime, Fence, FreezeError, Frozen, FrozenContainers, Gateway, ListError, LogError,
     LogPieces, LogQuery, NetworkError, PullError, RemoveError, ResizeError, RuntimeVersion,
     SandboxError, StartError, StartedContainer, StartedSandbox, StopError, VersionError,
     VolumeError,
@@ -130,6 +130,10 @@ impl ContainerRuntime for LateRuntime {
     fn volume_store(&self) -> Option<&VolumeStore> {
         let runtime = self.runtime.get();
         runtime.map_or(Some(&self.volumes), |runtime| runtime.volume_store())
+    }
+
+    fn fence(&self) -> Option<&dyn Fence> {
+        self.runtime.get()?.fence()
     }
 
     fn frozen(&self) -> Option<&FrozenContainers> {

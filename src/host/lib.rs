@@ -6,6 +6,7 @@ mod cgroup_usage;
 mod counters;
 pub mod docker;
 pub mod enclosure;
+mod fence;
 mod freeze;
 mod image_user;
 pub mod late;

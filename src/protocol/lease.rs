@@ -40,6 +40,7 @@ const _: () = {
     let longest_lease = LEASE_MS * 100 / CLOCK_RATE_PERCENT_MIN;
     assert!(longest_lease + STOP_MS_MAX + STALL_MS_MAX < shortest_delay);
     assert!(LEASE_CHECK_INTERVAL_MS < STOP_MS_MAX);
+    assert!(kagero_records::volume_leases::GRANT_LENGTH.as_secs() * 1_000 == LEASE_MS);
 };
 
 /// [`LEASE_MS`] as a `Duration`.

@@ -177,6 +177,17 @@ impl Cluster {
         }
     }
 
+    /// The view without a node and without these pods, to ask where they would go.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without(mut self, node: &str, pods: &[(ObjectKey, Arc<Pod>)]) -> Self {
+        for (key, _) in pods {
+            self.remove_pod(key);
+        }
+        self.refresh_node(&Cache::default(), node);
+        self
+    }
+
     /// Whether a pod is counted on some node.
     pub(super) fn has_placement(&self, key: &ObjectKey) -> bool {
         self.placements.contains_key(key)

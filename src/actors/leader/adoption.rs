@@ -174,7 +174,7 @@ fn remove_dead_owners(cache: &Cache, namespace: &str, pod: &mut Pod) {
 
 /// Writes an object as it is, including its UID. The write succeeds only if the key's modification revision is
 /// `expected_revision`. An `expected_revision` of 0 means that the key must not exist.
-fn put_if_unchanged(
+pub(super) fn put_if_unchanged(
     plural: &str,
     namespace: Option<&str>,
     name: &str,

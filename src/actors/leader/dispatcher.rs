@@ -41,6 +41,7 @@ use super::session::queues::Queues;
 
 mod adopt;
 mod count;
+mod failover;
 mod leases;
 mod readers;
 mod seeds;
@@ -49,6 +50,7 @@ mod term_writer;
 mod unique;
 
 use count::PodCounter;
+use failover::Failovers;
 use leases::Leases;
 use readers::{LoginSecrets, Readers, claim_of_volume};
 use sessions::SessionHandle;
@@ -91,6 +93,7 @@ struct LeaderState {
     initial_state: InitialState,
     /// The nodes' leases for *unique* pods, which must never run on two machines at once.
     leases: Leases,
+    failovers: Failovers,
     /// UIDs of the unique pods that were bound when this node began to lead.
     inherited_pods: BTreeSet<String>,
     /// The nodes' replies to their sessions' regular polls. Once a quorum has confirmed that this node still leads, the
@@ -203,6 +206,7 @@ impl LeaderState {
             pending_adoptions: BTreeMap::new(),
             initial_state,
             leases: Leases::new(now),
+            failovers: Failovers::default(),
             inherited_pods: BTreeSet::new(),
             unacknowledged_replies: BTreeMap::new(),
             is_confirming: false,
@@ -215,7 +219,7 @@ impl LeaderState {
         for change in changes {
             match change.kind_prefix.as_str() {
                 "nodes" => drop(self.changed_nodes.insert(change.key.name.clone())),
-                "persistentvolumes" => self.login_secrets.update_volume(&self.cache, &change.key),
+                "persistentvolumes" => self.update_volume(&change.key),
                 "pods" => {
                     self.update_placement(&change.key);
                     let pod = self.cache.get::<Pod>(&change.key);
@@ -225,6 +229,11 @@ impl LeaderState {
                 _ => {}
             }
         }
+    }
+
+    fn update_volume(&mut self, key: &ObjectKey) {
+        self.login_secrets.update_volume(&self.cache, key);
+        self.failovers.update_volume(&self.cache, key);
     }
 
     /// Sends a node all pods that it must run. No pod is decoded or encoded here; the node's session does that.
@@ -238,7 +247,7 @@ impl LeaderState {
             }
         }
         let reads: BTreeSet<ReadTarget> = reads.into_iter().cloned().collect();
-        let poll = self.cache.has_unique_pods_on(node);
+        let poll = self.needs_lease(node);
         let Some(handle) = self.sessions.get_mut(node) else {
             return;
         };
@@ -304,7 +313,7 @@ impl LeaderState {
                 "secrets" => drop(objects.insert(ReadTarget::Secret(key()))),
                 "persistentvolumeclaims" => drop(objects.insert(ReadTarget::Claim(key()))),
                 "persistentvolumes" => {
-                    self.login_secrets.update_volume(&self.cache, &change.key);
+                    self.update_volume(&change.key);
                     objects.extend(claim_of_volume(&self.cache, &change.key));
                 }
                 "nodes" => drop(self.changed_nodes.insert(change.key.name.clone())),
@@ -399,6 +408,7 @@ impl Handler<CacheCompleted> for Dispatcher {
                 leading.leader_address = own.map(|own| own.address).unwrap_or_default();
                 leading.cluster = Some(cluster);
                 this.update_sessions(ctx);
+                this.follow_failovers(ctx);
             }
         }));
     }
@@ -416,6 +426,7 @@ impl Handler<CacheChanged> for Dispatcher {
         leading.assign_changes(&changes);
         self.finish_adoptions();
         self.update_sessions(ctx);
+        self.follow_failovers(ctx);
     }
 }
 

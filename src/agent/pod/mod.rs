@@ -7,6 +7,7 @@ mod ended;
 mod ephemeral;
 mod evicted;
 mod failures;
+mod fence;
 mod halt;
 mod images;
 mod in_flight;
@@ -20,6 +21,8 @@ mod watch;
 
 use ended::{ReportState, terminal_phase_of};
 use evicted::FilesState;
+pub(super) use fence::Enforcement;
+use fence::PodFence;
 use in_flight::{InFlight, InFlightOperations};
 pub(super) use plan::should_restart;
 pub(super) use render_limit::RenderLimiter;
@@ -145,6 +148,8 @@ pub(super) struct PodState {
     pub(super) ran_nowhere_else: bool,
     /// The pod is unique, but needs no lease (see `unique.rs`).
     pub(super) is_tied: bool,
+    /// Set if one of its volumes has a lease.
+    pub(super) fence: Option<Box<PodFence>>,
     /// Set once the node stops its pods (see `halt.rs`): when the containers are killed at the latest.
     pub(super) halt_deadline: Option<Duration>,
     /// Events to write in the next step.
@@ -191,6 +196,7 @@ impl PodState {
             leased_until: None,
             ran_nowhere_else: false,
             is_tied: false,
+            fence: None,
             halt_deadline: None,
             pending_events: Vec::new(),
             next_kill_at: Duration::ZERO,

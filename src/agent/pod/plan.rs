@@ -34,7 +34,8 @@ impl PodState {
             return;
         }
         self.plan_probes(step);
-        if self.has_exclusive_lease(step) {
+        let is_fenced_off = self.fence_deadline().is_some_and(|end| end <= step.now);
+        if self.has_exclusive_lease(step) && !is_fenced_off {
             self.ran_nowhere_else = true;
         } else {
             self.kill_without_lease(step);
@@ -61,7 +62,9 @@ impl PodState {
             {
                 self.terminate(Some(&assignment), step);
             } else if !self.has_exclusive_lease(step) {
-                self.wait_for_lease(&assignment);
+                self.wait_for_lease(&assignment, "at most one pod of this name may run");
+            } else if self.fence_start_deadline() <= step.now {
+                self.wait_for_lease(&assignment, "its volume may fail over");
             } else if self.runtime_backoff.is_over(step.now) {
                 self.clear_lease_wait();
                 self.run(&assignment, step);
@@ -85,6 +88,7 @@ impl PodState {
             definition_bytes: self.definition_bytes,
             last_operation_number: self.last_operation_number,
             leased_until: self.leased_until,
+            fence: self.fence.take(),
             halt_deadline: self.halt_deadline,
             reads: std::mem::take(&mut self.reads),
             spec_hashes: std::mem::take(&mut self.spec_hashes),

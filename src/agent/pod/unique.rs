@@ -61,10 +61,12 @@ impl PodState {
     /// gap since the operation was planned.
     pub(crate) fn start_deadline(&self) -> Duration {
         if !self.needs_lease() {
-            return Duration::MAX;
+            return self.fence_start_deadline();
         }
         let leased_until = self.leased_until.filter(|_| self.ran_nowhere_else);
-        leased_until.unwrap_or_default()
+        leased_until
+            .unwrap_or_default()
+            .min(self.fence_start_deadline())
     }
 
     /// Kills the pod's containers, because the lease has ended. Also removes the sandbox, so that any container start
@@ -113,14 +115,15 @@ impl PodState {
     }
 
     /// Sets [`WAITING_FOR_LEASE`] as the waiting reason of each container that is not running.
-    pub(super) fn wait_for_lease(&mut self, assignment: &Assignment) {
+    pub(super) fn wait_for_lease(&mut self, assignment: &Assignment, why: &str) {
         for container in render::main_containers(assignment) {
             let slot = self.slots.entry(container.name.clone()).or_default();
             if !Slot::is_running(slot) {
                 slot.waiting = Some(Waiting {
                     reason: WAITING_FOR_LEASE,
-                    message: "at most one pod of this name may run: it starts when the leader has made sure that no other node runs it"
-                        .to_owned(),
+                    message: format!(
+                        "{why}: it starts when the leader has made sure that no other node runs it"
+                    ),
                 });
             }
         }

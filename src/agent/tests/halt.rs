@@ -17,7 +17,7 @@ fn world_with(policy: &str) -> World {
     world
 }
 
-fn play(world: &mut World, script: &str) -> String {
+pub(super) fn play(world: &mut World, script: &str) -> String {
     for line in script.split("; ") {
         let mut words = line.split(' ');
         world

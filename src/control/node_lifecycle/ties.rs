@@ -3,6 +3,8 @@
 //! A tied pod runs without a lease. In return, it is never removed on the strength of a timeout: only by its node, with
 //! its Node, or by `--force`. Both sides read the same annotation, which stays for the pod's life. So no later change of
 //! a claim, a class or a template can start a second copy while the node is cut off.
+//!
+//! A volume that may fail over has a longer lease of its own, which also ends a tied pod (`volumes/failover.rs`).
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
@@ -53,7 +55,7 @@ pub(super) fn is_due(cache: &Cache, node: &Node, pod: &Pod) -> bool {
             .any(|(claim, volume)| is_fixed(cache, claim, volume) && is_alone(volume))
 }
 
-/// Whether the volume is on a node's disk, and the cluster never replaces it by itself.
+/// Whether the volume is on a node's disk, and the cluster never replaces it while a pod may write to it.
 fn is_fixed(cache: &Cache, claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> bool {
     let is_local = volume.spec.as_ref().is_some_and(|spec| {
         spec.node_affinity.is_some() && (spec.local.is_some() || spec.host_path.is_some())

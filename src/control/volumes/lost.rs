@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use kagero_records::volume_leases::FAILOVER_AFTER;
 use kagero_resource::cache::nodes::{condition, is_ready};
-use kagero_resource::cache::storage::{NODE_LOST_POLICY, RECREATE_EMPTY, class_of, folder_node};
+use kagero_resource::cache::storage::{
+    NODE_LOST_POLICY, RECREATE_EMPTY, annotation, class_of, folder_node,
+};
 use kagero_resource::{Cache, ObjectKey};
 
 /// With `recreate-empty`, a node counts as lost once it has not been ready for this long. The data on its disk is then
@@ -26,6 +29,14 @@ pub(super) enum Verdict {
     Recreate(String),
 }
 
+/// Whether the claim gets an empty volume when its node is lost. Its own wish for a failover overrides its class.
+pub(super) fn is_recreated(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
+    let policy =
+        class_of(cache, claim).and_then(|class| class.parameters.as_ref()?.get(NODE_LOST_POLICY));
+    policy.is_some_and(|policy| policy == RECREATE_EMPTY)
+        && annotation(&claim.metadata, FAILOVER_AFTER).is_none()
+}
+
 /// Checks whether the volume's node is lost, and decides what happens to the claim.
 pub(super) fn check_node(
     cache: &Cache,
@@ -36,10 +47,7 @@ pub(super) fn check_node(
     let Some(name) = folder_node(volume) else {
         return Verdict::NodeNotLost;
     };
-    let class = class_of(cache, claim);
-    let parameters = class.and_then(|class| class.parameters.as_ref());
-    let policy = parameters.and_then(|parameters| parameters.get(NODE_LOST_POLICY));
-    let should_recreate = policy.is_some_and(|policy| policy == RECREATE_EMPTY);
+    let should_recreate = is_recreated(cache, claim);
     let what_happened = match cache.get::<Node>(&ObjectKey::new("", name)) {
         Some(node) if is_ready(node) || !should_recreate => return Verdict::NodeNotLost,
         Some(node) => {
@@ -63,8 +71,8 @@ pub(super) fn check_node(
         ));
     }
     Verdict::WaitForNode(format!(
-        "Its volume {volume} is on node {name}, which {what_happened}. Its pods wait until that node is back, or \
-         until a node to which the volume has moved reports its copy. If neither will happen, restore the claim from a \
-         backup: `kagero backup list`"
+        "Its volume {volume} is on node {name}, which {what_happened}. Its pods wait until that node is back, \
+         until a node to which the volume has moved reports its copy, or for the claim's {FAILOVER_AFTER}. If none of \
+         these will happen: `kagero backup restore`"
     ))
 }

@@ -34,14 +34,14 @@ use kagero_agent::{
     ContainerRecord, ContainerSpec, ContainerState, EXIT_CODE_UNKNOWN, Exit, Inventory, Limits,
     PodDiskUse, PodRef, PodUsage, SandboxRecord, SandboxSpec, SharedLimits, Supply, Volume,
 };
-use kagero_containers::{ContainerInfo, Containers, Settings, State};
+use kagero_containers::{ContainerInfo, Containers, FencedPods, Settings, State};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use kagero_env::machine::os_image;
 use kagero_env::runtime::stats::Stats;
 use kagero_env::runtime::{
-    ContainerRuntime, FreezeError, Frozen, FrozenContainers, Gateway, ListError, LogError,
+    ContainerRuntime, Fence, FreezeError, Frozen, FrozenContainers, Gateway, ListError, LogError,
     LogPieces, LogQuery, NetworkError, PullError, RemoveError, ResizeError, RuntimeOptions,
     RuntimeVersion, SandboxError, StartError, StartedContainer, StartedSandbox, StopError,
     VersionError, VolumeError, credentials_of,
@@ -53,6 +53,7 @@ use tracing::warn;
 
 use self::labels::Identity;
 use self::users::UserRanges;
+use super::fence::HostFence;
 use super::freeze::Freezer;
 use super::log_files::{self, Format, Reader};
 use super::node_network::{self, NodeNetwork};
@@ -87,6 +88,7 @@ pub struct NativeRuntime {
     exec_limiter: exec::ExecLimiter,
     port_limiter: exec::ExecLimiter,
     freezer: Freezer,
+    fence: HostFence,
 }
 
 /// The state that is shared with blocking threads.
@@ -130,12 +132,15 @@ impl NativeRuntime {
         clock: Rc<dyn Clock>,
     ) -> io::Result<Self> {
         let freezer = Freezer::open(&options.run_dir);
+        let (program, run_dir) = (kagero.clone(), options.run_dir.clone());
         let open = move || {
             let inner = Inner::open(kagero, &options)?;
             limits::apply(&inner.settings.cgroup, options.reserved_memory_bytes);
             Ok::<_, io::Error>(inner)
         };
         let inner = Arc::new(run_blocking(open).await?);
+        let Settings { state, cgroup, .. } = inner.settings.clone();
+        let fence = HostFence::new(&program, &run_dir, FencedPods::Containers { state, cgroup });
         let credentials = machine_logins(Path::new(DOCKER_CONFIG));
         let changed = Rc::new(watch::Sender::new(0));
         let keeper_problem = Rc::default();
@@ -158,6 +163,7 @@ impl NativeRuntime {
             exec_limiter: exec::ExecLimiter::default(),
             port_limiter: exec::ExecLimiter::default(),
             freezer,
+            fence,
         })
     }
 
@@ -485,7 +491,8 @@ impl ContainerRuntime for NativeRuntime {
 
     async fn clean_up_after_node(&self) -> Result<(), RemoveError> {
         self.inner.volumes.unmount_all().await?;
-        let result = self.offload(Inner::clean_up_after_node).await;
+        let lifted = self.fence.set(&BTreeMap::new());
+        let result = lifted.and(self.offload(Inner::clean_up_after_node).await);
         result.map_err(|error| RemoveError::Engine(error.to_string()))
     }
 
@@ -561,6 +568,10 @@ impl ContainerRuntime for NativeRuntime {
             Ok(pids)
         };
         self.freezer.freeze(&ids, find_pids).await
+    }
+
+    fn fence(&self) -> Option<&dyn Fence> {
+        Some(&self.fence)
     }
 
     fn frozen(&self) -> Option<&FrozenContainers> {

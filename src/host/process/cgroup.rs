@@ -16,7 +16,7 @@ use crate::native::start::resources;
 /// Where the kernel mounts cgroups.
 const ROOT: &str = "/sys/fs/cgroup";
 /// The parent cgroup of all containers' cgroups.
-const PARENT: &str = "kagero";
+pub(super) const PARENT: &str = "kagero";
 
 /// The version of cgroups that can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

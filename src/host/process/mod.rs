@@ -36,11 +36,11 @@ use kagero_agent::{
     ContainerRecord, ContainerSpec, ContainerState, Exit, Inventory, Limits, PodRef, PodUsage,
     SandboxRecord, SandboxSpec, Usage, Volume,
 };
-use kagero_containers::PlainProcesses;
+use kagero_containers::{FencedPods, PlainProcesses};
 use kagero_env::clock::Clock;
 use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use kagero_env::runtime::{
-    ContainerRuntime, FreezeError, Frozen, FrozenContainers, ListError, LogError, LogPieces,
+    ContainerRuntime, Fence, FreezeError, Frozen, FrozenContainers, ListError, LogError, LogPieces,
     LogQuery, PullError, RemoveError, ResizeError, RuntimeVersion, SandboxError, StartError,
     StartedContainer, StartedSandbox, StopError, VersionError, VolumeError,
 };
@@ -56,6 +56,7 @@ use self::state::{
     ContainerDirectory, SavedContainer, SavedExit, SavedSandbox, StartedProcess, load, paths_in,
     save,
 };
+use super::fence::HostFence;
 use super::freeze::Freezer;
 use super::native::exec::{ExecLimiter, dial, exec_from_socket};
 use super::native::{HELPER_SUBCOMMAND, own_version};
@@ -82,6 +83,7 @@ pub struct ProcessRuntime {
     exec_limiter: ExecLimiter,
     port_limiter: ExecLimiter,
     freezer: Freezer,
+    fence: HostFence,
     clock: Rc<dyn Clock>,
     supervision: Rc<Supervision>,
 }
@@ -117,7 +119,9 @@ impl ProcessRuntime {
         make_dirs(&pods_dir, mode)?;
         fs::set_permissions(&pods_dir, fs::Permissions::from_mode(mode))?;
         state::forget_earlier_boots(&pods_dir);
+        let (pods, cgroup) = (pods_dir.clone(), cgroup::PARENT.to_owned());
         Ok(Self {
+            fence: HostFence::new(&kagero, run_dir, FencedPods::Plain { pods, cgroup }),
             volumes: VolumeStore::new(run_dir, data_dir).for_host_processes(mode),
             dirs_mode: mode,
             pods_dir,
@@ -377,6 +381,10 @@ impl ContainerRuntime for ProcessRuntime {
             Ok(pids)
         };
         self.freezer.freeze(&ids, find_pids).await
+    }
+
+    fn fence(&self) -> Option<&dyn Fence> {
+        Some(&self.fence)
     }
 
     fn frozen(&self) -> Option<&FrozenContainers> {

@@ -73,15 +73,20 @@ impl Leases {
         Some(Grant { may_start })
     }
 
-    /// Begins to release a pod of a node. The node's lease may be valid for up to [`DELETION_DELAY`] after it was
-    /// granted. During that time, the call fails with the time left to wait.
-    pub(super) fn begin_release(&mut self, node: &str, now: Duration) -> Result<(), Duration> {
+    /// For how long the node has certainly been granted no lease.
+    pub(super) fn time_since_grant(&self, node: &str, now: Duration) -> Duration {
         let last_grant = self
             .nodes
             .get(node)
             .and_then(|lease| lease.last_grant.as_ref());
         let since = last_grant.map_or(self.leader_since, |(granted_at, _)| *granted_at);
-        let waited = now.saturating_sub(since);
+        now.saturating_sub(since)
+    }
+
+    /// Begins to release a pod of a node. The node's lease may be valid for up to [`DELETION_DELAY`] after it was
+    /// granted. During that time, the call fails with the time left to wait.
+    pub(super) fn begin_release(&mut self, node: &str, now: Duration) -> Result<(), Duration> {
+        let waited = self.time_since_grant(node, now);
         if waited <= DELETION_DELAY {
             return Err(DELETION_DELAY.saturating_sub(waited));
         }

@@ -9,8 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeSpec, Secret};
 use kagero_protocol::node_messages::WireMap;
+use kagero_records::claim_backups::REFILL_FROM;
+use kagero_records::volume_leases::LEASE;
 use kagero_resource::cache::reads::ReadTarget;
-use kagero_resource::cache::storage::{LOGIN_ATTRIBUTE_PREFIX, bound_volume, login_secret};
+use kagero_resource::cache::storage::{
+    LOGIN_ATTRIBUTE_PREFIX, annotation, bound_volume, login_secret,
+};
 use kagero_resource::cache::{Cached, Partial};
 use kagero_resource::{Cache, ObjectKey};
 
@@ -148,6 +152,14 @@ impl SentObjects {
     }
 }
 
+/// A claim's volume, unless it is given up. Without it, a node neither starts the claim's pods nor renews their lease.
+fn usable_volume<'a>(cache: &'a Cache, claim: &ObjectKey) -> Option<&'a PersistentVolume> {
+    let volume: &PersistentVolume = bound_volume(cache, claim)?;
+    annotation(&volume.metadata, REFILL_FROM)
+        .is_none()
+        .then_some(volume)
+}
+
 /// An object's version, if the object exists. This function runs for each change of a pod, so it copies no object. For
 /// a PersistentVolumeClaim, the result combines the versions of the bound volume and of the volume's login Secret.
 fn object_version(cache: &Cache, target: &ReadTarget) -> Option<String> {
@@ -156,7 +168,7 @@ fn object_version(cache: &Cache, target: &ReadTarget) -> Option<String> {
         ReadTarget::Secret(key) => Some(version_and_json::<Secret>(cache, key)?.0),
         ReadTarget::NodeGenerated(_) => None,
         ReadTarget::Claim(key) => {
-            let volume = bound_volume(cache, key)?;
+            let volume = usable_volume(cache, key)?;
             let version = volume.metadata.resource_version.clone().unwrap_or_default();
             Some(match login_secret_version_and_json(cache, volume) {
                 Some((secret_version, _)) => format!("{version} {secret_version}"),
@@ -167,14 +179,14 @@ fn object_version(cache: &Cache, target: &ReadTarget) -> Option<String> {
 }
 
 /// An object's JSON, if the object exists. For a PersistentVolumeClaim, this is the JSON of the bound volume, with only
-/// the fields that a node needs to mount the volume.
+/// the fields that a node needs to mount the volume, and its lease.
 fn object_json(cache: &Cache, target: &ReadTarget) -> Option<Bytes> {
     match target {
         ReadTarget::ConfigMap(key) => Some(version_and_json::<ConfigMap>(cache, key)?.1),
         ReadTarget::Secret(key) => Some(version_and_json::<Secret>(cache, key)?.1),
         ReadTarget::NodeGenerated(_) => None,
         ReadTarget::Claim(key) => {
-            let stored_volume = bound_volume(cache, key)?;
+            let stored_volume = usable_volume(cache, key)?;
             let spec = stored_volume
                 .spec
                 .as_ref()
@@ -190,6 +202,9 @@ fn object_json(cache: &Cache, target: &ReadTarget) -> Option<Bytes> {
                 spec,
                 ..PersistentVolume::default()
             };
+            let lease = annotation(&stored_volume.metadata, LEASE);
+            volume.metadata.annotations =
+                lease.map(|lease| [(LEASE.to_owned(), lease.to_owned())].into());
             if let Some((_, json)) = login_secret_version_and_json(cache, stored_volume) {
                 add_credentials(&mut volume, &json);
             }

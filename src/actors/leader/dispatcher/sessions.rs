@@ -89,7 +89,7 @@ impl Dispatcher {
             term: leading.term,
             leader_address: leading.leader_address.clone(),
             ready,
-            needs_lease: leading.cache.has_unique_pods_on(&name),
+            needs_lease: leading.needs_lease(&name),
             terminates_at: node.and_then(|node| {
                 Some((termination_notice_of(node)?.deadline, NoticeKind::of(node)))
             }),

@@ -58,6 +58,11 @@ struct Release {
 }
 
 impl LeaderState {
+    /// Whether the node has a unique pod, or a volume that may fail over.
+    pub(super) fn needs_lease(&self, node: &str) -> bool {
+        self.cache.has_unique_pods_on(node) || self.failovers.concern(node)
+    }
+
     /// Whether it is certain that no node has run this pod before. That is the case if this leader bound the pod in
     /// this term, and the cluster has never been recovered (its epoch is 0). A recovery can lose writes, so a pod with
     /// the same name might still be running without being in the store.
@@ -76,7 +81,7 @@ impl LeaderState {
     ) {
         // A node without a session receives all its pods when its session opens.
         if let Some(handle) = self.sessions.get(node) {
-            let poll = !upsert.is_empty() && self.cache.has_unique_pods_on(node);
+            let poll = !upsert.is_empty() && self.needs_lease(node);
             handle.session.do_send(Assign {
                 full: false,
                 maps,
@@ -162,7 +167,7 @@ impl Handler<NodeReplied> for Dispatcher {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        if leading.cache.has_unique_pods_on(&reply.name) {
+        if leading.needs_lease(&reply.name) {
             let replies = &mut leading.unacknowledged_replies;
             replies.insert(reply.name.clone(), reply);
             self.confirm_leadership(ctx);
@@ -194,7 +199,9 @@ impl Handler<LeadershipChecked> for Dispatcher {
                 };
                 // All changes up to the cache's revision have been sent to the node, so they arrive before the lease.
                 let sent_revision = leading.cache.revision();
-                if let Some(grant) = leading.leases.grant(&name, &location, sent_revision, now) {
+                if !leading.failovers.withhold_lease(&name)
+                    && let Some(grant) = leading.leases.grant(&name, &location, sent_revision, now)
+                {
                     let start = grant.may_start;
                     handle.session.do_send(GrantLease { number, start });
                 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use kagero_agent::{
-    Action, Agent, Input, Inventory, MEASURE_INTERVAL, NodeInfo, Operation, Outcome, Report, Uid,
+    Action, Agent, Input, Inventory, Leases, MEASURE_INTERVAL, NodeInfo, Operation, Outcome,
+    Report, Uid,
 };
 use kagero_cluster::periodic::every;
 use kagero_cluster::tasks::spawn_task;
@@ -160,6 +161,8 @@ pub struct NodeAgent {
     /// Why the last listing failed.
     listing_error: Option<String>,
     lease_store: LeaseStore,
+    /// What the runtime's fence was given last; `None` until the runtime has one.
+    fence_deadlines: Option<Leases>,
     known_pods: KnownPods,
     tokens: Tokens,
     /// The sandbox starts that wait for the NetworkPolicies; `None` once the policies are enforced.
@@ -200,6 +203,7 @@ impl NodeAgent {
             next_usage_measurement_at: Duration::ZERO,
             listing_error: None,
             lease_store: LeaseStore::unsaved(),
+            fence_deadlines: None,
             known_pods: KnownPods::default(),
             tokens: Tokens::default(),
             held_starts: None,
@@ -357,8 +361,10 @@ impl NodeAgent {
     fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
         // This clock keeps counting while the machine is suspended, because leases expire meanwhile.
         let now = self.clock.since_boot();
+        self.open_fence();
         let actions = self.agent.step(input, now, self.clock.wall_time());
         self.save_leases();
+        self.update_fence();
         self.perform(actions, ctx);
     }
 

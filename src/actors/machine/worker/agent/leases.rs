@@ -104,6 +104,28 @@ impl NodeAgent {
             .write((self.agent.leases(), self.agent.ties()));
     }
 
+    /// Takes over the deadlines of the runtime's fence. A runtime that opens late has none at first.
+    pub(super) fn open_fence(&mut self) {
+        if let (None, Some(fence)) = (&self.fence_deadlines, self.runtime.fence()) {
+            let deadlines = fence.deadlines();
+            self.agent.inherit_fence(deadlines.clone());
+            self.fence_deadlines = Some(deadlines);
+        }
+    }
+
+    /// Tells the fence when the leases of volumes end. After a failure, the next renewal tries again.
+    pub(super) fn update_fence(&mut self) {
+        let deadlines = self.agent.fence_deadlines();
+        if let Some(fence) = self.runtime.fence()
+            && self.fence_deadlines.as_ref() != Some(&deadlines)
+        {
+            let problem = fence.set(&deadlines).err();
+            self.agent
+                .set_fence_problem(problem.map(|error| error.to_string()));
+            self.fence_deadlines = Some(deadlines);
+        }
+    }
+
     /// Stops the pods whose lease has ended.
     pub(super) fn check_leases(&mut self, ctx: &mut Context<Self>) {
         if self.agent.has_expired_lease(self.clock.since_boot()) {
