@@ -130,7 +130,11 @@ fn end_of_kept_tail(
         let kept = store.get(key);
         kept == applied.get(key) || kept.is_some_and(|it| it.mod_revision > last_applied)
     });
-    agrees.then_some(end)
+    // A deletion leaves no revision behind.
+    let has_deleted_key = store
+        .iter()
+        .any(|(key, it)| it.mod_revision <= last_applied && !applied.contains_key(key));
+    (agrees && !has_deleted_key).then_some(end)
 }
 
 /// Finds the state from which an epoch must continue, according to the epoch's restore or recovery record.

@@ -309,6 +309,7 @@ fn a_tail_counts_as_kept_unless_replicas_have_applied_other_changes() {
     };
     assert_eq!(kept(&[("a", 4, "3"), ("b", 3, "2")]), 4);
     assert_eq!(kept(&[("a", 4, "3"), ("c", 6, "9")]), 6);
+    assert_eq!(kept(&[("a", 4, "3"), ("b", 3, "2"), ("c", 6, "9")]), 3);
     assert_eq!(kept(&[("a", 4, "9"), ("b", 3, "2")]), 3);
     assert_eq!(kept(&[("a", 2, "1"), ("c", 6, "9")]), 3);
 }

@@ -211,6 +211,13 @@ impl Checks {
                 }
                 continue;
             }
+            // Any pod stops when the lease of its volume ends.
+            if world.machine(&machine).with(|contents| {
+                let deadline = contents.deadlines.get(&stop.pod.uid);
+                deadline.is_some_and(|end| *end <= world.elapsed() + world.plan().step)
+            }) {
+                continue;
+            }
             let has_reason_to_stop = world.may_stop(&machine, stop.started_at);
             containers::check(&machine, &stop, has_reason_to_stop, &views)?;
         }

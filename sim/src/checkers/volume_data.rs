@@ -1,7 +1,11 @@
 //! No pod finds older data in its volume than was last written to the claim, unless the operator has given that data
 //! up. Pods write increasing numbers, and an empty or missing folder counts as 0.
+//!
+//! A scenario may let a claim go back to the backups of a certain time. What was written after the restored backup is
+//! then *superseded*, and no pod may ever find it again.
 
 use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
 
 use crate::world::VolumeEvent;
 
@@ -9,6 +13,8 @@ use crate::world::VolumeEvent;
 #[derive(Debug, Default)]
 pub struct VolumeDataChecker {
     newest: BTreeMap<String, (u64, String)>,
+    allowed: BTreeMap<String, Range<u64>>,
+    superseded: Vec<(String, RangeInclusive<u64>)>,
 }
 
 /// A pod runs on old data.
@@ -40,9 +46,20 @@ impl VolumeDataChecker {
                 self.newest.remove(&claim);
                 return Ok(false);
             }
+            VolumeEvent::MayGoBack(claim, numbers) => {
+                self.allowed.insert(claim, numbers);
+                return Ok(false);
+            }
         };
         let written = (write.written, machine.clone());
-        match self.newest.insert(write.writer.claim, written) {
+        let claim = write.writer.claim;
+        match self.newest.insert(claim.clone(), written) {
+            Some((newest, written_on))
+                if write.found < newest && self.may_restore(&claim, write.found) =>
+            {
+                self.superseded.push((claim, write.found + 1..=newest));
+                Ok(written_on != machine)
+            }
             Some((newest, written_on)) if write.found < newest => Err(OldData {
                 pod: write.writer.pod.name,
                 machine,
@@ -53,6 +70,14 @@ impl VolumeDataChecker {
             }),
             previous => Ok(previous.is_some_and(|(_, written_on)| written_on != machine)),
         }
+    }
+
+    fn may_restore(&self, claim: &str, number: u64) -> bool {
+        let mut superseded = self.superseded.iter();
+        self.allowed
+            .get(claim)
+            .is_some_and(|allowed| allowed.contains(&number))
+            && !superseded.any(|(of, numbers)| of == claim && numbers.contains(&number))
     }
 }
 
@@ -69,6 +94,27 @@ mod tests {
             written,
         };
         VolumeEvent::Written(machine.to_owned(), write)
+    }
+
+    #[test]
+    fn a_restored_backup_is_neither_too_old_nor_superseded() {
+        for (found, is_allowed) in [(0, false), (9, false), (20, true), (25, false), (40, true)] {
+            let mut checker = VolumeDataChecker::default();
+            let allowance = VolumeEvent::MayGoBack("db".to_owned(), 10..99);
+            for event in [
+                write("n1", "db", 0, 30),
+                allowance,
+                write("n2", "db", 20, 40),
+                write("n2", "db", 40, 50),
+            ] {
+                checker.observe(event).unwrap();
+            }
+            assert_eq!(
+                checker.observe(write("n3", "db", found, 60)).is_ok(),
+                is_allowed,
+                "{found}"
+            );
+        }
     }
 
     #[test]

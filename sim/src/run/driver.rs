@@ -57,12 +57,18 @@ where
     let mut sim = build_simulation(world.plan(), world);
     let (client_world, scenario_future) = (world.clone(), scenario(world.clone()));
     sim.client(CLIENT_HOST, async move {
-        let writers = clients::start_writing(&client_world);
-        let watchers = clients::watchers::start(&client_world);
+        let start_clients = || {
+            (
+                clients::start_writing(&client_world),
+                clients::watchers::start(&client_world),
+            )
+        };
+        let started = (!client_world.plan().clients_begin_late).then(start_clients);
         if client_world.plan().measures_outages {
             tokio::task::spawn_local(clients::probe::probe(client_world.clone()));
         }
         scenario_future.await?;
+        let (writers, watchers) = started.unwrap_or_else(start_clients);
         settle::settle(&client_world, writers, watchers).await
     });
     let mut checks = Checks::default();
@@ -152,7 +158,12 @@ async fn run_node(
         machine: Rc::new(machine.process().clone()),
         objects: plan.snapshot_interval.map(|_| {
             let (bucket, pause_switch) = (world.bucket().clone(), machine.pause_switch().clone());
-            Rc::new(SimObjects::new(bucket, pause_switch, object_store_entropy)) as Rc<dyn Objects>
+            Rc::new(SimObjects::new(
+                bucket,
+                &name,
+                pause_switch,
+                object_store_entropy,
+            )) as Rc<dyn Objects>
         }),
         checkpoint: Rc::new(machine.clone()),
         cloud,
@@ -163,8 +174,7 @@ async fn run_node(
         options.seeds = peer_addresses(&seeds);
     }
     let certificate_renewer = enable_tls(&world, &mut env, &options).await?;
-    let (disk, keeping) = plan
-        .has_disks
+    let (disk, keeping) = (plan.has_disks && options.may_vote)
         .then(|| open_disk(plan, &machine, &env))
         .unzip();
     let addresses = plan.moving_addresses.clone().map(|settings| {
@@ -241,8 +251,18 @@ async fn enable_tls(
     }
     if options.may_vote {
         credentials::enable_tls_with_secret(env)?;
+        if let Some(store) = env.objects.take() {
+            let (network, accepts_unencrypted) = (env.network.clone(), false);
+            env.objects = Some(Rc::new(SealedObjects::new(
+                store,
+                network,
+                env.entropy.clone(),
+                accepts_unencrypted,
+            )));
+        }
         return Ok(None);
     }
+    env.objects = None;
     let renewer = credentials::enable_tls_with_join_token(env, &options.name, &options.seeds).await;
     let (world, name) = (world.clone(), options.name.clone());
     env.network = Rc::new(Forger {

@@ -87,7 +87,7 @@ pub(crate) async fn wait_for_all_members(world: &World) {
 
 /// The number of voters and standbys of a complete cluster.
 fn replica_count(world: &World) -> usize {
-    let machine_count = world.machines_in_service().len();
+    let machine_count = world.machines_in_service().len() - world.plan().tls_worker_names().len();
     machine_count.min(world.plan().voters + STANDBYS)
 }
 

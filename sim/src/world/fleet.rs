@@ -1,5 +1,7 @@
 //! The methods of [`World`] for the machines that belong to the cluster, and for the pods that write to their disks.
 
+use std::ops::Range;
+
 use super::World;
 use crate::world::edges::{VolumeWrite, VolumeWriter};
 
@@ -10,6 +12,8 @@ pub enum VolumeEvent {
     Written(String, VolumeWrite),
     /// The operator has given up the data of this claim.
     GivenUp(String),
+    /// This claim may go back to a backup with one of these numbers.
+    MayGoBack(String, Range<u64>),
 }
 
 impl World {
@@ -52,6 +56,16 @@ impl World {
     pub(crate) fn let_pods_write(&self) {
         let number = self.elapsed().as_millis() as u64;
         for (name, writer) in self.volume_writers() {
+            let killed = self.machine(name).run_fence(self.elapsed());
+            if killed > 0 {
+                self.count("volumes: a writer killed by the fence", killed);
+            }
+            if self
+                .machine(name)
+                .with(|contents| contents.frozen_pods.contains(&writer.pod.uid))
+            {
+                continue;
+            }
             let write = self.machine(name).folders().write(writer, number);
             let event = VolumeEvent::Written(name.to_owned(), write);
             self.inner.volume_events.borrow_mut().push(event);
@@ -61,6 +75,12 @@ impl World {
     /// Tells the checkers that the operator accepts the loss of a claim's data.
     pub fn give_up_data(&self, claim: &str) {
         let event = VolumeEvent::GivenUp(claim.to_owned());
+        self.inner.volume_events.borrow_mut().push(event);
+    }
+
+    /// Tells the checkers to which numbers a claim's data may go back from now on.
+    pub fn allow_backups(&self, claim: &str, numbers: Range<u64>) {
+        let event = VolumeEvent::MayGoBack(claim.to_owned(), numbers);
         self.inner.volume_events.borrow_mut().push(event);
     }
 

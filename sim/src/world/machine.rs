@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use kagero_agent::{
-    ContainerRecord, ContainerState, Exit, Inventory, PodRef, SandboxRecord, Volume,
+    ContainerRecord, ContainerState, Exit, Inventory, Leases, PodRef, SandboxRecord, Volume,
 };
 use kagero_env::checkpoint::Checkpoint;
 use kagero_env::data_plane::{Backends, Binding, MachineRoutes, PodPolicies};
@@ -21,6 +21,9 @@ use crate::world::API_PORT;
 use crate::world::edges::{
     Device, Disk, PauseSwitch, SimClock, SimFolders, SimProcess, VolumeWriter,
 };
+
+/// Exit code of a process that was killed.
+pub(crate) const SIGKILL_EXIT_CODE: i32 = 137;
 
 /// One simulated machine. Its process and the simulation's main loop hold clones, which share their state.
 #[derive(Clone, Debug, Default)]
@@ -68,6 +71,10 @@ pub struct Contents {
     pub volumes: BTreeMap<String, Vec<Volume>>,
     /// The containers that write to a claim's folder, by their id.
     pub writers: BTreeMap<String, VolumeWriter>,
+    /// The UIDs of the pods that are frozen for a backup.
+    pub frozen_pods: BTreeSet<String>,
+    /// When the fence kills each pod.
+    pub deadlines: Leases,
     /// The seeds in the node's settings, if the operator has changed those of the plan.
     pub seeds: Option<Vec<String>>,
     /// Set from the request that the process stops until the process has ended.
@@ -155,6 +162,7 @@ impl Machine {
             contents.start_times.clear();
             contents.volumes.clear();
             contents.writers.clear();
+            contents.deadlines.clear();
             contents.stop_request = None;
             contents.services.clear();
             contents.routes.clear();
@@ -165,6 +173,27 @@ impl Machine {
             contents.device.switch_off();
             contents.boot_number += 1;
         });
+    }
+
+    /// Kills the containers whose pods have reached their deadlines. Returns how many.
+    pub(crate) fn run_fence(&self, sim_time: Duration) -> u64 {
+        self.with(|contents| {
+            let is_due = |record: &&ContainerRecord| {
+                let deadline = contents.deadlines.get(&record.pod.uid);
+                deadline
+                    .is_some_and(|end| is_running(record) && *end <= self.clock.uptime_at(sim_time))
+            };
+            let ids: Vec<String> = contents
+                .containers
+                .values()
+                .filter(is_due)
+                .map(|record| record.id.clone())
+                .collect();
+            for id in &ids {
+                contents.exit_container(id, SIGKILL_EXIT_CODE, self.clock.wall_at(sim_time));
+            }
+            ids.len() as u64
+        })
     }
 
     /// The id of the current boot. For a lost machine, this is already the id of its next boot.

@@ -58,6 +58,8 @@ pub struct Plan {
     pub step: Duration,
     /// Multiplies the pauses between the requests of the simulated clients, so that long runs send fewer requests.
     pub client_pause_factor: u32,
+    /// Whether those clients begin only when the scenario is done. With TLS, their handshakes are most of a run's cost.
+    pub clients_begin_late: bool,
     /// The fault schedule, for scenarios that use one.
     pub schedule: Schedule,
     /// How often the cluster's state is saved to the object store; `None` for never.
@@ -97,6 +99,7 @@ impl Plan {
             time_limit: Duration::from_secs(240),
             step: STEP,
             client_pause_factor: 1,
+            clients_begin_late: false,
             schedule: Schedule::default(),
             snapshot_interval: None,
             manifests: Vec::new(),

@@ -47,6 +47,15 @@ fn a_stopped_pod_that_continues_to_write_is_found() {
 }
 
 #[test]
+fn a_pod_that_outlives_the_lease_of_its_volume_is_found() {
+    assert_found(
+        "restores",
+        EdgeBug::FenceKillsNothing,
+        "two pods write to the volume",
+    );
+}
+
+#[test]
 fn a_second_holder_of_an_address_is_found() {
     assert_found(
         "moving_addresses",

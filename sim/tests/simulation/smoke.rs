@@ -63,6 +63,14 @@ fn an_address_moves_in_time_and_ends_with_one_holder() {
 }
 
 #[test]
+fn a_volume_comes_back_from_its_backup_and_never_has_two_writers() {
+    assert_trace_contains(
+        &play_passing_seed("restores", SEED),
+        "restores: failed over",
+    );
+}
+
+#[test]
 fn each_index_of_a_job_ends_as_its_policy_says() {
     for seed in [SEED, SEED + 1] {
         play_passing_seed("indexed_job", seed);

@@ -27,6 +27,7 @@ mod operators;
 mod out_of_memory;
 mod partition;
 mod process_restarts;
+mod restores;
 mod rolling_update;
 mod services;
 mod spot_day;
@@ -283,6 +284,13 @@ pub const ALL: &[Scenario] = &[
         plan: operators::plan,
         required_coverage: operators::REQUIRED_COVERAGE,
         play: |world| Box::pin(operators::play(world)),
+    },
+    Scenario {
+        name: "restores",
+        description: "a database loses its machine, its node's process or its namespace, and goes on from the right backup",
+        plan: restores::plan,
+        required_coverage: restores::REQUIRED_COVERAGE,
+        play: |world| Box::pin(restores::play(world)),
     },
     Scenario {
         name: "abandoned_claim",

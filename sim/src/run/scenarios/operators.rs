@@ -191,7 +191,7 @@ impl Operator {
 }
 
 /// Asks `/readyz` of a machine.
-async fn readiness(world: &World, name: &str) -> Result<(), String> {
+pub(super) async fn readiness(world: &World, name: &str) -> Result<(), String> {
     let api = world.client(name).with_timeout(READINESS_TIMEOUT);
     let answer = api.text("/readyz").await;
     answer
@@ -200,7 +200,7 @@ async fn readiness(world: &World, name: &str) -> Result<(), String> {
 }
 
 /// Polls until `poll` succeeds. Fails with its last error after [`RETURN_TIMEOUT`].
-async fn wait_for<T>(
+pub(super) async fn wait_for<T>(
     world: &World,
     description: &str,
     mut poll: impl AsyncFnMut() -> Result<T, String>,

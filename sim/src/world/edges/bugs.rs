@@ -10,6 +10,8 @@ pub enum EdgeBug {
     ReturnsOldFolders,
     /// The runtime reports that a container has stopped, but the container continues to write.
     LeavesWriterRunning,
+    /// The fence accepts deadlines, but only the node's process kills pods.
+    FenceKillsNothing,
     /// A machine that holds an address does not hear that another one claims it.
     HolderHearsNoRival,
 }

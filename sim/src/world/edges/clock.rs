@@ -79,6 +79,11 @@ impl SimClock {
         self.0.borrow_mut().frozen_reading = None;
     }
 
+    /// The monotonic time as the machine's other processes see it, which no pause stops.
+    pub fn uptime_at(&self, sim_time: Duration) -> Duration {
+        self.0.borrow().reading_at(sim_time)
+    }
+
     fn read(&self, sim_time: Duration) -> Duration {
         let mut state = self.0.borrow_mut();
         let now = state
@@ -88,7 +93,7 @@ impl SimClock {
         state.last_reading
     }
 
-    fn wall_at(&self, sim_time: Duration) -> Timestamp {
+    pub(crate) fn wall_at(&self, sim_time: Duration) -> Timestamp {
         let start_date =
             Timestamp::from_second(START_UNIX_SECONDS).expect("the start date is valid");
         let now = SignedDuration::try_from(self.read(sim_time)).expect("a simulated time is small");

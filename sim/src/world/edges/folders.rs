@@ -90,7 +90,7 @@ impl SimFolders {
         self.0.lock().expect("a panic ends the run")
     }
 
-    fn content(&self, name: &str) -> io::Result<u64> {
+    pub(crate) fn content(&self, name: &str) -> io::Result<u64> {
         let content = self.state().folders.get(name).copied();
         content.ok_or_else(|| io::ErrorKind::NotFound.into())
     }

@@ -28,6 +28,8 @@ const URL: &str = "sim://bucket";
 pub struct Bucket {
     objects: Rc<RefCell<BTreeMap<String, Bytes>>>,
     extra_latency: Rc<Cell<Duration>>,
+    /// The machines that have another percentage than [`FAILURES_PERCENT`].
+    failures: Rc<RefCell<BTreeMap<String, u64>>>,
 }
 
 impl Bucket {
@@ -48,6 +50,13 @@ impl Bucket {
         self.extra_latency.set(latency);
     }
 
+    /// Sets how many of a machine's requests and responses fail. With 100 percent it does not reach the store.
+    pub fn set_failures(&self, machine: &str, percent: u64) {
+        self.failures
+            .borrow_mut()
+            .insert(machine.to_owned(), percent);
+    }
+
     /// Flips a bit in the middle of an object.
     pub fn damage(&self, name: &str) {
         if let Some(content) = self.objects.borrow_mut().get_mut(name) {
@@ -62,15 +71,17 @@ impl Bucket {
 /// The bucket as one machine's process sees it.
 pub struct SimObjects {
     bucket: Bucket,
+    machine: String,
     pause_switch: PauseSwitch,
     entropy: Entropy,
 }
 
 impl SimObjects {
     /// Creates a process's view of the bucket. Operations wait while `pause_switch` pauses the process.
-    pub fn new(bucket: Bucket, pause_switch: PauseSwitch, entropy: Entropy) -> Self {
+    pub fn new(bucket: Bucket, machine: &str, pause_switch: PauseSwitch, entropy: Entropy) -> Self {
         Self {
             bucket,
+            machine: machine.to_owned(),
             pause_switch,
             entropy,
         }
@@ -86,7 +97,8 @@ impl SimObjects {
         .await;
         sleep(self.bucket.extra_latency.get()).await;
         self.pause_switch.wait_while_paused().await;
-        if rng.random_range(0..100) >= FAILURES_PERCENT {
+        let percent = self.bucket.failures.borrow().get(&self.machine).copied();
+        if rng.random_range(0..100) >= percent.unwrap_or(FAILURES_PERCENT) {
             return Ok(());
         }
         Err(ObjectsError {

@@ -12,16 +12,16 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use kagero_agent::{
-    ContainerRecord, ContainerSpec, ContainerState, Inventory, Limits, PodRef, PodUsage,
+    ContainerRecord, ContainerSpec, ContainerState, Inventory, Leases, Limits, PodRef, PodUsage,
     SandboxRecord, SandboxSpec, Volume, VolumeContent,
 };
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use kagero_env::runtime::{
-    ContainerRuntime, Gateway, ListError, LogError, LogPieces, LogQuery, NetworkError, PullError,
-    RemoveError, ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer,
-    StartedSandbox, StopError, VersionError, VolumeError,
+    ContainerRuntime, Fence, FreezeError, Frozen, Gateway, ListError, LogError, LogPieces,
+    LogQuery, NetworkError, PullError, RemoveError, ResizeError, RuntimeVersion, SandboxError,
+    StartError, StartedContainer, StartedSandbox, StopError, VersionError, VolumeError,
 };
 use kagero_env::volumes::{FolderDisk as _, VolumeStore};
 use rand::Rng;
@@ -30,7 +30,7 @@ use tokio::time::sleep;
 
 use super::folders::STORAGE_DIR;
 use crate::world::edges::{EdgeBug, SimClock, VolumeWriter};
-use crate::world::machine::Machine;
+use crate::world::machine::{Machine, SIGKILL_EXIT_CODE};
 
 /// Minimum time to create a sandbox; the maximum is three times this (measured with Docker: 200–225 ms on two cores).
 const SANDBOX_START_MS: u64 = 80;
@@ -42,8 +42,8 @@ const TERMINATE_MS: u64 = 20;
 const WRITER_TERMINATE_MS_MAX: u64 = 3_000;
 /// Exit code of a process that SIGTERM ended.
 const SIGTERM_EXIT_CODE: i32 = 143;
-/// Exit code of a process whose sandbox was removed.
-const SIGKILL_EXIT_CODE: i32 = 137;
+/// Minimum time until frozen processes rest; the maximum is three times this.
+const FREEZE_MS: u64 = 20;
 /// The MTU that the runtime reports for the pod network.
 const POD_MTU: u32 = 1_464;
 
@@ -112,6 +112,21 @@ fn as_gateway(address: Ipv4Addr) -> Gateway {
         address: address.into(),
         second_address: None,
         mtu: POD_MTU,
+    }
+}
+
+/// The driver does the killing, since it runs also while the node's process does not.
+impl Fence for FakeRuntime {
+    fn deadlines(&self) -> Leases {
+        self.machine.with(|contents| contents.deadlines.clone())
+    }
+
+    fn set(&self, deadlines: &Leases) -> std::io::Result<()> {
+        if self.bug != Some(EdgeBug::FenceKillsNothing) {
+            self.machine
+                .with(|contents| contents.deadlines.clone_from(deadlines));
+        }
+        Ok(())
     }
 }
 
@@ -294,6 +309,22 @@ impl ContainerRuntime for FakeRuntime {
             }
         });
         Ok(())
+    }
+
+    async fn freeze(&self, containers: &[ContainerRecord]) -> Result<Frozen, FreezeError> {
+        self.wait_while_paused().await;
+        let (machine, uids) = (
+            self.machine.clone(),
+            containers.iter().map(|one| one.pod.uid.clone()),
+        );
+        machine.with(|contents| contents.frozen_pods = uids.collect());
+        let frozen = Frozen::new(move || machine.with(|contents| contents.frozen_pods.clear()));
+        self.simulate_latency(FREEZE_MS).await;
+        Ok(frozen)
+    }
+
+    fn fence(&self) -> Option<&dyn Fence> {
+        Some(self)
     }
 
     async fn remove_container(&self, id: &str) -> Result<(), RemoveError> {
