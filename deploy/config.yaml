@@ -203,6 +203,10 @@ seeds:
 # the duration of one upload may be lost.
 #snapshot-interval: 60s
 
+# Form a new cluster from the backups in this store, which is only read: to try them, or to move to another store
+# (docs/guides/object-store.md). Default: none.
+#restore-from: s3://my-bucket/old-cluster
+
 # Back up every claim of local-path to `snapshots` this often, also on workers: 1m to 365d. A claim's annotation
 # kagero.dev/backup overrides it, also with `never`. The same on every node with the secret. Default: none.
 #backup-volumes: 6h

@@ -186,7 +186,10 @@ fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
 }
 
 fn parse_id(text: &str) -> Result<String, &'static str> {
-    let is_valid = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    let is_valid = !text.is_empty()
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'));
     let id = is_valid.then(|| text.to_owned());
     id.ok_or("expected an ID from `kagero backup list`")
 }

@@ -104,6 +104,13 @@ impl VolumeStore {
         })
     }
 
+    /// The directory of those folders, unless they are on another [`FolderDisk`].
+    pub(crate) fn storage_on_host(&self) -> Option<PathBuf> {
+        self.other_disk
+            .is_none()
+            .then(|| self.data_dir.join(folder::STORAGE_DIR))
+    }
+
     /// Configures the store for containers that run as ordinary processes of this host. The directories above the
     /// volumes get the mode `parents_mode`.
     #[must_use]

@@ -4,14 +4,69 @@ use std::rc::Rc;
 
 use kagero_cluster::replica::StoreHandle;
 use kagero_env::Env;
+use kagero_env::repositories::Engine;
 use kagero_env::task::spawn;
 use kagero_keeping::archive::Archive;
+use kagero_keeping::backup::depot::{Depots, read_from};
+use kagero_keeping::backup::former_key::FormerKey;
+use kagero_keeping::backup::remote::{Lender, Members, RemoteDepot};
 use kagero_keeping::backup::state::StateBackups;
-use kagero_keeping::backup::volumes::VolumeBackups;
-use kagero_keeping::backup::{Backups, Reporter};
+use kagero_keeping::backup::volumes::Uploader;
+use kagero_keeping::backup::{Backups, Reporter, defaults, metrics};
+use kagero_keeping::registry::backups::ImageBackups;
 use kagero_raft::PeerId;
 
 use super::{NodeActors, Options};
+
+/// Writes as a member, which may write any object.
+fn reporter(actors: &NodeActors, env: &Env, options: &Options) -> Reporter {
+    Reporter {
+        node: options.name.clone(),
+        submit: actors.store_service.clone().recipient(),
+        clock: env.clock.clone(),
+        entropy: env.entropy.clone(),
+    }
+}
+
+/// The node's ways to the backups of volumes.
+pub(super) fn depots(
+    actors: &NodeActors,
+    env: &Env,
+    options: &Options,
+    engine: Option<Rc<dyn Engine>>,
+) -> Depots {
+    let archive = env.objects.clone().map(Archive::new);
+    let read = read_from(actors.store_service.clone().recipient());
+    let mut depots = Depots::new(archive, engine, read, reporter(actors, env, options));
+    if depots.own.is_some() || env.network.is_worker() {
+        let members = Members {
+            node: options.name.clone(),
+            network: env.network.clone(),
+            find: actors.joiner.clone().recipient(),
+            entropy: env.entropy.clone(),
+            last: None.into(),
+        };
+        depots.any = Some(Rc::new(RemoteDepot {
+            members: Rc::new(members),
+            own: depots.own.clone(),
+            cluster_view: actors.cluster_view.clone(),
+        }));
+    }
+    depots
+}
+
+/// What serves the backups of workers, and of other nodes without a replica.
+pub(super) fn lender(actors: &NodeActors, options: &Options, depots: &Depots) -> Lender {
+    let (depot, cluster_view) = (depots.own.clone(), actors.cluster_view.clone());
+    Lender::new(depot, cluster_view, options.process_memory_bytes)
+}
+
+/// Starts what a leader does for all claims: the setting `backup-volumes`, and the metrics.
+pub(super) fn watch_claims(actors: &NodeActors, every: Option<String>) -> prometheus::Result<()> {
+    let submit = actors.store_service.clone().recipient();
+    spawn(defaults::follow(every, actors.cluster_view.clone(), submit));
+    metrics::register(&actors.wiring.registry, actors.cluster_view.clone())
+}
 
 /// Returns what the API needs to list and restore backups; `None` without an object store.
 pub(super) fn start(
@@ -19,36 +74,44 @@ pub(super) fn start(
     env: &Env,
     options: &Options,
     id: PeerId,
+    depots: Depots,
+    images: Option<ImageBackups>,
 ) -> Option<Backups> {
     let (replica, submit) = actors.volume_access(env, options, id);
-    let reporter = Reporter {
-        node: options.name.clone(),
+    let (reporter, cluster_view) = (reporter(actors, env, options), actors.cluster_view.clone());
+    let is_leading = Rc::new(move || cluster_view.is_leading());
+    let as_node = Reporter {
         submit,
-        clock: env.clock.clone(),
-        entropy: env.entropy.clone(),
+        ..reporter.clone()
     };
-    let archive = env.objects.clone().map(Archive::new);
-    let cluster_view = actors.cluster_view.clone();
-    let volumes = VolumeBackups {
-        archive: archive.clone(),
-        runtime: env.runtime.clone(),
-        is_leading: Rc::new(move || cluster_view.is_leading()),
-        reporter: reporter.clone(),
-    };
-    spawn(volumes.run(replica));
-    // Only members do the rest, and they may write any object.
-    let reporter = Reporter {
-        submit: actors.store_service.clone().recipient(),
-        ..reporter
-    };
-    let archive = archive?;
-    let state = StateBackups {
-        archive: archive.clone(),
-        cluster_view: actors.cluster_view.clone(),
-        save_now: actors.save_now.clone()?,
-        take_snapshot: actors.wiring.peer.clone().recipient(),
-        reporter: reporter.clone(),
-    };
-    spawn(state.run());
-    Some(Backups::new(archive, reporter, env.workers.clone()))
+    spawn(Uploader::new(depots.clone(), env.runtime.clone(), is_leading, as_node).run(replica));
+    let depot = depots.own?;
+    spawn(depot.clone().keep_up(actors.cluster_view.clone()));
+    let archive = depot.archive().clone();
+    if let Some(save_now) = actors.save_now.clone() {
+        let state = StateBackups {
+            archive: archive.clone(),
+            cluster_view: actors.cluster_view.clone(),
+            save_now,
+            take_snapshot: actors.wiring.peer.clone().recipient(),
+            reporter: reporter.clone(),
+        };
+        let former_key = FormerKey {
+            objects: env.objects.clone()?,
+            network: env.network.clone(),
+            cluster_view: actors.cluster_view.clone(),
+            save_now: state.save_now.clone(),
+            reporter: reporter.clone(),
+        };
+        spawn(former_key.run());
+        spawn(state.run_with(images.clone()));
+        if let Some(images) = images.clone() {
+            spawn(images.run(reporter.clone()));
+        }
+    }
+    Some(
+        Backups::new(archive, reporter, env.workers.clone())
+            .with_depot(depot)
+            .with_images(images),
+    )
 }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use actix::Recipient;
 use kagero_cluster::replica::Replica;
 use kagero_env::Env;
+use kagero_keeping::backup::depot::Depots;
 use kagero_keeping::folders;
 use kagero_protocol::messages::Submit;
 
@@ -16,6 +17,7 @@ pub(super) fn start(
     env: &Env,
     options: &Options,
     (replica, submit): (Replica, Recipient<Submit>),
+    depots: Depots,
 ) -> Rc<dyn Fn() -> bool> {
     if !env.runtime.runs_pods() {
         return Rc::new(|| false);
@@ -30,5 +32,5 @@ pub(super) fn start(
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     };
-    folders::start(dependencies, replica)
+    folders::start_with(depots, dependencies, replica)
 }

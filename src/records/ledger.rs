@@ -35,7 +35,7 @@ pub fn read_entry<T: DeserializeOwned>(cache: &Cache, entry: &str) -> Option<T> 
     parse_entry(stored.json(), entry)
 }
 
-fn parse_entry<T: DeserializeOwned>(config_map: &[u8], entry: &str) -> Option<T> {
+pub(crate) fn parse_entry<T: DeserializeOwned>(config_map: &[u8], entry: &str) -> Option<T> {
     #[derive(Deserialize)]
     struct Stored {
         data: BTreeMap<String, String>,

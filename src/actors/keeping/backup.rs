@@ -5,12 +5,22 @@
 //! for a backup outside their schedule in the same way: by the annotation [`REQUEST`], on [`STATE_NAMESPACE`] or on a
 //! claim. Any member lists, shows and restores ([`Backups`]). In this module, "claim" means a PersistentVolumeClaim.
 
+mod arrival;
 mod claims;
+pub mod defaults;
+pub mod depot;
+pub mod former_key;
+pub mod metrics;
+pub mod overview;
 mod plan;
+mod refill;
+pub mod remote;
 mod restore;
 mod schedule;
 mod service;
+pub mod source;
 pub mod state;
+mod tasks;
 pub mod volumes;
 
 use std::rc::Rc;
@@ -26,6 +36,7 @@ pub use kagero_records::backups::{ANSWER, Answer, INTERVAL, KEEP, REQUEST, STATE
 use kagero_resource::cache::storage::{RESTORE_FROM, annotation};
 use kagero_resource::{PatchType, Reply, Request, ResourceName, Status, Verb, Writer};
 pub use restore::{Outcome, RestoreReport, RestoreRequest};
+pub use schedule::parse_interval;
 use serde::Deserialize;
 use serde_json::json;
 pub use service::{BackupList, Backups, SnapshotContent};
@@ -34,7 +45,8 @@ pub use service::{BackupList, Backups, SnapshotContent};
 pub const NO_STORE: &str = "backups need an object store, and this node has none: give every node the setting \
                             `snapshots: URL` (--snapshots)";
 
-const WRITER: Writer = Writer {
+pub(crate) const CLAIM_KIND: &str = "PersistentVolumeClaim";
+pub(crate) const WRITER: Writer = Writer {
     user: "system:kagero:backup",
 };
 /// How often a write is tried while the cluster is busy or has no leader. Together this outlasts an election.
@@ -62,13 +74,17 @@ pub struct Reporter {
 impl Reporter {
     /// Submits a write, and tries again after a passing error.
     async fn write(&self, request: Request) -> Result<Reply, Status> {
+        // A worker's patch counts only for the version that a member has checked, even if it names none.
+        let fits_any_version = matches!(&request.verb,
+            Verb::Patch(_, patch) if patch["metadata"]["resourceVersion"].is_null());
+        let is_passing = |code| matches!(code, 429 | 503) || code == 409 && fits_any_version;
         let mut attempts = 0;
         loop {
             attempts += 1;
             match Submit::one(&self.submit, request.clone()).await {
-                Err(Status {
-                    code: 429 | 503, ..
-                }) if attempts < WRITE_ATTEMPTS_MAX => tokio::time::sleep(WRITE_RETRY_DELAY).await,
+                Err(status) if is_passing(status.code) && attempts < WRITE_ATTEMPTS_MAX => {
+                    tokio::time::sleep(WRITE_RETRY_DELAY).await;
+                }
                 reply => return reply,
             }
         }
@@ -97,6 +113,13 @@ impl Reporter {
         if let Err(error) = self.write(write).await {
             tracing::warn!(name = meta.name, %error, "cannot answer the request for a backup");
         }
+    }
+
+    /// Logs a failure that concerns the whole cluster's backups, and writes it as an Event.
+    pub(crate) fn warn(&self, text: &str) {
+        tracing::warn!("{text}");
+        let meta = kagero_control::named(STATE_NAMESPACE);
+        self.event("Namespace", &meta, Level::Warning, "BackupFailed", text);
     }
 
     /// Writes an Event about an object of the core group.

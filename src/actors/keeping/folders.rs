@@ -7,12 +7,13 @@
 //! |---|---|
 //! | a volume of this node | `folders/named.rs` |
 //! | a folder without a volume | `folders/unnamed.rs` |
-//! | a claim that waits for this node | `folders/provision.rs` |
+//! | a claim that waits for this node | `folders/provision.rs`, `folders/fill.rs` |
 //!
 //! The disk is always changed first, and the PersistentVolume second. If the process exits between the two steps, the
 //! next process repeats the work, so no folder is forgotten.
 
 pub mod catalog;
+mod fill;
 mod named;
 mod owner;
 pub(super) mod provision;
@@ -34,6 +35,7 @@ use state::State;
 use tokio::task::consume_budget;
 use tokio::time::{sleep, timeout};
 
+use super::backup::depot::Depots;
 use super::moves::has_unsaved_volume;
 pub use super::volume_support::Dependencies;
 use super::volume_support::NodeVolumes;
@@ -47,8 +49,17 @@ const REREAD_DELAY: Duration = Duration::from_millis(500);
 
 /// Starts the tasks, which read the state from `replica` until the node stops. Returns a function that reports whether
 /// this node still has volumes to save before its machine shuts down.
-pub fn start(deps: Dependencies, mut replica: Replica) -> Rc<dyn Fn() -> bool> {
-    let volumes = NodeVolumes::new(deps);
+pub fn start(deps: Dependencies, replica: Replica) -> Rc<dyn Fn() -> bool> {
+    start_with(deps.plain_depots(), deps, replica)
+}
+
+/// Like [`start`], with these ways to the backups.
+pub fn start_with(
+    depots: Depots,
+    deps: Dependencies,
+    mut replica: Replica,
+) -> Rc<dyn Fn() -> bool> {
+    let volumes = NodeVolumes::new(deps, depots);
     let this = volumes.clone();
     kagero_env::task::spawn(async move {
         let follow_state = async {
@@ -88,7 +99,7 @@ impl Actor for FolderProvisioner {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        let volumes = NodeVolumes::new(self.0.clone());
+        let volumes = NodeVolumes::new(self.0.clone(), self.0.plain_depots());
         let this = volumes.clone();
         let follow_state = async move {
             while let Ok(answer) = this.deps.read.send(GetView(Consistency::AtLeast(0))).await {

@@ -5,20 +5,24 @@
 //! and calls this module. Each copy is a separate task, because a copy can take minutes. A copy is retried until it
 //! succeeds or the move is cancelled. A move's id is the time at which the move was requested.
 
+pub(crate) mod readers;
+
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::TryStreamExt;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_cluster::task_budget::spend;
 use kagero_control::Level;
+use kagero_control::volumes::found::volume_generation;
 use kagero_control::volumes::local_path::{
     self, pending_move_id, saved_object_name, saved_volumes_folder, should_provision,
 };
+use kagero_env::repositories::Failure;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::pods::{is_terminated, node_name};
 use kagero_resource::cache::storage::{
@@ -31,6 +35,7 @@ use rand::RngCore;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
+use super::backup::depot::{ClaimId, Holding, counted};
 use super::folders::catalog::{FolderRecord, Standing};
 use super::folders::provision::{new_record, next_folder};
 use super::folders::state::{claim_key, claim_of, volume_key};
@@ -49,7 +54,7 @@ const STALL_TIME: Duration = Duration::from_secs(5);
 const SEARCH_SPEEDUP: usize = 64;
 
 /// Reads an object from this node's copy of the state; `None` if it is absent or unreadable.
-fn read_object<T: DeserializeOwned>(view: &View, key: &str) -> Option<T> {
+pub(crate) fn read_object<T: DeserializeOwned>(view: &View, key: &str) -> Option<T> {
     serde_json::from_slice(&view.get(key)?.value).ok()
 }
 
@@ -115,7 +120,11 @@ impl NodeVolumes {
             }
             drop(view);
             let start_time = Instant::now();
-            let bytes = match self.upload(name, folder, &claim, move_id).await {
+            let holding = Holding {
+                claim: ClaimId::of(&claim),
+                generation: volume_generation(&volume),
+            };
+            let bytes = match self.upload((name, folder), &claim, &holding, move_id).await {
                 Ok(bytes) => bytes,
                 Err(error) => {
                     let message = format!("Cannot save volume {name}, so it stays here: {error}");
@@ -148,7 +157,19 @@ impl NodeVolumes {
             let message = format!(
                 "Saved volume {name} to the object store: {megabytes} MB, packed, in {seconds:.1} s"
             );
-            return self.record_saved(name, move_id, &claim, &message).await;
+            let hand_over = async {
+                if let Some(depot) = &self.depots.own
+                    && let Err(error) = depot.hand_over(&holding, move_id).await
+                {
+                    tracing::warn!(volume = name, %error, "the volume's next node will upload all of it again");
+                }
+            };
+            futures::future::join(
+                hand_over,
+                self.record_saved(name, move_id, &claim, &message),
+            )
+            .await;
+            return;
         }
     }
 
@@ -216,12 +237,13 @@ impl NodeVolumes {
         Ok(false)
     }
 
-    /// Packs the folder of the volume `name` and uploads it. Returns the number of bytes sent.
+    /// Uploads the folder of the volume `name`: its changes if the store has the rest, or else all of it, packed, which
+    /// is faster than a repository's first version. Returns the number of bytes sent.
     async fn upload(
         &self,
-        name: &str,
-        folder: &str,
+        (name, folder): (&str, &str),
         claim: &ObjectMeta,
+        holding: &Holding,
         move_id: u64,
     ) -> Result<u64, String> {
         let (objects, volumes) = (self.objects()?, self.volume_store()?);
@@ -237,15 +259,46 @@ impl NodeVolumes {
             }
         }
         let object = saved_data_name(&self.state().view, claim, move_id)?;
-        let progress_at = Rc::new(Cell::new(Instant::now()));
-        let progress = progress_at.clone();
-        let pieces = volumes
-            .pack_folder(folder)
-            .inspect(move |_| progress.set(Instant::now()));
+        let uploaded = Rc::new(Cell::new(0));
+        let upload = async {
+            let (depot, view) = (self.own_depot()?, self.state().view);
+            let repository = depot
+                .open_for_move(&view, holding)
+                .filter(|_| readers::all_read_repositories(&view));
+            drop(view);
+            if let Some(repository) = repository {
+                let mut capture = self.depots.engine.capture(
+                    counted(repository.clone(), &uploaded),
+                    volumes,
+                    folder,
+                );
+                match async {
+                    depot
+                        .commit_move(&object, repository, capture.finish().await?)
+                        .await
+                }
+                .await
+                {
+                    Ok(()) => return Ok(uploaded.get()),
+                    Err(Failure::Store(error)) => return Err(error),
+                    Err(error) => {
+                        tracing::warn!(volume = name, %error, "cannot upload only the changes of a volume");
+                    }
+                }
+            }
+            let progress = uploaded.clone();
+            let pieces = volumes
+                .pack_folder(folder)
+                .inspect_ok(move |piece| progress.update(|sum| sum + piece.len() as u64));
+            objects
+                .upload(&object, Box::pin(pieces))
+                .await
+                .map_err(|error| error.to_string())
+        };
         tokio::select! {
             biased;
-            sent = objects.upload(&object, pieces.boxed_local()) => sent.map_err(|error| error.to_string()),
-            never = self.report_stalls(name, claim, objects.url(), &progress_at) => match never {},
+            sent = upload => sent,
+            never = self.report_stalls(name, claim, objects.url(), &uploaded) => match never {},
         }
     }
 
@@ -255,11 +308,14 @@ impl NodeVolumes {
         name: &str,
         claim: &ObjectMeta,
         store: &str,
-        progress_at: &Cell<Instant>,
+        uploaded: &Cell<u64>,
     ) -> Infallible {
+        let (mut seen, mut progress_at) = (0, Instant::now());
         loop {
             sleep(POLL_INTERVAL).await;
-            if progress_at.get().elapsed() >= STALL_TIME {
+            if seen != uploaded.get() {
+                (seen, progress_at) = (uploaded.get(), Instant::now());
+            } else if progress_at.elapsed() >= STALL_TIME {
                 let message = format!(
                     "Volume {name} is not saved yet: {store} has taken no data for {} s. The node keeps trying",
                     STALL_TIME.as_secs()
@@ -348,8 +404,9 @@ impl NodeVolumes {
             let start_time = Instant::now();
             let object = saved_data_name(&self.state().view, &claim.metadata, move_id)?;
             let copy = self.deps.entropy.clone().next_u64();
+            let fetched = self.own_depot()?.content(&object).await;
             self.fetch(
-                &object,
+                fetched.map_err(|error| error.to_string())?.content,
                 &folder,
                 new_record(claim, Standing::Arrived { copy }),
                 size,

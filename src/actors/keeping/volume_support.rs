@@ -17,6 +17,9 @@ use kagero_protocol::messages::{GetView, Submit, Watch};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 
+use super::archive::Archive;
+use super::backup::depot::{Depots, MemberDepot, read_from};
+use super::backup::{CLAIM_KIND, Reporter};
 use super::folders::catalog::{Catalog, FolderRecord};
 use super::folders::state::{State, key_of};
 
@@ -24,7 +27,8 @@ use super::folders::state::{State, key_of};
 const REPORTED_SUBJECTS_MAX: usize = 10_000;
 /// After this time, a problem that is seen again is reported again.
 const REPEAT_DELAY: Duration = Duration::from_secs(600);
-const CLAIM_KIND: &str = "PersistentVolumeClaim";
+const NO_STORE: &str =
+    "this node has no object store; start it with --snapshots, which needs the secret";
 
 /// The dependencies of the tasks that manage this node's volumes.
 #[derive(Clone)]
@@ -48,6 +52,22 @@ pub struct Dependencies {
 }
 
 impl Dependencies {
+    /// The depots of a member that has nothing else.
+    pub(super) fn plain_depots(&self) -> Depots {
+        let reporter = Reporter {
+            node: self.node.clone(),
+            submit: self.submit.clone(),
+            clock: self.clock.clone(),
+            entropy: self.entropy.clone(),
+        };
+        Depots::new(
+            self.objects.clone().map(Archive::new),
+            None,
+            read_from(self.read.clone()),
+            reporter,
+        )
+    }
+
     /// Submits a write, and returns whether it was applied. A missing object or a conflict gives `Ok(false)`.
     pub(super) async fn submit(&self, request: kagero_resource::Request) -> Result<bool, String> {
         let replies = self.submit.send(Submit(vec![request])).await;
@@ -79,6 +99,7 @@ impl Dependencies {
 #[derive(Clone)]
 pub(super) struct NodeVolumes {
     pub(super) deps: Rc<Dependencies>,
+    pub(super) depots: Depots,
     pub(super) catalog: Rc<Catalog>,
     pub(super) newest_state: Rc<RefCell<State>>,
     /// Notified when the state should be compared with the disk again.
@@ -93,8 +114,9 @@ pub(super) struct NodeVolumes {
 }
 
 impl NodeVolumes {
-    pub(super) fn new(deps: Dependencies) -> Self {
+    pub(super) fn new(deps: Dependencies, depots: Depots) -> Self {
         Self {
+            depots,
             catalog: Rc::new(Catalog::new(&*deps.runtime)),
             deps: Rc::new(deps),
             newest_state: Rc::default(),
@@ -118,7 +140,11 @@ impl NodeVolumes {
 
     pub(super) fn objects(&self) -> Result<&dyn Objects, &'static str> {
         let objects = self.deps.objects.as_deref();
-        objects.ok_or("this node has no object store; start it with --snapshots")
+        objects.ok_or(NO_STORE)
+    }
+
+    pub(super) fn own_depot(&self) -> Result<&MemberDepot, &'static str> {
+        self.depots.own.as_ref().ok_or(NO_STORE)
     }
 
     pub(super) fn volume_store(&self) -> Result<&VolumeStore, &'static str> {

@@ -24,7 +24,9 @@ use crate::status::items;
 
 /// Each request has a connection of its own.
 const PARALLEL_REQUESTS_MAX: usize = 16;
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause between two looks at an answer is an eighth of the wait so far, within these bounds.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// After this time the command says what it waits for.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
@@ -113,7 +115,8 @@ async fn await_answer(
     path: &str,
     deadline: Instant,
 ) -> anyhow::Result<Answer> {
-    let mut speak_at = Some(Instant::now() + SILENCE_MAX);
+    let start = Instant::now();
+    let mut speak_at = Some(start + SILENCE_MAX);
     loop {
         match poll(client, path).await {
             Ok(Some(answer)) => return Ok(answer),
@@ -129,7 +132,7 @@ async fn await_answer(
         if speak_at.take_if(|time| *time <= Instant::now()).is_some() {
             print_stderr(format_args!("waiting for the backup of {what}"));
         }
-        sleep(POLL_INTERVAL).await;
+        sleep((start.elapsed() / 8).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
     }
 }
 

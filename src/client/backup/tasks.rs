@@ -9,6 +9,7 @@ use kagero_records::backups::{BackupList, Outcome, RestoreReport, RestoreRequest
 use kagero_records::claim_backups::{Access, Backup, Verified};
 use kagero_resource::request::names;
 use serde_json::{Value, from_value, json};
+use tokio::time::{Instant, sleep};
 
 use super::{LIST_PATH, RESTORE_PATH, decode, render, show};
 use crate::client::{Client, ClientError};
@@ -16,6 +17,8 @@ use crate::output::{OutputFormat, print_stderr};
 
 /// A member answers each call within seconds. Only one of release 617c2f7c restores all objects first.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1_800);
+/// How long calls may miss the member that has the task, as behind a load balancer.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Waits for a task, and returns its result. Prints its progress on standard error.
 pub async fn run(client: &Client, task: Task) -> anyhow::Result<Value> {
@@ -24,8 +27,17 @@ pub async fn run(client: &Client, task: Task) -> anyhow::Result<Value> {
         id: names::uid(&mut Entropy::from_system()),
         start: Some(task),
     };
+    let mut last_news = Instant::now();
     loop {
         let answer = client.post(TASKS_PATH, &json!(call)).await;
+        let is_astray = answer
+            .as_ref()
+            .is_err_and(|error| matches!(error.code(), None | Some(410 | 503)));
+        if is_astray && call.start.is_none() && last_news.elapsed() < SEARCH_TIME_MAX {
+            sleep(SEARCH_TIME_MAX / 100).await;
+            continue;
+        }
+        last_news = Instant::now();
         let is_unknown =
             matches!(&answer, Err(ClientError::Refused { reason, .. }) if reason == "NotFound");
         if let Some(Task::Restore(request)) = call.start.take()

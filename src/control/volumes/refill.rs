@@ -62,18 +62,27 @@ pub fn backup_for(
     record: &ClaimBackups,
 ) -> Option<Backup> {
     let is_own = |backup: &Backup| claim.uid.as_ref() == Some(&backup.uid);
-    let newest = record
-        .newest
-        .clone()
-        .filter(|newest| is_own(newest) && record.newest > record.discarded);
+    let newest = record.offered().filter(|newest| is_own(newest));
     let Some(origin) = volume.and_then(origin) else {
-        return newest.or_else(|| Backup::parse(annotation(claim, RESTORE_FROM)?));
+        let first_generation = volume.map_or(0, |volume| first_generation(claim, volume));
+        let newest = newest.filter(|newest| newest.is_since(first_generation));
+        let first = annotation(claim, RESTORE_FROM).filter(|_| first_generation == 0);
+        return newest.cloned().or_else(|| Backup::parse(first?));
     };
-    let is_later = |newest: &Backup| {
-        Some(newest.generation) >= parse_move_id(claim, RECREATED_AT)
-            && (!is_own(&origin) || newest.generation > origin.generation)
+    let is_later = |newest: &&Backup| {
+        newest.is_since(parse_move_id(claim, RECREATED_AT).unwrap_or_default())
+            && (!is_own(&origin) || newest.is_since(origin.generation + 1))
     };
-    newest.filter(is_later).or(Some(origin))
+    newest.filter(is_later).cloned().or(Some(origin))
+}
+
+/// The generation with which a volume's data began. Only a move continues an earlier folder. A filled or empty one, or
+/// one that an operator has chosen, supersedes it.
+pub fn first_generation(claim: &ObjectMeta, volume: &PersistentVolume) -> u64 {
+    match annotation(&volume.metadata, RESTORE) {
+        Some(_) => parse_move_id(claim, RECREATED_AT).unwrap_or_default(),
+        None => volume_generation(volume),
+    }
 }
 
 /// The request with which a node reports that a volume's folder is gone, or is back. `None` if the state says so.

@@ -112,7 +112,14 @@ pub(super) fn explain(error: &Error, is_folder: bool) -> String {
     } else {
         "check that the store is up, that the bucket exists, and that this node reaches it"
     };
-    format!("{text}; {remedy}")
+    // The store's own words would come last, after the request's whole URL.
+    let words = text
+        .split_once("<Message>")
+        .and_then(|(_, rest)| rest.split_once("</Message>"));
+    match words {
+        Some((words, _)) => format!("{words}; {remedy} ({text})"),
+        None => format!("{text}; {remedy}"),
+    }
 }
 
 #[cfg(test)]

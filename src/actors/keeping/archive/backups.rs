@@ -1,22 +1,27 @@
 //! The folder `backups/` of the archive: older snapshots of the state, and backups of volumes.
 //!
 //! ```text
-//! backups/state/<time>[-saved]                              a snapshot, in the format of `format.rs`
-//! backups/volumes/<namespace>/<claim>/<time>_<claim's UID>  a packed folder, in the format of moves
-//! backups/deleted/<time>_<claim's UID>                      empty: the claim was first missed at this time
+//! backups/state/<time>[-saved][.<era>]          a snapshot, in the format of `format.rs`
+//! backups/volumes/<namespace>/<claim>/<backup>  a manifest (`backup/depot/manifest.rs`), or a packed folder
+//! backups/repositories/<namespace>/<claim>/…    the data that the manifests name
+//! backups/deleted/<time>_<claim's UID>          empty: the claim was first missed at this time
 //! ```
+//!
+//! The *era* counts how often the clock has gone back, so era and time give the order in which snapshots were kept.
 //!
 //! The older snapshots are copies outside `snapshots/`. So the restore after the loss of all machines never takes one,
 //! and a leader of an older release never removes one. In this file, "claim" means a PersistentVolumeClaim.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use jiff::Timestamp;
-use kagero_env::objects::{OPERATION_DECRYPT, ObjectsError, Pieces};
+use kagero_env::objects::{OPERATION_DECRYPT, Objects, ObjectsError, Pieces};
 pub use kagero_records::backups::{ListedSnapshot, SnapshotKind, VolumeBackup};
+use kagero_records::claim_backups::{Backup, FOLDER as VOLUMES_FOLDER, parse_time, time_text};
+use kagero_resource::ObjectKey;
 
 use super::{
     Archive, ArchiveError, Header, SMALL_OBJECT_TIMEOUT_MS, SNAPSHOT_BYTES_MAX,
@@ -24,7 +29,6 @@ use super::{
 };
 
 const STATE_FOLDER: &str = "backups/state/";
-const VOLUMES_FOLDER: &str = "backups/volumes/";
 const DELETED_FOLDER: &str = "backups/deleted/";
 /// The end of the id of a snapshot that an operator has asked for.
 const SAVED_SUFFIX: &str = "-saved";
@@ -42,27 +46,6 @@ const SAVED_KEPT: usize = 20;
 /// How long the backups of a claim stay after its deletion.
 const DELETED_CLAIM_RETENTION_SECONDS: i64 = 30 * DAY_SECONDS;
 
-fn parse_volume_backup(object: &str) -> Option<VolumeBackup> {
-    let mut parts = object.strip_prefix(VOLUMES_FOLDER)?.splitn(3, '/');
-    let (namespace, claim) = (parts.next()?.to_owned(), parts.next()?.to_owned());
-    let (time, uid) = parts.next()?.split_once('_')?;
-    Some(VolumeBackup {
-        namespace,
-        claim,
-        uid: uid.to_owned(),
-        time: parse_time(time)?,
-        object: object.to_owned(),
-    })
-}
-
-fn time_text(time: Timestamp) -> String {
-    time.strftime("%Y%m%dT%H%M%SZ").to_string()
-}
-
-fn parse_time(text: &str) -> Option<Timestamp> {
-    text.parse().ok().filter(|time| time_text(*time) == text)
-}
-
 /// The name for an object of this time, or of the next second that gives an unused name.
 fn unused_name(mut time: Timestamp, used: &[String], name: impl Fn(&str) -> String) -> String {
     while used.contains(&name(&time_text(time))) {
@@ -71,17 +54,30 @@ fn unused_name(mut time: Timestamp, used: &[String], name: impl Fn(&str) -> Stri
     name(&time_text(time))
 }
 
+/// The era and the time of an object of [`STATE_FOLDER`], and whether an operator has asked for it.
+fn parse_kept(object: &str) -> Option<(u32, Timestamp, bool)> {
+    let id = object.strip_prefix(STATE_FOLDER)?;
+    let (id, era) = id.split_once('.').unwrap_or((id, "0"));
+    let saved = id.strip_suffix(SAVED_SUFFIX);
+    Some((
+        era.parse().ok()?,
+        parse_time(saved.unwrap_or(id))?,
+        saved.is_some(),
+    ))
+}
+
 /// Splits the objects of [`STATE_FOLDER`] into the snapshots that stay, the newest first, and the obsolete ones.
-fn sort_out(sorted_objects: &[String]) -> (Vec<ListedSnapshot>, Vec<String>) {
+fn sort_out(mut objects: Vec<String>) -> (Vec<ListedSnapshot>, Vec<String>) {
+    objects.sort_by_cached_key(|object| parse_kept(object));
     let (mut kept, mut obsolete) = (Vec::new(), Vec::new());
     let (mut periods, mut saved_count) = (TIERS.map(|_| BTreeSet::new()), 0);
-    for object in sorted_objects.iter().rev() {
+    for object in objects.iter().rev() {
         let id = object.strip_prefix(STATE_FOLDER).unwrap_or_default();
-        let Some(time) = parse_time(id.strip_suffix(SAVED_SUFFIX).unwrap_or(id)) else {
+        let Some((_, time, is_saved)) = parse_kept(object) else {
             continue;
         };
         let mut kind = None;
-        if id.ends_with(SAVED_SUFFIX) {
+        if is_saved {
             saved_count += 1;
             kind = (saved_count <= SAVED_KEPT).then_some(SnapshotKind::Saved);
         } else {
@@ -116,8 +112,11 @@ impl Archive {
         let mut objects = self.list(STATE_FOLDER).await?;
         let suffix = if is_requested { SAVED_SUFFIX } else { "" };
         let time = Timestamp::from_millisecond(header.time_ms).unwrap_or_default();
-        let object = unused_name(time, &objects, |time| {
-            format!("{STATE_FOLDER}{time}{suffix}")
+        let last = objects.iter().filter_map(|object| parse_kept(object)).max();
+        let era = last.map_or(0, |(era, last, _)| era + u32::from(time < last));
+        let object = unused_name(time, &objects, |time| match era {
+            0 => format!("{STATE_FOLDER}{time}{suffix}"),
+            _ => format!("{STATE_FOLDER}{time}{suffix}.{era}"),
         });
         // `upload` encrypts in every folder; `create` does not.
         let pieces = stream::iter(encode(header, body)).map(Ok).boxed_local();
@@ -125,8 +124,7 @@ impl Archive {
         self.with_timeout(SNAPSHOT_TIMEOUT_MS, "write", &object, uploaded)
             .await?;
         objects.push(object.clone());
-        objects.sort();
-        let (_, mut obsolete) = sort_out(&objects);
+        let (_, mut obsolete) = sort_out(objects);
         obsolete.retain(|other| *other != object);
         self.remove_obsolete(&obsolete).await;
         Ok(object[STATE_FOLDER.len()..].to_owned())
@@ -144,8 +142,13 @@ impl Archive {
 
     /// All snapshots, the newest first. Reads those in `snapshots/`, because their names have no time.
     pub async fn list_snapshots(&self) -> Result<Vec<ListedSnapshot>, ArchiveError> {
-        let (mut snapshots, _) = sort_out(&self.list(STATE_FOLDER).await?);
-        for name in self.snapshot_names().await?.iter().rev() {
+        let mut kept = sort_out(self.list(STATE_FOLDER).await?)
+            .0
+            .into_iter()
+            .peekable();
+        let (names, mut snapshots, mut unreadable) =
+            (self.snapshot_names().await?, Vec::new(), Vec::new());
+        for name in names.iter().rev() {
             let SnapshotName { epoch, index, .. } = name;
             let mut snapshot = ListedSnapshot {
                 id: format!("latest-{epoch}-{index}"),
@@ -153,12 +156,31 @@ impl Archive {
                 kind: SnapshotKind::Latest,
                 object: name.path(),
             };
-            if let Ok((header, _)) = self.read_snapshot(&snapshot).await? {
-                snapshot.time = Timestamp::from_second(header.time_ms / 1_000).ok();
+            let Ok((header, _)) = self.read_snapshot(&snapshot).await? else {
+                unreadable.push(snapshot);
+                continue;
+            };
+            snapshot.time = Timestamp::from_second(header.time_ms / 1_000).ok();
+            // Only few copies are newer than a snapshot of the present epoch, so their place in the log can be read.
+            let is_present = names.last().is_some_and(|last| last.epoch == *epoch);
+            while let Some(copy) = kept.peek() {
+                let read = if is_present {
+                    self.read_snapshot(copy).await?.ok()
+                } else {
+                    None
+                };
+                let is_newer = match read.filter(|(own, _)| own.cluster == header.cluster) {
+                    Some((own, _)) => (own.epoch, own.index) >= (header.epoch, header.index),
+                    None => copy.time >= snapshot.time,
+                };
+                if !is_newer {
+                    break;
+                }
+                snapshots.extend(kept.next());
             }
             snapshots.push(snapshot);
         }
-        snapshots.sort_by_key(|snapshot| Reverse(snapshot.time));
+        snapshots.extend(kept.chain(unreadable));
         Ok(snapshots)
     }
 
@@ -176,8 +198,11 @@ impl Archive {
                 return Ok(None);
             };
             let pieces: std::io::Result<Vec<Bytes>> = pieces.try_collect().await;
-            // The stream does not tell a damaged object from a broken connection.
-            let error = |error| self.objects.error(OPERATION_DECRYPT, name, &error);
+            let error = |error| {
+                let is_damage = kagero_env::sealed::is_damage(&error);
+                let operation = if is_damage { OPERATION_DECRYPT } else { "read" };
+                self.objects.error(operation, name, &error)
+            };
             Ok::<_, ObjectsError>(Some(pieces.map_err(error)?.concat().into()))
         };
         let read = self.with_timeout(SNAPSHOT_TIMEOUT_MS, "read", name, read);
@@ -193,7 +218,12 @@ impl Archive {
 
     /// The backups of all volumes, by namespace and claim, and the oldest of a claim first.
     pub async fn volume_backups(&self) -> Result<Vec<VolumeBackup>, ArchiveError> {
-        self.volume_backups_in(VOLUMES_FOLDER).await
+        Ok(self
+            .backups(None)
+            .await?
+            .iter()
+            .map(Backup::listed)
+            .collect())
     }
 
     /// The backups of one claim, the oldest first.
@@ -201,16 +231,31 @@ impl Archive {
         &self,
         (namespace, claim, uid): (&str, &str, &str),
     ) -> Result<Vec<VolumeBackup>, ArchiveError> {
-        let folder = format!("{VOLUMES_FOLDER}{namespace}/{claim}/");
-        let mut backups = self.volume_backups_in(&folder).await?;
-        backups.retain(|backup| backup.uid == uid);
+        let backups = self
+            .backups(Some(&ObjectKey::new(namespace, claim)))
+            .await?;
+        let own = backups.iter().filter(|backup| backup.uid == uid);
+        Ok(own.map(Backup::listed).collect())
+    }
+
+    /// The backups of one claim's name, or of all, in order.
+    pub(crate) async fn backups(
+        &self,
+        claim: Option<&ObjectKey>,
+    ) -> Result<Vec<Backup>, ArchiveError> {
+        let folder = claim.map(|claim| format!("{claim}/")).unwrap_or_default();
+        let objects = self.list(&format!("{VOLUMES_FOLDER}{folder}")).await?;
+        let mut backups: Vec<Backup> = objects
+            .iter()
+            .filter_map(|object| Backup::parse(object))
+            .collect();
+        backups.sort_unstable();
         Ok(backups)
     }
 
-    async fn volume_backups_in(&self, folder: &str) -> Result<Vec<VolumeBackup>, ArchiveError> {
-        let objects = self.list(folder).await?;
-        let backups = objects.iter().map(String::as_str);
-        Ok(backups.filter_map(parse_volume_backup).collect())
+    /// The object store itself.
+    pub(crate) fn store(&self) -> &Rc<dyn Objects> {
+        &self.objects
     }
 
     /// Uploads a claim's packed volume, and then removes all but `keep` backups of this claim. Returns the new object's
@@ -325,6 +370,20 @@ mod tests {
         let (header, _) = archive.read_snapshot(oldest).await.unwrap().unwrap();
         assert_eq!(header.index, 0);
         assert!(archive.newest_snapshot(None).await.unwrap().is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_snapshot_of_a_clock_that_was_ahead_does_not_stay_the_newest() {
+        let archive = Archive::new(MemoryObjectStore::default().as_objects());
+        let mut ids = Vec::new();
+        for seconds in [0, 9 * HOUR_SECONDS, 600, 1_200] {
+            ids.insert(0, keep(&archive, seconds, false).await);
+        }
+        let listed = archive.list_snapshots().await.unwrap();
+        assert_eq!(
+            listed.into_iter().map(|one| one.id).collect::<Vec<_>>(),
+            ids
+        );
     }
 
     #[tokio::test(start_paused = true)]

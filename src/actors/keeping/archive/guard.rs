@@ -50,6 +50,13 @@ impl Guarded {
         }))
     }
 
+    fn with_way_out(&self, mut error: ObjectsError) -> ObjectsError {
+        if error.store != self.stores[0].url() {
+            error.reason += "; if that store is gone, remove `restore-from`, restart, and run `kagero backup save`";
+        }
+        error
+    }
+
     /// The stores that may have an object or a folder.
     fn holders(&self, name: &str) -> &[Rc<dyn Objects>] {
         if INHERITED.iter().any(|folder| name.starts_with(folder)) {
@@ -164,7 +171,12 @@ impl Objects for Guarded {
     async fn list(&self, folder: &str) -> Result<Vec<String>, ObjectsError> {
         let mut names = Vec::new();
         for store in self.holders(folder) {
-            names.extend(store.list(folder).await?);
+            names.extend(
+                store
+                    .list(folder)
+                    .await
+                    .map_err(|error| self.with_way_out(error))?,
+            );
         }
         names.sort();
         names.dedup();
@@ -174,7 +186,12 @@ impl Objects for Guarded {
     async fn list_sizes(&self, folder: &str) -> Result<Vec<(String, u64)>, ObjectsError> {
         let mut sizes = BTreeMap::new();
         for store in self.holders(folder).iter().rev() {
-            sizes.extend(store.list_sizes(folder).await?);
+            sizes.extend(
+                store
+                    .list_sizes(folder)
+                    .await
+                    .map_err(|error| self.with_way_out(error))?,
+            );
         }
         Ok(sizes.into_iter().collect())
     }

@@ -7,7 +7,7 @@ use kagero_records::backup_tasks::ClaimData;
 use kagero_records::claim_backups::{ClaimBackups, interval_of};
 use kagero_store::View;
 
-use super::source::{decide, offered, volume_of};
+use super::source::{decide, volume_of};
 use crate::folders::state::key_of;
 
 /// The claims that get backups, or lack their data. Decodes all claims and their volumes.
@@ -22,7 +22,7 @@ pub fn claims(view: &View, now: Timestamp) -> Vec<ClaimData> {
         }
         let backup = match volume_of(view, &claim) {
             Some(volume) => backup_for(meta, Some(&volume), &record),
-            None => offered(&record).cloned(),
+            None => record.offered().cloned(),
         };
         let time = backup
             .filter(|backup| !record.damaged.contains_key(backup))

@@ -334,8 +334,8 @@ impl Planner<'_> {
             && origin(&volume).is_none()
             && volume_generation(&volume) == 0;
         let backup = claims::fitting_backup(&former, (self.saved, self.live), self.backups);
-        let is_offered = backup > ClaimBackups::of(self.live, &step.key).discarded;
-        backup.filter(|_| has_started_empty && is_offered)
+        let discarded = ClaimBackups::of(self.live, &step.key).discarded;
+        backup.filter(|backup| has_started_empty && backup.is_after(discarded.as_ref()))
     }
 
     /// Points a claim to its data. The error says why that is impossible.

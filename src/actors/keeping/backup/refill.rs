@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kagero_cluster::task_budget::spend;
+use kagero_control::volumes::found::{claim_generation, volume_generation};
 use kagero_control::volumes::refill::{backup_for, named_backup};
 use kagero_records::claim_backups::{Backup, ClaimBackups, REFILL_FROM};
+use kagero_records::volume_leases::FAILOVER_AFTER;
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::storage::{
-    NODE_LOST_POLICY, RECREATE_EMPTY, RESTORE_FROM, START_EMPTY, USE_FOLDER, annotation,
-    folder_node, phase,
+    ATTACH, FORMER_NODE, NODE_LOST_POLICY, RECREATE_EMPTY, RECREATED_AT, RESTORE, RESTORE_FROM,
+    SELECTED_NODE, START_EMPTY, USE_FOLDER, annotation, folder_node, phase,
 };
 use kagero_resource::{ObjectKey, Status};
 use kagero_store::View;
@@ -21,7 +23,7 @@ use super::arrival::{Awaited, POLL_INTERVAL};
 use super::depot::MemberDepot;
 use super::service::failed;
 use super::source::{
-    Source, belongs_to_namespace, can_get_folder, decide, is_left_behind, namespace_of, offered,
+    Source, belongs_to_namespace, can_get_folder, decide, is_left_behind, namespace_of,
     restores_missed_by, volume_of,
 };
 use super::tasks::Progress;
@@ -105,8 +107,9 @@ impl Refill<'_> {
     ) -> Result<(), Status> {
         let view = self.depot.view().await.map_err(failed)?;
         for record in ClaimBackups::all(&view) {
-            if let Some(backup) =
-                offered(&record).filter(|_| namespaces.contains(&record.namespace))
+            if let Some(backup) = record
+                .offered()
+                .filter(|_| namespaces.contains(&record.namespace))
             {
                 self.grant(&view, backup).await?;
             }
@@ -124,15 +127,26 @@ impl Refill<'_> {
             let policy = volume
                 .as_ref()
                 .and_then(|volume| annotation(&volume.metadata, NODE_LOST_POLICY));
-            let may_be_empty = self.request.allow_empty_volumes || policy == Some(RECREATE_EMPTY);
-            let backup = match (decide(&view, &claim, &ClaimBackups::of(&view, &key)), named) {
+            let may_be_empty = self.request.allow_empty_volumes
+                || (policy == Some(RECREATE_EMPTY)
+                    && annotation(&claim.metadata, FAILOVER_AFTER).is_none());
+            let has_node = annotation(&claim.metadata, SELECTED_NODE).is_some();
+            let record = ClaimBackups::of(&view, &key);
+            let is_named = self.request.namespace.is_some() || namespaces.contains(&key.namespace);
+            let backup = match (decide(&view, &claim, &record), named) {
                 (_, Some(backup)) if is_new && volume.is_none() => Some(backup),
                 (Source::Backup(backup), _) | (Source::Arriving, Some(backup)) => {
                     awaited.push(Awaited::new(&claim, backup));
                     continue;
                 }
-                (Source::Nothing | Source::Volume | Source::Arriving, _) => continue,
-                (Source::Undecided { backup, .. }, _) => Some(backup),
+                (Source::Nothing | Source::Volume, _) => continue,
+                (Source::Arriving, _) if volume.is_some() || !has_node => continue,
+                // A namespace that was made anew may be somebody else's.
+                (Source::Undecided { backup, .. }, _)
+                    if is_named || belongs_to_namespace(&view, &record, &backup) =>
+                {
+                    Some(backup)
+                }
                 (Source::Lost { backup, .. }, _) if backup.is_some() || may_be_empty => backup,
                 (source, _) => {
                     conclude(report, &key, Err(source.explain().unwrap_or_default()));
@@ -171,14 +185,11 @@ impl Refill<'_> {
         })?;
         let (record, volume) = (ClaimBackups::of(&view, &key), volume_of(&view, &claim));
         let source = decide(&view, &claim, &record);
-        if matches!(
-            (&source, &volume),
-            (Source::Silent(_), _) | (Source::Arriving, None)
-        ) {
+        if matches!(source, Source::Silent(_)) {
             return Err(refuse(&source.explain().unwrap_or_default()));
         }
         let backup = backup.or_else(|| backup_for(&claim.metadata, volume.as_ref(), &record));
-        let backup = backup.or_else(|| offered(&record).cloned());
+        let backup = backup.or_else(|| record.offered().cloned());
         let backup = backup.ok_or_else(|| {
             refuse("it has no backup; --backup takes any of `kagero backup list`")
         })?;
@@ -246,7 +257,22 @@ impl Refill<'_> {
         );
         let Some(volume) = volume_of(view, claim) else {
             // Release 617c2f7c knows only the second, and must not start the claim empty.
-            let patch = json!({"metadata": {"uid": meta.uid, "annotations": {REFILL_FROM: name, RESTORE_FROM: name}}});
+            let mut annotations = json!({REFILL_FROM: name, RESTORE_FROM: name});
+            let is_arriving = [ATTACH, RESTORE]
+                .iter()
+                .any(|name| annotation(meta, name).is_some());
+            if is_arriving || named_backup(claim).is_some_and(|other| other != name) {
+                // The folder that was on its way must not pass for this backup.
+                let now = self.reporter.clock.wall_time().as_second() as u64;
+                annotations[RECREATED_AT] = now
+                    .max(claim_generation(claim, None).saturating_add(1))
+                    .to_string()
+                    .into();
+                for name in [ATTACH, RESTORE, FORMER_NODE, SELECTED_NODE] {
+                    annotations[name] = json!(null);
+                }
+            }
+            let patch = json!({"metadata": {"uid": meta.uid, "annotations": annotations}});
             let patch = WRITER.patch::<PersistentVolumeClaim>(&key_of(meta), patch);
             return self.reporter.write(patch).await.map(drop);
         };
@@ -298,17 +324,21 @@ pub(super) async fn discard(
                 Source::Refused(_) | Source::Backup(_) => {
                     only.is_some() && volume_of(&view, claim).is_none()
                 }
+                // The state has forgotten the folder that made them.
+                Source::Volume => {
+                    only.is_some()
+                        && volume_of(&view, claim)
+                            .is_some_and(|volume| volume_generation(&volume) < newest.generation)
+                }
                 _ => false,
             };
             if !waits {
                 continue;
             }
         }
-        let give_up = |record: &mut ClaimBackups| {
-            record.discarded = record.discarded.take().max(Some(newest.clone()));
-        };
+        let give_up = |record: &mut ClaimBackups| record.discard(newest);
         depot.update(&key, &give_up).await.map_err(failed)?;
-        if let Some(claim) = claim {
+        if let Some(claim) = claim.filter(|claim| phase(claim) != "Bound") {
             let annotations =
                 json!({REFILL_FROM: null, RESTORE_FROM: null, USE_FOLDER: START_EMPTY});
             let patch =

@@ -3,9 +3,10 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_records::backups::{INTERVAL, KEEP};
+use kagero_records::claim_backups::interval_of;
 use kagero_resource::cache::storage::annotation;
 
-/// Each backup freezes the volume's pods, and uploads the whole volume.
+/// Each backup freezes the volume's pods.
 const INTERVAL_MIN: SignedDuration = SignedDuration::from_mins(1);
 const INTERVAL_MAX: SignedDuration = SignedDuration::from_hours(365 * 24);
 const KEEP_DEFAULT: usize = 24;
@@ -25,14 +26,8 @@ pub(super) struct Schedule {
 impl Schedule {
     /// The error names the annotation, and says what is expected.
     pub(super) fn of(claim: &ObjectMeta) -> Result<Self, String> {
-        let text = annotation(claim, INTERVAL).unwrap_or_default();
-        let days = text.strip_suffix('d').and_then(|n| n.parse::<u16>().ok());
-        let days = days.map(|days| SignedDuration::from_hours(i64::from(days) * 24));
-        let interval = days.or_else(|| text.parse().ok());
-        let interval = interval.filter(|interval| (INTERVAL_MIN..=INTERVAL_MAX).contains(interval));
-        let interval = interval.ok_or_else(|| {
-            format!("{INTERVAL}: {text:.40} is not a time from 1m to 365d, such as 30m, 6h or 1d")
-        })?;
+        let interval = parse_interval(interval_of(claim).unwrap_or_default());
+        let interval = interval.map_err(|error| format!("{INTERVAL}: {error}"))?;
         let Some(text) = annotation(claim, KEEP) else {
             let keep = KEEP_DEFAULT;
             return Ok(Self { interval, keep });
@@ -45,14 +40,30 @@ impl Schedule {
         }
     }
 
-    /// When the next backup is due, for a volume that was made at `created` and last backed up at `last`.
-    pub(super) fn next(self, created: Timestamp, last: Option<Timestamp>) -> Timestamp {
-        let next = match last {
-            Some(last) => last.checked_add(self.interval),
-            None => created.checked_add(self.interval.min(FIRST_DELAY)),
+    /// Whether a volume that was made at `created` and last backed up at `last` needs a backup. A time far in the future
+    /// comes from a wrong clock, and must not stop the backups.
+    pub(super) fn is_due(
+        self,
+        created: Timestamp,
+        last: Option<Timestamp>,
+        now: Timestamp,
+    ) -> bool {
+        let (since, delay) = match last {
+            Some(last) => (last, self.interval),
+            None => (created, self.interval.min(FIRST_DELAY)),
         };
-        next.unwrap_or(Timestamp::MAX)
+        !(-INTERVAL_MIN..delay).contains(&now.duration_since(since))
     }
+}
+
+/// Reads the time between two backups.
+pub fn parse_interval(text: &str) -> Result<SignedDuration, String> {
+    let days = text.strip_suffix('d').and_then(|n| n.parse::<u16>().ok());
+    let days = days.map(|days| SignedDuration::from_hours(i64::from(days) * 24));
+    let interval = days.or_else(|| text.parse().ok());
+    let interval = interval.filter(|interval| (INTERVAL_MIN..=INTERVAL_MAX).contains(interval));
+    interval
+        .ok_or_else(|| format!("{text:.40} is not a time from 1m to 365d, such as 30m, 6h or 1d"))
 }
 
 #[cfg(test)]
@@ -88,7 +99,9 @@ mod tests {
     fn the_first_backup_comes_early_and_the_others_follow_the_last() {
         let at = |minutes: i64| Timestamp::from_second(minutes * 60).unwrap();
         let hourly = schedule("1h", None).unwrap();
-        assert_eq!(hourly.next(at(10), None), at(15));
-        assert_eq!(hourly.next(at(10), Some(at(20))), at(80));
+        let is_due = |last: Option<i64>, now| hourly.is_due(at(10), last.map(at), at(now));
+        assert!(!is_due(None, 14) && is_due(None, 15));
+        assert!(!is_due(Some(20), 79) && is_due(Some(20), 80));
+        assert!(is_due(Some(560), 21), "the clock was nine hours ahead");
     }
 }

@@ -20,7 +20,7 @@ use tokio::sync::Mutex;
 use super::depot::MemberDepot;
 use super::refill::Refill;
 use super::restore::{self, Outcome, RestoreReport, RestoreRequest};
-use super::source::{belongs_to_namespace, namespace_of, offered};
+use super::source::{belongs_to_namespace, namespace_of};
 use super::tasks::{Progress, Tasks};
 use super::{Reporter, claims, metadata_of, plan};
 use crate::archive::{Archive, ArchiveError, Header};
@@ -86,7 +86,7 @@ fn made_anew_at(live: &View, name: &str, now: Timestamp) -> Option<Timestamp> {
     };
     let is_open = records
         .iter()
-        .any(|record| is_foreign(record, offered(record)));
+        .any(|record| is_foreign(record, record.offered()));
     let is_decided = annotation(&meta, FORMER_UIDS).is_some()
         || records
             .iter()

@@ -64,7 +64,8 @@ impl Source {
         Some(match self {
             Self::Nothing | Self::Volume => return None,
             Self::Arriving => {
-                "its folder is on its way; `kubectl describe pvc` shows the steps".to_owned()
+                "its folder is on its way; `kubectl describe pvc` shows the steps. If it cannot arrive, `kagero backup restore \
+                 --claim` takes a backup instead".to_owned()
             }
             Self::Backup(backup) => format!(
                 "it is filled from {}, on the node of its next pod",
@@ -164,14 +165,6 @@ pub(super) fn belongs_to_namespace(view: &View, record: &ClaimBackups, backup: &
 pub(super) fn namespace_of(view: &View, name: &str) -> Option<ObjectMeta> {
     view.get(&format!("namespaces//{name}"))
         .and_then(metadata_of)
-}
-
-/// The newest backup, unless somebody has decided to go on without it.
-pub(super) fn offered(record: &ClaimBackups) -> Option<&Backup> {
-    record
-        .newest
-        .as_ref()
-        .filter(|_| record.newest > record.discarded)
 }
 
 /// The volume that the claim names, or that has just been made for it.
@@ -304,7 +297,7 @@ fn from_backup(
         may_read(view, claim, record, &backup),
         record.damaged.get(&backup),
     ) {
-        (Err(question), _) if backup.claim == key && Some(&backup) > record.discarded.as_ref() => {
+        (Err(question), _) if backup.claim == key && backup.is_after(record.discarded.as_ref()) => {
             Source::Undecided { backup, question }
         }
         (Err(why), _) => Source::Refused(why),
@@ -326,7 +319,7 @@ fn for_first_folder(view: &View, claim: &PersistentVolumeClaim, record: &ClaimBa
     if !starts_empty && let Some(found) = found_folders(view).find(|found| found.claim == key) {
         return Source::Found(found.question());
     }
-    let Some(backup) = offered(record).filter(|_| !is_ephemeral(meta)).cloned() else {
+    let Some(backup) = record.offered().filter(|_| !is_ephemeral(meta)).cloned() else {
         return Source::Nothing;
     };
     let ObjectKey { namespace, name } = key;

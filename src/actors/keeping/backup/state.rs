@@ -13,6 +13,7 @@ use kagero_cluster::raft::peer::snapshot::encode;
 use kagero_cluster::task_budget::spend;
 use kagero_control::Level;
 use kagero_records::backups::{STATE_NAMESPACE, VolumeBackup};
+use kagero_records::claim_backups::{ClaimBackups, REFILL_FROM};
 use kagero_resource::cache::storage::{annotation, phase};
 use kagero_store::{Revision, View};
 use tokio::sync::watch;
@@ -21,13 +22,15 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::{RESTORE_FROM, Reporter, metadata_of, open_request};
 use crate::archive::snapshots::SaveNow;
 use crate::archive::{Archive, Header};
+use crate::folders::state::key_of;
+use crate::registry::backups::ImageBackups;
 
 /// The time between two scheduled copies. A namespace that has lived this long can be restored for an hour.
 const INTERVAL: Duration = Duration::from_secs(600);
 /// The time between two searches for the backups of deleted claims, if the state does not change.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// The pause after a change of the state, before it is searched for a request.
-const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(50);
 
 /// The task that keeps older snapshots. It runs on every node with an object store, and acts while that node leads.
 pub struct StateBackups {
@@ -45,7 +48,13 @@ pub struct StateBackups {
 
 impl StateBackups {
     /// Runs until the node stops.
-    pub async fn run(mut self) {
+    pub async fn run(self) {
+        self.run_with(None).await;
+    }
+
+    /// Like [`Self::run`]. A requested copy succeeds only if `images` has saved all pushed images.
+    #[doc(hidden)]
+    pub async fn run_with(mut self, images: Option<ImageBackups>) {
         let namespace_key = format!("namespaces//{STATE_NAMESPACE}");
         let mut next_copy = Instant::now() + INTERVAL;
         // `seen` is the revision of the namespace whose request was last looked at.
@@ -70,7 +79,12 @@ impl StateBackups {
                 && let Some(request) = open_request(&meta)
                 && let Some(result) = self.copy(true).await.transpose()
             {
-                let result = result.map(|(id, _)| id);
+                let mut result = result.map(|(id, _)| id);
+                if let (Ok(id), Some(images)) = (&result, &images)
+                    && let Err(error) = images.save().await
+                {
+                    result = Err(format!("the snapshot {id} is saved, but {error}"));
+                }
                 let reporter = &self.reporter;
                 reporter.answer("namespaces", &meta, request, result).await;
             }
@@ -135,15 +149,7 @@ impl StateBackups {
 
     /// Removes the backups of long-deleted claims. Returns whether there is more to remove later.
     async fn prune(&self, view: &View) -> bool {
-        let mut awaited = BTreeSet::new();
-        for (_, record) in view.range("persistentvolumeclaims/") {
-            spend(record.value.len()).await;
-            // A claim that still waits for its volume has no other data than its source.
-            let claim = serde_json::from_slice::<PersistentVolumeClaim>(&record.value);
-            if let Some(claim) = claim.ok().filter(|claim| phase(claim) != "Bound") {
-                awaited.extend(annotation(&claim.metadata, RESTORE_FROM).map(str::to_owned));
-            }
-        }
+        let awaited = awaited_backups(view, "").await;
         let is_needed = |backup: &VolumeBackup| {
             let key = format!(
                 "persistentvolumeclaims/{}/{}",
@@ -160,4 +166,20 @@ impl StateBackups {
             true
         })
     }
+}
+
+/// The backups that claims still need which wait for their volume, or for a decision. `prefix` selects the claims.
+pub(super) async fn awaited_backups(view: &View, prefix: &str) -> BTreeSet<String> {
+    let (mut awaited, prefix) = (BTreeSet::new(), format!("persistentvolumeclaims/{prefix}"));
+    for (_, record) in view.range(&prefix) {
+        spend(record.value.len()).await;
+        let claim = serde_json::from_slice::<PersistentVolumeClaim>(&record.value);
+        if let Some(claim) = claim.ok().filter(|claim| phase(claim) != "Bound") {
+            let named = [RESTORE_FROM, REFILL_FROM].map(|name| annotation(&claim.metadata, name));
+            awaited.extend(named.into_iter().flatten().map(str::to_owned));
+            let record = ClaimBackups::of(view, &key_of(&claim.metadata));
+            awaited.extend(record.newest.map(String::from));
+        }
+    }
+    awaited
 }

@@ -16,7 +16,6 @@ use tokio::time::{sleep, timeout};
 use super::depot::MemberDepot;
 use super::refill::{Refill, claims_in, discard};
 use super::service::{failed, is_alive};
-use super::source::offered;
 use super::{Backups, NO_STORE};
 use crate::folders::state::key_of;
 
@@ -136,7 +135,7 @@ impl Backups {
         for claim in claims_in(&view, namespace).await {
             let key = key_of(&claim.metadata);
             let is_due = interval_of(&claim.metadata).is_some() && phase(&claim) == "Bound";
-            if is_due && offered(&ClaimBackups::of(&view, &key)).is_none() {
+            if is_due && ClaimBackups::of(&view, &key).offered().is_none() {
                 let problem = Some("it has no backup; run `kagero backup save`".to_owned());
                 results.push(Verified {
                     backup: format!("claim {key}"),
@@ -147,7 +146,7 @@ impl Backups {
         }
         drop(view);
         for record in &records {
-            let Some(newest) = offered(record) else {
+            let Some(newest) = record.offered() else {
                 continue;
             };
             // The record passes over a damaged one. It stays a problem until it is repaired, or has a successor.

@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::Level;
 use kagero_control::volumes::local_path::{self, should_provision};
 use kagero_control::volumes::refill::{NEWEST, named_backup};
-use kagero_records::claim_backups::Backup;
+use kagero_records::claim_backups::{Backup, ClaimBackups};
 use kagero_resource::cache::storage::{RESTORE_FROM, annotation};
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +19,7 @@ use super::provision::{new_record, next_folder};
 use super::state::{claim_key, key_of};
 use crate::backup::NO_STORE;
 use crate::backup::depot::ClaimId;
-use crate::backup::source::Source;
+use crate::backup::source::{Source, decide};
 use crate::volume_support::NodeVolumes;
 
 /// The shortest pause after an attempt.
@@ -48,9 +48,14 @@ impl NodeVolumes {
         if !is_named && self.has_data(folder).await? {
             return Ok(false);
         }
-        let source = match &self.depots.any {
-            Some(depot) => depot.source(&ClaimId::of(meta)).await,
-            None => Ok(Source::Nothing),
+        let source = if let Some(depot) = &self.depots.any {
+            depot.source(&ClaimId::of(meta)).await
+        } else {
+            let view = self.state().view;
+            let record = ClaimBackups::of(&view, &key_of(meta));
+            Ok(record
+                .offered()
+                .map_or(Source::Nothing, |_| decide(&view, claim, &record)))
         };
         let source = match source {
             // The answer is about the newest claim, and the next comparison has that.

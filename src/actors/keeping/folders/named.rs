@@ -6,6 +6,7 @@ use kagero_control::Level;
 use kagero_control::volumes::found::volume_generation;
 use kagero_control::volumes::local_path::{self, FolderAction, folder_action};
 use kagero_control::volumes::refill::mark_missing_request;
+use kagero_records::volume_leases::FAILOVER_AFTER;
 use kagero_resource::cache::storage::{
     FOLLOW_PODS, LEAVING, SAVED, START_EMPTY, USE_FOLDER, annotation, follows_pods, parse_move_id,
     phase,
@@ -44,7 +45,12 @@ impl NodeVolumes {
             .as_ref()
             .and_then(|claim| annotation(&claim.metadata, USE_FOLDER));
         if !self.deps.runtime.has_folder(folder) {
-            return self.on_missing_folder(volume, folder, choice).await;
+            let fails_over = claim
+                .as_ref()
+                .is_some_and(|claim| annotation(&claim.metadata, FAILOVER_AFTER).is_some());
+            return self
+                .on_missing_folder(volume, folder, choice, fails_over)
+                .await;
         }
         // Even if the record cannot be written, because the disk is full.
         if let Some(move_id) = local_path::pending_move_id(volume, &self.deps.node) {
@@ -169,6 +175,7 @@ impl NodeVolumes {
         volume: &PersistentVolume,
         folder: &str,
         choice: Option<&str>,
+        fails_over: bool,
     ) -> Result<(), String> {
         let standing = self.catalog.get(folder).map(|record| record.standing);
         let has_moved = matches!(
@@ -182,7 +189,7 @@ impl NodeVolumes {
         let message = if choice == Some(START_EMPTY) {
             record.generation = self.now_seconds().max(record.generation.saturating_add(1));
             "its folder was gone. As its claim's annotation asks, it has a new, empty one"
-        } else if class_recreates && !has_moved {
+        } else if class_recreates && !has_moved && !fails_over {
             "its folder was gone, perhaps with the disk. Its class says recreate-empty, so it has a new, empty one"
         } else {
             let why = if has_moved {

@@ -320,6 +320,7 @@ impl Handler<Applied> for Membership {
         if self.nodes.apply(&events).contains(&self.id) {
             self.check_soon(ctx);
         }
+        self.founders.forget_registered(&self.nodes);
     }
 }
 

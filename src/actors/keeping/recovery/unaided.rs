@@ -163,7 +163,7 @@ impl Dependencies {
         // This only skips the numbers of failed attempts. The leader claims the epoch, or reports why it cannot.
         let chosen = timeout(STORE_PATIENCE, self.choose_epoch(&mut plan)).await;
         if !matches!(chosen, Ok(Ok(()))) {
-            tracing::warn!("going on without the object store");
+            tracing::warn!(cause = ?chosen, "going on without the object store");
         }
         self.collect_backing(&plan, testimonies).await?;
         if self.collect_promises(&plan).await? != position {

@@ -34,6 +34,12 @@ impl Founders {
         self.unregistered.iter().any(|(_, it)| it.name == name)
     }
 
+    /// Must follow each change of `nodes`, or a Node that is deleted at once would be registered again.
+    pub(super) fn forget_registered(&mut self, nodes: &KnownNodes) {
+        self.unregistered
+            .retain(|(_, it)| nodes.named(&it.name).is_none());
+    }
+
     /// The registrations that are due. Each is repeated until `nodes` has it.
     pub(super) fn register_silent(&mut self, status: &Status, nodes: &KnownNodes) -> Vec<Request> {
         let configuration = &status.configuration;
