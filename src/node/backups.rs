@@ -10,7 +10,7 @@ use kagero_keeping::archive::Archive;
 use kagero_keeping::backup::depot::{Depots, read_from};
 use kagero_keeping::backup::former_key::FormerKey;
 use kagero_keeping::backup::remote::{Lender, Members, RemoteDepot};
-use kagero_keeping::backup::state::StateBackups;
+use kagero_keeping::backup::state::{StateBackups, refuse_requests};
 use kagero_keeping::backup::volumes::Uploader;
 use kagero_keeping::backup::{Backups, Reporter, defaults, metrics};
 use kagero_keeping::registry::backups::ImageBackups;
@@ -108,6 +108,11 @@ pub(super) fn start(
         if let Some(images) = images.clone() {
             spawn(images.run(reporter.clone()));
         }
+    } else {
+        spawn(refuse_requests(
+            actors.cluster_view.clone(),
+            reporter.clone(),
+        ));
     }
     Some(
         Backups::new(archive, reporter, env.workers.clone())

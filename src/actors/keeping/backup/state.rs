@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::raft::peer::archive::TakeSnapshot;
 use kagero_cluster::raft::peer::snapshot::encode;
+use kagero_cluster::replica::StoreHandle;
 use kagero_cluster::task_budget::spend;
 use kagero_control::Level;
 use kagero_records::backups::{STATE_NAMESPACE, VolumeBackup};
@@ -165,6 +166,26 @@ impl StateBackups {
             tracing::warn!(%error, "removing the backups of deleted claims failed");
             true
         })
+    }
+}
+
+/// Answers the requests for a snapshot in a cluster that only reads a store.
+pub async fn refuse_requests(
+    mut cluster_view: watch::Receiver<Option<ClusterView>>,
+    reporter: Reporter,
+) {
+    let key = format!("namespaces//{STATE_NAMESPACE}");
+    while cluster_view.changed().await.is_ok() {
+        let view = cluster_view.view_if(|state| state.soft_state.is_leading);
+        if let Some(meta) = view.and_then(|view| metadata_of(view.get(&key)?))
+            && let Some(request) = open_request(&meta)
+        {
+            let why = "`restore-from` is only read; give every node the setting `snapshots`, with another URL";
+            reporter
+                .answer("namespaces", &meta, request, Err(why.to_owned()))
+                .await;
+        }
+        sleep(DEBOUNCE_DELAY).await;
     }
 }
 

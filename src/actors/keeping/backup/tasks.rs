@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use kagero_control::volumes::refill::backup_for;
 use kagero_records::backup_tasks::{Task, TaskCall, TaskNews};
 use kagero_records::claim_backups::{Backup, ClaimBackups, Verified, interval_of};
 use kagero_resource::Status;
@@ -16,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::depot::MemberDepot;
 use super::refill::{Refill, claims_in, discard};
 use super::service::{failed, is_alive};
+use super::source::volume_of;
 use super::{Backups, NO_STORE};
 use crate::folders::state::key_of;
 
@@ -132,10 +134,16 @@ impl Backups {
                 "there is no namespace {name}, and no backup of its claims"
             )));
         }
+        // A volume that was filled and has no backup yet depends on its origin.
+        let mut chosen = Vec::new();
         for claim in claims_in(&view, namespace).await {
             let key = key_of(&claim.metadata);
+            let record = ClaimBackups::of(&view, &key);
             let is_due = interval_of(&claim.metadata).is_some() && phase(&claim) == "Bound";
-            if is_due && ClaimBackups::of(&view, &key).offered().is_none() {
+            let backup = backup_for(&claim.metadata, volume_of(&view, &claim).as_ref(), &record);
+            if let Some(backup) = backup {
+                chosen.extend((is_due && Some(&backup) != record.offered()).then_some(backup));
+            } else if is_due {
                 let problem = Some("it has no backup; run `kagero backup save`".to_owned());
                 results.push(Verified {
                     backup: format!("claim {key}"),
@@ -151,10 +159,11 @@ impl Backups {
             };
             // The record passes over a damaged one. It stays a problem until it is repaired, or has a successor.
             let later = record.damaged.keys().filter(|damaged| *damaged > newest);
-            for backup in later.chain([newest]) {
-                progress.tell(format!("reading {}", backup.object()));
-                results.push(depot.verify(backup, u64::MAX).await);
-            }
+            chosen.extend(later.chain([newest]).cloned());
+        }
+        for backup in &chosen {
+            progress.tell(format!("reading {}", backup.object()));
+            results.push(depot.verify(backup, u64::MAX).await);
         }
         if let Some(images) = &self.images {
             results.extend(images.verify(namespace, u64::MAX).await);

@@ -16,7 +16,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use freezing::FREEZE_TIME_MAX;
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, join_all};
 use jiff::Timestamp;
 use kagero_cluster::replica::Replica;
 use kagero_control::Level;
@@ -362,27 +362,28 @@ impl Uploader {
                 .ok()
                 .map(|schedule| schedule.interval)
         };
-        for ((target, version), (repository, uploaded)) in
-            attempt.group.iter().zip(versions).zip(uploads)
+        // Together, so that one claim's pruning does not leave the others at an earlier moment.
+        let mut commits = Vec::new();
+        for ((target, version), (repository, _)) in
+            attempt.group.iter().zip(&versions).zip(&uploads)
         {
             let is_extra = interval(target) > interval(&attempt.group[0])
                 && open_request(&target.claim).is_none();
-            let (size, bytes, seconds) = (
-                version.bytes as f64 / 1e6,
-                uploaded.get(),
-                frozen_for.as_secs_f64(),
-            );
-            let backup = depot
-                .commit(
-                    &target.holding,
-                    NewBackup {
-                        repository,
-                        version,
-                        time,
-                        is_extra,
-                    },
-                )
-                .await?;
+            let (repository, version) = (repository.clone(), version.clone());
+            commits.push(depot.commit(
+                &target.holding,
+                NewBackup {
+                    repository,
+                    version,
+                    time,
+                    is_extra,
+                },
+            ));
+        }
+        for (at, backup) in join_all(commits).await.into_iter().enumerate() {
+            let (target, backup) = (&attempt.group[at], backup?);
+            let (size, bytes) = (versions[at].bytes as f64 / 1e6, uploads[at].1.get());
+            let seconds = frozen_for.as_secs_f64();
             let object = backup.object();
             tracing::info!(object, bytes, seconds, "backed up a volume");
             let message = format!(

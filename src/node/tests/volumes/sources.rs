@@ -166,6 +166,8 @@ async fn a_missing_folder_is_refilled_and_a_living_one_only_by_name() {
     assert_eq!(machines.data_on(0).await, "first");
     sleep(SETTLE_TIME).await;
     assert_eq!(machines.disks[0].folders()[&folder], "third");
+    let verified = machines.task(json!({"verify": {}})).await;
+    assert!(verified.to_string().contains(&backups[0]), "{verified}");
 }
 
 #[actix::test]
@@ -192,4 +194,28 @@ async fn a_restore_fails_without_the_data_and_the_claim_starts_empty_only_when_t
         .task(json!({"discard": {"namespace": "default", "claim": "db"}}))
         .await;
     assert_eq!(machines.data_on(0).await, "");
+}
+
+#[actix::test]
+async fn a_folder_displaces_the_backups_of_a_later_one_only_after_they_are_discarded() {
+    let (machines, backups) = Machines::with_backups(&["rows"]).await;
+    let later = backups[0]
+        .replace("/000001_", "/000002_")
+        .replace("_0_", "_7_");
+    machines
+        .bucket
+        .as_objects()
+        .create(&later, vec!["other rows".into()])
+        .await
+        .unwrap();
+    let saved = save(&machines.client(), SETTLE_TIME).await.unwrap();
+    assert!(saved[0].error.contains("say `discard`"), "{saved:?}");
+    let discard = json!({"discard": {"namespace": "default", "claim": "db"}});
+    assert_eq!(machines.task(discard).await, json!([later]));
+    let saved = save(&machines.client(), SETTLE_TIME).await.unwrap();
+    assert_eq!(saved[0].error, "");
+    machines
+        .replace_claim(json!({RESTORE_FROM: "newest"}))
+        .await;
+    assert_eq!(machines.data_on(0).await, "rows");
 }
