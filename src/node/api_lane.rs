@@ -76,7 +76,7 @@ pub(super) async fn start(
             .start();
         if wiring.contact.may_vote {
             let (find_replicas, own) = (joiner.clone().recipient(), wiring.contact.address.clone());
-            cluster_id = readiness::cluster_once_settled(
+            cluster_id = readiness::cluster_once_placed(
                 cluster_id,
                 cluster_view.clone(),
                 find_replicas,

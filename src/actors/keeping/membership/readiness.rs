@@ -43,12 +43,46 @@ pub fn check(cluster_view: Option<&ClusterView>, name: &str) -> Result<(), Strin
 
 /// Follows `cluster`, but not before the node at `address` has a replica, or the leader has none for it. A node that has a
 /// cluster and no replica passes its API on to a member, whose `/readyz` says nothing about this node.
+pub fn cluster_once_placed(
+    cluster: watch::Receiver<Option<ClusterId>>,
+    cluster_view: watch::Receiver<Option<ClusterView>>,
+    find_replicas: Recipient<FindReplicas>,
+    address: String,
+    rpc_client: Addr<RpcClient>,
+) -> watch::Receiver<Option<ClusterId>> {
+    settle(
+        cluster,
+        cluster_view,
+        find_replicas,
+        address,
+        Places::AskLeader(rpc_client),
+    )
+}
+
+/// Like [`cluster_once_placed`], for a caller that knows how many voters the leader wants.
 pub fn cluster_once_settled(
+    cluster: watch::Receiver<Option<ClusterId>>,
+    cluster_view: watch::Receiver<Option<ClusterView>>,
+    find_replicas: Recipient<FindReplicas>,
+    address: String,
+    voters_wanted: usize,
+) -> watch::Receiver<Option<ClusterId>> {
+    let places = Places::Known(voters_wanted + MembershipLimits::default().standbys_max);
+    settle(cluster, cluster_view, find_replicas, address, places)
+}
+
+/// How many members the cluster takes.
+enum Places {
+    Known(usize),
+    AskLeader(Addr<RpcClient>),
+}
+
+fn settle(
     mut cluster: watch::Receiver<Option<ClusterId>>,
     mut cluster_view: watch::Receiver<Option<ClusterView>>,
     find_replicas: Recipient<FindReplicas>,
     address: String,
-    rpc_client: Addr<RpcClient>,
+    places: Places,
 ) -> watch::Receiver<Option<ClusterId>> {
     let (sender, settled) = watch::channel(None);
     kagero_env::task::spawn(async move {
@@ -60,7 +94,7 @@ pub fn cluster_once_settled(
             .is_err()
         {
             let members = find_replicas.send(FindReplicas).await.unwrap_or_default();
-            if !members.contains(&address) && has_no_place(&rpc_client, &members, &address).await {
+            if !members.contains(&address) && has_no_place(&places, &members, &address).await {
                 break;
             }
         }
@@ -75,7 +109,11 @@ pub fn cluster_once_settled(
 }
 
 /// Whether the leader, which is one of `members`, has no place for the node at `address`. Only its `--voters` counts.
-async fn has_no_place(rpc_client: &Addr<RpcClient>, members: &[String], address: &str) -> bool {
+async fn has_no_place(places: &Places, members: &[String], address: &str) -> bool {
+    let rpc_client = match places {
+        Places::Known(count) => return members.len() >= *count,
+        Places::AskLeader(rpc_client) => rpc_client,
+    };
     for member in members {
         match call(rpc_client, member, Call::GetClusterStatus).await {
             Ok(Answer::ClusterStatus(status)) => {
