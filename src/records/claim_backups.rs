@@ -191,6 +191,10 @@ pub struct ClaimBackups {
     pub claim: String,
     /// The result of [`Self::choose`] among all backups of this name.
     pub newest: Option<Backup>,
+    /// The result among the others.
+    pub previous: Option<Backup>,
+    /// The last backup without a number that a numbered one has followed, whatever their times say.
+    pub overtaken: Option<Backup>,
     /// Somebody has decided to go on without this backup and all before it.
     pub discarded: Option<Backup>,
     /// The UID of a namespace to which an administrator has given the backups of its predecessors.
@@ -256,6 +260,7 @@ impl ClaimBackups {
         let packed = backups
             .clone()
             .filter(|backup| backup.sequence == 0 && !self.damaged.contains_key(backup));
+        let packed = packed.filter(|packed| Some(*packed) > self.overtaken.as_ref());
         if let Some(packed) = packed.max().filter(|packed| packed.is_after(Some(last))) {
             return Some(packed);
         }
@@ -288,6 +293,20 @@ impl ClaimBackups {
     pub fn follow(&mut self, listed: &[Backup]) {
         self.damaged.retain(|backup, _| listed.contains(backup));
         self.newest = self.choose(listed.iter()).cloned();
+        let others = listed
+            .iter()
+            .filter(|backup| Some(*backup) != self.newest.as_ref());
+        self.previous = self.choose(others).cloned();
+    }
+
+    /// Takes in a new backup. `earlier` are all others of this name, in order.
+    pub fn add(&mut self, backup: &Backup, earlier: &[Backup]) {
+        self.follow(earlier);
+        if let Some(packed) = self.discarded.as_mut().filter(|other| other.sequence == 0) {
+            packed.time = packed.time.min(backup.time);
+        }
+        self.overtaken = earlier.iter().rfind(|other| other.sequence == 0).cloned();
+        (self.previous, self.failure) = (self.newest.replace(backup.clone()), None);
     }
 }
 
@@ -341,6 +360,11 @@ mod tests {
         record.discard(&backups[2]);
         record.follow(&[packed.clone(), backups[3].clone()]);
         assert_eq!(record.offered(), Some(&packed), "after going back");
+        let listed = [packed, backups[4].clone()];
+        record.discard(&listed[0]);
+        record.add(&listed[1], &listed[..1]);
+        record.follow(&listed);
+        assert_eq!(record.offered(), Some(&listed[1]), "its clock was ahead");
         for claim in ["..", "%2e%2e", "", "../bank/db"] {
             assert_eq!(
                 Backup::parse(&format!("{FOLDER}shop/{claim}/{}", names[0])),

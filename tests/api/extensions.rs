@@ -450,7 +450,10 @@ async fn a_misbehaving_extension_server_harms_only_its_own_clients() {
                 other_clients.await;
                 Some(answer.status().as_u16())
             }
-            () = &mut other_clients => None,
+            () = &mut other_clients => match behaviour {
+                Behaviour::Hangs => None,
+                _ => Some(pending_request.await.status().as_u16()),
+            },
         };
         let expected = match behaviour {
             Behaviour::Hangs => None,

@@ -226,7 +226,8 @@ async fn everything_in_a_folder_comes_back_and_is_uploaded_once() {
 async fn a_version_has_the_moment_of_the_hold() {
     // The pause lets the files settle, so that their times are trusted.
     let rig = Rig::new(
-        "head -c 1500000 /dev/urandom >idle; mkdir d; echo old | tee same gone sly d/f; sleep 3.1",
+        "head -c 1500000 /dev/urandom >idle; mkdir -p d a/{still/empty,less,more/deep,mode} z
+        echo old | tee same gone sly {d,z,a/{still,less,more/deep,mode}}/f; sleep 3.1",
     )
     .await;
     rig.capture().finish().await.unwrap();
@@ -244,7 +245,7 @@ async fn a_version_has_the_moment_of_the_hold() {
     // `new` is more than is held in memory.
     let changes =
         "touch -r sly gone; echo new >sly; touch -r gone sly; rm gone; mv d e; ln -s /etc d
-        head -c 9M <(yes) >new";
+        rm a/less/f; echo new >>a/more/deep/f; chmod 700 a/mode; head -c 9M <(yes) >new";
     shell(&rig.folder, changes);
     let expected = describe(&rig.folder);
     capture.hold().await.unwrap();

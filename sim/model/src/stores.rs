@@ -142,6 +142,7 @@ impl World {
                         founder,
                         from,
                         index,
+                        term: None,
                     },
                 );
             }

@@ -15,22 +15,24 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kagero_cluster::disk_link::DiskLink;
 use kagero_cluster::raft::peer::snapshot::encode;
+use kagero_cluster::raft::peer::state_copy::StateCopy;
 use kagero_env::entropy::Entropy;
 use kagero_env::network::Network;
 use kagero_env::objects::{Objects, ObjectsError};
 use kagero_env::state_files::{JournalFolder, ReservedFiles};
 use kagero_protocol::registration::registered_nodes;
 use kagero_protocol::standing::{Backing, CopyInfo, Members, Memory, Remembered};
-use kagero_raft::{ClusterId, Position};
-use kagero_store::View;
+use kagero_raft::Position;
 use tokio::sync::Mutex;
 
 use self::reading::{Found, Source};
 use self::writing::StateWriter;
-use crate::archive::{self, Header, ListedNode, SnapshotName, restore_record};
+use crate::archive::lineage::Lineage;
+use crate::archive::{self, Header, ListedNode, SnapshotName};
 use crate::membership::joiner::reunion::may_back;
 
 mod changes;
+mod forsaken;
 pub mod keeper;
 mod marks;
 mod pace;
@@ -66,6 +68,10 @@ pub struct Disk {
     writer: Rc<Mutex<StateWriter>>,
     /// The files of the journal that earlier processes have left.
     inherited: Rc<RefCell<Vec<u64>>>,
+    /// Of the state that they have left.
+    lineage: Rc<RefCell<Lineage>>,
+    /// The newest state that this process has seen of the epoch that it has last taken over.
+    seen: Rc<RefCell<Option<StateCopy>>>,
     link: Arc<DiskLink>,
     /// `None` if the node writes only whole copies.
     parts: Option<Rc<Parts>>,
@@ -174,6 +180,8 @@ impl Disk {
             recorded,
             writer: Rc::default(),
             inherited: Rc::new(RefCell::new(inherited)),
+            lineage: Rc::default(),
+            seen: Rc::default(),
             link: Arc::default(),
             parts: parts.map(Rc::new),
         };
@@ -272,6 +280,8 @@ impl Disk {
             remembered.members = Some(members.clone());
         }
         let copy = found.map(|found| &found.snapshot);
+        let lineage = copy.map(|copy| Lineage::of(&copy.store.view()));
+        self.lineage.replace(lineage.unwrap_or_default());
         memory.unreadable = unreadable;
         let has_files = copy.is_some() || !memory.unreadable.is_empty();
         if has_files && memory.remembered.members.is_none() {
@@ -411,40 +421,6 @@ impl Disk {
                 tracing::warn!(%error, "cannot record who restores the cluster");
             }
         })
-    }
-
-    /// If `view`'s epoch was restored from an older state than the copy with which this process started, stores that copy
-    /// under its name in an archive, which is never removed. Returns its path then.
-    async fn preserve_if_ahead(
-        &self,
-        cluster: ClusterId,
-        view: &View,
-    ) -> Result<Option<String>, ObjectsError> {
-        let Some(own) = self.memory.borrow().copy.map(|copy| copy.position) else {
-            return Ok(None);
-        };
-        let source = restore_record::find(view, cluster.epoch).map(|record| Position {
-            epoch: record.from_epoch,
-            term: record.last_term,
-            index: record.last_index,
-        });
-        let mut preserved = None;
-        if own.epoch < cluster.epoch
-            && source.is_some_and(|source| own > source)
-            && let (Some(Found { snapshot: copy, .. }), _) = self.read_newest().await?
-            && copy.header.cluster == cluster.id
-        {
-            let (path, body) = (
-                copy.header.name().path(),
-                encode(copy.store.snapshot()).await,
-            );
-            self.objects
-                .create(&path, archive::encode(&copy.header, body))
-                .await?;
-            preserved = Some(format!("{}/{path}", self.url()));
-        }
-        self.memory.borrow_mut().copy = None;
-        Ok(preserved)
     }
 
     async fn create(&self, name: &str, pieces: Vec<Bytes>) -> Result<(), ObjectsError> {

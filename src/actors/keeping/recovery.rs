@@ -280,7 +280,10 @@ impl Dependencies {
         plan.position = self.collect_promises(&plan).await?;
         self.claim_epoch(&plan).await?;
         let mut record = recovery_record::describe(&plan, &self.contact.name);
-        let revision = Some(self.begin_epoch(&plan, &mut record).await?);
+        let revision = Some(
+            self.begin_epoch(&plan, &mut record, Some(plan.position.term))
+                .await?,
+        );
         Ok(Recovery {
             record,
             confirm: plan_token,
@@ -503,11 +506,12 @@ impl Dependencies {
         }
     }
 
-    /// Dates the record, and asks the winner to begin the epoch.
+    /// Dates the record, and asks the winner to begin the epoch. `term` is [`Start::term`].
     async fn begin_epoch(
         &mut self,
         plan: &RecoveryPlan,
         record: &mut RecoveryRecord,
+        term: Option<kagero_raft::Term>,
     ) -> Result<Revision, Status> {
         record.time = time::text(self.clock.wall_time());
         let mut operations = recovery_record::config_map_writes(record, &mut self.entropy);
@@ -515,6 +519,7 @@ impl Dependencies {
             founder: plan.winner,
             from: plan.position.epoch,
             index: plan.position.index,
+            term,
         };
         operations.push(start.write(plan.epoch));
         let survivors = plan.survivors();

@@ -57,7 +57,7 @@ pub fn extend_restore(restore: Command) -> Command {
     let backup = flag("backup")
         .requires("claim")
         .value_parser(parse_backup)
-        .help("The backup for --claim [default: its newest]");
+        .help("The backup for --claim [default: the newest of its present data]");
     restore.args([claim, backup])
 }
 

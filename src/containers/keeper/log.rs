@@ -176,30 +176,15 @@ mod tests {
         );
     }
 
-    /// Regression test: the time was formatted for each line, so a container that printed only newlines delayed the
-    /// logs of all other containers.
+    /// Formatting a time for each would delay the logs of all other containers.
     #[test]
-    fn many_empty_lines_take_little_time() {
-        let now = Timestamp::now();
-        let lines = vec![b'\n'; 64 << 10];
-        let shortest_time = |work: &dyn Fn()| {
-            let times = (0..5).map(|_| {
-                let start = std::time::Instant::now();
-                work();
-                start.elapsed()
-            });
-            times.min()
-        };
-        let push_time = shortest_time(&|| {
-            let mut entries = Vec::new();
-            LineBuffer::default().push("stdout", &lines, now, &mut entries);
-            assert!(entries.ends_with(b" stdout F \n"));
+    fn many_empty_lines_share_one_formatted_time() {
+        let (lines, mut entries) = (vec![b'\n'; 64 << 10], Vec::new());
+        let allocations = allocation_counter::measure(|| {
+            LineBuffer::default().push("stdout", &lines, Timestamp::UNIX_EPOCH, &mut entries);
         });
-        let format_time = shortest_time(&|| lines.iter().for_each(|_| drop(format!("{now:.9}"))));
-        assert!(
-            push_time < format_time,
-            "pushing the lines ({push_time:?}) should be faster than formatting a time for each line ({format_time:?})"
-        );
+        assert!(entries.ends_with(b" stdout F \n"));
+        assert!(allocations.count_total < 100, "{allocations:?}");
     }
 
     #[test]

@@ -114,6 +114,7 @@ pub fn plan(cache: &Cache, key: &ObjectKey) -> Result<Plan, Obstacle> {
                 .or_insert_with(|| Pod::clone(pod));
         }
     }
+    choose_one_moment(cache, &key.namespace, &mut plan.refills);
     for (key, mut pod) in pods {
         let spec = pod.spec.get_or_insert_default();
         spec.node_name = None;
@@ -124,6 +125,39 @@ pub fn plan(cache: &Cache, key: &ObjectKey) -> Result<Plan, Obstacle> {
         plan.pods.push((key, Arc::new(pod)));
     }
     Ok(plan)
+}
+
+/// Orders each refill. A machine may have died between recording one claim's backup and the next one's; the first claim
+/// then takes the backup before.
+fn choose_one_moment(cache: &Cache, namespace: &str, refills: &mut [Refill]) {
+    let record_of = |claim: &ObjectMeta| {
+        let name = claim.name.as_deref().unwrap_or_default();
+        refill::record_of(cache, &ObjectKey::new(namespace, name))
+    };
+    // The backup that a volume was filled from is the operator's choice for that claim alone.
+    let made_here = refills
+        .iter()
+        .filter(|it| refill::origin(&it.volume).as_ref() != Some(&it.backup));
+    let moment = made_here.map(|refill| refill.backup.time).min();
+    for Refill {
+        claim,
+        volume,
+        backup,
+    } in refills
+    {
+        let record = record_of(claim);
+        if let Some(previous) = record.previous
+            && Some(backup.time) != moment
+            && Some(previous.time) == moment
+            && (&previous.uid, previous.generation) == (&backup.uid, backup.generation)
+            && previous.is_after(record.discarded.as_ref())
+            && !record.damaged.contains_key(&previous)
+        {
+            *backup = previous;
+        }
+        let annotations = volume.metadata.annotations.get_or_insert_default();
+        annotations.insert(REFILL_FROM.to_owned(), backup.object());
+    }
 }
 
 /// Whether the claim's volume was given up after its lease had ended. Then none of its pods runs, not even a tied one.
@@ -246,7 +280,6 @@ impl<'a> Bound<'a> {
         let seconds = lease.confirmed.ok_or_else(|| self.why_unconfirmed())?;
         let (backup, mut volume) = (self.backup()?, self.volume.clone());
         let annotations = volume.metadata.annotations.get_or_insert_default();
-        annotations.insert(REFILL_FROM.to_owned(), backup.object());
         annotations.insert(
             LEASE.to_owned(),
             VolumeLease {

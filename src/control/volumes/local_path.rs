@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_resource::cache::nodes::{is_ready, termination_notice_of, with_runtime};
+use kagero_resource::cache::nodes::{has_runtime, is_ready, termination_notice_of, with_runtime};
 use kagero_resource::cache::storage::{
     AWAITS_SNAPSHOT, FOLDER_FINALIZER, FORMER_NODE, FOUND_FOR, GENERATION, IS_DEFAULT_CLASS,
     LEAVING, LOCAL_PATH, NODE_LOST_POLICY, PROVISIONED_BY, RECLAIM_POLICY, RECREATE_EMPTY,
@@ -301,11 +301,13 @@ pub(super) fn choose_node(cache: &Cache) -> Option<String> {
     for node in volumes.filter_map(|(_, volume)| folder_node(volume)) {
         *volume_counts.entry(node).or_default() += 1;
     }
-    let is_cordoned =
-        |node: &Node| node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
-    let nodes = with_runtime(cache).filter(|(_, node)| {
-        is_ready(node) && !is_cordoned(node) && termination_notice_of(node).is_none()
-    });
+    let nodes = with_runtime(cache).filter(|(_, node)| takes_volumes(node));
     let nodes = nodes.map(|(key, _)| key.name.clone());
     nodes.max_by_key(|name| Reverse(volume_counts.get(name.as_str()).copied()))
+}
+
+/// Whether a volume that no pod has asked for may be made on this node.
+pub fn takes_volumes(node: &Node) -> bool {
+    let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
+    has_runtime(node) && is_ready(node) && !is_cordoned && termination_notice_of(node).is_none()
 }

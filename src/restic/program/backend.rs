@@ -29,7 +29,6 @@ static CACHE: Mutex<Cache> = Mutex::new(Cache {
     trees: VecDeque::new(),
     ahead: Vec::new(),
     indexes: Vec::new(),
-    last_written: None,
 });
 
 struct Cache {
@@ -39,7 +38,6 @@ struct Cache {
     ahead: Vec<Part>,
     /// The result of the last [`list_indexes`].
     indexes: Vec<Id>,
-    last_written: Option<Id>,
 }
 
 struct Part {
@@ -136,11 +134,6 @@ pub(crate) fn was_pruned() -> bool {
     cache().indexes.iter().any(|id| !listed.contains_key(id))
 }
 
-/// rustic does not tell the id of a snapshot that it is given to store.
-pub(crate) fn last_written() -> Id {
-    cache().last_written.expect("a file was written")
-}
-
 fn read_parts(mut parts: Vec<(Id, Range<u64>)>) -> Vec<Part> {
     parts.retain(|(_, range)| (1..=BLOB_BYTES_MAX).contains(&(range.end - range.start)));
     let named = parts
@@ -234,7 +227,6 @@ impl WriteBackend for Backend {
     fn write_bytes(&self, kind: FileType, id: &Id, _: bool, bytes: Bytes) -> RusticResult<()> {
         let (name, removes) = (name(kind, id), false);
         cache().files.remove(&name);
-        cache().last_written = Some(*id);
         wire::tell(&Message::Change { name, removes }, &bytes);
         Ok(())
     }

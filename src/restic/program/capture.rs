@@ -1,6 +1,5 @@
 //! [`Capture`]: the steps of a backup.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -8,16 +7,21 @@ use std::time::Duration;
 
 use rustic_core::repofile::SnapshotFile;
 
+use crate::directories::Directories;
 use crate::held::{Held, Spool};
 use crate::live::{Noted, Notes, Scan, identity, now};
 use crate::repository::Opened;
-use crate::source::{self, Entries};
+use crate::source::{self, Content, Entries};
 use crate::walk::{Entry, Handle, Walk, unreadable};
 use crate::wire::{Outcome, Result, Trouble};
 use crate::{backend, setup};
 
 /// The folder's entries, with the content of those that may differ from the draft.
-type Listing = Vec<(Entry, Option<Box<Held>>)>;
+#[derive(Default)]
+struct Listing {
+    entries: Vec<(Entry, Option<Box<Held>>)>,
+    directories: Directories,
+}
 
 #[derive(Default)]
 pub(crate) struct Capture {
@@ -25,8 +29,6 @@ pub(crate) struct Capture {
     draft: Option<SnapshotFile>,
     notes: Notes,
     held: Option<Listing>,
-    /// Whether what is held equals the draft.
-    is_unchanged: bool,
 }
 
 impl Capture {
@@ -38,7 +40,7 @@ impl Capture {
     pub(crate) fn hold(&mut self, folder: &Path) -> Result<()> {
         self.held = None;
         let (noted, mut spool) = (self.notes.lock(), Spool::beside(folder));
-        let (mut held, mut stamp) = (Listing::new(), DefaultHasher::new());
+        let mut held = Listing::default();
         for found in Walk::new(folder)? {
             let (mut entry, handle) = found?;
             let content = hold_if_changed(&entry, &handle, &noted, &mut spool);
@@ -46,10 +48,10 @@ impl Capture {
             if content.is_some() {
                 entry.ctime = now(); // it is changing: see `live.rs`
             }
-            entry.hash(&mut stamp);
-            held.push((entry, content));
+            held.directories.add(&entry);
+            held.entries.push((entry, content));
         }
-        (self.held, self.is_unchanged) = (Some(held), stamp.finish() == noted.stamp.finish());
+        self.held = Some(held);
         Ok(())
     }
 
@@ -72,48 +74,54 @@ impl Capture {
             None => Arc::new(Opened::with(password, indexes)?),
         };
         opened.check_whole()?;
-        self.notes = Notes::default();
+        let drafted = std::mem::take(&mut *self.notes.lock()).directories;
         let (mut snapshot, draft) = (new_snapshot(folder, tag)?, self.draft.take());
         if let Some(held) = self.held.take() {
             if let Some(draft) = &draft {
                 // The time tells which files were settled. Yet this snapshot must be the newer one.
                 snapshot.time = &draft.time + Duration::from_nanos(1);
-                (snapshot.parent, snapshot.tree) = (Some(draft.id), draft.tree);
-                snapshot.paths = draft.paths.clone();
+                snapshot.parent = Some(draft.id);
             }
-            if self.is_unchanged {
-                opened.rustic.save_snapshots(vec![snapshot.clone()])?;
-                snapshot.id = backend::last_written().into();
-            } else {
-                snapshot =
-                    source::save(&opened, snapshot, held_entries(held, Arc::clone(&opened)))?;
-            }
-        } else {
-            let earlier = opened
-                .rustic
-                .get_matching_snapshots(|other| other.label == snapshot.label)?;
-            let parent = draft.or_else(|| {
-                earlier
-                    .into_iter()
-                    .max_by_key(|other| other.time.timestamp())
-            });
-            snapshot.parent = parent.as_ref().map(|parent| parent.id);
-            let scan = Scan {
-                opened: Arc::clone(&opened),
-                parent,
-                start: snapshot.time.timestamp().as_nanosecond(),
-                notes: self.notes.clone(),
-                doubtful: None,
-            };
-            snapshot = source::save(&opened, snapshot, scan.entries(folder, walk)?)?;
+            let bytes = held.entries.iter().map(|(entry, _)| entry.size).sum();
+            let (checked, indexes) = (drafted.trees(), opened.indexes.clone());
+            let entries = held_entries(held, drafted, Arc::clone(&opened));
+            let id = source::save(&opened, snapshot, entries)?
+                .id
+                .to_hex()
+                .to_string();
+            drop(opened);
+            let mut opened = Opened::new(password)?;
+            opened.skip(checked, &indexes);
+            opened.visit(&id, &mut |_, _, _| Ok(()))?;
+            return Ok(Outcome { id, bytes });
         }
+        let earlier = opened
+            .rustic
+            .get_matching_snapshots(|other| other.label == snapshot.label)?;
+        let parent = draft.or_else(|| {
+            earlier
+                .into_iter()
+                .max_by_key(|other| other.time.timestamp())
+        });
+        snapshot.parent = parent.as_ref().map(|parent| parent.id);
+        let scan = Scan {
+            opened: Arc::clone(&opened),
+            parent,
+            start: snapshot.time.timestamp().as_nanosecond(),
+            notes: self.notes.clone(),
+            doubtful: None,
+        };
+        snapshot = source::save(&opened, snapshot, scan.entries(folder, walk)?)?;
         drop(opened);
 
         // rustic refers to a directory of the parent even if it cannot read it. So success needs a look at the result.
         let (opened, id, mut bytes) = (Opened::new(password)?, snapshot.id.to_hex().to_string(), 0);
         opened.visit(&id, &mut |path, node, chunks| {
             bytes += node.meta.size;
-            if let Some(uploaded) = self.notes.lock().uploaded.get_mut(path) {
+            let mut noted = self.notes.lock();
+            if let Some(tree) = node.subtree {
+                noted.directories.set_tree(path, tree);
+            } else if let Some(uploaded) = noted.uploaded.get_mut(path) {
                 uploaded.set_chunks(&chunks);
             }
             Ok(())
@@ -156,13 +164,22 @@ fn hold_if_changed(
     Ok(Some(Box::new(spool.hold(file, entry.size, uploaded)?)))
 }
 
-fn held_entries(held: Listing, opened: Arc<Opened>) -> Entries {
-    Box::new(held.into_iter().map(move |(entry, content)| {
+fn held_entries(held: Listing, drafted: Directories, opened: Arc<Opened>) -> Entries {
+    let mut entries = held.entries.into_iter().peekable();
+    Box::new(std::iter::from_fn(move || {
+        let (entry, content) = entries.next()?;
+        if let Some(tree) = drafted.unchanged(&entry.path, &held.directories) {
+            while entries
+                .next_if(|(next, _)| next.path.starts_with(&entry.path))
+                .is_some()
+            {}
+            return Some(Ok((entry, Content::Tree(tree))));
+        }
         let blocks = match content {
             Some(content) => content.blocks(Arc::clone(&opened)),
             // rustic asks for an unchanged file only if the draft is gone.
             None => Box::new((entry.size > 0).then_some(Err(Trouble::Pruned)).into_iter()),
         };
-        Ok((entry, blocks))
+        Some(Ok((entry, Content::Blocks(blocks))))
     }))
 }

@@ -5,13 +5,14 @@
 //! | `wire`, `backend` | the pipes to the node, and the repository's files behind them |
 //! | `setup`, `repository` | its key and settings; checked access to its versions; verifying and pruning |
 //! | `walk`, `live`, `source` | reads a pod's folder, and hands it to rustic |
-//! | `capture`, `held` | the steps of a backup; the changes that are set aside while the pod is frozen |
+//! | `capture`, `held`, `directories` | the steps of a backup; what is set aside while the pod is frozen, and what need not be |
 //! | `export` | turns a version into a packed folder |
 //!
 //! Any error ends the process, because rustic would skip a file that it cannot read, and report success.
 
 mod backend;
 mod capture;
+mod directories;
 mod export;
 mod held;
 mod live;

@@ -21,9 +21,10 @@ use rustix::fs::{SeekFrom, seek, statfs};
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::directories::Directories;
 use crate::held::{self, BLOCK_BYTES, Fingerprint, LARGE_BYTES_MIN, Uploaded};
 use crate::repository::Opened;
-use crate::source::{Blocks, Entries};
+use crate::source::{Blocks, Content, Entries};
 use crate::walk::{Entry, Handle, Walk, unreadable};
 use crate::wire::Result;
 
@@ -40,8 +41,7 @@ pub(crate) struct Noted {
     pub(crate) recent: BTreeSet<Fingerprint>,
     /// The files that are large or recent.
     pub(crate) uploaded: BTreeMap<Box<Path>, Uploaded>,
-    /// Of all entries.
-    pub(crate) stamp: std::hash::DefaultHasher,
+    pub(crate) directories: Directories,
 }
 
 #[derive(Clone, Default)]
@@ -86,12 +86,13 @@ impl Scan {
         }
         Ok(Box::new(walk.map(move |found| {
             let (entry, handle) = found?;
-            self.add(entry, handle)
+            let (entry, blocks) = self.add(entry, handle)?;
+            Ok((entry, Content::Blocks(blocks)))
         })))
     }
 
     fn add(&mut self, mut entry: Entry, handle: Handle) -> Result<(Entry, Blocks)> {
-        std::hash::Hash::hash(&entry, &mut self.notes.lock().stamp);
+        self.notes.lock().directories.add(&entry);
         if entry.size == 0 {
             return Ok((entry, Box::new(std::iter::empty())));
         }

@@ -30,6 +30,8 @@ pub(crate) struct Opened {
     pub(crate) indexes: Vec<Id>,
     /// The packs that the index names, and that the store lacks or has with another size.
     lost: BTreeSet<Id>,
+    /// The directories that a visit does not enter.
+    checked: BTreeSet<TreeId>,
 }
 
 /// A directory, or a chunk of a file.
@@ -87,7 +89,15 @@ impl Opened {
             rustic,
             indexes,
             lost,
+            checked: BTreeSet::new(),
         })
+    }
+
+    /// Spares visits the directories that were whole with these index files, unless anything has gone since.
+    pub(crate) fn skip(&mut self, checked: BTreeSet<TreeId>, indexes: &[Id]) {
+        if self.lost.is_empty() && indexes.iter().all(|id| self.indexes.contains(id)) {
+            self.checked = checked;
+        }
     }
 
     /// Fails if a new version could come to depend on something that is lost.
@@ -165,7 +175,11 @@ impl Opened {
             return Err(malformed());
         }
         visitor(path, node, chunks)?;
-        if node.is_dir() {
+        if node.is_dir()
+            && !node
+                .subtree
+                .is_some_and(|tree| self.checked.contains(&tree))
+        {
             for child in self.entries(node.subtree.ok_or_else(malformed)?)? {
                 let name = child.name();
                 if Path::new(&name).file_name() != Some(&name) {

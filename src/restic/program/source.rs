@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use bytes::{Buf, Bytes};
 use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{Metadata, Node, NodeType, SnapshotFile};
-use rustic_core::{BackupOptions, ReadSource, ReadSourceEntry, RusticResult};
+use rustic_core::{BackupOptions, ReadSource, ReadSourceEntry, RusticResult, TreeId};
 use rustix::fs::FileType;
 
 use crate::repository::{Opened, ROOT};
@@ -21,7 +21,13 @@ pub(crate) const SPECIAL_BITS: [(u32, u32); 3] =
 /// The content of a file. rustic asks for it only if the parent snapshot lacks the file with this inode, size, ctime and
 /// mtime.
 pub(crate) type Blocks = Box<dyn Iterator<Item = Result<Bytes>> + Send>;
-pub(crate) type Entries = Box<dyn Iterator<Item = Result<(Entry, Blocks)>> + Send>;
+pub(crate) type Entries = Box<dyn Iterator<Item = Result<(Entry, Content)>> + Send>;
+
+pub(crate) enum Content {
+    Blocks(Blocks),
+    /// A directory that is stored already. Its entries do not follow.
+    Tree(TreeId),
+}
 
 /// Stores a snapshot, building on the parent that it names.
 pub(crate) fn save(to: &Opened, snapshot: SnapshotFile, entries: Entries) -> Result<SnapshotFile> {
@@ -51,13 +57,14 @@ impl ReadSource for Source {
     fn entries(&self) -> Self::Iter {
         let entries = self.0.lock().expect("a panic ends the process").take();
         let entries = entries.expect("rustic asks once").map(|found| {
-            let (entry, blocks) = found.unwrap_or_else(|trouble| wire::fail(trouble));
-            convert(entry, blocks)
+            let (entry, content) = found.unwrap_or_else(|trouble| wire::fail(trouble));
+            convert(entry, content)
         });
         let mut entries = entries.peekable();
         let pairs = std::iter::from_fn(move || {
             let entry = entries.next()?;
             let is_empty = entry.node.is_dir()
+                && entry.node.subtree.is_none()
                 && entries
                     .peek()
                     .is_none_or(|next| !next.path.starts_with(&entry.path));
@@ -79,7 +86,7 @@ fn filler(dir: &Path) -> ReadSourceEntry<Reader> {
     }
 }
 
-fn convert(entry: Entry, blocks: Blocks) -> ReadSourceEntry<Reader> {
+fn convert(entry: Entry, content: Content) -> ReadSourceEntry<Reader> {
     let (kind, mut mode) = match (&entry.target, entry.kind()) {
         (Some(target), _) => (NodeType::from_link(target), 1 << 27),
         (_, FileType::Directory) => (NodeType::Dir, 1 << 31),
@@ -116,17 +123,22 @@ fn convert(entry: Entry, blocks: Blocks) -> ReadSourceEntry<Reader> {
         metadata.extended_attributes[at].name = name;
         metadata.extended_attributes[at].value = Some(value);
     }
-    let path: PathBuf = Path::new(ROOT).join(entry.path).components().collect();
-    let block = Bytes::new();
-    ReadSourceEntry {
-        node: Node::new_node(
-            path.file_name().expect("it is below the root"),
-            kind,
-            metadata,
-        ),
-        path,
-        open: Some(Reader { blocks, block }),
-    }
+    let mut path: PathBuf = Path::new(ROOT).join(entry.path).components().collect();
+    let name = path.file_name().expect("it is below the root");
+    let mut node = Node::new_node(name, kind, metadata);
+    let open = match content {
+        Content::Blocks(blocks) => Some(Reader {
+            blocks,
+            block: Bytes::new(),
+        }),
+        Content::Tree(tree) => {
+            // rustic enters a directory that has its own path. One with its parent's path is stored as it is.
+            path.pop();
+            node.subtree = Some(tree);
+            None
+        }
+    };
+    ReadSourceEntry { path, node, open }
 }
 
 struct Reader {

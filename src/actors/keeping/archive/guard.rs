@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use kagero_env::objects::{Objects, ObjectsError, Pieces, ReadError};
 use kagero_raft::ClusterId;
+use kagero_records::claim_backups::Backup;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
@@ -171,11 +172,10 @@ impl Objects for Guarded {
     async fn list(&self, folder: &str) -> Result<Vec<String>, ObjectsError> {
         let mut names = Vec::new();
         for store in self.holders(folder) {
-            names.extend(
-                store
-                    .list(folder)
-                    .await
-                    .map_err(|error| self.with_way_out(error))?,
+            let listed = store.list(folder).await;
+            inherit(
+                &mut names,
+                listed.map_err(|error| self.with_way_out(error))?,
             );
         }
         names.sort();
@@ -203,6 +203,24 @@ impl Objects for Guarded {
     fn encryption_fingerprint(&self) -> Option<String> {
         self.stores[0].encryption_fingerprint()
     }
+}
+
+/// Adds another store's names, without the backups that would displace or supersede a claim's own.
+fn inherit(own: &mut Vec<String>, names: Vec<String>) {
+    let mut backups: Vec<_> = own.iter().filter_map(|name| Backup::parse(name)).collect();
+    backups.sort();
+    let is_later = |other: Backup| {
+        let first = backups.get(backups.partition_point(|own| own.claim < other.claim));
+        let first = first.filter(|first| first.claim == other.claim);
+        first.is_some_and(|first| {
+            other.sequence >= first.sequence || other.generation > first.generation
+        })
+    };
+    own.extend(
+        names
+            .into_iter()
+            .filter(|name| backups.is_empty() || !Backup::parse(name).is_some_and(is_later)),
+    );
 }
 
 fn without_cause(

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use kagero_raft::PeerId;
+use kagero_raft::{PeerId, Position, Term};
 use kagero_store::{Operation, View};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -29,6 +29,8 @@ pub struct Start {
     pub from: u64,
     /// The last log entry in that state.
     pub index: u64,
+    /// That entry's term, unless the cluster has gone on unaided: no later entry on any disk was acknowledged then.
+    pub term: Option<Term>,
 }
 
 impl Start {
@@ -117,6 +119,19 @@ impl Lineage {
                 .starts
                 .values()
                 .all(|it| it.from != epoch || it.index >= index)
+    }
+
+    /// Whether this state has all that may have been acknowledged of a log of `earlier` that ends at `last`.
+    pub(crate) fn holds(&self, earlier: &Self, last: Position) -> bool {
+        let is_behind = |it: &Start| {
+            it.term
+                .is_some_and(|term| (term, it.index) < (last.term, last.index))
+        };
+        self.continues(earlier, 0)
+            && !self
+                .starts
+                .values()
+                .any(|it| it.from == earlier.epoch && is_behind(it))
     }
 
     /// `saved` is the epoch of the archive's newest snapshot.

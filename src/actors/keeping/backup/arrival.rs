@@ -2,23 +2,28 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Event, Node, PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_cluster::task_budget::spend;
-use kagero_control::volumes::refill::origin;
+use kagero_control::volumes::local_path::takes_volumes;
+use kagero_control::volumes::refill::{former_nodes, origin};
 use kagero_records::claim_backups::{Backup, ClaimBackups};
 use kagero_resource::Status;
+use kagero_resource::cache::nodes::join_token;
 use kagero_resource::cache::pods::is_active;
 use kagero_resource::cache::storage::{SELECTED_NODE, annotation, claims_of, phase};
 use kagero_store::View;
+use serde_json::{Value, json};
 use tokio::task::consume_budget;
 use tokio::time::{Instant, sleep};
 
-use super::RestoreReport;
 use super::depot::ClaimId;
 use super::refill::{Refill, conclude};
+use super::restore::ordinal_in;
 use super::service::failed;
 use super::source::{Source, decide, volume_of};
-use crate::folders::state::claim_key;
+use super::{RestoreReport, WRITER};
+use crate::folders::state::{claim_key, key_of};
 use crate::moves::read_object;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -82,6 +87,21 @@ impl Awaited {
             .find(|event| STEPS.contains(&event.reason.as_deref().unwrap_or_default()))
     }
 
+    /// Whether a StatefulSet is going to create the claim's pod, once those before it are ready.
+    async fn is_owed_a_pod(&self, view: &View) -> bool {
+        let prefix = format!("statefulsets.apps/{}/", self.claim.namespace);
+        for (key, stored) in view.range(&prefix) {
+            spend(stored.value.len()).await;
+            let set = read_object::<Value>(view, key).unwrap_or_default();
+            let first = set["spec"]["ordinals"]["start"].as_u64().unwrap_or(0);
+            let wanted = first..first + set["spec"]["replicas"].as_u64().unwrap_or(1);
+            if ordinal_in(&set, &self.claim.name).is_some_and(|ordinal| wanted.contains(&ordinal)) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// The name of a pod that needs the claim.
     async fn consumer(&self, view: &View) -> Option<String> {
         let prefix = format!("pods/{}/", self.claim.namespace);
@@ -127,6 +147,37 @@ impl Refill<'_> {
         Ok(())
     }
 
+    /// Chooses the node of a claim without a pod: its former one, which has suited its pods, or else the first member. So
+    /// claims that were together stay together.
+    async fn place(&self, view: &View, claim: &ObjectMeta) -> Result<String, String> {
+        let mut candidates = Vec::new();
+        for (key, stored) in view.range("nodes//") {
+            spend(stored.value.len()).await;
+            if let Some(node) = read_object::<Node>(view, key).filter(takes_volumes) {
+                let is_former = node.metadata.name.as_deref() == former_nodes(claim).next();
+                let taints = node
+                    .spec
+                    .iter()
+                    .flat_map(|spec| spec.taints.iter().flatten());
+                let rank = (!is_former, taints.count(), join_token(&node).is_some());
+                candidates.extend(node.metadata.name.map(|name| (rank, name)));
+            }
+        }
+        let chosen = candidates.into_iter().min();
+        let (_, node) = chosen.ok_or("no node can take its data: see `kubectl get nodes`")?;
+        let metadata = json!({"resourceVersion": claim.resource_version, "annotations": {SELECTED_NODE: node}});
+        let patch =
+            WRITER.patch::<PersistentVolumeClaim>(&key_of(claim), json!({"metadata": metadata}));
+        match self.reporter.write(patch).await {
+            // The next check sees what has changed.
+            Ok(_)
+            | Err(Status {
+                code: 404 | 409, ..
+            }) => Ok(node),
+            Err(status) => Err(status.message),
+        }
+    }
+
     /// The claim's note for the report; `None` while it is worth waiting. No claim has had news for the time `quiet`.
     async fn check(
         &self,
@@ -148,19 +199,18 @@ impl Refill<'_> {
             (Source::Volume, Some(used)) if phase(&claim) == "Bound" => {
                 return Ok(Some(one.note(&used)));
             }
-            (Source::Backup(backup), _) if !has_node && quiet > PLACEMENT_TIME_MAX => {
+            (Source::Backup(_), _) if !has_node && quiet > PLACEMENT_TIME_MAX => {
                 if let Some(pod) = one.consumer(view).await {
                     return Err(format!(
                         "it gets its data on the node of its pod, which has none: see `kubectl describe -n {} pod {pod}`",
                         key.namespace
                     ));
                 }
-                // A node that is chosen without the pod might not suit it.
-                self.read_back(backup).await?;
-                let note = one.note(backup);
-                return Ok(Some(format!(
-                    "{note}, once a pod uses it; that backup was read back, and is whole"
-                )));
+                if !one.is_owed_a_pod(view).await {
+                    let node = self.place(view, &claim.metadata).await?;
+                    one.step = format!("no pod uses it, so it goes to node {node}");
+                    return Ok(None);
+                }
             }
             (Source::Backup(_) | Source::Arriving, _) => {}
             _ => {

@@ -72,7 +72,7 @@ pub struct NewBackup {
     pub version: Version,
     /// The moment that it holds.
     pub time: Timestamp,
-    /// Whether it was made only because another claim of its pod has a shorter interval. The next backup then replaces
+    /// Whether it was made only because another claim of its pod has a shorter interval. The next but one then replaces
     /// it, unless the claim's own interval had passed.
     pub is_extra: bool,
 }

@@ -5,12 +5,14 @@
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kagero_control::volumes::found::volume_generation;
-use kagero_control::volumes::refill::origin;
+use kagero_control::volumes::refill::{GIVEN_UP_ON, origin};
 use kagero_records::backups::{ANSWER, REQUEST, STATE_NAMESPACE};
 use kagero_records::claim_backups::{Backup, ClaimBackups, DEFAULT_INTERVAL};
 use kagero_resource::cache::addresses::{ADDRESS, FORMER_ADDRESS, has_range_in};
 use kagero_resource::cache::split_key;
-use kagero_resource::cache::storage::{FOUND_FOR, LOCAL_PATH, PROVISIONED_BY};
+use kagero_resource::cache::storage::{
+    FOUND_FOR, LOCAL_PATH, PROVISIONED_BY, SELECTED_NODE, annotation,
+};
 use kagero_resource::kinds::registry::{self, AnyKind};
 use kagero_resource::request::FORMER_UIDS;
 use kagero_resource::{ObjectKey, ResourceName};
@@ -225,6 +227,10 @@ impl Planner<'_> {
         let controller = items(&meta["ownerReferences"]).find(|owner| owner["controller"] == true);
         match kind {
             "ConfigMap" => key.name == "kube-root-ca.crt",
+            // They have the addresses of the members.
+            "Endpoints" | "EndpointSlice" if *key == ObjectKey::new("default", "kubernetes") => {
+                true
+            }
             "Endpoints" => {
                 let service = self.saved.get(&format!("services/{key}"));
                 let service =
@@ -356,6 +362,9 @@ impl Planner<'_> {
             Remains::Outside(volume) => format!("with its volume {volume}"),
             Remains::Backup(backup) => {
                 meta["annotations"][RESTORE_FROM] = backup.object().into();
+                if let Some(node) = annotation(&claim.metadata, SELECTED_NODE) {
+                    meta["annotations"][GIVEN_UP_ON] = node.into();
+                }
                 format!("with its data of {}", backup.time)
             }
             Remains::Lost(why) if self.request.allow_empty_volumes => format!("EMPTY: {why}"),

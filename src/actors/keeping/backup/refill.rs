@@ -208,7 +208,7 @@ impl Refill<'_> {
         Ok(report)
     }
 
-    pub(super) async fn read_back(&self, backup: &Backup) -> Result<(), String> {
+    async fn read_back(&self, backup: &Backup) -> Result<(), String> {
         self.progress.tell(format!("reading {}", backup.object()));
         let problem = self.depot.verify(backup, u64::MAX).await.problem;
         problem.map_or(Ok(()), |problem| {

@@ -85,17 +85,22 @@ fn owner_uids(step: &Step) -> impl Iterator<Item = &str> {
     owners.filter_map(|(owner, _)| owner["uid"].as_str())
 }
 
-/// Whether `set` is a StatefulSet that makes this claim. Such a claim is named `<template>-<set>-<ordinal>`.
+/// Whether `set` is a StatefulSet that makes this claim.
 fn is_set_of(set: &Step, claim: &Step) -> bool {
-    let (stem, ordinal) = claim.key.name.rsplit_once('-').unwrap_or_default();
-    let makes_claim = |template: &Value| {
-        let template = template["metadata"]["name"].as_str().unwrap_or_default();
-        stem == format!("{template}-{}", set.key.name)
-    };
     set.kind == "StatefulSet"
         && set.key.namespace == claim.key.namespace
-        && ordinal.parse::<u32>().is_ok()
-        && items(&set.object["spec"]["volumeClaimTemplates"]).any(makes_claim)
+        && ordinal_in(&set.object, &claim.key.name).is_some()
+}
+
+/// The ordinal of a claim that this StatefulSet makes. Such a claim is named `<template>-<set>-<ordinal>`.
+pub(super) fn ordinal_in(set: &Value, claim: &str) -> Option<u64> {
+    let ((stem, ordinal), name) = (claim.rsplit_once('-')?, set["metadata"]["name"].as_str()?);
+    let makes_claim = |template: &Value| {
+        let template = template["metadata"]["name"].as_str().unwrap_or_default();
+        stem == format!("{template}-{name}")
+    };
+    let is_made = items(&set["spec"]["volumeClaimTemplates"]).any(makes_claim);
+    ordinal.parse().ok().filter(|_| is_made)
 }
 
 struct Restore<'a> {

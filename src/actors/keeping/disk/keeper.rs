@@ -193,29 +193,16 @@ impl Keeper {
         if !self.disk.keeps_copies() || inherited > Some(state.position()) {
             return self.disk.save_inherited().await;
         }
-        self.preserve_inherited(&state).await?;
+        self.preserve_forsaken(&state).await?;
         if writer.close(self, &state).await? {
             self.disk.remove_journal(|_| true);
         }
         Ok(())
     }
 
-    async fn preserve_inherited(&self, state: &StateCopy) -> Result<(), ObjectsError> {
-        let preserving = self
-            .disk
-            .preserve_if_ahead(state.cluster, state.snapshot.view());
-        if let Some(path) = preserving.await? {
-            let message = format!(
-                "this node had a newer state than the one from which the cluster was restored without it. It is kept as {path}"
-            );
-            self.warn("NewerSnapshotFound", &message);
-        }
-        Ok(())
-    }
-
     /// Lets `state`, which is in this process's journal, replace what the machine's earlier processes have left.
     pub(super) async fn take_over(&self, state: &StateCopy) -> Result<(), ObjectsError> {
-        self.preserve_inherited(state).await?;
+        self.preserve_forsaken(state).await?;
         let inherited = self.disk.inherited.take();
         if !inherited.is_empty() {
             self.disk

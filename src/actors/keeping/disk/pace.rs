@@ -89,6 +89,7 @@ impl Pace {
             let (receipt, is_synced, has_new_voters) =
                 (log.receipt.take(), log.is_synced, log.has_new_voters);
             let state = self.compare(log, receipt.is_some()).await;
+            keeper.note_seen(&state);
             if self.need > Urgency::None {
                 let mut status = keeper.status.borrow_mut();
                 status.unsaved_since.get_or_insert_with(Instant::now);

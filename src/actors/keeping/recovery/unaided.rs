@@ -184,7 +184,7 @@ impl Dependencies {
                 "a standby that does not answer".clone_into(&mut member.dead_reason);
             }
         }
-        self.begin_epoch(&plan, &mut record).await.map(drop)
+        self.begin_epoch(&plan, &mut record, None).await.map(drop)
     }
 
     /// Has the successors record the winner. Otherwise they could restore the cluster beside it, if it is cut off.

@@ -145,6 +145,27 @@ fn the_claims_of_a_pod_go_together() {
     answer(&mut world, Some(FENCED));
     assert_eq!(wait_minutes(&world), Some(7));
     assert_eq!(plan(&world.cache, &key("data")).unwrap().refills.len(), 2);
+
+    let mut record = refill::record_of(&world.cache, &key("data"));
+    let shared = record.newest.clone().unwrap();
+    let (sequence, time) = (2, shared.time + Duration::from_secs(60));
+    record.add(
+        &Backup {
+            sequence,
+            time,
+            ..shared.clone()
+        },
+        std::slice::from_ref(&shared),
+    );
+    let map = format!("configmaps/{}", ClaimBackups::config_map(&key("data")));
+    world.merge(&map, json!({"data": {ENTRY: json!(record).to_string()}}));
+    let refill = plan(&world.cache, &key("data")).unwrap().refills.remove(0);
+    let ordered = annotation(&refill.volume.metadata, REFILL_FROM);
+    assert_eq!(
+        ordered,
+        Some(&*shared.object()),
+        "the log lacks the later moment"
+    );
 }
 
 #[test]

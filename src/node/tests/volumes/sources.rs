@@ -156,18 +156,44 @@ async fn a_missing_folder_is_refilled_and_a_living_one_only_by_name() {
     );
     let refill = json!({"request": {"namespace": "default"}, "claim": "db", "backup": backups[0]});
     let report = machines.task(json!({"refill": refill})).await;
-    assert!(
-        report["restored"]
-            .to_string()
-            .contains("once a pod uses it"),
-        "{report}"
+    assert_eq!(report["failed"], json!([]));
+    assert_eq!(
+        machines.get(CLAIM).await["status"]["phase"],
+        "Bound",
+        "without a pod"
     );
-    machines.annotate(SELECTED_NODE, "n1").await;
     assert_eq!(machines.data_on(0).await, "first");
     sleep(SETTLE_TIME).await;
     assert_eq!(machines.disks[0].folders()[&folder], "third");
     let verified = machines.task(json!({"verify": {}})).await;
     assert!(verified.to_string().contains(&backups[0]), "{verified}");
+}
+
+#[actix::test]
+async fn a_claim_is_left_to_the_pod_that_its_stateful_set_still_owes() {
+    let (machines, backups) = Machines::with_backups(&["rows"]).await;
+    let spec =
+        json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
+    for name in ["data-set-1", "data-set-2"] {
+        let claim = json!({"metadata": {"name": name, "annotations": {RESTORE_FROM: backups[0]}}, "spec": spec});
+        machines.client().post(CLAIMS, &claim).await.unwrap();
+    }
+    let labels = json!({"app": "set"});
+    let pod = json!({"nodeSelector": {"no": "node"}, "containers": [{"name": "c", "image": "i"}]});
+    let set = json!({"metadata": {"name": "set"}, "spec": {
+        "replicas": 2,
+        "selector": {"matchLabels": labels},
+        "template": {"metadata": {"labels": labels}, "spec": pod},
+        "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": spec}],
+    }});
+    let sets = "/apis/apps/v1/namespaces/default/statefulsets";
+    machines.client().post(sets, &set).await.unwrap();
+    let restore = tokio::time::timeout(3 * SETTLE_TIME, machines.task(json!({"restore": {}})));
+    restore.await.expect_err("it waits for the second pod");
+    for (name, phase) in [("data-set-1", "Pending"), ("data-set-2", "Bound")] {
+        let claim = machines.get(&format!("{CLAIMS}/{name}")).await;
+        assert_eq!(claim["status"]["phase"], phase, "{name}");
+    }
 }
 
 #[actix::test]

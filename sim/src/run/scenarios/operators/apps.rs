@@ -107,9 +107,11 @@ impl Operator {
         let pods = list_items(api, &format!("{PODS}?labelSelector=app%3D{}", app.name)).await?;
         if self.abandoned_claims.contains(&claim_uid) {
             api.delete(&format!("{CLAIMS}/{}", app.name)).await?;
-            // A claim stays as long as a pod on some node uses it. A pod may also have got its node since the list, and
-            // the next claim would wait for that pod to be scheduled.
-            for pod in &pods {
+            // A claim stays as long as a pod on some node uses it.
+            for pod in pods
+                .iter()
+                .filter(|pod| pod["spec"]["nodeName"].is_string())
+            {
                 let name = text(&pod["metadata"]["name"]);
                 api.delete(&format!("{PODS}/{name}")).await?;
             }

@@ -180,6 +180,11 @@ impl MemberDepot {
 
     /// What restic needs to read a backup.
     pub async fn access(&self, backup: &Backup) -> Result<Access, Failure> {
+        if !self.listed(Some(&backup.claim)).await?.contains(backup) {
+            return Err(Failure::Refused(
+                "there is no such backup; `kagero backup list` has them".to_owned(),
+            ));
+        }
         match Stored::read(self.objects(), &backup.object()).await? {
             Stored::Manifest(manifest) if manifest.version.format != Packed::FORMAT => Ok(Access {
                 repository: format!("{}/{}", self.objects().url().trim_end_matches('/'), manifest.repository),

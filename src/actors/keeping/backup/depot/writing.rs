@@ -192,8 +192,7 @@ impl MemberDepot {
         drop(view);
         manifest.write(self.objects(), &backup.object()).await?;
         let add = |record: &mut ClaimBackups| {
-            record.damaged.retain(|backup, _| earlier.contains(backup));
-            (record.newest, record.failure) = (Some(backup.clone()), None);
+            record.add(&backup, &earlier);
             self.count_version(record, holding, schedule.keep);
         };
         let record = self.update_held(holding, &add).await?;
@@ -229,12 +228,11 @@ impl MemberDepot {
     ) -> Result<(), Failure> {
         let objects = self.objects();
         let mut extra = None;
-        if let [.., before, last] = &earlier[..]
-            && last.time.duration_since(before.time).abs() < schedule.interval
-            && !record.damaged.contains_key(last)
-            && matches!(Stored::read(objects, &last.object()).await?, Stored::Manifest(last) if last.is_extra)
-        {
-            extra = earlier.pop();
+        // The last one stays for now, because the pod's other claims may never record the new moment.
+        if let Some(last) = earlier.pop() {
+            extra = self.pop_extra(&mut earlier, record, schedule).await?;
+            earlier.push(last);
+            self.pop_extra(&mut earlier, record, schedule).await?;
         }
         for backup in displaced(&earlier, record, schedule.keep)
             .iter()
@@ -246,6 +244,23 @@ impl MemberDepot {
             }
         }
         Ok(())
+    }
+
+    /// Takes the last backup off, if the claim's own interval has not called for it.
+    async fn pop_extra(
+        &self,
+        backups: &mut Vec<Backup>,
+        record: &ClaimBackups,
+        schedule: Schedule,
+    ) -> Result<Option<Backup>, Failure> {
+        if let [.., before, last] = &backups[..]
+            && last.time.duration_since(before.time).abs() < schedule.interval
+            && !record.damaged.contains_key(last)
+            && matches!(Stored::read(self.objects(), &last.object()).await?, Stored::Manifest(last) if last.is_extra)
+        {
+            return Ok(backups.pop());
+        }
+        Ok(None)
     }
 
     fn count_version(&self, record: &mut ClaimBackups, holding: &Holding, keep: usize) {

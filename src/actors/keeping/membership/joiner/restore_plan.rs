@@ -443,6 +443,7 @@ impl RestorePlanner {
             founder: claim.claimant,
             from: record.from_epoch,
             index,
+            term: Some(term),
         };
         operations.push(start.write(claim.epoch));
         if is_trial {
