@@ -17,6 +17,7 @@ use kagero_store::Revision;
 
 use crate::clients::contenders::{MARK_KEY, POOL_LABEL};
 use crate::history::applied::{AppliedHistory, Content, ObjectState};
+use crate::history::epochs::{epoch_of, first_revision};
 use crate::history::{Answer, Moment, Operation, Request};
 
 /// No order of the requests explains an answer.
@@ -115,8 +116,15 @@ fn state_histories(applied_history: &AppliedHistory) -> BTreeMap<String, StateHi
             if previous_content.is_none() && state.is_none() {
                 continue;
             }
+            // An epoch acknowledges the writes of the log's tail, which no replica has applied, with their own revisions.
+            let is_of_tail = |revision: &Revision| {
+                let end = first_revision(epoch_of(*revision) + 1) - 1;
+                applied_history.newest_up_to(end) < *revision
+                    && states[..next].iter().all(|it| it.valid_from < *revision)
+            };
+            let written = state.map(|state| state.revision).filter(is_of_tail);
             let version = ObjectVersion {
-                valid_from: *epoch_start,
+                valid_from: written.unwrap_or(*epoch_start),
                 mod_revision: state.map_or(*epoch_start, |state| state.revision),
                 content: state.map(|state| state.content.clone()),
             };

@@ -294,3 +294,20 @@ fn reading_a_lost_write_in_the_new_epoch_is_a_stale_read() {
         "the object never had the content that was read"
     );
 }
+
+#[test]
+fn a_write_that_a_new_epoch_acknowledges_must_be_in_its_first_state() {
+    let verdict = |kept: &[_], answer| {
+        let mut applied = applied_history();
+        applied
+            .add_initial_state("n1", 1 << 40, initial_state(kept))
+            .unwrap();
+        let write = operation("c", 1, 2, create("4"), written(6, "4"));
+        let read = operation("c", 3, 4, Request::Get, answer);
+        check(&[write, read], &applied).map_err(|error| error.why)
+    };
+    assert_eq!(verdict(&[("c", 6, "4")], found(6, "4")), Ok(()));
+    assert!(verdict(&[("c", 6, "4")], Answer::Missing).is_err());
+    assert!(verdict(&[("c", 6, "9")], found(6, "9")).is_err());
+    assert!(verdict(&[], Answer::Missing).is_err());
+}
