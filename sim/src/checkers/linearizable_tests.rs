@@ -298,7 +298,10 @@ fn reading_a_lost_write_in_the_new_epoch_is_a_stale_read() {
 #[test]
 fn a_write_that_a_new_epoch_acknowledges_must_be_in_its_first_state() {
     let verdict = |kept: &[_], answer| {
-        let mut applied = applied_history();
+        let mut applied = history_with_changes(&[
+            (5, "a", None, Some("1")),
+            ((1 << 40) + 1, "b", None, Some("2")),
+        ]);
         applied
             .add_initial_state("n1", 1 << 40, initial_state(kept))
             .unwrap();
