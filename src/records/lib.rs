@@ -6,6 +6,7 @@ pub mod claim_backups;
 pub mod ledger;
 pub mod machines;
 pub mod pod_network;
+pub mod site_traffic;
 pub mod traffic;
 pub mod usage;
 pub mod volume_leases;
