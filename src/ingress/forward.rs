@@ -19,6 +19,7 @@ use crate::bodies::{BoxedBody, text_body};
 use crate::spawner::Spawner;
 use crate::states::States;
 use crate::upstream::Upstream;
+use crate::visit::Visit;
 use external_auth::AuthHeaders;
 use headers::{remove_headers_in_any_spelling, rewrite_headers_for_backend};
 use routing::Destination;
@@ -75,14 +76,15 @@ impl Forwarder {
         &self,
         request: Request<BoxedBody>,
         client: Client,
+        visit: &mut Visit,
     ) -> Response<BoxedBody> {
         let mut cors = None;
-        let mut response = match self.find_destination(&request, client, &mut cors) {
+        let mut response = match self.find_destination(&request, client, &mut cors, visit) {
             // Boxed, so that the future of a request without authentication stays small.
             Ok(to) if to.route.users.is_some() || to.route.external_auth.is_some() => {
-                Box::pin(self.authenticate_and_forward(request, to)).await
+                Box::pin(self.authenticate_and_forward(request, to, visit)).await
             }
-            Ok(ref to) => self.forward(request, to, None).await,
+            Ok(ref to) => self.forward(request, to, None, visit).await,
             Err(response) => *response,
         };
         if let Some((cors, origin)) = cors {
@@ -95,6 +97,7 @@ impl Forwarder {
         &self,
         request: Request<BoxedBody>,
         mut to: Destination,
+        visit: &mut Visit,
     ) -> Response<BoxedBody> {
         // The users and the authentication server's endpoints may be long lists too. Each is dropped after its check.
         if let Some(users) = to.route.users.take()
@@ -109,14 +112,14 @@ impl Forwarder {
             return response;
         }
         let Some(auth) = to.route.external_auth.take() else {
-            return self.forward(request, &to, None).await;
+            return self.forward(request, &to, None, visit).await;
         };
         let auth_check = self.ask_auth_server(auth, &request, &to.host, to.client);
         let auth_headers = match auth_check.await {
             Ok(headers) => headers,
             Err(rejection) => return *rejection,
         };
-        let mut response = self.forward(request, &to, Some(&auth_headers)).await;
+        let mut response = self.forward(request, &to, Some(&auth_headers), visit).await;
         auth_headers.apply_to_response(response.headers_mut());
         response
     }
@@ -127,6 +130,7 @@ impl Forwarder {
         request: Request<BoxedBody>,
         to: &Destination,
         auth: Option<&AuthHeaders>,
+        visit: &mut Visit,
     ) -> Response<BoxedBody> {
         let route = &to.route;
         let is_http1 = request.version() <= Version::HTTP_11;
@@ -145,7 +149,7 @@ impl Forwarder {
             parts.headers.insert(header::HOST, route_host);
         }
         let (mut response, index) = match self
-            .relay(route, &parts, to.new_path.as_deref(), body)
+            .relay(route, &parts, to.new_path.as_deref(), body, visit)
             .await
         {
             Ok(answer) => answer,

@@ -3,6 +3,7 @@
 //! | modules (each uses only those above it) | purpose |
 //! |---|---|
 //! | `cookies`, `affinity`, `canary`, `cors` | optional features of a route; no I/O |
+//! | `site`, `visit` | counts the responses of each site; no I/O |
 //! | `path`, `table` | finds the backend for a host and path; no I/O |
 //! | `states`, `certificates` | selects the rules and the TLS certificate for a client |
 //! | `passwords` | HTTP basic authentication |
@@ -33,10 +34,12 @@ mod passwords;
 mod path;
 mod send_error;
 mod server;
+mod site;
 mod spawner;
 mod states;
 mod table;
 mod upstream;
+mod visit;
 mod write_timeout;
 
 #[cfg(test)]
@@ -56,6 +59,7 @@ pub use kagero_outbound::{
 };
 pub use passwords::Users;
 pub use server::{Listeners, Observer, Proxy, Settings, bind, bind_absent};
+pub use site::{Responder, SITE_WINDOW_SECONDS, Site, SiteReport};
 pub use spawner::{CatchPanics, ConnectionTask};
 pub use table::{
     AddressRanges, AuthOptions, Canary, ExternalAuth, LookAhead, PathMatch, Protocol, Redirect,

@@ -39,6 +39,7 @@ use crate::limiter::{ClientLimiter, Permit};
 use crate::spawner::{CatchPanics, Spawner};
 use crate::states::States;
 use crate::upstream::Upstream;
+use crate::visit::Visit;
 use crate::write_timeout::WriteTimeoutStream;
 
 /// The names of the protocols in a TLS handshake.
@@ -467,9 +468,13 @@ impl PortServer {
             return None;
         };
         let response = Box::pin(async move {
-            let started_at = Instant::now();
-            let response = forwarder.handle_request(request, client).await;
-            observer.on_response(response.status().as_u16(), started_at.elapsed());
+            let (started_at, visit) = (Instant::now(), &mut Visit::default());
+            let response = forwarder.handle_request(request, client, visit).await;
+            let (code, now) = (response.status(), Instant::now());
+            observer.on_response(code.as_u16(), now - started_at);
+            if let Some(site) = &visit.site {
+                site.on_response(code, visit.responder, now - started_at, now);
+            }
             response
         });
         Some((response, permit))

@@ -7,6 +7,7 @@ mod features;
 mod framing;
 mod http2;
 mod memory;
+mod sites;
 mod small_frames;
 mod tls;
 

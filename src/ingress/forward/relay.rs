@@ -13,8 +13,10 @@ use super::headers::remove_hop_by_hop;
 use super::{ENDPOINTS_TRIED_MAX, Forwarder, payload_too_large, text_response};
 use crate::bodies::{BoxedBody, ClientBody, Download};
 use crate::send_error::SendError;
+use crate::site::Responder;
 use crate::table::Route;
 use crate::upstream::BackendRequest;
+use crate::visit::Visit;
 
 impl Forwarder {
     /// Sends a request to the first endpoint of `route`, and retries with the next ones where that is safe. `target`
@@ -26,6 +28,7 @@ impl Forwarder {
         parts: &Parts,
         target: Option<&str>,
         body: BoxedBody,
+        visit: &mut Visit,
     ) -> Result<(Response<BoxedBody>, usize), Box<Response<BoxedBody>>> {
         if parts.method == Method::CONNECT {
             return Err(text_response(
@@ -51,11 +54,13 @@ impl Forwarder {
                 let sending = pin!(self.upstream.send(endpoint, &mut request));
                 match with_read_timeout(sending, route.read_timeout, &body).await {
                     Ok(mut response) if response.status() != StatusCode::SWITCHING_PROTOCOLS => {
+                        visit.responder = Responder::Backend;
                         remove_hop_by_hop(response.headers_mut());
                         let download = |body| Download::new(body, route.read_timeout).boxed();
                         return Ok((response.map(download), index));
                     }
                     Ok(response) if parts.headers.contains_key(header::UPGRADE) => {
+                        visit.responder = Responder::Backend;
                         return Ok((response, index));
                     }
                     Ok(_) => SendError::Malformed(
@@ -77,6 +82,7 @@ impl Forwarder {
                 _ => ENDPOINTS_TRIED_MAX,
             };
             if attempts >= attempts_max || !request.prepare_retry(&error) {
+                visit.responder = responder_after(&error);
                 return Err(failure_response(name, &error).into());
             }
         }
@@ -101,6 +107,18 @@ async fn with_read_timeout<T>(
             return Err(SendError::Timeout(timeout));
         }
         since = body.progress.last_read_at();
+    }
+}
+
+fn responder_after(error: &SendError) -> Responder {
+    match error {
+        SendError::Upload(_) => Responder::Proxy,
+        SendError::Timeout(_) => Responder::Timeout,
+        SendError::Connect(_) => Responder::Unreachable,
+        SendError::Handshake(_)
+        | SendError::Malformed(_)
+        | SendError::Stale(_)
+        | SendError::NoResponse(_) => Responder::BrokenAnswer,
     }
 }
 

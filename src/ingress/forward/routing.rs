@@ -22,6 +22,7 @@ use crate::bodies::{BoxedBody, text_body};
 use crate::cors::Cors;
 use crate::path::{as_java_or_windows_path, has_parent_segment, normalize};
 use crate::table::{AddressRanges, Route, RouteMatch};
+use crate::visit::Visit;
 
 /// Where an ACME server looks for the answer to its challenge (RFC 8555, 8.3).
 const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
@@ -53,6 +54,7 @@ impl Forwarder {
         request: &Request<BoxedBody>,
         mut client: Client,
         cors: &mut Option<(Arc<Cors>, Option<HeaderValue>)>,
+        visit: &mut Visit,
     ) -> Result<Destination, OwnResponse> {
         let state = self.state.borrow().at(client.local).clone();
         let Some(host) = requested_host(request).filter(|host| is_valid_host(host)) else {
@@ -72,6 +74,7 @@ impl Forwarder {
         let Some(route_match) = state.table.find(&host_name, &path) else {
             return Err(text_response(StatusCode::NOT_FOUND, "no Ingress leads here").into());
         };
+        visit.site.clone_from(&route_match.route.site);
         // Refuse `..` in the client's path: the proxy routes `/admin/../a` as `/a`, but a backend may not resolve `..`.
         refuse_parent_segment(request.uri().path())?;
         let route = route_match.route;

@@ -11,6 +11,7 @@ use crate::affinity::Affinity;
 use crate::canary::CanaryRule;
 use crate::cors::Cors;
 use crate::passwords::Users;
+use crate::site::Site;
 
 /// A backend, and the conditions for requests to it.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +20,8 @@ pub struct Route {
     pub name: String,
     /// Whose rule this is; see [`Table::reserve_host`](super::Table::reserve_host).
     pub namespace: String,
+    /// Where the responses are counted.
+    pub site: Option<Arc<Site>>,
     /// The ready endpoints: `address:port`, or `name:port` for servers outside of the cluster. Routes share this list,
     /// because thousands of paths may lead to one Service.
     pub endpoints: Arc<[String]>,

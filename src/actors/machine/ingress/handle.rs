@@ -1,6 +1,6 @@
-//! [`Handle`] lets a node that leaves wait for the visitors of its Ingress server.
+//! [`Handle`] tells a node about the visitors of its Ingress server, and lets a node that leaves wait for them.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,8 +8,11 @@ use std::time::Duration;
 
 use kagero_cluster::metrics::IngressMetrics;
 use kagero_ingress::Observer;
+use kagero_records::site_traffic::SiteTraffic;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+use super::sites::Sites;
 
 /// After this time without a response, the visitors count as gone.
 const QUIET_PERIOD: Duration = Duration::from_secs(3);
@@ -19,6 +22,7 @@ const QUIET_PERIOD: Duration = Duration::from_secs(3);
 pub struct Handle {
     /// The server holds the only receiver until it has stopped.
     pub(super) stop: watch::Sender<()>,
+    pub(super) sites: Rc<RefCell<Arc<Sites>>>,
     has_responded: Arc<AtomicBool>,
     last_seen_busy: Rc<Cell<Option<Instant>>>,
 }
@@ -33,6 +37,13 @@ impl Handle {
         self.last_seen_busy
             .get()
             .is_some_and(|time| time.elapsed() < QUIET_PERIOD)
+    }
+
+    /// The responses of each site that has had a request, ordered by Ingress and host. Those of a canary count for its
+    /// main Ingress.
+    #[doc(hidden)]
+    pub fn traffic(&self) -> Vec<SiteTraffic> {
+        self.sites.borrow().traffic(Instant::now())
     }
 
     /// Frees the ports, and waits a few seconds at most for the requests in flight.

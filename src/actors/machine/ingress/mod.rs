@@ -24,6 +24,7 @@ mod routes;
 mod rule_limit;
 pub(crate) mod secrets;
 mod server;
+mod sites;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -161,6 +162,7 @@ pub fn start_server(
         deps.clone(),
     );
     server.may_listen = may_listen;
+    server.sites = handle.sites.clone();
     kagero_env::task::spawn(server.run(handle.stop.subscribe()));
     handle
 }

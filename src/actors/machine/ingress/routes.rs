@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::ServiceSpec;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
 use kagero_agent::CLUSTER_DOMAIN;
 use kagero_ingress::{
-    Affinity, ExternalAuth, LookAhead, PathMatch, Route, Rule, is_redirect_target,
+    Affinity, ExternalAuth, LookAhead, PathMatch, Route, Rule, Site, is_redirect_target,
 };
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::ingresses::class_of;
@@ -219,14 +219,16 @@ impl<'a> RulesBuilder<'a> {
         let mut hosts = BTreeSet::from([String::new()]);
         for rule in spec.rules.iter().flatten() {
             let host = rule.host.clone().unwrap_or_default().to_ascii_lowercase();
+            let site = Arc::new(Site::new(key.to_string(), host.clone()));
             for path in rule.http.iter().flat_map(|http| &http.paths) {
-                self.add_rule(&origin, host.clone(), Some(path), &path.backend);
+                self.add_rule(&origin, host.clone(), &site, Some(path), &path.backend);
             }
             hosts.insert(host);
         }
         if let Some(backend) = &spec.default_backend {
+            let site = Arc::new(Site::new(key.to_string(), String::new()));
             for host in hosts {
-                self.add_rule(&origin, host, None, backend);
+                self.add_rule(&origin, host, &site, None, backend);
             }
         }
     }
@@ -297,10 +299,12 @@ impl<'a> RulesBuilder<'a> {
         &mut self,
         origin: &Rc<Origin>,
         host: String,
+        site: &Arc<Site>,
         item: Option<&HTTPIngressPath>,
         backend: &IngressBackend,
     ) {
         let (settings, mut route) = (&origin.settings, origin.route.clone());
+        route.site = Some(site.clone());
         let (path, rewrite) = match item {
             Some(item) => path_match(item, settings),
             None => (PathMatch::Prefix("/".to_owned()), None),

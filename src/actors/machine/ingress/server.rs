@@ -1,6 +1,8 @@
 //! [`IngressServer`] follows the cluster's state, keeps this node's proxies up to date, and reports what it cannot serve.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +26,7 @@ use super::own_node::{Serving, correction, host_of, read_node};
 use super::proxies::Proxies;
 use super::rivals::Rivals;
 use super::routes::Problem;
+use super::sites::Sites;
 use super::sources::{Built, INGRESSES_PREFIX, Sources};
 use super::{COMPONENT, Dependencies, IngressOptions, RETRY_INTERVAL, problems};
 
@@ -68,6 +71,8 @@ pub(super) struct IngressServer {
     refused_pod: Option<String>,
     /// If false, the server opens no port, and only reports problems.
     pub(super) may_listen: bool,
+    /// The sites in the proxies' states.
+    pub(super) sites: Rc<RefCell<Arc<Sites>>>,
 }
 
 impl IngressServer {
@@ -95,6 +100,7 @@ impl IngressServer {
             reported_pod: None,
             refused_pod: None,
             may_listen: true,
+            sites: Rc::default(),
         }
     }
 
@@ -226,6 +232,7 @@ impl IngressServer {
             return self.report(built.problems).await;
         }
         let result = self.proxies.serve(built.states).await;
+        self.sites.replace(built.sites);
         self.serving = Serving {
             at_node: self.proxies.serves_at_node(),
             at_own_addresses: built.wants_own_addresses && result.is_ok(),

@@ -26,6 +26,7 @@ use super::login_paths::{self, Paths};
 use super::passwords::{UserLists, UsersResult};
 use super::picked::Picked;
 use super::routes::{self, Problem, RulesBuilder, Service};
+use super::sites::Sites;
 use super::{acme, annotations, hosts, problems, rule_limit, secrets};
 use crate::services::slices::{Slice, SliceIndex};
 
@@ -46,6 +47,7 @@ pub(super) struct Built {
     /// Whether an Ingress asks for an address of its own, even if it has none yet.
     pub(super) wants_own_addresses: bool,
     pub(super) problems: BTreeSet<Problem>,
+    pub(super) sites: Arc<Sites>,
 }
 
 /// The Ingresses, and the objects that they refer to.
@@ -68,6 +70,8 @@ pub(super) struct Sources {
     /// The revision of the ACME challenge responses that the proxy has.
     challenges_revision: Revision,
     trusted_proxies: AddressRanges,
+    /// Those of the last build.
+    sites: Arc<Sites>,
 }
 
 /// Removes the parts of an Ingress that neither the proxy nor the ACME client reads.
@@ -115,6 +119,7 @@ impl Sources {
             users: UserLists::default(),
             challenges_revision: 0,
             trusted_proxies,
+            sites: Arc::default(),
         }
     }
 
@@ -125,6 +130,10 @@ impl Sources {
     /// Applies changes of the cluster's state. Returns whether the proxy's state must be built again.
     pub(super) async fn apply_changes(&mut self, state_update: &StateUpdate) -> bool {
         let mut affects_proxy = !self.ingresses.update(state_update).await.is_empty();
+        if self.ingresses.iter().next().is_none() {
+            // Nothing is built without an Ingress.
+            self.sites = Arc::default();
+        }
         affects_proxy |= !self.classes.update(state_update).await.is_empty();
         let mut changed_services = self.services.update(state_update).await;
         changed_services.extend(
@@ -198,9 +207,16 @@ impl Sources {
         let at_nodes = by_door.get(&Door::Nodes).into_iter().flatten();
         built.at_nodes = at_nodes.map(|&(key, _)| key.clone()).collect();
         let written = Paths::of(served.values().map(Arc::as_ref));
+        let mut sites = Sites::default();
         for (door, ingresses) in by_door {
             let (added, too_large): (Vec<_>, Vec<_>) = ingresses.into_iter().partition(fits);
-            let mut table = self.table(&added, &too_large, &written, &mut built.problems);
+            let mut table = self.table(
+                &added,
+                &too_large,
+                &written,
+                &mut built.problems,
+                &mut sites,
+            );
             hosts::reserve(&mut table, &owners, &added);
             let certificates = self.certificates(
                 view,
@@ -218,6 +234,8 @@ impl Sources {
                 },
             );
         }
+        self.sites = Arc::new(sites);
+        built.sites = self.sites.clone();
         Ok(built)
     }
 
@@ -244,6 +262,7 @@ impl Sources {
         left_out: &[Keyed<'_>],
         written: &Paths<'_>,
         found: &mut BTreeSet<Problem>,
+        sites: &mut Sites,
     ) -> Table {
         let (mut rules, mut used_services) = (RulesBuilder::new(&*self), BTreeSet::new());
         let served = Paths::of(added.iter().map(|&(_, ingress)| &**ingress));
@@ -257,7 +276,8 @@ impl Sources {
             }
             used_services.extend(services);
         }
-        let (rules, rule_problems) = rules.finish();
+        let (mut rules, rule_problems) = rules.finish();
+        sites.adopt(&mut rules, &self.sites);
         found.extend(rule_problems);
         self.used_services.extend(used_services);
         let (mut table, invalid_patterns) = Table::new(rules);

@@ -2,6 +2,7 @@
 #![expect(clippy::disallowed_types, reason = "these tests need real sockets")]
 
 mod sharing;
+mod traffic;
 
 use std::net::SocketAddr;
 use std::time::Duration;

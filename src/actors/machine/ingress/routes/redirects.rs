@@ -89,6 +89,7 @@ pub(super) fn from_or_to_www(drafts: &[Draft]) -> Vec<Rule> {
 fn rule(draft: &Draft, host: String, path: PathMatch, redirect: Arc<Redirect>) -> Rule {
     let route = Route {
         redirect: Some(redirect),
+        site: draft.rule.route.site.clone(),
         cors: None,
         is_tried_first: true,
         ..draft.origin.route.clone()
