@@ -179,6 +179,13 @@ seeds:
 # X-Forwarded-For and X-Forwarded-Proto. The same on every node. Default: none.
 #ingress-trusted-proxies: [10.0.0.0/24, 192.0.2.7]
 
+# File that gets a line for each request to this node's Ingresses, or "-" (with the quotes) for standard output. The file is
+# rotated at 20 MiB, and four older ones are kept. Default: none.
+#ingress-access-log: /var/log/kagero/access.log
+
+# Its format: combined (as nginx), or json, which also has the host, the Ingress, the endpoint and the duration.
+#ingress-access-log-format: combined
+
 # Order certificates for the hosts of Ingresses whose Secret is missing, and renew them. The address is given to the
 # certificate authority, and by setting it you agree to its terms. The same on every node. Default: disabled.
 #acme-email: me@example.com

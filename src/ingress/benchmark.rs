@@ -171,6 +171,7 @@ fn serve() -> Result<ExitCode> {
         connections_max: 1_000,
         memory: kagero_ingress::MemoryCheck::NONE,
         catch_panics,
+        access_log: None,
         observer: Arc::new(Metrics(
             IntCounterVec::new(Opts::new("requests", "by code"), &["code"])?,
             Histogram::with_opts(HistogramOpts::new("seconds", "latency"))?,

@@ -42,6 +42,12 @@ pub(crate) struct Client {
     pub(crate) port: u16,
 }
 
+impl Client {
+    pub(crate) fn visit(self) -> Visit {
+        Visit::new(self.address, self.is_tls)
+    }
+}
+
 /// Forwards requests to backends. All requests of one thread share one `Forwarder`.
 #[derive(Debug)]
 pub(crate) struct Forwarder {

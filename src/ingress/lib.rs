@@ -8,6 +8,7 @@
 //! | `states`, `certificates` | selects the rules and the TLS certificate for a client |
 //! | `passwords` | HTTP basic authentication |
 //! | `bodies`, `write_timeout`, `limiter`, `closing` | limits for clients and backends that are slow or send too much |
+//! | `access_log` | writes a line for each request |
 //! | `spawner` | starts tasks so that a panic ends only one connection |
 //! | `send_error`, `connector` | connects to backends |
 //! | `http2`, `http1` | the protocols, for clients and for backends |
@@ -18,6 +19,7 @@
 //! same `State` could also describe HTTPRoutes. Caching, compression, rewriting of responses and HTTP/3 are not
 //! supported.
 
+mod access_log;
 mod affinity;
 mod bodies;
 mod canary;
@@ -47,6 +49,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+pub use access_log::{AccessLog, AccessLogError, AccessLogFormat};
 pub use affinity::Affinity;
 pub use canary::CanaryRule;
 pub use certificates::{CertificateError, Certificates, parse_certificate, self_signed};

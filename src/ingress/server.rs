@@ -29,6 +29,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::State;
+use crate::access_log::AccessLog;
 use crate::bodies::BoxedBody;
 use crate::certificates::CertificateResolver;
 use crate::closing::{Closing, HEAD_TIMEOUT, LINGER_TIMEOUT, Phase, wait_until_idle};
@@ -39,7 +40,6 @@ use crate::limiter::{ClientLimiter, Permit};
 use crate::spawner::{CatchPanics, Spawner};
 use crate::states::States;
 use crate::upstream::Upstream;
-use crate::visit::Visit;
 use crate::write_timeout::WriteTimeoutStream;
 
 /// The names of the protocols in a TLS handshake.
@@ -92,6 +92,8 @@ pub struct Settings {
     pub catch_panics: CatchPanics,
     /// Is notified of each response.
     pub observer: Arc<dyn Observer>,
+    /// Gets a line for each request.
+    pub access_log: Option<AccessLog>,
 }
 
 /// Listens on an address. The port can be reused immediately after a previous process has ended.
@@ -161,6 +163,7 @@ impl Proxy {
                 memory: settings.memory,
                 request_limiter: request_limiter.clone(),
                 observer: settings.observer.clone(),
+                access_log: settings.access_log.clone(),
                 closing: Closing(phase.subscribe()),
                 tls: None,
             };
@@ -242,6 +245,7 @@ struct PortServer {
     /// Limits the number of requests in flight.
     request_limiter: Arc<ClientLimiter>,
     observer: Arc<dyn Observer>,
+    access_log: Option<AccessLog>,
     /// Limits the number of HTTP/2 connections.
     http2_limiter: Arc<ClientLimiter>,
     memory: MemoryCheck,
@@ -374,7 +378,22 @@ impl PortServer {
             return Box::pin(self.serve_http2(stream, client, permit)).await;
         }
         let handle = |request| self.admit(request, client);
-        http1::server::serve(stream, &first_bytes, &self.closing, handle, text_response).await
+        let refusal = |code, reason| self.refuse_http1(code, reason, client);
+        http1::server::serve(stream, &first_bytes, &self.closing, handle, refusal).await
+    }
+
+    /// The response to a head that cannot be read, or to a request that [`Self::admit`] has refused and logged.
+    fn refuse_http1(
+        &self,
+        code: StatusCode,
+        reason: String,
+        client: Client,
+    ) -> Response<BoxedBody> {
+        let response = text_response(code, reason);
+        match self.access_log.as_ref().filter(|_| code.is_client_error()) {
+            Some(log) => log.begin(None, client.visit()).follow(response),
+            None => response,
+        }
     }
 
     /// Makes the TLS handshake. It chooses HTTP/2, and returns a permit for it, if the client offers it and may have it.
@@ -463,19 +482,30 @@ impl PortServer {
         Permit,
     )> {
         let (forwarder, observer) = (self.forwarder.clone(), self.observer.clone());
+        let log = self.access_log.as_ref();
+        let mut entry = log.map(|log| log.begin(Some(&request), client.visit()));
         let Some(permit) = self.acquire(&self.request_limiter, client) else {
             self.report_refusal();
+            if let Some(entry) = &mut entry {
+                entry.code = StatusCode::SERVICE_UNAVAILABLE.as_u16();
+            }
             return None;
         };
         let response = Box::pin(async move {
-            let (started_at, visit) = (Instant::now(), &mut Visit::default());
+            let (started_at, mut unlogged) = (Instant::now(), client.visit());
+            let visit = entry
+                .as_mut()
+                .map_or(&mut unlogged, |entry| &mut entry.visit);
             let response = forwarder.handle_request(request, client, visit).await;
             let (code, now) = (response.status(), Instant::now());
             observer.on_response(code.as_u16(), now - started_at);
             if let Some(site) = &visit.site {
                 site.on_response(code, visit.responder, now - started_at, now);
             }
-            response
+            match entry {
+                Some(entry) => entry.follow(response),
+                None => response,
+            }
         });
         Some((response, permit))
     }

@@ -2,6 +2,7 @@
 #![expect(clippy::disallowed_types, reason = "these tests need real sockets")]
 #![expect(clippy::disallowed_methods, reason = "a test's own client")]
 
+mod access_log;
 mod endings;
 mod features;
 mod framing;
@@ -76,6 +77,10 @@ fn state(routes: Vec<(&str, Route)>) -> State {
 }
 
 fn start_proxy(routes: Vec<(&str, Route)>) -> TestProxy {
+    start_proxy_with(state(routes), None)
+}
+
+fn start_proxy_with(state: State, access_log: Option<crate::AccessLog>) -> TestProxy {
     let any_port = "127.0.0.1:0".parse().unwrap();
     let (http, https) = (bind(any_port).unwrap(), bind(any_port).unwrap());
     let (http_address, https_address) = (http.local_addr().unwrap(), https.local_addr().unwrap());
@@ -86,8 +91,9 @@ fn start_proxy(routes: Vec<(&str, Route)>) -> TestProxy {
         memory: crate::MemoryCheck::NONE,
         catch_panics: |task| task,
         observer: codes.clone(),
+        access_log,
     };
-    let inner = Proxy::start(&Listeners { http, https }, state(routes), settings).unwrap();
+    let inner = Proxy::start(&Listeners { http, https }, state, settings).unwrap();
     TestProxy {
         inner,
         codes,

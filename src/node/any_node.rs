@@ -66,6 +66,7 @@ impl NodeActors {
         env: &Env,
         options: Options,
         trusted_proxies: ingress::AddressRanges,
+        access_log: Option<ingress::AccessLog>,
         id: PeerId,
         metrics_registry: &Registry,
     ) -> prometheus::Result<ingress::Handle> {
@@ -84,9 +85,10 @@ impl NodeActors {
             metrics: IngressMetrics::new(metrics_registry)?,
             workers: env.workers.clone(),
         };
-        Ok(ingress::start_server(
+        Ok(ingress::start_server_with(
             ingress,
             env.runtime.runs_pods().then_some(trusted_proxies),
+            access_log,
             &dependencies,
             env.machine.open_files_max(),
             options.process_memory_bytes,

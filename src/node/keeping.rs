@@ -11,6 +11,7 @@ use kagero_env::repositories::Engine;
 use kagero_env::state_files::{JournalFolder, ReservedFiles};
 use kagero_keeping::disk::{Disk, Parts};
 use kagero_keeping::membership::joiner::precautions::Precautions;
+use kagero_machine::ingress::AccessLog;
 
 use super::Options;
 
@@ -34,6 +35,8 @@ pub struct Keeping {
     pub engine: Option<Rc<dyn Engine>>,
     /// The time between the backups of claims that name none, such as `6h`.
     pub backup_volumes: Option<String>,
+    /// Gets a line for each request to an Ingress.
+    pub access_log: Option<AccessLog>,
 }
 
 impl Keeping {

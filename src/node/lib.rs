@@ -445,6 +445,7 @@ async fn start_parts(
         &env,
         options.clone(),
         setup.trusted_proxies,
+        keeping.access_log,
         id,
         &wiring.registry,
     )?;

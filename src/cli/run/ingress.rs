@@ -1,10 +1,11 @@
 //! The flags of `kagero run` about Ingresses.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use kagero_machine::ingress::acme::AcmeOptions;
-use kagero_machine::ingress::{AddressRanges, IngressOptions};
+use kagero_machine::ingress::{AccessLog, AccessLogFormat, AddressRanges, IngressOptions};
 
 /// Where Ingresses are served, and where their certificates come from.
 #[derive(Args, Clone, Debug)]
@@ -29,6 +30,35 @@ pub struct IngressArgs {
         default_value = "https://acme-v02.api.letsencrypt.org/directory"
     )]
     pub acme_server: String,
+    /// The access log
+    #[command(flatten)]
+    access_log: AccessLogArgs,
+}
+
+#[derive(Args, Clone, Debug)]
+struct AccessLogArgs {
+    /// File that gets a line for each request to this node's Ingresses, or `-` for standard output. The file is rotated at
+    /// 20 MiB, and four older ones are kept
+    #[arg(long, env = "KAGERO_INGRESS_ACCESS_LOG", value_name = "FILE")]
+    ingress_access_log: Option<PathBuf>,
+    /// Format of --ingress-access-log
+    #[arg(
+        long,
+        env = "KAGERO_INGRESS_ACCESS_LOG_FORMAT",
+        value_name = "FORMAT",
+        value_enum,
+        default_value = "combined"
+    )]
+    ingress_access_log_format: FormatChoice,
+}
+
+/// Values of `--ingress-access-log-format`.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum FormatChoice {
+    /// The default of nginx
+    Combined,
+    /// An object on each line, also with the host, the Ingress, the endpoint and the duration
+    Json,
 }
 
 /// Two lists of addresses: the first for HTTP, the second for HTTPS. The node tries the addresses of a list in order,
@@ -45,6 +75,25 @@ impl IngressArgs {
             server: self.acme_server.clone(),
         });
         Some(IngressOptions { http, https, acme })
+    }
+
+    /// `None` without `--ingress-access-log`, and with `--ingress off`.
+    pub(super) fn open_access_log(&self) -> anyhow::Result<Option<AccessLog>> {
+        let path = self.access_log.ingress_access_log.as_deref();
+        let Some(path) = path.filter(|_| self.ingress.0.is_some()) else {
+            return Ok(None);
+        };
+        let format = match self.access_log.ingress_access_log_format {
+            FormatChoice::Combined => AccessLogFormat::Combined,
+            FormatChoice::Json => AccessLogFormat::Json,
+        };
+        let log = if path == Path::new("-") {
+            AccessLog::to_stdout(format)
+        } else {
+            AccessLog::to_file(path, format)
+        };
+        let explain = |error| anyhow::anyhow!("--ingress-access-log {}: {error}", path.display());
+        log.map(Some).map_err(explain)
     }
 
     pub(super) fn trusted_proxies(&self) -> AddressRanges {

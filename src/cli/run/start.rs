@@ -138,6 +138,7 @@ impl RunArgs {
         let identity = Identity::of(&self)?;
         let name = identity.own.name.clone();
         self.check_ports().await?;
+        let access_log = self.ingress.open_access_log()?;
         let advertised_ip = ip(self.advertise.as_ref().unwrap_or(&self.listen));
         let node_ips = self.network.other_addresses(advertised_ip);
         let network = self
@@ -198,6 +199,7 @@ impl RunArgs {
             .as_ref()
             .map(|folder| folder.keeping(&self.secret.state));
         let mut keeping = keeping.unwrap_or_default();
+        keeping.access_log = access_log;
         if let Some(store) = input.restore_from {
             keeping.restore_from = Some(self.prepare_restore_from(store, &env, &identity).await?);
         }

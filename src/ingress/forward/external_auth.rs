@@ -19,7 +19,6 @@ use super::{
 use crate::bodies::BoxedBody;
 use crate::path::normalize;
 use crate::table::{AuthOptions, ExternalAuth, Route};
-use crate::visit::Visit;
 
 /// Headers that describe the client's request to the authentication server. ingress-nginx uses the same names.
 const ORIGINAL_URL: HeaderName = HeaderName::from_static("x-original-url");
@@ -173,7 +172,7 @@ impl Forwarder {
         let parts = auth_request(request.headers(), &original, &auth_host, &auth.options)?;
         let body = BoxedBody::default();
         // The authentication server is not the site's backend.
-        let visit = &mut Visit::default();
+        let visit = &mut client.visit();
         let (response, _) = self.relay(&route, &parts, Some(&path), body, visit).await?;
         if !response.status().is_success() {
             let name = &route.name;

@@ -50,6 +50,7 @@ impl Forwarder {
         loop {
             let index = attempts % route.endpoints.len();
             let endpoint = &route.endpoints[index];
+            visit.endpoint = Some((route.endpoints.clone(), index));
             let error = {
                 let sending = pin!(self.upstream.send(endpoint, &mut request));
                 match with_read_timeout(sending, route.read_timeout, &body).await {

@@ -57,6 +57,16 @@ impl Forwarder {
         visit: &mut Visit,
     ) -> Result<Destination, OwnResponse> {
         let state = self.state.borrow().at(client.local).clone();
+        let (mut headers, mut tls_port) = (Vec::new(), self.tls_port);
+        if state.table.is_trusted_proxy(client.address) {
+            client = visitor_behind(client, request.headers(), &state.table);
+            (visit.address, visit.is_tls) = (client.address, client.is_tls);
+            headers.extend(passed_on_headers(request.headers()));
+            if claims_tls(request.headers()).is_some() {
+                // The visitor connects to that proxy's ports, not to this one's.
+                tls_port = 443;
+            }
+        }
         let Some(host) = requested_host(request).filter(|host| is_valid_host(host)) else {
             return Err(text_response(StatusCode::BAD_REQUEST, "the request names no host").into());
         };
@@ -90,15 +100,6 @@ impl Forwarder {
                 "the path is ambiguous because of its `;` or `\\`",
             )
             .into());
-        }
-        let (mut headers, mut tls_port) = (Vec::new(), self.tls_port);
-        if state.table.is_trusted_proxy(client.address) {
-            client = visitor_behind(client, request.headers(), &state.table);
-            headers.extend(passed_on_headers(request.headers()));
-            if claims_tls(request.headers()).is_some() {
-                // The visitor connects to that proxy's ports, not to this one's.
-                tls_port = 443;
-            }
         }
         if let Some(settings) = &route.cors {
             *cors = Some((settings.clone(), settings.allowed_origin(request.headers())));

@@ -41,7 +41,7 @@ pub(crate) async fn serve<F: Future<Output = Response<BoxedBody>> + Unpin, G>(
     first_bytes: &[u8],
     closing: &Closing,
     handle: impl Fn(Request<BoxedBody>) -> Option<(F, G)>,
-    refusal: fn(StatusCode, String) -> Response<BoxedBody>,
+    refusal: impl Fn(StatusCode, String) -> Response<BoxedBody>,
 ) -> io::Result<()> {
     let connection = Connection(Arc::new(Mutex::new(Shared {
         wire: Wire::new(stream, first_bytes),

@@ -42,7 +42,7 @@ use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::machine::{Machine, ThisMachine};
 use kagero_env::worker_threads::{WorkerThreads, catch_panic_async};
-pub use kagero_ingress::AddressRanges;
+pub use kagero_ingress::{AccessLog, AccessLogFormat, AddressRanges};
 use kagero_ingress::{ConnectionTask, MemoryCheck, Settings};
 use kagero_protocol::messages::Submit;
 use kagero_raft::PeerId;
@@ -132,6 +132,25 @@ pub fn start_server(
     open_files_max: Option<u64>,
     memory_bytes: u64,
 ) -> Handle {
+    start_server_with(
+        options,
+        trusted_proxies,
+        None,
+        deps,
+        open_files_max,
+        memory_bytes,
+    )
+}
+
+/// Like [`start_server`], with an access log.
+pub fn start_server_with(
+    options: IngressOptions,
+    trusted_proxies: Option<AddressRanges>,
+    access_log: Option<AccessLog>,
+    deps: &Dependencies,
+    open_files_max: Option<u64>,
+    memory_bytes: u64,
+) -> Handle {
     if let Some(acme) = options.acme.clone() {
         let acme_client = acme::AcmeClient::new(acme, deps.clone());
         kagero_env::task::spawn(acme_client.run());
@@ -153,6 +172,7 @@ pub fn start_server(
         memory,
         catch_panics,
         observer: handle.observer(deps.metrics.clone()),
+        access_log,
     };
     let may_listen = trusted_proxies.is_some();
     let mut server = IngressServer::new(

@@ -123,8 +123,11 @@ impl Proxies {
         }
     }
 
-    /// Frees the ports, and waits for at most `grace` until the requests in flight are answered.
+    /// Frees the ports, and waits for at most `grace` until the requests in flight are answered. Then flushes the access log.
     pub(super) async fn stop(self, grace: Duration) {
         join_all(self.running.into_values().map(|proxy| proxy.stop(grace))).await;
+        if let Some(log) = self.settings.access_log {
+            log.flush().await;
+        }
     }
 }
