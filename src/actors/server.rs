@@ -29,6 +29,7 @@ use kagero_machine::worker::session::{
     LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded, SessionOpened, SessionSlowed,
 };
 use kagero_protocol::dial::{Accepted, AcceptedConnection, receive_any_hello};
+use kagero_protocol::inquiry::{self, Inquiry};
 use kagero_protocol::roles::Role;
 use kagero_protocol::streams::ToPod;
 use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener, ToLeader, ToNode};
@@ -102,12 +103,17 @@ impl PeerPort {
             self.workers.cluster_view.clone(),
             0,
         )));
-        self.serve_lending(listener, lender).await;
+        self.serve_all(listener, lender, None).await;
     }
 
-    /// Like [`Self::serve`], and serves the backups of other nodes' volumes.
+    /// Like [`Self::serve`], and serves the backups of other nodes' volumes, and the questions about problems.
     #[doc(hidden)]
-    pub async fn serve_lending(self, listener: Box<dyn Listener>, lender: OnLane<Lender>) {
+    pub async fn serve_all(
+        self,
+        listener: Box<dyn Listener>,
+        lender: OnLane<Lender>,
+        watchman: Option<Recipient<Inquiry>>,
+    ) {
         let depot = Rc::new(DepotServer::new(
             lender,
             self.workers.clone(),
@@ -119,7 +125,7 @@ impl PeerPort {
             let tasks = FairTasks::start();
             tasks.spawn(
                 TaskFlow::default(),
-                accept(listener, Rc::new(self), depot, leave_group),
+                accept(listener, Rc::new(self), depot, watchman, leave_group),
             );
             std::future::pending::<()>().await;
         });
@@ -144,6 +150,7 @@ async fn accept(
     mut listener: Box<dyn Listener>,
     port: Rc<PeerPort>,
     depot: Rc<DepotServer>,
+    watchman: Option<Recipient<Inquiry>>,
     leave_group: mpsc::UnboundedSender<LocalBoxFuture<'static, ()>>,
 ) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
@@ -159,13 +166,17 @@ async fn accept(
                     continue;
                 }
                 let (port, budget) = (port.clone(), port.budget.clone());
-                let (depot, leave_group) = (depot.clone(), leave_group.clone());
+                let (depot, watchman, leave_group) =
+                    (depot.clone(), watchman.clone(), leave_group.clone());
                 let is_unauthenticated = peer_role == PeerRole::Unauthenticated;
                 let is_member = peer_role == PeerRole::Member;
                 let task = async move {
                     match receive_any_hello(stream, &budget).await {
                         Ok(Accepted::Backups(stream, node)) => {
                             depot.serve(stream, peer_role, node).await;
+                        }
+                        Ok(Accepted::Inquiry(stream, question)) => {
+                            inquiry::serve(stream, &peer_role, question, watchman).await;
                         }
                         Ok(Accepted::General(AcceptedConnection {
                             outbox,

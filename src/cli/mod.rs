@@ -12,7 +12,6 @@ mod demo;
 mod dev;
 mod directory;
 mod doctor;
-mod gate;
 mod helper;
 mod identity;
 mod image;
@@ -29,6 +28,7 @@ mod settings;
 mod signals;
 mod tenant;
 mod uninstall;
+mod unlisted;
 pub mod web;
 
 use std::ffi::OsString;
@@ -64,7 +64,7 @@ Exit codes: 0 done, 1 failed, 2 bad usage or configuration.";
 #[derive(Debug, Parser)]
 #[command(name = "kagero", version, after_help = EXAMPLES)]
 #[command(subcommand_required = true, arg_required_else_help = true)]
-#[command(subcommands = [gate::command()])]
+#[command(subcommands = unlisted::commands())]
 pub struct Cli {
     /// The command to run.
     #[command(subcommand)]
@@ -102,8 +102,8 @@ pub enum Command {
     /// Revoke the access of a user, a join token or a worker
     #[command(after_help = revoke::EXAMPLES)]
     Revoke(revoke::RevokeArgs),
-    /// Show a cluster's members, nodes and pods
-    #[command(after_help = status::EXAMPLES)]
+    /// Show a cluster's problems, members, nodes and pods
+    #[command(after_help = status::EXAMPLES, arg = status::check_flag())]
     Status(status::StatusArgs),
     /// Show a cluster live in the browser
     #[command(after_help = kagero_ui::EXAMPLES)]
@@ -188,7 +188,7 @@ pub enum RuntimeChoice {
 
 /// Parses the command line, runs the command and returns its exit code.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
-    if let Some(code) = gate::run_if_asked(&arguments) {
+    if let Some(code) = unlisted::run_if_asked(&arguments) {
         return code;
     }
     if let Some(code) = backup_tasks::run_if_asked(&arguments) {

@@ -449,6 +449,7 @@ pub(super) mod local_snapshots;
 mod log_lines;
 mod logging;
 mod network;
+mod notify;
 pub(super) mod preview;
 mod runtime;
 mod secret;

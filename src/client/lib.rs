@@ -13,6 +13,7 @@ pub mod evict;
 pub mod gate;
 pub mod kubeconfig;
 pub mod manifests;
+pub mod notify;
 pub mod output;
 pub mod push;
 pub mod recover;

@@ -1,15 +1,16 @@
-//! `kagero status`: shows a cluster's members, nodes and pods, as tables or as JSON.
+//! `kagero status`: shows a cluster's problems, members, nodes and pods, as tables or as JSON.
 //!
 //! *Members* are the nodes that take part in Raft. The command uses only the public API.
 
 mod claims;
 pub mod manifests;
+mod problems;
 mod transports;
 
 use std::collections::BTreeMap;
 
 use anyhow::Context;
-use clap::{ArgMatches, Args};
+use clap::{Arg, ArgAction, ArgMatches, Args};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kagero_apply::manifests::record::Record;
@@ -18,6 +19,7 @@ use kagero_protocol::messages::{
     ClusterStatus, RecoveryRecord, RestoreRecord, SnapshotStatus, StateQuotaStatus,
 };
 use kagero_records::backup_tasks::ClaimData;
+use kagero_records::problems::Overview as Health;
 use kagero_resource::cache::nodes::announced_termination_of;
 use kagero_resource::grounds::Ground;
 use serde::Serialize;
@@ -33,6 +35,7 @@ pub const EXAMPLES: &str = "Examples:
   kagero status                                  of the current context's cluster
   kagero status --server https://10.0.0.1:6443   of the cluster behind this API
   kagero status --server https://10.0.0.1:6443 --secret /etc/kagero/secret      without a kubeconfig
+  kagero status --check                          only the problems; exits with 1 if there is one
   kagero status -o json | jq .members
   kagero status --cost                           what the machines have cost this month";
 
@@ -53,6 +56,18 @@ pub struct StatusArgs {
     pub cost: bool,
 }
 
+/// The name of the flag `--check`.
+pub const CHECK: &str = "check";
+
+/// The flag `--check`, which [`StatusArgs`], a released type, has no field for.
+pub fn check_flag() -> Arg {
+    Arg::new(CHECK)
+        .long(CHECK)
+        .action(ArgAction::SetTrue)
+        .conflicts_with("cost")
+        .help("Show only the problems. Exit with 1 if there is one, or if that cannot be known")
+}
+
 /// Everything that `kagero status` shows.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -69,6 +84,9 @@ struct Overview {
     /// Lines of output that say how pod traffic travels between machines: by overlay, by WireGuard or directly.
     #[serde(skip)]
     transport_lines: String,
+    /// The list of problems, or why it is not known.
+    #[serde(flatten, serialize_with = "problems::serialize")]
+    health: Result<Health, String>,
 }
 
 /// A node, and how many pods it has.
@@ -134,6 +152,20 @@ impl StatusArgs {
         Ok(())
     }
 
+    /// Prints the problems, and returns whether all is well.
+    #[doc(hidden)]
+    pub async fn check(self) -> anyhow::Result<bool> {
+        let client = self.cluster.client().await?;
+        let health = problems::fetch(&client).await;
+        let health = health.map_err(|why| anyhow::anyhow!("the problems are not known: {why}"))?;
+        let is_well = health.problems.is_empty() && health.omitted == 0;
+        crate::output::print(match self.output {
+            OutputFormat::Json => serde_json::to_string_pretty(&health)? + "\n",
+            OutputFormat::Table => problems::describe(&Ok(health)),
+        });
+        Ok(is_well)
+    }
+
     /// See [`ClusterChoice::decide`].
     pub fn choose_cluster(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         // Scripts rely on `status` ignoring --secret beside --kubeconfig.
@@ -149,6 +181,7 @@ async fn fetch_overview(client: &Client, cluster: Value) -> anyhow::Result<Overv
     let nodes = client.get("/api/v1/nodes").await?;
     let pods = client.get("/api/v1/pods").await?;
     Ok(Overview {
+        health: problems::fetch(client).await,
         claims: claims::fetch(client).await?,
         manifests: manifests::fetch(client).await?,
         ..summarise(cluster, items(&nodes), items(&pods))
@@ -193,6 +226,7 @@ fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overvie
     Overview {
         transport_lines: transports::describe(nodes),
         cluster,
+        health: Ok(Health::default()),
         manifests: None,
         claims: Vec::new(),
         nodes: nodes.iter().map(summarise_node).collect(),
@@ -277,6 +311,7 @@ fn render(overview: &Overview) -> String {
         text.push_str("\n\n");
     }
     text.push_str(&claims::describe(&overview.claims));
+    text.push_str(&(problems::describe(&overview.health) + "\n"));
     text + overview.transport_lines.as_str() + &format!("pods: {pods}\n")
 }
 

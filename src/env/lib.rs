@@ -24,6 +24,7 @@ pub mod memory_shortage;
 pub mod objects;
 pub mod pod_key;
 pub mod probe;
+pub mod receiver;
 pub mod repositories;
 pub mod runtime;
 pub mod sealed;

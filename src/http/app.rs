@@ -23,7 +23,9 @@ use crate::catalog::{discovery, openapi};
 use crate::limits::gate;
 use crate::objects::{paths, resources};
 use crate::operations::metrics::RequestLabels;
-use crate::operations::{backups, eviction, health, history, images, node_reports, recovery};
+use crate::operations::{
+    backups, eviction, health, history, images, node_reports, problems, recovery,
+};
 use crate::request::route::{self, OriginalUri};
 use crate::response::answer::{self, Answer};
 
@@ -39,7 +41,7 @@ pub fn app(
         InitError = (),
     >,
 > {
-    app_with_context(web::Data::new(Context::new(state, None)))
+    app_with_context(web::Data::new(Context::new(state, None, None)))
 }
 
 /// Like [`app`], but takes an existing context, which the caller may also use.
@@ -135,6 +137,11 @@ fn routes(config: &mut web::ServiceConfig) {
             crate::operations::gate::ask,
         ))
         .service(route_get("/kagero/v1/history", history::show))
+        .service(route_get(kagero_records::problems::PATH, problems::list))
+        .service(route_post(
+            kagero_records::problems::TRIAL_PATH,
+            problems::try_out,
+        ))
         .service(route_post("/kagero/v1/recovery", recovery::recover))
         .service(route_get("/kagero/v1/backups", backups::list))
         .service(route_get("/kagero/v1/backups/content", backups::show))

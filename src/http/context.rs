@@ -9,6 +9,7 @@ use std::time::Duration;
 use actix::{Message, Recipient};
 use kagero_api::webhooks::Webhooks;
 use kagero_env::worker_threads::{LONG_BYTES_MIN, Panicked, catch_panic};
+use kagero_protocol::inquiry::AskLeader;
 use kagero_protocol::messages::{Consistency, GetView, Submit, Subscription, Watch};
 use kagero_resource::bound_objects::BoundMetadataCache;
 use kagero_resource::plan::may_need_webhooks;
@@ -70,6 +71,8 @@ pub(crate) struct Server {
     pub(crate) extension_discovery: tokio::sync::Mutex<ExtensionLists>,
     /// This node; `None` if the API runs without one.
     pub(crate) local_node: Option<LocalNode>,
+    /// Gets the list of problems; `None` if the node keeps none.
+    pub(crate) watchman: Option<Recipient<AskLeader>>,
     /// The cached RBAC policy and flow control configuration.
     pub(crate) policy_cache: PolicyCache,
     /// The binding that allowed the latest request. It is tried first, because a busy client repeats itself.
@@ -88,13 +91,18 @@ impl Deref for Context {
 
 impl Context {
     /// Creates a server and registers its metrics.
-    pub(crate) fn new(state: State, local_node: Option<LocalNode>) -> Self {
+    pub(crate) fn new(
+        state: State,
+        local_node: Option<LocalNode>,
+        watchman: Option<Recipient<AskLeader>>,
+    ) -> Self {
         let memory = state.memory_shortage.clone();
         let server = Server {
             metrics: Metrics::new(&state.registry),
             policy_cache: PolicyCache::new(Gate::new(register_flow_rejections(&state.registry))),
             state,
             local_node,
+            watchman,
             list_views: ViewCache::default(),
             tokens: RefCell::default(),
             last_binding: RefCell::default(),

@@ -30,4 +30,4 @@ pub use operations::node_reports::LocalNode;
 pub use registry::{serve_pulls, serve_registry};
 pub use state::State;
 pub use streams::{spdy, websocket};
-pub use transport::server::{connections_max, serve, serve_on_node};
+pub use transport::server::{connections_max, serve, serve_on_node, serve_with_problems};

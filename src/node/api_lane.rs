@@ -15,10 +15,11 @@ use kagero_env::Env;
 use kagero_env::gateway_listener::GatewayListener;
 use kagero_env::lanes::OnLane;
 use kagero_env::signer::Signer;
-use kagero_http::{LocalNode, Login, State, connections_max, serve_on_node};
+use kagero_http::{LocalNode, Login, State, connections_max, serve_with_problems};
 use kagero_keeping::backup::Backups;
 use kagero_keeping::membership::readiness;
 use kagero_keeping::registry::Registry;
+use kagero_protocol::inquiry::AskLeader;
 use tokio::sync::watch;
 
 use super::addresses::listen_also_at;
@@ -27,13 +28,19 @@ use super::port::Port;
 use super::status::StatusReporter;
 use super::{NodeActors, Options, StartError};
 
+/// What the API calls on the lane `node`.
+type Services = (
+    Option<Backups>,
+    Option<Rc<Registry>>,
+    Option<Recipient<AskLeader>>,
+);
+
 pub(super) async fn start(
     port: Port,
     env: &Env,
     options: &Options,
     actors: &NodeActors,
-    backups: Option<Backups>,
-    registry: Option<Rc<Registry>>,
+    (backups, registry, watchman): Services,
     moving_addresses: BTreeSet<IpAddr>,
 ) -> Result<(), StartError> {
     let (wiring, address) = (actors.wiring.clone(), port.address);
@@ -122,7 +129,12 @@ pub(super) async fn start(
             }),
         };
         let listener = env.network.with_client_handshake(Box::new(proxy));
-        kagero_env::task::spawn(serve_on_node(listener, state, Some(local_node)));
+        kagero_env::task::spawn(serve_with_problems(
+            listener,
+            state,
+            Some(local_node),
+            watchman,
+        ));
         Ok(())
     });
     started.await

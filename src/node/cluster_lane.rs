@@ -14,6 +14,7 @@ use kagero_keeping::backup::remote::Lender;
 use kagero_keeping::follow::service::FollowerService;
 use kagero_keeping::membership::workers::{CallQueue, RevocationCache, WorkerService};
 use kagero_protocol::dial::PeerIntroduction;
+use kagero_protocol::inquiry::Inquiry;
 
 use super::port::Port;
 use super::wiring::{Ends, Feeds, Wiring};
@@ -25,8 +26,7 @@ pub(super) async fn start(
     wiring: Wiring,
     ends: Ends,
     options: &Options,
-    router: PeerRouter,
-    lender: Lender,
+    (router, lender, watchman): (PeerRouter, Lender, Option<Recipient<Inquiry>>),
 ) -> Result<(), StartError> {
     let (config, history) = (options.consensus.clone(), options.history);
     let (leader_session, agent) = (router.leader_session.clone(), router.agent.clone());
@@ -72,7 +72,7 @@ pub(super) async fn start(
             followers,
             router,
         };
-        kagero_env::task::spawn(port.serve_lending(listener, lender));
+        kagero_env::task::spawn(port.serve_all(listener, lender, watchman));
         Ok(())
     });
     started.await

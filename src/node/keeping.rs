@@ -13,7 +13,7 @@ use kagero_keeping::disk::{Disk, Parts};
 use kagero_keeping::membership::joiner::precautions::Precautions;
 use kagero_machine::ingress::AccessLog;
 
-use super::Options;
+use super::{Options, Watching};
 
 /// What a machine has beside [`Setup::disk`](super::Setup::disk). With the default, the node writes only whole copies, and no
 /// write waits for one.
@@ -35,6 +35,8 @@ pub struct Keeping {
     pub engine: Option<Rc<dyn Engine>>,
     /// The time between the backups of claims that name none, such as `6h`.
     pub backup_volumes: Option<String>,
+    /// With it, the node takes part in the list of problems.
+    pub watching: Option<Watching>,
     /// Gets a line for each request to an Ingress.
     pub access_log: Option<AccessLog>,
 }

@@ -15,7 +15,7 @@ use kagero_env::signer::Signer;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_leader::controllers::ControllerHost;
 use kagero_leader::dispatcher::Dispatcher;
-use kagero_leader::informer::{CacheReader, Informer};
+use kagero_leader::informer::{CacheReader, GetCache, Informer};
 use kagero_leader::machines::MachineKeeper;
 use kagero_leader::outside_metrics::{MetricsClient, MetricsReader};
 use kagero_leader::relay::Relay;
@@ -29,12 +29,13 @@ use super::{NodeActors, Options, StartError};
 /// secret. Noticing a change late is harmless, because pods keep trusting the old authority for much longer.
 const SECRET_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Returns the way to the leader's cache.
 pub(super) async fn start(
     lanes: &dyn Lanes,
     env: &Env,
     options: &Options,
     actors: &NodeActors,
-) -> Result<(), StartError> {
+) -> Result<Recipient<GetCache>, StartError> {
     let env = LaneEnv {
         workers: WorkerThreads::none(),
         ..env.into()
@@ -85,7 +86,7 @@ struct Control {
 }
 
 impl Control {
-    fn start(self, env: &LaneEnv) {
+    fn start(self, env: &LaneEnv) -> Recipient<GetCache> {
         let (wiring, signer) = (self.wiring, Signer::new(env.network.clone()));
         let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
         let (view_sender, cluster_view) = watch::channel(None);
@@ -126,11 +127,13 @@ impl Control {
         ];
         let informer = Informer::of(readers)
             .with_shortage(wiring.memory(env))
-            .with_lag(wiring.cache_lag);
+            .with_lag(wiring.cache_lag)
+            .start();
         let store = store
             .fed_by(wiring.feeds.control, CONTROL_FEED_INTERVAL)
-            .with_leader_listeners(vec![LeaderListener::of(&informer.start())]);
+            .with_leader_listeners(vec![LeaderListener::of(&informer)]);
         self.mailbox.start(store);
+        informer.recipient()
     }
 }
 

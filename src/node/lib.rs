@@ -72,6 +72,7 @@ mod stop_pods;
 #[cfg(test)]
 mod tests;
 mod volumes;
+mod watching;
 mod wiring;
 
 use contact::build_contact;
@@ -79,6 +80,7 @@ pub use keeping::Keeping;
 use node_lane::NodeActors;
 use port::Port;
 pub use registry::RegistryOptions;
+pub use watching::Watching;
 use wiring::Wiring;
 
 /// An operator's options for a node (`kagero run`).
@@ -462,10 +464,13 @@ async fn start_parts(
     let images = registry::replicate(&env, &actors, registry.as_ref());
     let backups = backups::start(&actors, &env, &options, id, depots, images);
     background::start_pod_network(&actors, &env, &options, id);
-    leader_lanes::start(lanes, &env, &options, &actors).await?;
+    let informer = leader_lanes::start(lanes, &env, &options, &actors).await?;
+    let watch = |it| watching::start(&env, &options, &actors, (informer, ingress.clone()), it);
+    let watchman = keeping.watching.map(watch).transpose()?;
     let moving = setup.addresses.as_ref().map(|it| it.settings.api.clone());
     let moving = moving.unwrap_or_default();
-    api_lane::start(api_port, &env, &options, &actors, backups, registry, moving).await?;
+    let services = (backups, registry, watchman.clone().map(Addr::recipient));
+    api_lane::start(api_port, &env, &options, &actors, services, moving).await?;
     if !setup.addresses_of_others.is_empty() {
         publish_settings(setup.addresses_of_others, id, warnings.clone());
     }
@@ -473,7 +478,8 @@ async fn start_parts(
         let port = api_address.port();
         actors.keep_addresses(&env, &options, addresses, warnings.clone(), port)
     });
-    cluster_lane::start(peer_port, wiring.clone(), ends, &options, router, lender).await?;
+    let services = (router, lender, watchman.map(Addr::recipient));
+    cluster_lane::start(peer_port, wiring.clone(), ends, &options, services).await?;
     Ok(Node {
         peer_address,
         api_address,

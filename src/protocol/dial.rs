@@ -15,6 +15,7 @@ use kagero_raft::PeerId;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::inquiry::Inquiry;
 use super::wire::{FromDialler, FromListener};
 
 /// While the cluster's secret is being rotated, no call is sent on a connection that is older than this.
@@ -40,6 +41,21 @@ struct Hello {
     /// ignores this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     backups_of: Option<String>,
+    /// The connection is only for this question. Release 617c2f7c ignores this too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    inquiry: Option<Inquiry>,
+}
+
+impl Hello {
+    fn new() -> Self {
+        Self {
+            protocol: PROTOCOL_VERSION,
+            from: None,
+            slows: true,
+            backups_of: None,
+            inquiry: None,
+        }
+    }
 }
 
 /// The id of a Raft peer that dials, and how it is reached.
@@ -95,7 +111,11 @@ pub async fn dial_for_backups(
     address: &str,
     node: &str,
 ) -> Result<BoxStream, DialError> {
-    match connect(network, address, None, Some(node.to_owned())).await? {
+    let hello = Hello {
+        backups_of: Some(node.to_owned()),
+        ..Hello::new()
+    };
+    match connect(network, address, hello).await? {
         (stream, PeerRole::Member) => Ok(stream),
         _ => Err(io_error(NO_MEMBER)),
     }
@@ -113,10 +133,30 @@ pub async fn dial_node(
     token: Option<&str>,
 ) -> Result<(Connection, PeerRole), DialError> {
     let (connection, peer_role) = dial_any_role(network, address, None).await?;
-    match &peer_role {
-        PeerRole::Member if token.is_none() => Ok((connection, peer_role)),
+    expect_node(&peer_role, node, token).map(|()| (connection, peer_role))
+}
+
+/// Like [`dial_node`], for one question.
+pub(crate) async fn dial_for_inquiry(
+    network: &dyn Network,
+    address: &str,
+    node: &str,
+    token: Option<&str>,
+    inquiry: Inquiry,
+) -> Result<BoxStream, DialError> {
+    let hello = Hello {
+        inquiry: Some(inquiry),
+        ..Hello::new()
+    };
+    let (stream, peer_role) = connect(network, address, hello).await?;
+    expect_node(&peer_role, node, token).map(|()| stream)
+}
+
+fn expect_node(peer_role: &PeerRole, node: &str, token: Option<&str>) -> Result<(), DialError> {
+    match peer_role {
+        PeerRole::Member if token.is_none() => Ok(()),
         PeerRole::Worker(worker) if worker.node == node && token == Some(worker.token.as_str()) => {
-            Ok((connection, peer_role))
+            Ok(())
         }
         PeerRole::Unauthenticated => Err(io_error("no node of this cluster answers there")),
         _ => Err(DialError::OtherNode),
@@ -133,7 +173,15 @@ pub async fn dial_any_role(
     address: &str,
     from: Option<PeerIntroduction>,
 ) -> Result<(Connection, PeerRole), DialError> {
-    let (stream, peer_role) = connect(network, address, from, None).await?;
+    let (stream, peer_role) = connect(
+        network,
+        address,
+        Hello {
+            from,
+            ..Hello::new()
+        },
+    )
+    .await?;
     let (outbox, mut inbox): Connection = frames::open(stream);
     if peer_role != PeerRole::Member {
         inbox.limit_values(WORKER_VALUES_MAX);
@@ -145,24 +193,14 @@ pub async fn dial_any_role(
 async fn connect(
     network: &dyn Network,
     address: &str,
-    from: Option<PeerIntroduction>,
-    backups_of: Option<String>,
+    hello: Hello,
 ) -> Result<(BoxStream, PeerRole), DialError> {
     let connecting = async {
         let (mut stream, peer_role) = network
             .connect_to_any(address)
             .await
             .map_err(ConnectionError::from)?;
-        write_hello(
-            &mut stream,
-            &Hello {
-                protocol: PROTOCOL_VERSION,
-                from,
-                slows: true,
-                backups_of,
-            },
-        )
-        .await?;
+        write_hello(&mut stream, &hello).await?;
         Ok::<_, ConnectionError>((stream, peer_role))
     };
     let connected = timeout(Duration::from_millis(DIAL_TIMEOUT_MS), connecting).await;
@@ -198,7 +236,7 @@ pub async fn receive_hello_with_budget(
 ) -> Result<AcceptedConnection, ConnectionError> {
     match receive_any_hello(stream, budget).await? {
         Accepted::General(connection) => Ok(connection),
-        Accepted::Backups(..) => Err(ConnectionError::WrongProtocol),
+        Accepted::Backups(..) | Accepted::Inquiry(..) => Err(ConnectionError::WrongProtocol),
     }
 }
 
@@ -208,6 +246,8 @@ pub enum Accepted {
     General(AcceptedConnection),
     /// It comes from [`dial_for_backups`], with this name. Nothing has proved the name.
     Backups(BoxStream, String),
+    /// It brings this question.
+    Inquiry(BoxStream, Inquiry),
 }
 
 /// Like [`receive_hello_with_budget`], for all kinds of connections.
@@ -222,6 +262,9 @@ pub async fn receive_any_hello(
     }
     if let Some(node) = hello.backups_of {
         return Ok(Accepted::Backups(stream, node));
+    }
+    if let Some(inquiry) = hello.inquiry {
+        return Ok(Accepted::Inquiry(stream, inquiry));
     }
     let (outbox, inbox) = frames::open_with_budget(stream, budget);
     if hello.slows {

@@ -23,8 +23,7 @@ use crate::registration::read_registration;
 
 /// Where a node's API answers for the gate.
 pub const PATH: &str = "/kagero/v1/gate";
-/// The condition that a Node has while its disk takes no changes.
-pub const STATE_UNSAVED: &str = "kagero.dev/StateUnsaved";
+pub use kagero_resource::cache::nodes::STATE_UNSAVED;
 /// A member counts only if it has answered within this time, which is ten heartbeats.
 const SILENT_MS_MAX: u64 = 500;
 /// The pause between the two looks of [`ask`]: [`SILENT_MS_MAX`], and the pause of an idle leader, which is no silence.

@@ -8,6 +8,7 @@ pub mod errors;
 pub mod former_names;
 pub mod gate;
 pub mod images;
+pub mod inquiry;
 pub mod lease;
 pub mod machine;
 pub mod messages;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -86,8 +86,14 @@ pub struct ClaimData {
     pub claim: String,
     /// Why pods cannot use it, and where its data comes from.
     pub waiting: Option<String>,
+    /// Whether that data is on its way.
+    #[serde(skip)]
+    pub is_arriving: bool,
     /// The time between its backups.
     pub interval: Option<String>,
+    /// The same as a number, or why the claim's annotations give none.
+    #[serde(skip)]
+    pub period: Option<Result<SignedDuration, String>>,
     /// The moment that its newest usable backup holds.
     pub backup_time: Option<Timestamp>,
     /// How long ago that is.

@@ -19,6 +19,9 @@ pub const ACME_NAMESPACE: &str = "kube-system";
 /// The ConfigMap with the responses to the ACME server's challenges.
 pub const CHALLENGES_CONFIG_MAP: &str = "kagero-acme-challenges";
 
+/// The annotation on the Secrets of ordered certificates: the time of the next renewal, in RFC 3339.
+pub const RENEW_AT_ANNOTATION: &str = "kagero.dev/renew-certificate-at";
+
 /// Where the users and passwords for basic authentication are stored.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BasicAuthSettings {

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 /// Annotation of a claim: how long its machine may be gone before the claim goes on elsewhere from its newest backup.
 pub const FAILOVER_AFTER: &str = "kagero.dev/failover-after";
+/// The condition of such a claim that says whether it would fail over now.
+pub const FAILOVER_CONDITION: &str = "kagero.dev/Failover";
 /// Annotation of a volume, by the leader: a [`VolumeLease`], as JSON.
 pub const LEASE: &str = "kagero.dev/lease";
 /// The condition of a pod in which its node answers. Every release overwrites this one with each report, so no answer

@@ -19,6 +19,7 @@ pub mod nodes;
 mod partial;
 mod pod_claims;
 mod pod_decoding;
+mod pod_mishap;
 pub mod pods;
 pub mod ports;
 pub mod reads;
@@ -350,6 +351,16 @@ impl Cache {
         let pods = self.pods.in_namespace(namespace);
         pods.filter(move |(_, pod)| pod.summary().is_some_and(&matches))
             .map(|(key, pod)| (key, pod.object()))
+    }
+
+    /// The summaries of the pods of a namespace. No pod is decoded.
+    #[doc(hidden)]
+    pub fn pod_summaries_in<'a>(
+        &'a self,
+        namespace: &'a str,
+    ) -> impl Iterator<Item = (&'a ObjectKey, &'a PodSummary)> {
+        let pods = self.pods.in_namespace(namespace);
+        pods.filter_map(|(key, pod)| Some((key, pod.summary()?)))
     }
 
     /// The summary of one pod. The pod is not decoded.

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::fixtures::dev::{Dev, block_on, client, until, web_manifest};
 
 /// The metrics that nodes publish; the dashboard may use no others.
-const METRICS: [&str; 27] = [
+const METRICS: [&str; 28] = [
     "apiserver_flowcontrol_rejected_requests_total",
     "apiserver_request_duration_seconds_bucket",
     "apiserver_request_total",
@@ -26,6 +26,7 @@ const METRICS: [&str; 27] = [
     "kagero_nodes",
     "kagero_peer_lag_entries",
     "kagero_pods",
+    "kagero_problems",
     "kagero_raft_applied_index",
     "kagero_raft_commit_index",
     "kagero_raft_is_leader",
@@ -204,6 +205,35 @@ fn prometheus_can_parse_every_expression() {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
+}
+
+#[test]
+fn the_alert_fires_for_a_problem_and_without_a_leader() {
+    let series = |severity: &str, values: &str| serde_json::json!({"series": format!("kagero_problems{{severity=\"{severity}\"}}"), "values": values});
+    let alerts_at = |minute: u32, count: u32| {
+        let samples = serde_json::json!([{"labels": "{}", "value": count}]);
+        let expression = "count(ALERTS{alertstate=\"firing\"}) or vector(0)";
+        serde_json::json!({"expr": expression, "eval_time": format!("{minute}m"), "exp_samples": samples})
+    };
+    let test = serde_json::json!({
+        "interval": "1m",
+        "input_series": [series("warning", "0x14 stale"), series("critical", "0x4 1x4 0x4 stale")],
+        "promql_expr_test": [alerts_at(4, 0), alerts_at(8, 1), alerts_at(13, 0), alerts_at(19, 1)],
+    });
+    let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/grafana/alerts.yaml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("test.yaml");
+    fs::write(
+        &file,
+        serde_json::json!({"rule_files": [rules], "tests": [test]}).to_string(),
+    )
+    .unwrap();
+    let output = Command::new("promtool")
+        .args(["test", "rules"])
+        .arg(&file)
+        .output();
+    let output = output.expect("tests/run should have installed promtool");
+    assert!(output.status.success(), "{output:?}");
 }
 
 #[test]

@@ -22,7 +22,7 @@ const ROOMS: [&[&str]; 14] = [
     &["store", "outbound"],
     &["resource"],
     &["records"],
-    &["schedule", "control", "agent", "io", "apply"],
+    &["schedule", "control", "agent", "io", "apply", "problems"],
     &["protocol", "cloud"],
     &["env", "client"],
     &[
@@ -55,8 +55,8 @@ const ACTOR_MODULES: [&str; 9] = [
     "ingress",
 ];
 /// The rooms that must not use any of the `IMPURE_WORDS`, except in tests.
-const PURE_ROOMS: [&str; 8] = [
-    "backoff", "raft", "store", "resource", "records", "schedule", "control", "agent",
+const PURE_ROOMS: [&str; 9] = [
+    "backoff", "raft", "store", "resource", "records", "schedule", "control", "agent", "problems",
 ];
 /// Words that make code impure: waiting, threads, clocks, random numbers, files and the environment.
 const IMPURE_WORDS: [&str; 16] = [

@@ -74,6 +74,11 @@ pub struct CacheChanged {
 #[rtype(result = "()")]
 pub struct CacheEnded;
 
+/// Gives the cache as it is now, for a reader that needs no changes; `None` unless it is complete.
+#[derive(Message)]
+#[rtype(result = "Option<Cache>")]
+pub struct GetCache;
+
 /// One of the leader's actors that read the cache.
 pub struct CacheReader {
     pub(super) grew: Recipient<CacheGrew>,
@@ -387,6 +392,17 @@ impl Handler<Applied> for Informer {
         self.state = state;
         self.report_load();
         self.apply_backlog(ctx);
+    }
+}
+
+impl Handler<GetCache> for Informer {
+    type Result = Option<Cache>;
+
+    fn handle(&mut self, _: GetCache, _: &mut Self::Context) -> Option<Cache> {
+        match &self.state {
+            State::Complete(cache) => Some(cache.clone()),
+            State::Idle | State::Filling { .. } => None,
+        }
     }
 }
 

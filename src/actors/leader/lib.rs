@@ -19,3 +19,4 @@ pub mod state_alarm;
 #[cfg(test)]
 mod test_leader;
 mod usage;
+pub mod watchman;

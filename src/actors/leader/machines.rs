@@ -113,7 +113,16 @@ struct LeaderState {
     running_count_at_last_write: usize,
     /// Machines that this node has stopped, but that the ledger still counts as running.
     stopped_ids: BTreeSet<String>,
+    /// The cloud's last list.
+    machines: Option<Vec<Machine>>,
+    /// Why there is no newer one.
+    listing_failure: Option<String>,
 }
+
+/// Gives the pools, and what the cloud has told this leader about their machines.
+#[derive(Message)]
+#[rtype(result = "kagero_problems::Fleet")]
+pub struct DescribeFleet;
 
 impl LeaderState {
     fn apply_changes(&mut self, cache: Cache, changes: &[Change]) {
@@ -250,6 +259,7 @@ impl MachineKeeper {
             return Vec::new();
         };
         let now = clock.wall_time();
+        (leading.machines, leading.listing_failure) = (Some(machines.to_vec()), None);
         let interrupted_pod_count = leading.interrupted_pod_count();
         let ledger = &mut leading.ledger;
         ledger.update(
@@ -361,7 +371,9 @@ impl MachineKeeper {
                 "cannot ask the cloud for its machines; trying again"
             );
         }
-        let fleet = &mut self.leading.as_mut()?.fleet;
+        let leading = self.leading.as_mut()?;
+        leading.listing_failure = Some(why.to_owned());
+        let fleet = &mut leading.fleet;
         fleet.on_listing_failure(why, self.deps.clock.wall_time(), &mut self.deps.entropy)
     }
 
@@ -458,6 +470,19 @@ impl Handler<MachinesListed> for MachineKeeper {
     }
 }
 
+impl Handler<DescribeFleet> for MachineKeeper {
+    type Result = MessageResult<DescribeFleet>;
+
+    fn handle(&mut self, _: DescribeFleet, _: &mut Self::Context) -> Self::Result {
+        let leading = self.leading.as_ref();
+        MessageResult(kagero_problems::Fleet {
+            options: self.deps.options.clone(),
+            machines: leading.and_then(|leading| leading.machines.clone()),
+            failure: leading.and_then(|leading| leading.listing_failure.clone()),
+        })
+    }
+}
+
 impl Handler<StartFinished> for MachineKeeper {
     type Result = ();
 
@@ -527,6 +552,8 @@ impl Handler<CacheGrew> for MachineKeeper {
             cache: Cache::default(),
             pending: PendingPods::default(),
             pending_count_at_last_poll: 0,
+            machines: None,
+            listing_failure: None,
             fleet: Fleet::default(),
             ledger: Ledger::default(),
             ledger_written_at: Timestamp::default(),

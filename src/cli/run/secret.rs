@@ -97,6 +97,9 @@ pub struct SecretArgs {
     /// How safely the state is kept.
     #[command(flatten)]
     pub(super) state: super::local_snapshots::StateArgs,
+    /// Who hears of problems.
+    #[command(flatten)]
+    pub(super) notify: super::notify::NotifyArgs,
 }
 
 impl SecretArgs {

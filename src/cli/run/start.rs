@@ -13,6 +13,7 @@ use kagero_env::objects::Objects;
 use kagero_env::worker_threads;
 use kagero_keeping::membership::joiner::precautions::Precautions;
 use kagero_leader::manifests::follow::Repository;
+use kagero_leader::watchman::Receivers;
 use kagero_machine::dns_command::DnsCommand;
 use kagero_node::{self as node, Options};
 use kagero_trust::{ClusterSecret, JoinToken};
@@ -34,6 +35,7 @@ pub(super) struct StartupInput {
     secret: Option<ClusterSecret>,
     token: Option<JoinToken>,
     dns_hook: Option<HookFile>,
+    receivers: Receivers,
 }
 
 /// Why a running node stops.
@@ -79,6 +81,10 @@ impl RunArgs {
         });
         Ok(StartupInput {
             dns_hook: dns_hook.transpose()?,
+            receivers: self
+                .secret
+                .notify
+                .open(self.secret.token_file().is_some())?,
             object_store,
             restore_from,
             secret: self.secret.read_file()?,
@@ -199,6 +205,11 @@ impl RunArgs {
             .as_ref()
             .map(|folder| folder.keeping(&self.secret.state));
         let mut keeping = keeping.unwrap_or_default();
+        let renewal_failure = Rc::default();
+        keeping.watching = Some(node::Watching {
+            receivers: input.receivers,
+            renewal_failure: Rc::clone(&renewal_failure),
+        });
         keeping.access_log = access_log;
         if let Some(store) = input.restore_from {
             keeping.restore_from = Some(self.prepare_restore_from(store, &env, &identity).await?);
@@ -210,7 +221,7 @@ impl RunArgs {
             stores::start_check(store, node.warnings.clone());
         }
         if let Some(renewer) = certificate_renewer {
-            renewer.spawn_renewal(node.find_replicas.clone());
+            renewer.spawn_watched_renewal(node.find_replicas.clone(), renewal_failure);
         }
         if let Some(hook) = input.dns_hook {
             let command = DnsCommand {

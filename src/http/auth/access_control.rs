@@ -2,7 +2,7 @@
 //!
 //! Non-resource paths are checked here, before their handlers run. Requests below `/api/` and `/apis/` are checked in
 //! `resources.rs` after they are parsed, so that the check matches what the handler will do. So are a node's reports,
-//! in `node_reports.rs`, and pushes, in `images.rs`. Kagero's own components write through actors and are never checked here.
+//! in `node_reports.rs`, pushes, in `images.rs`, and problems, in `problems.rs`. Kagero's own components write through actors and are never checked here.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -176,7 +176,7 @@ pub(crate) async fn admit(
     let context = server.for_request(identity.flow_name(), controls.unwrap_or_default());
     if !route::is_below_api(path)
         && !node_reports::is_report(request.method(), path)
-        && path != push::PATH
+        && ![push::PATH, kagero_records::problems::PATH].contains(&path)
     {
         context
             .authorize_path(&identity, request.request(), path)

@@ -8,5 +8,6 @@ pub(crate) mod history;
 pub(crate) mod images;
 pub(crate) mod metrics;
 pub(crate) mod node_reports;
+pub(crate) mod problems;
 pub(crate) mod recovery;
 pub(crate) mod usage;

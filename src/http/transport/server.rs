@@ -78,8 +78,18 @@ pub async fn serve_on_node(
     state: State,
     local_node: Option<LocalNode>,
 ) {
+    serve_with_problems(listener, state, local_node, None).await;
+}
+
+/// Like [`serve_on_node`], with the list of problems.
+pub async fn serve_with_problems(
+    listener: Box<dyn Listener>,
+    state: State,
+    local_node: Option<LocalNode>,
+    watchman: Option<actix::Recipient<kagero_protocol::inquiry::AskLeader>>,
+) {
     let connections = Connections::new(state.connections_max, state.memory_shortage.clone());
-    let context = web::Data::new(Context::new(state, local_node));
+    let context = web::Data::new(Context::new(state, local_node, watchman));
     let tasks = Rc::new(FairTasks::start());
     let accepting = accept(
         listener,

@@ -18,6 +18,7 @@ mod no_runtime;
 mod planned_stops;
 mod pod_certificates;
 mod pools;
+mod problems;
 mod reboots;
 mod recovery;
 mod reports;

@@ -8,10 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kagero_store::{Record, Revision};
 
 use super::pod_claims::claims_of;
+use super::pod_mishap::Mishap;
 use super::pods::{condition, is_active, is_ready, is_unique, node_name, phase};
 use super::{Cached, controller_of, decode};
 
@@ -86,6 +88,7 @@ pub struct PodSummary {
     has_finalizers: bool,
     /// Whether the scheduler has found no node for the pod and will try again.
     is_unschedulable: bool,
+    mishap: Option<Mishap>,
     /// The result of [`decoded_pod_bytes`].
     decoded_bytes: usize,
 }
@@ -111,6 +114,7 @@ impl PodSummary {
         Self {
             labels,
             is_unschedulable: node.is_none() && has_scheduling_failed,
+            mishap: Mishap::of(pod),
             decoded_bytes: decoded_pod_bytes(pod, json),
             node,
             phase: phase(pod).into(),
@@ -167,6 +171,25 @@ impl PodSummary {
     /// Whether the pod uses a PersistentVolumeClaim.
     pub fn has_claims(&self) -> bool {
         self.has_claims
+    }
+
+    /// When a container last crashed, if it has done so several times, and after a short run.
+    #[doc(hidden)]
+    pub fn crashed_again_at(&self) -> Option<Timestamp> {
+        self.mishap?.crashed_again_at()
+    }
+
+    /// When its node evicted the pod, for lack of memory or disk.
+    #[doc(hidden)]
+    pub fn evicted_at(&self) -> Option<Timestamp> {
+        self.mishap?.evicted_at()
+    }
+
+    /// The kind and the name of the pod's controller.
+    #[doc(hidden)]
+    pub fn controlled_by(&self) -> Option<(&str, &str)> {
+        let (kind, name) = self.controller.as_ref()?;
+        Some((kind, name))
     }
 
     /// The name of the pod's controller (the owner that manages it), if the controller has this kind.

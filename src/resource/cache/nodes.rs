@@ -31,6 +31,8 @@ pub const ALL_NODES_PATH: &str = "/api/v1/nodes?labelSelector=kagero.dev/runtime
 /// Annotation: the termination notice of the node's machine, a [`TerminationNotice`] as JSON. Absent if there is none.
 pub const TERMINATION_NOTICE: &str = "kagero.dev/eviction";
 
+/// The condition of a member whose disk takes no changes.
+pub const STATE_UNSAVED: &str = "kagero.dev/StateUnsaved";
 /// A node is drained at most this long before its machine stops; until then it works as usual. The time is enough to
 /// pull an image elsewhere, and to move a volume of some GB.
 pub const DRAIN_PERIOD_MAX: Duration = Duration::from_secs(600);

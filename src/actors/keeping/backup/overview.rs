@@ -7,7 +7,8 @@ use kagero_records::backup_tasks::ClaimData;
 use kagero_records::claim_backups::{ClaimBackups, interval_of};
 use kagero_store::View;
 
-use super::source::{decide, volume_of};
+use super::schedule::Schedule;
+use super::source::{Source, decide, volume_of};
 use crate::folders::state::key_of;
 
 /// The claims that get backups, or lack their data. Decodes all claims and their volumes.
@@ -16,7 +17,8 @@ pub fn claims(view: &View, now: Timestamp) -> Vec<ClaimData> {
         let claim: PersistentVolumeClaim = serde_json::from_slice(stored).ok()?;
         let (meta, key) = (&claim.metadata, key_of(&claim.metadata));
         let record = ClaimBackups::of(view, &key);
-        let (waiting, interval) = (decide(view, &claim, &record).explain(), interval_of(meta));
+        let source = decide(view, &claim, &record);
+        let (waiting, interval) = (source.explain(), interval_of(meta));
         if meta.deletion_timestamp.is_some() || waiting.is_none() && interval.is_none() {
             return None;
         }
@@ -30,6 +32,8 @@ pub fn claims(view: &View, now: Timestamp) -> Vec<ClaimData> {
         Some(ClaimData {
             claim: key.to_string(),
             waiting,
+            is_arriving: matches!(source, Source::Arriving | Source::Backup(_)),
+            period: interval.map(|_| Schedule::of(meta).map(|schedule| schedule.interval)),
             interval: interval.map(str::to_owned),
             backup_time: time,
             backup_age_seconds: time.map(|time| now.duration_since(time).as_secs().max(0)),

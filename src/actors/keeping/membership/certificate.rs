@@ -1,6 +1,7 @@
 //! Gets a certificate for a worker, which is a node that does not have the cluster's secret. The worker sends its join
 //! token to a member, over a connection on which only the member is authenticated.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -131,7 +132,17 @@ impl CertificateRenewer {
 
     /// Renews the certificate periodically until the node stops. `member_finder` returns the current members'
     /// addresses.
-    pub fn spawn_renewal(mut self, member_finder: Recipient<FindReplicas>) {
+    pub fn spawn_renewal(self, member_finder: Recipient<FindReplicas>) {
+        self.spawn_watched_renewal(member_finder, Rc::default());
+    }
+
+    /// Like [`Self::spawn_renewal`]. `failure` says why the last attempt has failed.
+    #[doc(hidden)]
+    pub fn spawn_watched_renewal(
+        mut self,
+        member_finder: Recipient<FindReplicas>,
+        failure: Rc<RefCell<Option<String>>>,
+    ) {
         kagero_env::task::spawn(async move {
             loop {
                 sleep(self.renew_after).await;
@@ -139,7 +150,9 @@ impl CertificateRenewer {
                 // stopping.
                 let mut members = member_finder.send(FindReplicas).await.unwrap_or_default();
                 members.extend(self.seeds.iter().cloned());
-                if let Err(reason) = self.obtain_certificate(&members).await {
+                let result = self.obtain_certificate(&members).await;
+                failure.replace(result.as_ref().err().map(ToString::to_string));
+                if let Err(reason) = result {
                     warn!(%reason, "this node's certificate was not renewed");
                     self.renew_after = RENEW_RETRY_DELAY;
                 }

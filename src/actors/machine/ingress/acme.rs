@@ -20,7 +20,9 @@ use kagero_backoff::Backoff;
 use kagero_cluster::replica::{Objects, Replica, StoreHandle};
 use kagero_control::{EventSource, Level, event};
 use kagero_protocol::messages::Submit;
-use kagero_records::traffic::{ACME_NAMESPACE as NAMESPACE, CHALLENGES_CONFIG_MAP, challenges_key};
+use kagero_records::traffic::{
+    ACME_NAMESPACE as NAMESPACE, CHALLENGES_CONFIG_MAP, RENEW_AT_ANNOTATION, challenges_key,
+};
 use kagero_resource::cache::ingress_hosts::HostOwners;
 use kagero_resource::limits::shorten_message;
 use kagero_resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb, Writer};
@@ -34,6 +36,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::hosts::permitted_part;
 use super::sources::{served_ingresses, trim_ingress};
+use super::troubles::Troubles;
 use super::validity::validity;
 use super::{COMPONENT, Dependencies};
 
@@ -48,8 +51,6 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(6 * 3_600);
 const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, RETRY_DELAY_MAX);
 /// A certificate is renewed when the remaining time is less than `lifetime / RENEWAL_DIVISOR`.
 const RENEWAL_DIVISOR: i32 = 3;
-/// The annotation on Secrets that this module created. Its value is the time of the next renewal, in RFC 3339.
-const RENEW_AT_ANNOTATION: &str = "kagero.dev/renew-certificate-at";
 /// The annotation with the directory URL of the server that issued a Secret's certificate. Some releases do not write it.
 const SERVER_ANNOTATION: &str = "kagero.dev/acme-server";
 /// The key in [`ACCOUNT_SECRET`] that keeps [`due::first_server`] when the account is replaced.
@@ -102,6 +103,7 @@ pub(super) struct AcmeClient {
     classes: Objects<IngressClass>,
     /// For each Secret whose orders failed.
     backoffs: BTreeMap<ObjectKey, Pause>,
+    troubles: Troubles,
 }
 
 /// The pause after failed orders. It ends early if the hosts change, because the mistake may have been in them.
@@ -110,17 +112,21 @@ struct Pause {
     hosts: Arc<BTreeSet<String>>,
     failures: u32,
     until: Instant,
+    ingress: ObjectKey,
+    /// Why the last order has failed.
+    cause: Arc<str>,
 }
 
 impl AcmeClient {
     /// Creates the client. It does nothing until [`Self::run`] is called.
-    pub(super) fn new(options: AcmeOptions, deps: Dependencies) -> Self {
+    pub(super) fn new(options: AcmeOptions, deps: Dependencies, troubles: Troubles) -> Self {
         Self {
             options,
             deps,
             ingresses: Objects::new("ingresses.networking.k8s.io").trimmed_by(trim_ingress),
             classes: Objects::new("ingressclasses.networking.k8s.io"),
             backoffs: BTreeMap::new(),
+            troubles,
         }
     }
 
@@ -142,11 +148,15 @@ impl AcmeClient {
             }
             let is_leader = self.deps.cluster_view.is_leading();
             let Some(view) = newest_view.as_ref().filter(|_| is_leader) else {
+                self.troubles.set_failed_orders(std::iter::empty());
                 continue;
             };
             if let Some(next_due) = self.next_due_certificate(view).await {
                 self.order(next_due, view).await;
             }
+            let failed = self.backoffs.values();
+            self.troubles
+                .set_failed_orders(failed.map(|pause| (&pause.ingress, &*pause.cause)));
             // Give the replica time to apply the writes before the next check.
             sleep(Duration::from_secs(1)).await;
         }
@@ -220,13 +230,15 @@ impl AcmeClient {
                 let backoff = self.backoffs.get(&due.secret);
                 let failures = backoff.map_or(0, |backoff| backoff.failures);
                 let delay = BACKOFF.delay(failures);
+                let error = shorten_message(error.to_string());
                 let backoff = Pause {
+                    ingress: due.ingress.clone(),
+                    cause: format!("the order has failed: {error}").into(),
                     hosts: Arc::new(due.hosts),
                     failures: failures + 1,
                     until: Instant::now() + delay,
                 };
                 self.backoffs.insert(due.secret, backoff);
-                let error = shorten_message(error.to_string());
                 let minutes = delay.as_secs() / 60;
                 let message = format!(
                     "No certificate for {hosts}: {error}. The next attempt is in {minutes} min"

@@ -24,8 +24,8 @@ struct TlsSecret {
 /// The key pair parsed from a Secret, and the Secret's revision (0 if the Secret does not exist).
 struct CachedKeyPair {
     revision: Revision,
-    /// `None` if the Secret is missing or unusable.
-    key: Option<Arc<CertifiedKey>>,
+    /// `None` if the Secret is missing. The error says why it is unusable.
+    key: Result<Option<Arc<CertifiedKey>>, String>,
 }
 
 /// A cache of the TLS Secrets that Ingresses refer to.
@@ -87,7 +87,7 @@ impl TlsSecretCache {
         })
     }
 
-    /// Returns the certificates for these Ingresses, and the Secrets that were newly found to be unusable.
+    /// Returns the certificates for these Ingresses, and the Secrets that are unusable.
     pub(super) fn certificates<'a>(
         &mut self,
         view: &View,
@@ -103,26 +103,19 @@ impl TlsSecretCache {
                     .remove(&secret)
                     .filter(|entry| entry.revision == current_revision);
                 let entry = self.cache.entry(secret.clone()).or_insert_with(|| {
-                    cached.unwrap_or_else(|| {
-                        let key = match load_key_pair(view, &secret) {
-                            Ok(key) => key,
-                            Err(reason) => {
-                                let (secret, ingress) = (secret.clone(), ingress_key.clone());
-                                unusable.push(UnusableSecret {
-                                    secret,
-                                    ingress,
-                                    reason,
-                                });
-                                None
-                            }
-                        };
-                        CachedKeyPair {
-                            revision: current_revision,
-                            key,
-                        }
+                    cached.unwrap_or_else(|| CachedKeyPair {
+                        revision: current_revision,
+                        key: load_key_pair(view, &secret),
                     })
                 });
-                if let Some(key) = &entry.key {
+                if let Err(reason) = &entry.key {
+                    unusable.push(UnusableSecret {
+                        secret,
+                        ingress: ingress_key.clone(),
+                        reason: reason.clone(),
+                    });
+                }
+                if let Ok(Some(key)) = &entry.key {
                     for name in secret_hosts {
                         key_pairs_by_host.entry(name).or_insert_with(|| key.clone());
                     }
@@ -200,7 +193,7 @@ mod tests {
         assert_eq!(hosts, [["a"], ["b"]]);
 
         let (mut store, mut secrets) = (Store::new(), TlsSecretCache::new().unwrap());
-        // Returns whether the Secret has changed, and the newly reported problems.
+        // Returns whether the Secret has changed, and the problems.
         let mut refresh = |store: &Store| {
             let changed =
                 secrets.has_stale_entry(&store.view(), &[ObjectKey::new("default", "cert")].into());
@@ -225,7 +218,11 @@ mod tests {
             refresh(&store),
             (true, vec!["it has no tls.key".to_owned()])
         );
-        assert_eq!(refresh(&store), (false, vec![]));
+        assert_eq!(
+            refresh(&store),
+            (false, vec!["it has no tls.key".to_owned()]),
+            "the problem lasts"
+        );
         put_secret(
             &mut store,
             &json!({"data": {"tls.crt": "eA==", "tls.key": "eA=="}}),

@@ -9,10 +9,12 @@ use std::time::Duration;
 use kagero_cluster::metrics::IngressMetrics;
 use kagero_ingress::Observer;
 use kagero_records::site_traffic::SiteTraffic;
+use kagero_records::vitals::IngressTrouble;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::sites::Sites;
+use super::troubles::Troubles;
 
 /// After this time without a response, the visitors count as gone.
 const QUIET_PERIOD: Duration = Duration::from_secs(3);
@@ -23,6 +25,7 @@ pub struct Handle {
     /// The server holds the only receiver until it has stopped.
     pub(super) stop: watch::Sender<()>,
     pub(super) sites: Rc<RefCell<Arc<Sites>>>,
+    pub(super) troubles: Troubles,
     has_responded: Arc<AtomicBool>,
     last_seen_busy: Rc<Cell<Option<Instant>>>,
 }
@@ -44,6 +47,12 @@ impl Handle {
     #[doc(hidden)]
     pub fn traffic(&self) -> Vec<SiteTraffic> {
         self.sites.borrow().traffic(Instant::now())
+    }
+
+    /// What is not served as an Ingress asks.
+    #[doc(hidden)]
+    pub fn troubles(&self) -> Vec<IngressTrouble> {
+        self.troubles.all()
     }
 
     /// Frees the ports, and waits a few seconds at most for the requests in flight.

@@ -28,6 +28,7 @@ mod sites;
 mod sources;
 #[cfg(test)]
 mod tests;
+mod troubles;
 mod validity;
 
 use std::net::SocketAddr;
@@ -151,8 +152,9 @@ pub fn start_server_with(
     open_files_max: Option<u64>,
     memory_bytes: u64,
 ) -> Handle {
+    let handle = Handle::default();
     if let Some(acme) = options.acme.clone() {
-        let acme_client = acme::AcmeClient::new(acme, deps.clone());
+        let acme_client = acme::AcmeClient::new(acme, deps.clone(), handle.troubles.clone());
         kagero_env::task::spawn(acme_client.run());
     }
     let connections_max = open_files_max.map_or(CONNECTIONS_MAX, |files| {
@@ -164,7 +166,6 @@ pub fn start_server_with(
         resident_bytes: || ThisMachine.resident_bytes(),
         resident_bytes_max: memory_bytes / 100 * HTTP2_MEMORY_PERCENT_MAX,
     };
-    let handle = Handle::default();
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let settings = Settings {
         threads: threads.min(THREADS_MAX),
@@ -183,6 +184,7 @@ pub fn start_server_with(
     );
     server.may_listen = may_listen;
     server.sites = handle.sites.clone();
+    server.troubles = handle.troubles.clone();
     kagero_env::task::spawn(server.run(handle.stop.subscribe()));
     handle
 }

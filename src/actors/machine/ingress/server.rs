@@ -28,6 +28,7 @@ use super::rivals::Rivals;
 use super::routes::Problem;
 use super::sites::Sites;
 use super::sources::{Built, INGRESSES_PREFIX, Sources};
+use super::troubles::Troubles;
 use super::{COMPONENT, Dependencies, IngressOptions, RETRY_INTERVAL, problems};
 
 /// How long a port may be busy before an Event reports it. The delay gives another node on this machine, which may hold
@@ -71,6 +72,8 @@ pub(super) struct IngressServer {
     refused_pod: Option<String>,
     /// If false, the server opens no port, and only reports problems.
     pub(super) may_listen: bool,
+    /// Gets the current problems.
+    pub(super) troubles: Troubles,
     /// The sites in the proxies' states.
     pub(super) sites: Rc<RefCell<Arc<Sites>>>,
 }
@@ -100,6 +103,7 @@ impl IngressServer {
             reported_pod: None,
             refused_pod: None,
             may_listen: true,
+            troubles: Troubles::default(),
             sites: Rc::default(),
         }
     }
@@ -313,6 +317,7 @@ impl IngressServer {
 
     /// Writes an Event for each problem that has not had one.
     async fn report(&mut self, problems: BTreeSet<Problem>) {
+        self.troubles.set_problems(&problems);
         let sources = self.sources.lock().await;
         let (earlier, mut count) = (std::mem::take(&mut self.reported), 0);
         for problem in problems {

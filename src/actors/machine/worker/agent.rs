@@ -70,6 +70,7 @@ pub mod public_addresses;
 pub mod pushed_images;
 mod services;
 mod slow_queue;
+pub mod space;
 mod streams;
 mod tokens;
 

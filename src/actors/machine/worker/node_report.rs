@@ -23,7 +23,8 @@ use kagero_env::runtime::stats::{ContainerStats, Stats};
 use kagero_env::runtime::{ContainerRuntime, ListError};
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_protocol::streams::NodeReport;
-use kagero_resource::Status;
+use kagero_records::vitals::VolumeSpace;
+use kagero_resource::{ObjectKey, Status};
 use prometheus::{Registry, TextEncoder};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{sleep, timeout};
@@ -136,6 +137,30 @@ impl Reporter {
                 Status::timeout("the node's container runtime or its disk does not answer")
             })?;
             Ok(as_output(text?.into()))
+        }
+    }
+
+    /// Measures the pods' disk, and the claims of the pods that `agent` has now.
+    pub(super) fn space(
+        self: Rc<Self>,
+        agent: &Agent,
+    ) -> impl Future<Output = (Option<Supply>, Vec<VolumeSpace>)> + use<> {
+        let claims = volumes::claims_of(agent.running_pods(), self.runtime.volume_store());
+        async move {
+            let ((disk, _), claims) =
+                futures::join!(self.runtime.disk_usage(&[]), self.volumes.measure(claims));
+            let space = |(claim, stats): ClaimStats| VolumeSpace {
+                claim: ObjectKey::new(claim.namespace, claim.claim),
+                bytes: Supply {
+                    available: stats.available_bytes,
+                    capacity: stats.capacity_bytes,
+                },
+                inodes: Supply {
+                    available: stats.free_inodes,
+                    capacity: stats.inodes,
+                },
+            };
+            (disk, claims.into_iter().map(space).collect())
         }
     }
 

@@ -3,6 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use kagero_records::claim_backups::NAME_PREFIX;
+use kagero_records::volume_leases::FAILOVER_CONDITION as CONDITION;
 use kagero_records::volume_leases::{FAILOVER_AFTER, LEASE, VolumeLease};
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::storage::{annotation, claims_of};
@@ -18,7 +19,6 @@ use crate::volumes::{EventBuilder, WRITER};
 use crate::{Controller, Level, Outcome, ReconcileError};
 
 /// The condition of a claim that says whether it would fail over.
-const CONDITION: &str = "kagero.dev/Failover";
 const READY: &str = "FailoverReady";
 
 /// The controller.

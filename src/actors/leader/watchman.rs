@@ -1,0 +1,344 @@
+//! [`Watchman`] keeps the list of problems while this node leads, and answers the questions about it.
+//!
+//! The list is in the leader's memory alone, so it causes no write, and is there while the state is full. The other
+//! members ask the leader for it. The decisions are in `kagero_problems`.
+
+mod gathering;
+mod notifying;
+mod polling;
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::prelude::*;
+use bytes::Bytes;
+use futures::future::LocalBoxFuture;
+use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_cluster::replica::StoreHandle;
+use kagero_env::clock::Clock;
+use kagero_env::network::Network;
+use kagero_env::task::spawn;
+use kagero_env::timers;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_problems::{Judge, Judgement};
+use kagero_protocol::errors::{is_not_leader, no_leader, not_leader};
+use kagero_protocol::inquiry::{AskLeader, Inquiry, InquiryError, inquire};
+use kagero_protocol::messages::{DescribeCluster, Submit};
+use kagero_raft::{ClusterId, Term};
+use kagero_records::problems::Severity;
+use kagero_records::vitals::Vitals;
+use kagero_resource::Status;
+pub use notifying::{Notify, Receivers};
+use prometheus::{IntGaugeVec, Opts, Registry};
+use serde::Serialize;
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use self::notifying::Notifier;
+use self::polling::Polls;
+use crate::informer::GetCache;
+use crate::machines::DescribeFleet;
+
+/// How often the leader looks whether anything has changed.
+const ROUND_INTERVAL: Duration = Duration::from_secs(5);
+/// Without any change, only time can make a problem, such as a certificate that ends.
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+/// So many readers cost no more than one.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
+/// The time for a question to the leader, with an election. A trial waits 10 s for its receivers.
+const ASK_TIMEOUT: Duration = Duration::from_secs(20);
+const ASK_RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// Measures this node.
+pub type MeasureVitals = Box<dyn Fn() -> LocalBoxFuture<'static, Vitals>>;
+
+/// What the watchman needs from its node.
+pub struct Dependencies {
+    /// This node's name.
+    pub node: String,
+    /// This node's view of its cluster.
+    pub cluster_view: watch::Receiver<Option<ClusterView>>,
+    /// Has the decoded objects.
+    pub informer: Recipient<GetCache>,
+    /// Knows the voters, the quota and the object store.
+    pub cluster: Recipient<DescribeCluster>,
+    /// Knows the cloud's machines.
+    pub machines: Recipient<DescribeFleet>,
+    /// Measures this node.
+    pub vitals: MeasureVitals,
+    /// Writes down what was told.
+    pub submit: Recipient<Submit>,
+    /// Get the messages and the heartbeats.
+    pub receivers: Receivers,
+    /// Connects to other nodes.
+    pub network: Rc<dyn Network>,
+    /// Dates the list.
+    pub clock: Rc<dyn Clock>,
+    /// Makes the list.
+    pub workers: WorkerThreads,
+}
+
+/// The actor. It runs on every node.
+pub struct Watchman(Rc<Post>);
+
+struct Post {
+    deps: Dependencies,
+    problem_counts: IntGaugeVec,
+    shift: RefCell<Option<Rc<Shift>>>,
+}
+
+/// What belongs to one term as the leader.
+struct Shift {
+    term: (ClusterId, Term),
+    /// Held during a round.
+    state: Mutex<ShiftState>,
+    notifier: Notifier,
+    /// Whether the last round has made a list.
+    is_judging: Cell<bool>,
+}
+
+#[derive(Default)]
+struct ShiftState {
+    judge: Judge,
+    polls: Polls,
+    last: Option<Round>,
+}
+
+struct Round {
+    at: Instant,
+    revision: u64,
+    judgement: Arc<Judgement>,
+}
+
+impl Watchman {
+    /// Fails if the registry has the metric already.
+    pub fn new(deps: Dependencies, registry: &Registry) -> prometheus::Result<Self> {
+        let help =
+            "The problems on the list, without their effects. Only the leader has this metric.";
+        let problem_counts = IntGaugeVec::new(Opts::new("kagero_problems", help), &["severity"])?;
+        registry.register(Box::new(problem_counts.clone()))?;
+        Ok(Self(Rc::new(Post {
+            deps,
+            problem_counts,
+            shift: RefCell::default(),
+        })))
+    }
+}
+
+impl Actor for Watchman {
+    type Context = Context<Self>;
+
+    fn started(&mut self, _: &mut Self::Context) {
+        spawn(self.0.clone().keep_watch());
+    }
+}
+
+impl Handler<Inquiry> for Watchman {
+    type Result = ResponseFuture<Result<Bytes, Status>>;
+
+    fn handle(&mut self, inquiry: Inquiry, _: &mut Self::Context) -> Self::Result {
+        let post = self.0.clone();
+        Box::pin(async move { post.answer(inquiry).await })
+    }
+}
+
+impl Handler<AskLeader> for Watchman {
+    type Result = ResponseFuture<Result<Bytes, Status>>;
+
+    fn handle(&mut self, AskLeader(inquiry): AskLeader, _: &mut Self::Context) -> Self::Result {
+        let post = self.0.clone();
+        Box::pin(async move { post.ask_leader(inquiry).await })
+    }
+}
+
+fn to_json(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value)
+        .expect("answers have only text as keys")
+        .into()
+}
+
+impl Post {
+    /// This term's shift; `None` unless this node leads.
+    fn shift(&self) -> Option<Rc<Shift>> {
+        let state = self
+            .deps
+            .cluster_view
+            .newest()
+            .filter(|it| it.soft_state.is_leading);
+        let term = state
+            .as_ref()
+            .map(|it| (it.soft_state.cluster, it.soft_state.term));
+        let mut shift = self.shift.borrow_mut();
+        if shift.as_ref().map(|shift| shift.term) != term {
+            self.problem_counts.reset();
+            *shift = state.zip(term).map(|(state, term)| {
+                Rc::new(Shift {
+                    term,
+                    state: Mutex::default(),
+                    notifier: Notifier::new(&self.deps, term.0, &state.view),
+                    is_judging: Cell::new(false),
+                })
+            });
+        }
+        shift.clone()
+    }
+
+    async fn keep_watch(self: Rc<Self>) {
+        let mut cluster_view = self.deps.cluster_view.clone();
+        loop {
+            // A node without a replica needs no timer.
+            if cluster_view.wait_for(Option::is_some).await.is_err() {
+                return;
+            }
+            timers::sleep(ROUND_INTERVAL).await;
+            let Some(shift) = self.shift() else { continue };
+            let result = self.round(&shift, false).await;
+            if shift.is_judging.replace(result.is_ok())
+                && let Err(status) = &result
+                && !is_not_leader(status)
+            {
+                tracing::warn!(%status, "cannot make the list of problems");
+            }
+            match result {
+                Ok(_) => shift.notifier.beat(),
+                Err(_) => self.problem_counts.reset(),
+            }
+        }
+    }
+
+    /// Makes the list anew, unless the last one still holds.
+    async fn round(&self, shift: &Shift, is_asked: bool) -> Result<Arc<Judgement>, Status> {
+        let mut state = shift.state.lock().await;
+        if let Some(last) = state
+            .last
+            .as_ref()
+            .filter(|last| is_asked && last.at.elapsed() < ANSWER_AGE_MAX)
+        {
+            return Ok(last.judgement.clone());
+        }
+        let cache = self
+            .deps
+            .informer
+            .send(GetCache)
+            .await
+            .ok()
+            .flatten()
+            .ok_or_else(not_leader)?;
+        let has_news = state.polls.refresh(&self.deps, &cache, is_asked).await;
+        let revision = cache.revision();
+        let holds = |last: &&Round| {
+            let is_idle = last.judgement.open.is_empty() && !shift.notifier.is_busy();
+            is_idle
+                && !has_news
+                && !is_asked
+                && last.revision == revision
+                && last.at.elapsed() < IDLE_INTERVAL
+        };
+        if let Some(last) = state.last.as_ref().filter(holds) {
+            return Ok(last.judgement.clone());
+        }
+        let mut facts = gathering::facts(&self.deps, cache).await?;
+        facts.nodes = state.polls.answers();
+        shift.notifier.add_to(&mut facts);
+        let mut judge = std::mem::take(&mut state.judge);
+        let judging = self.deps.workers.compute(move || {
+            gathering::add_from_state(&mut facts);
+            let judgement = judge.judge(&facts);
+            (judge, Arc::new(judgement))
+        });
+        let (judge, judgement) = judging.await?;
+        state.judge = judge;
+        if self
+            .shift()
+            .is_none_or(|current| current.term != shift.term)
+        {
+            return Err(not_leader());
+        }
+        for severity in [Severity::Warning, Severity::Critical] {
+            let problems = judgement.overview.problems.iter();
+            let count = problems
+                .filter(|problem| problem.severity == severity)
+                .count();
+            self.problem_counts
+                .with_label_values(&[severity.name()])
+                .set(count as i64);
+        }
+        shift.notifier.follow(&judgement, state.polls.is_complete());
+        state.last = Some(Round {
+            at: Instant::now(),
+            revision,
+            judgement: judgement.clone(),
+        });
+        Ok(judgement)
+    }
+
+    async fn answer(self: Rc<Self>, inquiry: Inquiry) -> Result<Bytes, Status> {
+        match inquiry {
+            Inquiry::Vitals => return Ok(to_json(&polling::own_vitals(&self.deps).await)),
+            Inquiry::Unknown => return Err(Status::bad_request("it runs an earlier release")),
+            Inquiry::Problems | Inquiry::Trial => {}
+        }
+        let shift = self.shift().ok_or_else(not_leader)?;
+        // A round that is dropped halfway would lose what the judge remembers.
+        let answering = spawn(async move {
+            let judgement = self.round(&shift, true).await?;
+            Ok(match inquiry {
+                Inquiry::Trial => {
+                    to_json(&shift.notifier.try_out(&self.deps.node, &judgement).await)
+                }
+                _ => to_json(&judgement.overview),
+            })
+        });
+        answering
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?
+    }
+
+    async fn ask_leader(self: Rc<Self>, inquiry: Inquiry) -> Result<Bytes, Status> {
+        let deadline = Instant::now() + ASK_TIMEOUT;
+        let asking = async {
+            loop {
+                match self.clone().ask_once(inquiry).await {
+                    Err(status) if is_not_leader(&status) => sleep(ASK_RETRY_DELAY).await,
+                    result => return result,
+                }
+            }
+        };
+        timeout_at(deadline, asking)
+            .await
+            .unwrap_or_else(|_| Err(no_leader()))
+    }
+
+    async fn ask_once(self: Rc<Self>, inquiry: Inquiry) -> Result<Bytes, Status> {
+        let leader = self.deps.cluster_view.read(|state| {
+            let leader = state.soft_state.leader?;
+            Some((state.contact(leader)?, leader == state.soft_state.id))
+        });
+        let (leader, is_this_node) = leader.flatten().ok_or_else(not_leader)?;
+        if is_this_node {
+            return self.answer(inquiry).await;
+        }
+        let asking = inquire(
+            &*self.deps.network,
+            (&leader.address, &leader.name, None),
+            inquiry,
+        );
+        match timeout(ASK_TIMEOUT, asking)
+            .await
+            .map_err(|_| no_leader())?
+        {
+            Ok(answer) => Ok(answer),
+            Err(InquiryError::Refused(status)) => Err(status),
+            Err(InquiryError::Unreachable(_)) => Err(not_leader()),
+            Err(InquiryError::Outdated) => {
+                let why = format!(
+                    "the leader {} runs a release without a list of problems: upgrade it",
+                    leader.name
+                );
+                Err(Status::new(501, "NotImplemented", why))
+            }
+        }
+    }
+}

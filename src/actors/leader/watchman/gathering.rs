@@ -1,0 +1,89 @@
+//! Gathers the facts that the leader's other actors and the state have.
+
+use k8s_openapi::api::core::v1::Node;
+use kagero_apply::manifests::record::Record;
+use kagero_cluster::replica::StoreHandle;
+use kagero_keeping::backup::overview;
+use kagero_problems::{Facts, Votes};
+use kagero_protocol::errors::{not_leader, stopping};
+use kagero_protocol::gate::TOLERANT_VOTERS_MIN;
+use kagero_protocol::messages::{ClusterStatus, DescribeCluster};
+use kagero_resource::{Cache, Status};
+
+use super::Dependencies;
+use super::polling::contact_of;
+use crate::machines::DescribeFleet;
+use crate::session::SILENCE_NOT_READY_MS;
+
+/// All but the nodes' answers, the notifier's part, and what [`add_from_state`] adds.
+pub(super) async fn facts(deps: &Dependencies, cache: Cache) -> Result<Facts, Status> {
+    let status = deps
+        .cluster
+        .send(DescribeCluster)
+        .await
+        .map_err(|_| stopping())??;
+    let fleet = deps
+        .machines
+        .send(DescribeFleet)
+        .await
+        .map_err(|_| stopping())?;
+    let store = status
+        .snapshots
+        .as_ref()
+        .map(|store| match &*store.problem {
+            "" => Ok(!store.time.is_empty()),
+            problem => Err(problem.to_owned()),
+        });
+    Ok(Facts {
+        now: deps.clock.wall_time(),
+        cache,
+        view: deps.cluster_view.view().ok_or_else(not_leader)?,
+        votes: votes(&status),
+        state_bytes: status
+            .quota
+            .map(|quota| (quota.used_bytes, quota.quota_bytes)),
+        store,
+        fleet,
+        ..Facts::default()
+    })
+}
+
+fn votes(status: &ClusterStatus) -> Votes {
+    let voters = status
+        .members
+        .iter()
+        .filter(|member| member.role != "learner");
+    let (silent, answering): (Vec<_>, Vec<_>) =
+        voters.partition(|voter| voter.silent_ms > SILENCE_NOT_READY_MS);
+    Votes {
+        wanted: status.voters_wanted,
+        answering: answering
+            .into_iter()
+            .map(|voter| voter.name.clone())
+            .collect(),
+        silent: silent.into_iter().map(|voter| voter.name.clone()).collect(),
+    }
+}
+
+/// Decodes objects, so it is for the pool.
+pub(super) fn add_from_state(facts: &mut Facts) {
+    facts.claims = overview::claims(&facts.view, facts.now);
+    if let Some(record) = Record::find(&facts.view) {
+        facts.are_manifests_paused = record.paused;
+        facts.manifests_failure = Some(record.problem).filter(|problem| !problem.is_empty());
+    }
+    let contacts = facts
+        .cache
+        .list::<Node>()
+        .filter_map(|(_, node)| contact_of(node));
+    let candidates = contacts
+        .filter(|contact| contact.may_vote)
+        .take(facts.votes.wanted)
+        .count();
+    // An even number of voters tolerates no more than one fewer.
+    facts.votes.wanted = match candidates {
+        count if count == facts.votes.wanted => count,
+        ..TOLERANT_VOTERS_MIN => 1,
+        _ => TOLERANT_VOTERS_MIN,
+    };
+}

@@ -1,0 +1,77 @@
+//! [`Troubles`]: what this node's Ingress server and its ACME client know, for the list of problems.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use kagero_records::vitals::{IngressEffect, IngressTrouble};
+use kagero_resource::ObjectKey;
+
+use super::routes::Problem;
+
+/// Each kind of trouble is told for so many Ingresses. There may be thousands.
+const TROUBLES_MAX: usize = 200;
+
+/// Cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct Troubles(Rc<RefCell<Known>>);
+
+#[derive(Default)]
+struct Known {
+    of_rules: Vec<IngressTrouble>,
+    of_orders: Vec<IngressTrouble>,
+}
+
+impl Troubles {
+    /// Keeps one problem for each Ingress and effect, the worst effects first.
+    pub(super) fn set_problems(&self, problems: &BTreeSet<Problem>) {
+        let mut first = BTreeMap::new();
+        for problem in problems {
+            first
+                .entry((effect_of(problem.reason), &problem.ingress))
+                .or_insert(&problem.message);
+        }
+        let troubles = first
+            .into_iter()
+            .map(|((effect, ingress), message)| trouble(ingress, effect, message));
+        self.0.borrow_mut().of_rules = troubles.take(TROUBLES_MAX).collect();
+    }
+
+    /// Takes each Ingress whose last order has failed, and why.
+    pub(super) fn set_failed_orders<'a>(
+        &self,
+        orders: impl Iterator<Item = (&'a ObjectKey, &'a str)>,
+    ) {
+        let troubles =
+            orders.map(|(ingress, why)| trouble(ingress, IngressEffect::OrderFailed, why));
+        self.0.borrow_mut().of_orders = troubles.take(TROUBLES_MAX).collect();
+    }
+
+    pub(super) fn all(&self) -> Vec<IngressTrouble> {
+        let known = self.0.borrow();
+        known
+            .of_rules
+            .iter()
+            .chain(&known.of_orders)
+            .cloned()
+            .collect()
+    }
+}
+
+fn trouble(ingress: &ObjectKey, effect: IngressEffect, message: &str) -> IngressTrouble {
+    IngressTrouble {
+        ingress: ingress.clone(),
+        effect,
+        message: message.to_owned(),
+    }
+}
+
+/// `reason` is that of the problem's Event.
+fn effect_of(reason: &str) -> IngressEffect {
+    match reason {
+        "IngressClosed" | "HostTaken" | "TooManyRules" => IngressEffect::Closed,
+        "IngressPortTaken" => IngressEffect::NoPorts,
+        "BadCertificate" => IngressEffect::BadCertificate,
+        _ => IngressEffect::Ignored,
+    }
+}

@@ -1,0 +1,190 @@
+//! Tests of the list of problems and its messages, in a cluster whose leader dies.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use async_trait::async_trait;
+use jiff::{SignedDuration, Timestamp};
+use kagero_cluster::replica::StoreHandle;
+use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
+use kagero_env::clock::{Clock, SystemClock};
+use kagero_env::receiver::{Call, Receiver, Undelivered};
+use kagero_env::testing::network::TestNet;
+use kagero_leader::watchman::{Notify, Receivers};
+use kagero_problems::telling::Format;
+use kagero_records::problems::{Overview, PATH, TRIAL_PATH};
+use serde_json::{Value, json};
+use tokio::time::{Duration, sleep};
+
+use super::host::{Host, options};
+use crate::{Keeping, Setup, Watching};
+
+const SERVICES: &str = "/api/v1/namespaces/default/services";
+const DELAY: Duration = Duration::from_secs(40);
+
+/// The nodes' clock, and their receiver.
+#[derive(Default)]
+struct Outside {
+    net: TestNet,
+    clock: SystemClock,
+    starts: Cell<u64>,
+    is_hanging: Cell<bool>,
+    messages: RefCell<Vec<Value>>,
+    heartbeats: Cell<usize>,
+}
+
+impl Clock for Outside {
+    fn now(&self) -> Duration {
+        self.clock.now()
+    }
+
+    fn wall_time(&self) -> Timestamp {
+        Timestamp::constant(1_800_000_000, 0) + self.now()
+    }
+
+    fn since_boot(&self) -> Duration {
+        self.now()
+    }
+}
+
+#[async_trait(?Send)]
+impl Receiver for Outside {
+    fn host(&self) -> &'static str {
+        "phone.test"
+    }
+
+    async fn call(&self, call: Call) -> Result<(), Undelivered> {
+        if self.is_hanging.get() {
+            sleep(Duration::from_secs(10)).await;
+            let (cause, retry_after) = ("no answer".to_owned(), None);
+            return Err(Undelivered { cause, retry_after });
+        }
+        match call.body {
+            Some(body) => self.messages.borrow_mut().push(body.parse().unwrap()),
+            None => self.heartbeats.update(|count| count + 1),
+        }
+        Ok(())
+    }
+}
+
+impl Outside {
+    async fn start(self: &Rc<Self>, number: u16) -> Host {
+        self.starts.update(|count| count + 1);
+        let mut env = env(&self.net, self.starts.get());
+        env.clock = self.clone();
+        let notify = Notify {
+            receiver: self.clone(),
+            format: Format::Json,
+            delay: SignedDuration::try_from(DELAY).unwrap(),
+        };
+        let receivers = Receivers {
+            notify: Some(notify),
+            heartbeat: Some(self.clone()),
+        };
+        let keeping = Keeping {
+            watching: Some(Watching {
+                receivers,
+                ..Watching::default()
+            }),
+            ..Keeping::default()
+        };
+        let options = options(number);
+        let api = options.api.clone();
+        Host::run(
+            api,
+            crate::start_keeping(env, options, Setup::default(), keeping),
+        )
+        .await
+    }
+
+    async fn reasons(&self, host: &Host) -> Vec<String> {
+        let client = host.client(&self.net);
+        let answer = retry_until_ok("the list", || client.get(PATH)).await;
+        let overview: Overview = serde_json::from_value(answer).unwrap();
+        overview
+            .problems
+            .into_iter()
+            .map(|problem| problem.reason)
+            .collect()
+    }
+
+    /// For each message, the reason of its first problem that began, and of the first that ended.
+    fn news(&self) -> Value {
+        let messages = self.messages.borrow();
+        messages
+            .iter()
+            .map(|it| json!([it["began"][0]["reason"], it["ended"][0]["reason"]]))
+            .collect()
+    }
+}
+
+#[actix::test]
+async fn a_broken_site_gives_one_message_and_its_mending_another_although_the_leader_dies() {
+    tokio::time::pause();
+    let outside = Rc::new(Outside::default());
+    let mut hosts = Vec::new();
+    for number in 1..=3 {
+        hosts.push(outside.start(number).await);
+    }
+    eventually("a leader", || hosts.iter().any(Host::is_leading)).await;
+    let leader = hosts.iter().position(Host::is_leading).unwrap();
+    let follower = (leader + 1) % 3;
+    let client = hosts[follower].client(&outside.net);
+    sleep(Duration::from_secs(10)).await;
+    let revision = |hosts: &[Host]| hosts[follower].node.cluster_view.view().unwrap().revision();
+    let before = revision(&hosts);
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(outside.reasons(&hosts[follower]).await, [""; 0]);
+    assert_eq!(
+        (revision(&hosts), outside.heartbeats.get()),
+        (before, 2),
+        "an idle cluster writes nothing"
+    );
+
+    let class = json!({"metadata": {"name": "other"}, "spec": {"controller": "example.com/other"}});
+    client
+        .post("/apis/networking.k8s.io/v1/ingressclasses", &class)
+        .await
+        .unwrap();
+    let spec = json!({"ingressClassName": "other", "defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}});
+    let ingress = json!({"metadata": {"name": "web"}, "spec": spec});
+    client
+        .post(
+            "/apis/networking.k8s.io/v1/namespaces/default/ingresses",
+            &ingress,
+        )
+        .await
+        .unwrap();
+    outside.is_hanging.set(true);
+    sleep(2 * DELAY).await;
+    assert_eq!(outside.reasons(&hosts[follower]).await, ["SiteDown"]);
+    assert_eq!(
+        client.post(TRIAL_PATH, &json!({})).await.unwrap()["notify"]["failure"],
+        "no answer"
+    );
+    outside.is_hanging.set(false);
+    eventually("a message", || !outside.messages.borrow().is_empty()).await;
+    sleep(Duration::from_secs(1)).await;
+
+    drop(hosts.remove(leader));
+    eventually("another leader", || hosts.iter().any(Host::is_leading)).await;
+    sleep(Duration::from_secs(15)).await;
+    assert_eq!(outside.reasons(&hosts[0]).await, ["SiteDown", "NodeDown"]);
+    hosts.push(outside.start(leader as u16 + 1).await);
+    sleep(2 * DELAY).await;
+    assert_eq!(outside.news(), json!([["SiteDown", null]]));
+
+    let service = json!({"metadata": {"name": "web"}, "spec": {"type": "ExternalName", "externalName": "example.com"}});
+    client.post(SERVICES, &service).await.unwrap();
+    sleep(2 * DELAY).await;
+    assert_eq!(
+        outside.news(),
+        json!([["SiteDown", null], [null, "SiteDown"]])
+    );
+
+    hosts.truncate(1);
+    assert!(
+        hosts[0].client(&outside.net).get(PATH).await.is_err(),
+        "without a majority nothing is known"
+    );
+}

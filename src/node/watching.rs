@@ -1,0 +1,73 @@
+//! Starts the watchman, which keeps the list of problems while this node leads.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use actix::prelude::*;
+use kagero_env::Env;
+use kagero_leader::informer::GetCache;
+use kagero_leader::watchman::{self, Receivers, Watchman};
+use kagero_machine::ingress;
+use kagero_machine::worker::agent::space::MeasureSpace;
+use kagero_records::vitals::Vitals;
+
+use super::{NodeActors, Options};
+
+/// What a node needs for the list of problems. With the default, it tells nobody outside.
+#[derive(Clone, Default)]
+pub struct Watching {
+    /// Get the messages and the heartbeats.
+    pub receivers: Receivers,
+    /// Why a worker's certificate was not renewed.
+    pub renewal_failure: Rc<RefCell<Option<String>>>,
+}
+
+pub(super) fn start(
+    env: &Env,
+    options: &Options,
+    actors: &NodeActors,
+    (informer, ingress): (Recipient<GetCache>, ingress::Handle),
+    watching: Watching,
+) -> prometheus::Result<Addr<Watchman>> {
+    let (agent, disk) = (
+        actors.agent.clone(),
+        actors.keeper.as_ref().map(|it| it.disk.clone()),
+    );
+    let orders_certificates = options.ingress.as_ref().is_some_and(|it| it.acme.is_some());
+    let vitals: watchman::MeasureVitals = Box::new(move || {
+        let known = Vitals {
+            sites: ingress.traffic(),
+            ingresses: ingress.troubles(),
+            journal_failure: disk
+                .as_ref()
+                .and_then(kagero_keeping::disk::Disk::journal_problem),
+            renewal_failure: watching.renewal_failure.borrow().clone(),
+            orders_certificates,
+            ..Vitals::default()
+        };
+        let measuring = agent.send(MeasureSpace);
+        Box::pin(async move {
+            // No answer means that the node is stopping.
+            let (disk, volumes) = measuring.await.unwrap_or_default();
+            Vitals {
+                disk,
+                volumes,
+                ..known
+            }
+        })
+    });
+    let deps = watchman::Dependencies {
+        node: options.name.clone(),
+        cluster_view: actors.cluster_view.clone(),
+        informer,
+        cluster: actors.store_service.clone().recipient(),
+        machines: actors.machines.clone().recipient(),
+        vitals,
+        submit: actors.store_service.clone().recipient(),
+        receivers: watching.receivers,
+        network: env.network.clone(),
+        clock: env.clock.clone(),
+        workers: env.workers.for_flow("system:kagero:problems"),
+    };
+    Ok(Watchman::new(deps, &actors.wiring.registry)?.start())
+}

@@ -1,0 +1,33 @@
+//! The checks. Each reads the facts, and adds findings.
+
+mod certificates;
+mod claims;
+mod cluster;
+mod fleet;
+mod jobs;
+mod machines;
+mod pods;
+mod scaling;
+mod services;
+mod sites;
+mod tenants;
+mod workloads;
+
+use kagero_records::problems::{Site, Volume};
+pub(crate) use machines::Outages;
+
+use crate::finding::Findings;
+
+/// Causes are checked before their effects, which name them.
+pub(crate) fn run(findings: &mut Findings<'_>, outages: &Outages) -> (Vec<Site>, Vec<Volume>) {
+    fleet::check(findings);
+    machines::check(findings, outages);
+    cluster::check(findings);
+    let volumes = claims::check(findings);
+    let census = pods::Census::take(findings);
+    workloads::check(findings, &census);
+    jobs::check(findings, &census);
+    tenants::check(findings);
+    scaling::check(findings);
+    (sites::check(findings), volumes)
+}

@@ -1,0 +1,77 @@
+//! [`Facts`]: what the checks read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use kagero_records::backup_tasks::ClaimData;
+use kagero_records::machines::{Machine, MachineOptions};
+use kagero_records::vitals::Vitals;
+use kagero_resource::Cache;
+use kagero_store::View;
+
+/// Everything that the leader knows at one moment.
+#[derive(Clone, Default)]
+pub struct Facts {
+    /// The time.
+    pub now: Timestamp,
+    /// The objects.
+    pub cache: Cache,
+    /// The same state, for Events.
+    pub view: View,
+    /// The claims that get backups, or lack their data.
+    pub claims: Vec<ClaimData>,
+    /// What each node has last answered. One that was not asked yet is absent.
+    pub nodes: BTreeMap<String, NodeAnswer>,
+    /// Raft's voters.
+    pub votes: Votes,
+    /// The memory that the state takes, and that it may take, in bytes.
+    pub state_bytes: Option<(u64, u64)>,
+    /// With an object store: whether this leader has saved the state there yet, or why that fails.
+    pub store: Option<Result<bool, String>>,
+    /// Why the cluster does not have the repository's newest commit.
+    pub manifests_failure: Option<String>,
+    /// Whether somebody has paused the repository.
+    pub are_manifests_paused: bool,
+    /// The cloud's machines.
+    pub fleet: Fleet,
+    /// Why the last message was not delivered.
+    pub notify_failure: Option<String>,
+    /// Why the last heartbeat was not delivered.
+    pub heartbeat_failure: Option<String>,
+    /// The ids of the problems that a message has announced. Where the evidence was in a dead process, they stay open.
+    pub told: BTreeSet<String>,
+}
+
+/// A node's vitals, or why there are none.
+pub type NodeAnswer = Result<Arc<Vitals>, String>;
+
+/// Raft's voters.
+#[derive(Clone, Debug, Default)]
+pub struct Votes {
+    /// How many the cluster should have, with the machines that may vote.
+    pub wanted: usize,
+    /// The names of those that answer the leader.
+    pub answering: BTreeSet<String>,
+    /// The names of the others.
+    pub silent: BTreeSet<String>,
+}
+
+/// The machines that the cluster starts and stops.
+#[derive(Clone, Debug, Default)]
+pub struct Fleet {
+    /// The pools and the budget.
+    pub options: MachineOptions,
+    /// The cloud's last list; `None` until this leader has one.
+    pub machines: Option<Vec<Machine>>,
+    /// Why the cloud has given no newer list.
+    pub failure: Option<String>,
+}
+
+impl Facts {
+    /// The nodes that have answered.
+    pub(crate) fn vitals(&self) -> impl Iterator<Item = (&str, &Vitals)> {
+        let answers = self.nodes.iter();
+        answers.filter_map(|(name, answer)| Some((name.as_str(), &**answer.as_ref().ok()?)))
+    }
+}

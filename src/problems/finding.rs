@@ -1,0 +1,191 @@
+//! [`Finding`]: one difference between what is wanted and what is there, before it is known how long it has lasted.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use kagero_records::problems::{Object, Problem, Severity};
+use kagero_resource::cache::Cached;
+use kagero_resource::limits::without_middle;
+
+use crate::facts::Facts;
+use crate::reason::Reason;
+use crate::silence::{self, Silence};
+
+/// Causes quote users' texts. With this bound, the longest list stays far below the size of a frame.
+const TEXT_BYTES_MAX: usize = 700;
+/// A summary is one line on a phone.
+const SUMMARY_BYTES_MAX: usize = 160;
+
+pub(crate) const fn minutes(count: i64) -> SignedDuration {
+    SignedDuration::from_mins(count)
+}
+
+/// The id of a problem.
+pub(crate) fn id_of(object: &Object, reason: Reason) -> String {
+    let Object {
+        kind,
+        namespace,
+        name,
+    } = object;
+    format!("{kind}/{namespace}/{name}/{}", reason.topic())
+}
+
+pub(crate) fn object_of<T: Cached>(object: &T) -> Object {
+    let meta = object.meta();
+    let [namespace, name] =
+        [&meta.namespace, &meta.name].map(|it| it.as_deref().unwrap_or_default());
+    Object::new(T::KIND, namespace, name)
+}
+
+pub(crate) fn time_of(time: Option<&Time>) -> Option<Timestamp> {
+    time.map(|time| time.0)
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Finding {
+    pub object: Object,
+    pub reason: Reason,
+    pub severity: Severity,
+    pub summary: String,
+    pub cause: String,
+    pub remedy: String,
+    pub pod: Option<String>,
+    /// `None` if no object tells.
+    pub since: Option<Timestamp>,
+    /// It is no problem until it has lasted so long.
+    pub patience: SignedDuration,
+    /// The id of the finding that explains it.
+    pub because: Option<String>,
+    /// Whether it is listed only as the cause of other findings.
+    pub is_background: bool,
+    pub is_silenced: bool,
+}
+
+impl Finding {
+    /// A warning without patience. Give it a cause and a remedy.
+    pub fn new(object: Object, reason: Reason, summary: String) -> Self {
+        Self {
+            object,
+            reason,
+            severity: Severity::Warning,
+            summary,
+            cause: String::new(),
+            remedy: String::new(),
+            pod: None,
+            since: None,
+            patience: SignedDuration::ZERO,
+            because: None,
+            is_background: false,
+            is_silenced: false,
+        }
+    }
+
+    pub fn id(&self) -> String {
+        id_of(&self.object, self.reason)
+    }
+
+    pub fn critical(self) -> Self {
+        self.critical_if(true)
+    }
+
+    pub fn critical_if(mut self, is_critical: bool) -> Self {
+        if is_critical {
+            self.severity = Severity::Critical;
+        }
+        self
+    }
+
+    pub fn cause(self, cause: impl Into<String>) -> Self {
+        let cause = cause.into();
+        Self { cause, ..self }
+    }
+
+    pub fn remedy(self, remedy: impl Into<String>) -> Self {
+        let remedy = remedy.into();
+        Self { remedy, ..self }
+    }
+
+    pub fn since(self, since: Option<Timestamp>) -> Self {
+        Self { since, ..self }
+    }
+
+    pub fn patience(self, patience: SignedDuration) -> Self {
+        Self { patience, ..self }
+    }
+
+    pub fn because(self, because: Option<String>) -> Self {
+        Self { because, ..self }
+    }
+
+    pub fn background(mut self) -> Self {
+        self.is_background = true;
+        self
+    }
+
+    pub fn to_problem(&self, since: Timestamp) -> Problem {
+        let line = |text: &str, bytes_max| {
+            without_middle(text.trim().replace(char::is_control, " "), bytes_max)
+        };
+        Problem {
+            id: self.id(),
+            object: self.object.clone(),
+            reason: self.reason.name().to_owned(),
+            severity: self.severity,
+            since,
+            summary: line(&self.summary, SUMMARY_BYTES_MAX),
+            cause: line(&self.cause, TEXT_BYTES_MAX),
+            remedy: line(&self.remedy, TEXT_BYTES_MAX),
+            pod: self.pod.clone(),
+            effects: Vec::new(),
+        }
+    }
+}
+
+/// The findings of one judgement, by their ids.
+pub(crate) struct Findings<'a> {
+    pub facts: &'a Facts,
+    pub by_id: BTreeMap<String, Finding>,
+}
+
+impl<'a> Findings<'a> {
+    pub fn new(facts: &'a Facts) -> Self {
+        let by_id = BTreeMap::new();
+        Self { facts, by_id }
+    }
+
+    /// Of two findings with one id, the worse stays, or else the first. `meta` is that of the finding's object.
+    pub fn add(&mut self, meta: Option<&ObjectMeta>, mut finding: Finding) {
+        assert!(!finding.cause.is_empty(), "{finding:?} has no cause");
+        assert!(!finding.remedy.is_empty(), "{finding:?} has no remedy");
+        match silence::of(self.facts, meta, &finding) {
+            Silence::Off => {}
+            Silence::On => finding.is_silenced = true,
+            Silence::Invalid(complaint) => drop(self.by_id.insert(complaint.id(), *complaint)),
+        }
+        let known = self.by_id.get(&finding.id());
+        if known.is_none_or(|known| known.severity < finding.severity) {
+            self.by_id.insert(finding.id(), finding);
+        }
+    }
+
+    /// The id of the object's finding with the topic of `reason`, if it has one.
+    pub fn find(&self, object: &Object, reason: Reason) -> Option<String> {
+        Some(id_of(object, reason)).filter(|id| self.by_id.contains_key(id))
+    }
+
+    /// The id of the finding that says that this node is away.
+    pub fn node_away(&self, node: &str) -> Option<String> {
+        let id = self.find(&Object::new("Node", "", node), Reason::NodeDown)?;
+        (self.by_id[&id].reason != Reason::NodeFlapping).then_some(id)
+    }
+
+    /// The ids of all findings about an object.
+    pub fn ids_of(&self, object: &Object) -> Vec<String> {
+        let start = format!("{}/{}/{}/", object.kind, object.namespace, object.name);
+        let ids = self.by_id.range(start.clone()..).map(|(id, _)| id);
+        ids.take_while(|id| id.starts_with(&start))
+            .cloned()
+            .collect()
+    }
+}

@@ -1,0 +1,149 @@
+//! [`Judge`] turns findings into the list: it knows how long each has lasted, and puts effects under their cause.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use kagero_records::problems::{Overview, Problem, Severity};
+
+use crate::checks::{self, Outages};
+use crate::facts::Facts;
+use crate::finding::{Finding, Findings};
+
+/// The most entries in each part of an overview. All parts together then fit a frame between nodes.
+const ENTRIES_MAX: usize = 1_000;
+/// The same for pending and for silenced findings.
+const OTHERS_MAX: usize = 200;
+/// The longest chain of causes is a site, its workload, a claim, and that claim's machine.
+const CHAIN_LENGTH_MAX: usize = 8;
+
+/// One leader's memory between its judgements.
+#[derive(Default)]
+pub struct Judge {
+    /// For each current finding: when it began, and whether it has been a problem. It then stays one until it ends.
+    open: BTreeMap<String, (Timestamp, bool)>,
+    outages: Outages,
+}
+
+/// The list at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Judgement {
+    /// What an administrator sees.
+    pub overview: Overview,
+    /// The ids of all findings that are not silenced, also of those that the overview has no room for.
+    pub open: BTreeSet<String>,
+    /// The ids of the silenced ones.
+    pub silenced: BTreeSet<String>,
+}
+
+impl Judge {
+    /// Compares what is wanted with what is there. The time is linear in the number of objects.
+    pub fn judge(&mut self, facts: &Facts) -> Judgement {
+        let mut findings = Findings::new(facts);
+        self.outages.follow(facts);
+        let (mut sites, mut volumes) = checks::run(&mut findings, &self.outages);
+        sites.truncate(ENTRIES_MAX);
+        volumes.truncate(ENTRIES_MAX);
+        let findings = findings.by_id;
+        self.follow(&findings, facts.now);
+        let (silenced, heard): (BTreeMap<_, _>, BTreeMap<_, _>) = findings
+            .iter()
+            .partition(|(_, finding)| finding.is_silenced);
+        let mut effects: BTreeMap<&String, Vec<&String>> = BTreeMap::new();
+        for id in heard.keys() {
+            let root = root_of(id, &heard);
+            let of_root = effects.entry(root).or_default();
+            of_root.extend(Some(*id).filter(|id| *id != root));
+        }
+        let describe = |id: &String| findings[id].to_problem(self.open[id].0);
+        let is_due = |id: &String| self.open[id].1;
+        let (mut problems, mut pending) = (Vec::new(), Vec::new());
+        for (root, effects) in effects {
+            let is_background = findings[root].is_background;
+            if is_background && effects.is_empty() {
+                continue;
+            }
+            // What a machine that may return leaves weaker is no problem yet. What it takes down is.
+            let counts = |id: &&String| {
+                is_due(id) && (is_due(root) || findings[*id].severity == Severity::Critical)
+            };
+            let is_problem = is_due(root) && !is_background || effects.iter().any(counts);
+            let problem = group(describe(root), effects.into_iter().map(describe).collect());
+            if is_problem {
+                &mut problems
+            } else {
+                &mut pending
+            }
+            .push(problem);
+        }
+        let omitted = keep_worst(&mut problems, ENTRIES_MAX);
+        keep_worst(&mut pending, OTHERS_MAX);
+        let overview = Overview {
+            time: facts.now,
+            problems,
+            pending,
+            silenced: silenced
+                .keys()
+                .take(OTHERS_MAX)
+                .map(|id| describe(id))
+                .collect(),
+            omitted,
+            is_partial: false,
+            sites,
+            volumes,
+        };
+        Judgement {
+            overview,
+            open: heard.into_keys().cloned().collect(),
+            silenced: silenced.into_keys().cloned().collect(),
+        }
+    }
+
+    fn follow(&mut self, findings: &BTreeMap<String, Finding>, now: Timestamp) {
+        let earlier = std::mem::take(&mut self.open);
+        for (id, finding) in findings {
+            let (known, was_due) = earlier.get(id).copied().unwrap_or((now, false));
+            let since = finding.since.map_or(known, |since| since.min(known));
+            let is_due = was_due || now.duration_since(since) >= finding.patience;
+            self.open.insert(id.clone(), (since, is_due));
+        }
+    }
+}
+
+/// The first cause of a finding that is not silenced.
+fn root_of<'a>(id: &'a String, heard: &BTreeMap<&'a String, &'a Finding>) -> &'a String {
+    let cause = |id: &&'a String| {
+        heard[*id]
+            .because
+            .as_ref()
+            .filter(|it| heard.contains_key(it))
+    };
+    let chain = std::iter::successors(Some(id), cause).take(CHAIN_LENGTH_MAX);
+    chain.last().expect("the chain begins with the finding")
+}
+
+fn order(problem: &Problem) -> (Reverse<Severity>, bool, Timestamp) {
+    let concerns_site = problem.with_effects().any(|it| it.object.kind == "Ingress");
+    (Reverse(problem.severity), !concerns_site, problem.since)
+}
+
+fn group(mut root: Problem, mut effects: Vec<Problem>) -> Problem {
+    effects.sort_by_key(order);
+    root.severity = effects
+        .iter()
+        .fold(root.severity, |worst, it| worst.max(it.severity));
+    Problem { effects, ..root }
+}
+
+/// Sorts, and keeps at most so many problems and effects. Causes go before effects. Returns how many causes had no room.
+fn keep_worst(problems: &mut Vec<Problem>, count_max: usize) -> usize {
+    problems.sort_by_key(order);
+    let omitted = problems.len().saturating_sub(count_max);
+    problems.truncate(count_max);
+    let mut room = count_max - problems.len();
+    for problem in problems {
+        problem.effects.truncate(room);
+        room -= problem.effects.len();
+    }
+    omitted
+}

@@ -1,0 +1,70 @@
+//! [`Reason`]: the kinds of problems. The manual lists them, in `reference/problems.md`.
+
+macro_rules! reasons {
+    ($($topic:literal: $($name:ident),+;)+) => {
+        /// Programs rely on these names.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        #[expect(missing_docs, reason = "the manual has a line for each")]
+        pub enum Reason {
+            $($($name,)+)+
+        }
+
+        impl Reason {
+            /// All reasons.
+            pub const ALL: &[Self] = &[$($(Self::$name,)+)+];
+
+            /// As in the list.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $($(Self::$name => stringify!($name),)+)+
+                }
+            }
+
+            /// The part of an object that is wrong. An object has one finding for each part, so a reason that turns into
+            /// another of its topic is still the same problem.
+            pub(crate) fn topic(self) -> &'static str {
+                match self {
+                    $($(Self::$name)|+ => $topic,)+
+                }
+            }
+        }
+    };
+}
+
+reasons! {
+    "pods": PodsCrashing, ImageNotPulled, PodsCannotStart, PodsUnschedulable, PodsNotReady, PodsMissing, PodFailed,
+        RolloutStuck;
+    "placement": PodsMisplaced;
+    "result": JobFailed, JobOverdue, CronJobFailed;
+    "schedule": CronJobMissed;
+    "scaling": AutoscalerStuck, AutoscalerAtMaximum;
+    "disruptions": DisruptionBudgetUnmet;
+    "members": TenantDown, TenantDegraded;
+    "serving": SiteDown, ServiceDown, ApiServiceDown;
+    "answers": SiteFailing;
+    "rules": SiteMisconfigured;
+    "certificate": CertificateMissing, CertificateInvalid, CertificateExpiring, NodeCertificateNotRenewed;
+    "data": ClaimPending, ClaimWithoutData, VolumeFailed;
+    "space": VolumeFilling, DiskFilling, StateFilling;
+    "backups": BackupFailing, BackupOverdue;
+    "damage": BackupDamaged;
+    "failover": FailoverUnready;
+    "up": NodeDown, NodeEvicted, NodeNotReady, NodeFlapping;
+    "pressure": NodePressure, PodsEvicted;
+    "room": NodeFull;
+    "clock": ClockSkew;
+    "keeping": StateNotKept;
+    "vitals": NodeUnmeasured;
+    "settings": NotifyUnset;
+    "dns": DnsCommandFailing;
+    "votes": VotesMissing;
+    "store": StoreFailing;
+    "history": StateForked;
+    "git": ManifestsFailing, ManifestsPaused;
+    "machines": PoolShort, CloudFailing;
+    "stops": MachineNotStopped;
+    "budget": BudgetLow, BudgetSpent;
+    "notify": NotifyFailing;
+    "heartbeat": HeartbeatFailing;
+    "silence": SilenceInvalid;
+}

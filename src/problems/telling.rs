@@ -1,0 +1,259 @@
+//! [`Teller`] decides which messages the list of problems is worth, and when to send them.
+//!
+//! It has no queue: each message is made from the list as it is, and from what was told before. So a receiver that is
+//! down costs no memory, and gets one message when it is back.
+
+mod formats;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+pub use formats::{Format, Post};
+use jiff::{SignedDuration, Timestamp};
+use kagero_backoff::Backoff;
+use kagero_records::problems::{Object, Problem, Severity};
+use serde::{Deserialize, Serialize};
+
+use crate::Judgement;
+use crate::finding::minutes;
+use crate::reason::Reason;
+
+/// An evicted machine is mostly back within this time, and with it what it has taken down.
+const EVICTION_DELAY: SignedDuration = minutes(10);
+/// How long a problem must be gone, and how long the pause between two messages is, unless the delay is shorter.
+const PAUSE_MAX: SignedDuration = minutes(1);
+/// With this rate, a day stays below the 250 messages that ntfy.sh takes for free.
+const MESSAGES_PER_HOUR_MAX: usize = 10;
+const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
+/// So many ids are kept for one told problem. With that, the record stays far below the size of a ConfigMap.
+const IDS_MAX: usize = 4;
+/// So many problems are remembered as told. Further ones wait until one of those ends.
+const TOLD_MAX: usize = 300;
+
+/// What the receiver knows. It is in the cluster's state, for the next leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Record {
+    told: Vec<Told>,
+    /// When the last messages were delivered, the oldest first.
+    sent: Vec<Timestamp>,
+}
+
+impl Record {
+    /// The ids of all problems that were announced and have not ended.
+    pub fn ids(&self) -> BTreeSet<String> {
+        self.told
+            .iter()
+            .flat_map(|told| told.ids.iter().cloned())
+            .collect()
+    }
+}
+
+/// A problem that a message has announced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Told {
+    /// Its own, and those of its worst effects. It lasts while one of them does.
+    ids: Vec<String>,
+    object: Object,
+    reason: String,
+    severity: Severity,
+    since: Timestamp,
+    summary: String,
+}
+
+impl Told {
+    fn of(problem: &Problem) -> Self {
+        Self {
+            ids: problem
+                .with_effects()
+                .take(IDS_MAX)
+                .map(|it| it.id.clone())
+                .collect(),
+            object: problem.object.clone(),
+            reason: problem.reason.clone(),
+            severity: problem.severity,
+            since: problem.since,
+            summary: headline(problem).to_owned(),
+        }
+    }
+
+    fn is_about(&self, problem: &Problem) -> bool {
+        problem.with_effects().any(|it| self.ids.contains(&it.id))
+    }
+}
+
+/// What the user cares about most: a site that is down, before the reason why.
+fn headline(problem: &Problem) -> &str {
+    let is_site = |it: &&Problem| it.object.kind == "Ingress" && it.severity == Severity::Critical;
+    &problem
+        .with_effects()
+        .find(is_site)
+        .unwrap_or(problem)
+        .summary
+}
+
+/// What has changed since the last message.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Message {
+    /// Whether `kagero notify` has asked for it.
+    pub is_trial: bool,
+    /// The problems that are new, or have become critical.
+    pub began: Vec<Problem>,
+    /// The problems that are gone.
+    pub ended: Vec<Told>,
+    /// How many problems the list has.
+    pub open: usize,
+}
+
+/// One leader's part of telling. Invariant: `record` changes only with a delivery, or in ways that need no message.
+pub struct Teller {
+    delay: SignedDuration,
+    record: Record,
+    /// Since when each id has been on the list.
+    listed: BTreeMap<String, Timestamp>,
+    /// Since when each told problem has been gone, by its first id.
+    gone: BTreeMap<String, Timestamp>,
+    failures: u32,
+    retry_at: Option<Timestamp>,
+}
+
+impl Teller {
+    /// A problem is told when it has been on the list for `delay`.
+    pub fn new(delay: SignedDuration, record: Record) -> Self {
+        Self {
+            delay,
+            record,
+            listed: BTreeMap::new(),
+            gone: BTreeMap::new(),
+            failures: 0,
+            retry_at: None,
+        }
+    }
+
+    /// What the next leader must know.
+    pub fn record(&self) -> &Record {
+        &self.record
+    }
+
+    /// Takes in a new list. Returns the message that is due. Nothing ends unless the list `is_complete`.
+    pub fn follow(&mut self, judgement: &Judgement, is_complete: bool) -> Option<Message> {
+        let (now, problems) = (judgement.overview.time, &judgement.overview.problems);
+        let earlier = std::mem::take(&mut self.listed);
+        for id in problems
+            .iter()
+            .flat_map(Problem::with_effects)
+            .map(|it| &it.id)
+        {
+            self.listed
+                .insert(id.clone(), earlier.get(id).map_or(now, |it| now.min(*it)));
+        }
+        let is_in =
+            |told: &Told, ids: &BTreeSet<String>| told.ids.iter().any(|id| ids.contains(id));
+        // What is silenced has not ended, and needs no word.
+        self.record
+            .told
+            .retain(|told| is_in(told, &judgement.open) || !is_in(told, &judgement.silenced));
+        let earlier = std::mem::take(&mut self.gone);
+        for told in self
+            .record
+            .told
+            .iter()
+            .filter(|told| is_complete && !is_in(told, &judgement.open))
+        {
+            let id = told.ids.first()?;
+            self.gone
+                .insert(id.clone(), earlier.get(id).map_or(now, |it| now.min(*it)));
+        }
+        let has_ended = |told: &&Told| {
+            let since = told.ids.first().and_then(|id| self.gone.get(id));
+            since.is_some_and(|since| now.duration_since(*since) >= self.pause())
+        };
+        let room = TOLD_MAX.saturating_sub(self.record.told.len());
+        let message = Message {
+            is_trial: false,
+            began: problems
+                .iter()
+                .filter(|it| self.is_news(it, now))
+                .take(room)
+                .cloned()
+                .collect(),
+            ended: self.record.told.iter().filter(has_ended).cloned().collect(),
+            open: problems.len() + judgement.overview.omitted,
+        };
+        let has_content = !message.began.is_empty() || !message.ended.is_empty();
+        (has_content && self.may_send(now)).then_some(message)
+    }
+
+    /// The receiver has accepted `message`.
+    pub fn on_delivered(&mut self, message: &Message, now: Timestamp) {
+        (self.failures, self.retry_at) = (0, None);
+        let Record { told, sent } = &mut self.record;
+        told.retain(|told| {
+            !message.ended.contains(told) && !message.began.iter().any(|it| told.is_about(it))
+        });
+        told.extend(message.began.iter().map(Told::of));
+        sent.push(now);
+        sent.drain(..sent.len().saturating_sub(MESSAGES_PER_HOUR_MAX));
+    }
+
+    /// The receiver has not accepted a message. It may have asked to wait.
+    pub fn on_failed(&mut self, retry_after: Option<Duration>, now: Timestamp) {
+        let asked = retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
+        self.retry_at = now.checked_add(RETRY.delay(self.failures).max(asked)).ok();
+        self.failures = self.failures.saturating_add(1);
+    }
+
+    fn pause(&self) -> SignedDuration {
+        self.delay.min(PAUSE_MAX)
+    }
+
+    fn may_send(&self, now: Timestamp) -> bool {
+        // An earlier leader's clock may have been ahead.
+        let is_within = |time: &Timestamp, span| {
+            (SignedDuration::ZERO..span).contains(&now.duration_since(*time))
+        };
+        let sent = &self.record.sent;
+        self.retry_at.is_none_or(|time| time <= now)
+            && !sent
+                .last()
+                .is_some_and(|time| is_within(time, self.pause()))
+            && sent
+                .iter()
+                .filter(|time| is_within(time, minutes(60)))
+                .count()
+                < MESSAGES_PER_HOUR_MAX
+    }
+
+    fn is_news(&self, problem: &Problem, now: Timestamp) -> bool {
+        let is_about = |reasons: [Reason; 2]| reasons.iter().any(|it| it.name() == problem.reason);
+        let may_heal = is_about([Reason::NodeEvicted, Reason::PoolShort]);
+        let delay = if may_heal {
+            self.delay.max(EVICTION_DELAY)
+        } else {
+            self.delay
+        };
+        let has_lasted = |it: &Problem| now.duration_since(self.listed[&it.id]) >= delay;
+        let told = self
+            .record
+            .told
+            .iter()
+            .filter(|told| told.is_about(problem));
+        match told.map(|told| told.severity).max() {
+            // A message cannot say that messages fail.
+            None => {
+                problem.reason != Reason::NotifyFailing.name()
+                    && problem.with_effects().any(has_lasted)
+            }
+            Some(severity) => {
+                let is_worse = |it: &&Problem| it.severity > severity;
+                let mut worse = problem.effects.iter().filter(is_worse).peekable();
+                is_worse(&problem) && (worse.peek().is_none() || worse.any(has_lasted))
+            }
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The cluster as a whole.
+
+use serde_json::json;
+
+use super::Lab;
+use crate::Facts;
+
+type Cause = fn(&mut Facts);
+
+#[test]
+fn each_fact_about_the_cluster_begins_and_ends_a_problem() {
+    let mut lab = Lab::new();
+    let cases: [(Cause, &str); 8] = [
+        (|facts| facts.votes.wanted = 3, "VotesMissing"),
+        (|facts| facts.state_bytes = Some((86, 100)), "StateFilling"),
+        (
+            |facts| facts.store = Some(Err("403".into())),
+            "StoreFailing",
+        ),
+        (|facts| facts.store = Some(Ok(false)), "StoreFailing"),
+        (
+            |facts| facts.manifests_failure = Some("404".into()),
+            "ManifestsFailing",
+        ),
+        (|facts| facts.are_manifests_paused = true, "ManifestsPaused"),
+        (
+            |facts| facts.notify_failure = Some("429".into()),
+            "NotifyFailing",
+        ),
+        (
+            |facts| facts.heartbeat_failure = Some("404".into()),
+            "HeartbeatFailing",
+        ),
+    ];
+    for (cause, reason) in cases {
+        cause(&mut lab.facts);
+        lab.expect(60, &[reason]);
+        lab.facts = Facts::default();
+        lab.expect_well();
+    }
+}
+
+#[test]
+fn an_alarm_that_only_an_event_gives_ends_with_time() {
+    let mut lab = Lab::new();
+    for (kind, name, event, reason) in [
+        ("Namespace", "kube-system", "BackupFailed", "BackupFailing"),
+        ("Node", "n1", "DnsCommandFailed", "DnsCommandFailing"),
+        ("Node", "n1", "NewerSnapshotFound", "StateForked"),
+    ] {
+        lab.warn(kind, "", name, event);
+        lab.expect(1, &[reason]);
+        lab.after(60);
+        lab.expect_well();
+    }
+}
+
+#[test]
+fn the_budget_runs_out() {
+    let mut lab = Lab::new();
+    let month = json!({"month": "2026-01", "until": lab.world.now, "evictions": 0, "interruptedPodMinutes": 0,
+        "sizes": {"s": {"running": 1, "hours": 1, "cost": 95, "price": 1}}});
+    let metadata = json!({"name": "kagero-machines", "namespace": "kube-system"});
+    lab.world.create(
+        "configmaps",
+        json!({"metadata": metadata, "data": {"month": month.to_string()}}),
+    );
+    lab.facts.fleet.options.pools.insert(
+        "main".into(),
+        kagero_records::machines::PoolSize { min: 0, max: 1 },
+    );
+    lab.facts.fleet.machines = Some(Vec::new());
+    for (budget, reason) in [(100.0, "BudgetLow"), (95.0, "BudgetSpent")] {
+        lab.facts.fleet.options.budget = Some(budget);
+        lab.expect(0, &[reason]);
+    }
+    lab.after(31 * 24 * 60);
+    lab.expect_well();
+}

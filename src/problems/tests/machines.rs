@@ -1,0 +1,282 @@
+//! Machines, and what follows from their loss.
+
+use kagero_records::machines::{Machine, PoolSize, Power};
+use kagero_records::problems::{SILENCE, Severity};
+use kagero_records::usage::Supply;
+use kagero_records::vitals::Vitals;
+use kagero_resource::cache::nodes::{TERMINATION_NOTICE, TerminationNotice};
+use serde_json::{Value, json};
+
+use super::sites::shop;
+use super::{Lab, assert_has};
+use crate::{Right, restrict};
+
+fn lose(lab: &mut Lab, node: &str) {
+    lab.set_conditions(node, &[("Ready", "Unknown")]);
+    lab.settle();
+}
+
+pub(crate) fn evict(lab: &mut Lab, node: &str) {
+    let notice = TerminationNotice {
+        incarnation: "1".into(),
+        since: lab.world.now,
+        deadline: lab.world.now,
+    };
+    lab.annotate(
+        &format!("nodes//{node}"),
+        TERMINATION_NOTICE,
+        notice.encode().into(),
+    );
+    lose(lab, node);
+}
+
+fn bring_back(lab: &mut Lab, node: &str) {
+    lab.annotate(&format!("nodes//{node}"), TERMINATION_NOTICE, Value::Null);
+    lab.set_conditions(node, &[("Ready", "True")]);
+    lab.run_pods_on(node);
+}
+
+/// `KubeNodeUnreachable`, `KubeletDown`
+#[test]
+fn a_dead_machine_is_one_problem_not_forty() {
+    let mut lab = shop();
+    for index in 0..39 {
+        lab.workload("deployments.apps", &format!("app{index}"), Some(1));
+    }
+    lab.run_pods_on("n1");
+    lab.facts.votes.silent.insert("n1".into());
+    lose(&mut lab, "n1");
+    for replaced in [false, true] {
+        let problems = lab.after(1).problems;
+        assert_eq!(
+            (
+                problems.len(),
+                &*problems[0].summary,
+                problems[0].effects.len()
+            ),
+            (1, "Machine n1 is down", 42),
+            "{replaced}"
+        );
+        assert_eq!(problems[0].effects[0].summary, "shop.test is down");
+        lab.settle();
+    }
+    let mut for_tenant = lab.after(0);
+    restrict(&mut for_tenant, &|right| {
+        matches!(
+            right,
+            Right::List {
+                resource: "ingresses",
+                namespace: "default",
+                ..
+            }
+        )
+    });
+    let seen: Vec<_> = for_tenant
+        .problems
+        .iter()
+        .map(|it| (&*it.reason, it.effects.len()))
+        .collect();
+    assert_eq!(
+        (seen, for_tenant.is_partial, for_tenant.sites.len()),
+        (vec![("SiteDown", 0)], true, 1)
+    );
+    lab.annotate("nodes//n1", SILENCE, "true".into());
+    assert_eq!(
+        lab.after(2).problems.len(),
+        41,
+        "what it has taken down is not silenced with it"
+    );
+    lab.facts.votes.silent.clear();
+    bring_back(&mut lab, "n1");
+    lab.expect_well();
+}
+
+#[test]
+fn an_eviction_is_a_problem_only_if_it_lasts_or_takes_something_down() {
+    let mut lab = shop();
+    lab.facts.votes.silent.insert("n2".into());
+    evict(&mut lab, "n2");
+    lab.expect_pending(59);
+    lab.expect(1, &["NodeEvicted", "VotesMissing"]);
+    lab.facts.votes.silent.clear();
+    bring_back(&mut lab, "n2");
+    lab.expect_well();
+    evict(&mut lab, "n1");
+    lab.world.remove_terminating_pods();
+    lab.settle();
+    assert_eq!(
+        lab.expect(0, &["NodeEvicted", "SiteDown", "PodsUnschedulable"])
+            .severity,
+        Severity::Critical
+    );
+    lab.run_pods_on("n2");
+    lab.expect_pending(0);
+}
+
+#[test]
+fn a_pool_is_judged_in_place_of_its_stopped_machines() {
+    let mut lab = Lab::new();
+    lab.facts
+        .fleet
+        .options
+        .pools
+        .insert("main".into(), PoolSize { min: 1, max: 2 });
+    lab.facts.fleet.failure = Some("403".into());
+    lab.expect(10, &["CloudFailing"]);
+    lab.facts.fleet.failure = None;
+    let set_power = |lab: &mut Lab, powers: [Power; 2]| {
+        let machines = ["n1", "n2"].into_iter().zip(powers).map(|(name, power)| {
+            lab.world.merge(
+                &format!("nodes//{name}"),
+                json!({"status": {"nodeInfo": {"machineID": name}}}),
+            );
+            let (id, name, pool, size) = (name.into(), name.into(), "main".into(), String::new());
+            Machine {
+                id,
+                name,
+                pool,
+                size,
+                power,
+                set: None,
+            }
+        });
+        lab.facts.fleet.machines = Some(machines.collect());
+    };
+    set_power(&mut lab, [Power::On, Power::Off]);
+    lose(&mut lab, "n2");
+    lab.after(600);
+    lab.expect_well();
+    lab.facts
+        .fleet
+        .options
+        .pools
+        .insert("main".into(), PoolSize { min: 2, max: 2 });
+    lab.expect_pending(59);
+    lab.warn("ConfigMap", "kube-system", "kagero-machines", "NoCapacity");
+    assert_has(
+        &lab.expect(1, &["PoolShort", "NodeEvicted"]).cause,
+        "NoCapacity",
+    );
+    lab.facts
+        .fleet
+        .options
+        .pools
+        .insert("main".into(), PoolSize { min: 1, max: 2 });
+    lab.expect_well();
+    set_power(&mut lab, [Power::On, Power::On]);
+    lab.expect_pending(2);
+    lab.expect(1, &["NodeDown"]);
+    bring_back(&mut lab, "n2");
+    lab.expect_well();
+}
+
+/// `KubeNodeNotReady`, `KubeletPlegDurationHigh`, `KubeNodePressure`
+#[test]
+fn conditions_of_a_node() {
+    let mut lab = Lab::new();
+    lab.set_conditions("n1", &[("Ready", "False")]);
+    lab.expect(1, &["NodeNotReady"]);
+    for (condition, reason) in [
+        ("MemoryPressure", "NodePressure"),
+        ("DiskPressure", "NodePressure"),
+        ("PIDPressure", "NodePressure"),
+        ("ClockSkew", "ClockSkew"),
+        ("kagero.dev/StateUnsaved", "StateNotKept"),
+    ] {
+        lab.set_conditions("n1", &[("Ready", "True"), (condition, "True")]);
+        lab.expect(1, &[reason]);
+        lab.set_conditions("n1", &[("Ready", "True"), (condition, "False")]);
+        lab.expect_well();
+    }
+}
+
+/// `KubeNodeReadinessFlapping`
+#[test]
+fn a_machine_that_comes_and_goes() {
+    let mut lab = Lab::new();
+    for _ in 0..3 {
+        lab.expect_well();
+        lose(&mut lab, "n1");
+        lab.after(1);
+        bring_back(&mut lab, "n1");
+    }
+    lab.expect(0, &["NodeFlapping"]);
+    lab.after(15);
+    lab.expect_well();
+}
+
+/// `KubeletTooManyPods`, `KubeNodeEviction`
+#[test]
+fn a_full_machine_that_evicts_a_pod() {
+    let mut lab = Lab::new();
+    lab.workload("deployments.apps", "web", Some(2));
+    lab.run_pods_on("n1");
+    lab.world.merge(
+        "nodes//n1",
+        json!({"status": {"allocatable": {"pods": "2"}}}),
+    );
+    lab.expect(15, &["NodeFull"]);
+    let ended =
+        json!({"type": "DisruptionTarget", "status": "True", "lastTransitionTime": lab.world.now});
+    let status = json!({"phase": "Failed", "reason": "Evicted", "message": "low on memory", "conditions": [ended]});
+    lab.world.merge(
+        &format!("pods/default/{}", lab.pod_names()[0]),
+        json!({ "status": status }),
+    );
+    lab.run_pods_on("n2");
+    assert_has(&lab.expect(0, &["PodsEvicted"]).cause, "low on memory");
+    lab.after(15);
+    lab.expect_well();
+}
+
+/// `KubeletClientCertificateExpiration`, `KubeletClientCertificateRenewalErrors`
+#[test]
+fn what_only_a_node_knows() {
+    let mut lab = Lab::new();
+    let (why, well) = (Some("why".to_owned()), Vitals::default);
+    let disk = Some(Supply {
+        available: 1 << 30,
+        capacity: 10 << 30,
+    });
+    for (vitals, reason) in [
+        (Vitals { disk, ..well() }, "DiskFilling"),
+        (
+            Vitals {
+                journal_failure: why.clone(),
+                ..well()
+            },
+            "StateNotKept",
+        ),
+        (
+            Vitals {
+                renewal_failure: why,
+                ..well()
+            },
+            "NodeCertificateNotRenewed",
+        ),
+    ] {
+        lab.set_vitals("n1", vitals);
+        lab.expect(5, &[reason]);
+        lab.set_vitals("n1", well());
+        lab.expect_well();
+    }
+    lab.facts.votes.answering = ["n1".into(), "n2".into()].into();
+    lab.set_vitals(
+        "n2",
+        Vitals {
+            notifies: true,
+            ..well()
+        },
+    );
+    assert_eq!(lab.expect(5, &["NotifyUnset"]).object.name, "n1");
+    lab.facts.nodes.insert("n1".into(), Err("no answer".into()));
+    lab.expect(3, &["NodeUnmeasured"]);
+    lab.set_vitals(
+        "n1",
+        Vitals {
+            notifies: true,
+            ..well()
+        },
+    );
+    lab.expect_well();
+}

@@ -1,0 +1,211 @@
+//! The list of problems, as the leader gives it to `kagero status`, the page and notifications.
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// The API path of the [`Overview`].
+pub const PATH: &str = "/kagero/v1/problems";
+/// The API path at which a POST sends a trial message. The answer is a [`Trial`].
+pub const TRIAL_PATH: &str = "/kagero/v1/notifications";
+/// Annotation of an object or of its Namespace: `true`, a time until which, or reasons with commas between them.
+pub const SILENCE: &str = "kagero.dev/silence";
+/// The kind of [`Object::cluster`].
+pub const CLUSTER_KIND: &str = "Cluster";
+
+/// How bad a problem is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Severity {
+    /// It still works, but less well or less safely than asked.
+    Warning,
+    /// Something is down, or data is in danger.
+    Critical,
+}
+
+impl Severity {
+    /// As in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+/// What a problem is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Object {
+    /// Such as `Deployment`.
+    pub kind: String,
+    /// "" outside namespaces.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
+    /// "" for the cluster.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
+}
+
+impl Object {
+    /// Names an object.
+    pub fn new(kind: &str, namespace: &str, name: &str) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+
+    /// The cluster as a whole.
+    pub fn cluster() -> Self {
+        Self::new(CLUSTER_KIND, "", "")
+    }
+}
+
+impl std::fmt::Display for Object {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match (&*self.namespace, &*self.name) {
+            (_, "") => write!(f, "{}", self.kind),
+            ("", name) => write!(f, "{} {name}", self.kind),
+            (namespace, name) => write!(f, "{} {namespace}/{name}", self.kind),
+        }
+    }
+}
+
+/// A difference between what is wanted and what is there. Its texts have no control characters.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Problem {
+    /// Stays the same while the same part of the object is wrong, also if the reason changes.
+    pub id: String,
+    /// What is wrong.
+    pub object: Object,
+    /// One word for programs, such as `SiteDown`.
+    pub reason: String,
+    /// Its own, or that of its worst effect.
+    pub severity: Severity,
+    /// When it began, or when the leader first saw it.
+    pub since: Timestamp,
+    /// What is wrong, in a few words that name the object.
+    pub summary: String,
+    /// Why.
+    pub cause: String,
+    /// What to do.
+    pub remedy: String,
+    /// A pod whose log may tell more, in the object's namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod: Option<String>,
+    /// The problems that follow from it, the worst first. They have no effects of their own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<Problem>,
+}
+
+impl Problem {
+    /// The problem, and then its effects.
+    pub fn with_effects(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(&self.effects)
+    }
+}
+
+/// The answer at [`PATH`]. All is well exactly if it has no `problems`, and none was `omitted`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Overview {
+    /// The leader's time.
+    pub time: Timestamp,
+    /// The worst first.
+    pub problems: Vec<Problem>,
+    /// What becomes a problem unless it ends soon, such as a pod that starts or an evicted machine.
+    pub pending: Vec<Problem>,
+    /// What has the annotation [`SILENCE`].
+    pub silenced: Vec<Problem>,
+    /// How many problems are left out, because there are too many.
+    pub omitted: usize,
+    /// Whether the reader's rights cover only a part of the cluster.
+    pub is_partial: bool,
+    /// Each host of each Ingress.
+    pub sites: Vec<Site>,
+    /// The PersistentVolumeClaims.
+    pub volumes: Vec<Volume>,
+}
+
+/// One host of an Ingress.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Site {
+    /// The Ingress' namespace.
+    pub namespace: String,
+    /// Its name.
+    pub ingress: String,
+    /// "" for any host.
+    pub host: String,
+    /// Where its requests go.
+    pub services: Vec<Backend>,
+    /// The responses of all nodes within `site_traffic::WINDOW_SECONDS`; `None` if another controller serves it.
+    pub requests: Option<u64>,
+    /// Those of them with a code from 500 on.
+    pub errors: u64,
+    /// The mean time to their first byte.
+    pub latency_ms: Option<f64>,
+    /// Whether the Ingress asks for TLS with this host.
+    pub has_tls: bool,
+    /// When its certificate ends.
+    pub certificate_ends: Option<Timestamp>,
+    /// The ids of its problems, also pending and silenced ones.
+    pub problems: Vec<String>,
+}
+
+/// A Service behind a site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Backend {
+    /// Its name.
+    pub name: String,
+    /// Its endpoints that are ready; `None` if it is an `ExternalName`.
+    pub ready: Option<usize>,
+    /// All its endpoints.
+    pub endpoints: usize,
+}
+
+/// A PersistentVolumeClaim.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Volume {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub claim: String,
+    /// The node that has its folder.
+    pub node: Option<String>,
+    /// What it asks for.
+    pub size_bytes: u64,
+    /// The size of its file system, which for a plain folder is the node's disk; `None` while no pod uses it.
+    pub capacity_bytes: Option<u64>,
+    /// What is free there.
+    pub free_bytes: Option<u64>,
+    /// The time between its backups; `None` if it gets none.
+    pub backup_interval: Option<String>,
+    /// The moment that its newest usable backup holds.
+    pub backup_time: Option<Timestamp>,
+    /// The ids of its problems, also pending and silenced ones.
+    pub problems: Vec<String>,
+}
+
+/// The answer at [`TRIAL_PATH`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trial {
+    /// The leader, which has made the calls.
+    pub node: String,
+    /// `None` without the setting `notify`.
+    pub notify: Option<Delivery>,
+    /// `None` without the setting `heartbeat`.
+    pub heartbeat: Option<Delivery>,
+}
+
+/// What became of one call.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delivery {
+    /// The receiver's host, and the format. The rest of its URL is a secret.
+    pub receiver: String,
+    /// `None` if the receiver has accepted it.
+    pub failure: Option<String>,
+}

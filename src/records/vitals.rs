@@ -1,0 +1,70 @@
+//! What only a node itself knows about its health. The leader asks for it, for the list of problems.
+
+use kagero_resource::ObjectKey;
+use serde::{Deserialize, Serialize};
+
+use crate::site_traffic::SiteTraffic;
+use crate::usage::Supply;
+
+/// One node's answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Vitals {
+    /// The pods' disk, in bytes.
+    pub disk: Option<Supply>,
+    /// The claims that its running pods use.
+    pub volumes: Vec<VolumeSpace>,
+    /// The sites that have had visitors here.
+    pub sites: Vec<SiteTraffic>,
+    /// What its Ingress server does not serve as asked.
+    pub ingresses: Vec<IngressTrouble>,
+    /// Why its journal is not written.
+    pub journal_failure: Option<String>,
+    /// Why a worker's certificate was not renewed.
+    pub renewal_failure: Option<String>,
+    /// Whether it has the setting `notify`.
+    pub notifies: bool,
+    /// Whether it has the setting `heartbeat`.
+    pub has_heartbeat: bool,
+    /// Whether it has the setting `acme-email`.
+    pub orders_certificates: bool,
+}
+
+/// The file system of a claim.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeSpace {
+    /// The claim.
+    pub claim: ObjectKey,
+    /// Its bytes.
+    pub bytes: Supply,
+    /// Its inodes. Some file systems have a capacity of 0.
+    pub inodes: Supply,
+}
+
+/// Something that is not served as an Ingress asks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IngressTrouble {
+    /// The Ingress.
+    pub ingress: ObjectKey,
+    /// What it means for visitors.
+    pub effect: IngressEffect,
+    /// The cause, as its Event says it.
+    pub message: String,
+}
+
+/// What an [`IngressTrouble`] means for visitors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum IngressEffect {
+    /// They do not reach the site, or one of its hosts.
+    Closed,
+    /// This node does not have the ports.
+    NoPorts,
+    /// Its Secret has no usable certificate.
+    BadCertificate,
+    /// The last order of its certificate has failed.
+    OrderFailed,
+    /// A path or an annotation has no effect.
+    #[serde(other)]
+    Ignored,
+}
