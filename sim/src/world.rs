@@ -74,6 +74,7 @@ struct Inner {
     client_network: OnceCell<Rc<dyn Network>>,
     cloud: SimCloud,
     bucket: Bucket,
+    phone: edges::Phone,
     requested_actions: RefCell<Vec<DriverAction>>,
     rng: RefCell<StdRng>,
     trace: Trace,
@@ -127,6 +128,7 @@ impl World {
             client_network: OnceCell::new(),
             cloud: SimCloud::new(plan.seed, plan.machine_names(), plan.cloud_reports_state),
             bucket: Bucket::default(),
+            phone: edges::Phone::default(),
             requested_actions: RefCell::default(),
             rng: RefCell::new(StdRng::seed_from_u64(plan.seed ^ SCENARIO_SEED_SALT)),
             trace: trace.clone(),
@@ -336,6 +338,11 @@ impl World {
     /// The object store that holds the snapshots; it outlives all machines.
     pub fn bucket(&self) -> &Bucket {
         &self.inner.bucket
+    }
+
+    /// The receiver of the messages about problems.
+    pub fn phone(&self) -> &edges::Phone {
+        &self.inner.phone
     }
 
     /// Writes a line into the trace.

@@ -25,6 +25,7 @@ pub mod membership;
 pub mod order_search;
 pub mod orphans;
 pub mod policies;
+pub mod problems;
 pub mod replicas;
 pub mod revisions;
 pub mod services;

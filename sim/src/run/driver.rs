@@ -18,8 +18,10 @@ use kagero_env::objects::Objects;
 use kagero_env::sealed::SealedObjects;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_keeping::membership::certificate::CertificateRenewer;
+use kagero_leader::watchman::{Notify, Receivers};
 use kagero_machine::addresses::AddressOptions;
 use kagero_node::{self as node, Options};
+use kagero_problems::telling::Format;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
@@ -189,7 +191,11 @@ async fn run_node(
         keeps_history: true,
         ..node::Setup::default()
     };
-    let mut node = node::start_keeping(env, options, setup, keeping.unwrap_or_default()).await?;
+    let keeping = node::Keeping {
+        watching: plan.lists_problems.then(|| watching(&world)),
+        ..keeping.unwrap_or_default()
+    };
+    let mut node = node::start_keeping(env, options, setup, keeping).await?;
     if let Some(certificate_renewer) = certificate_renewer {
         certificate_renewer.spawn_renewal(node.find_replicas.clone());
     }
@@ -220,6 +226,24 @@ async fn run_node(
     }
     std::future::pending::<()>().await;
     Ok(())
+}
+
+/// The default settings, with the world's phone as both receivers.
+fn watching(world: &World) -> node::Watching {
+    let phone = Rc::new(world.phone().clone());
+    let notify = Notify {
+        receiver: phone.clone(),
+        format: Format::Json,
+        delay: jiff::SignedDuration::from_mins(2),
+    };
+    let receivers = Receivers {
+        notify: Some(notify),
+        heartbeat: Some(phone),
+    };
+    node::Watching {
+        receivers,
+        ..node::Watching::default()
+    }
 }
 
 /// Opens a machine's disk and its journal for a new process.

@@ -72,6 +72,8 @@ pub struct Plan {
     pub machine_options: MachineOptions,
     /// Whether nodes recover from the loss of a majority without an operator.
     pub auto_recover: bool,
+    /// Whether the leader keeps the list of problems, and tells the world's phone.
+    pub lists_problems: bool,
     /// Whether an extra client keeps writing during outages, to measure exactly when they end.
     pub measures_outages: bool,
     /// The Raft limits and timeouts of every node.
@@ -106,6 +108,7 @@ impl Plan {
             cloud_reports_state: false,
             machine_options: MachineOptions::default(),
             auto_recover: false,
+            lists_problems: false,
             measures_outages: false,
             consensus: Config::default(),
             watch_history: HistoryBounds::default(),

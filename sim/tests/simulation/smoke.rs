@@ -63,6 +63,14 @@ fn an_address_moves_in_time_and_ends_with_one_holder() {
 }
 
 #[test]
+fn the_list_of_problems_is_empty_exactly_if_all_is_in_order() {
+    assert_trace_contains(
+        &play_passing_seed("problems", SEED),
+        "problems: all in order",
+    );
+}
+
+#[test]
 fn a_volume_comes_back_from_its_backup_and_never_has_two_writers() {
     assert_trace_contains(
         &play_passing_seed("restores", SEED),

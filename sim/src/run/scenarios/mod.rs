@@ -26,6 +26,7 @@ mod noticed_eviction;
 mod operators;
 mod out_of_memory;
 mod partition;
+mod problems;
 mod process_restarts;
 mod restores;
 mod rolling_update;
@@ -284,6 +285,23 @@ pub const ALL: &[Scenario] = &[
         plan: operators::plan,
         required_coverage: operators::REQUIRED_COVERAGE,
         play: |world| Box::pin(operators::play(world)),
+    },
+    Scenario {
+        name: "problems",
+        description: "after a storm and an operator's mistakes, the list of problems is empty exactly if all is in order",
+        plan: problems::plan,
+        required_coverage: problems::REQUIRED_COVERAGE,
+        play: |world| Box::pin(problems::play(world)),
+    },
+    Scenario {
+        name: "quiet_day",
+        description: "a spot_day with notifications, in one capacity pool or in three: evictions that heal send no message",
+        plan: |seed| Plan {
+            lists_problems: true,
+            ..spot_day::plan(seed, if seed.is_multiple_of(2) { 1 } else { 3 })
+        },
+        required_coverage: spot_day::DAY_COVERAGE,
+        play: |world| Box::pin(spot_day::play_quiet_day(world)),
     },
     Scenario {
         name: "restores",

@@ -114,6 +114,25 @@ pub(super) async fn play_days(world: World, days: u32) -> turmoil::Result {
     Ok(())
 }
 
+/// A day that ends with the loss of a whole pool. The phone must get heartbeats, and no message.
+pub(super) async fn play_quiet_day(world: World) -> turmoil::Result {
+    play_days(world.clone(), 1).await?;
+    let timer = spawn_local(run_timer(world.clone(), TIMER_PERIOD));
+    let shortage = world.random_range(SHORTAGE_SECONDS.0..=SHORTAGE_SECONDS.1);
+    reclaim_pool(&world, "z1", Duration::from_secs(shortage));
+    end(&world, [timer]).await;
+    // A message about the last eviction would come within this time.
+    sleep(Duration::from_secs(180)).await;
+    match (
+        world.phone().messages().first(),
+        world.phone().heartbeat_count(),
+    ) {
+        (Some(message), _) => Err(format!("the phone got a message: {message}").into()),
+        (None, 0) => Err("the phone got no heartbeat".into()),
+        (None, _) => Ok(()),
+    }
+}
+
 /// Reclaims the only pool once. The shortage and the timer's period are short, so that the run is.
 pub(super) async fn play_all_evicted(world: World) -> turmoil::Result {
     const SHORT_TIME: Duration = Duration::from_secs(20);
@@ -140,7 +159,7 @@ async fn begin(world: &World, timer_period: Duration) -> turmoil::Result<[JoinHa
 }
 
 /// Waits until the machines and the application are back, and ends the tasks of [`begin`].
-async fn end(world: &World, tasks: [JoinHandle<()>; 2]) {
+async fn end(world: &World, tasks: impl IntoIterator<Item = JoinHandle<()>>) {
     wait_for_next_eviction(world, Duration::MAX).await;
     wait_until(world, "all pods running again", async || {
         all_running(world, &world.client(&leader(world)?), POD_COUNT).await

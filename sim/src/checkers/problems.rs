@@ -1,0 +1,72 @@
+//! The list of problems is empty exactly if all wanted pods, sites and backups are in order.
+
+use kagero_records::problems::Overview;
+
+/// What the machines and the object store really have. The cluster's state has no part in it.
+#[derive(Clone, Copy, Debug)]
+pub struct Truth {
+    /// All wanted pods run.
+    pub pods: bool,
+    /// Each machine sends the site's requests to a pod that runs.
+    pub site: bool,
+    /// The store has a backup of each volume that is as new as its claim asks.
+    pub backups: bool,
+}
+
+impl Truth {
+    /// Whether nothing is wrong.
+    pub fn is_in_order(self) -> bool {
+        self.pods && self.site && self.backups
+    }
+}
+
+/// Faults must have stopped, and the cluster must have had time to notice.
+pub fn check(overview: &Overview, truth: Truth) -> Result<(), String> {
+    let all = || {
+        overview
+            .problems
+            .iter()
+            .flat_map(|problem| problem.with_effects())
+    };
+    let names = |reasons: &[&str]| {
+        all().any(|problem| {
+            reasons
+                .iter()
+                .any(|start| problem.reason.starts_with(start))
+        })
+    };
+    let agrees = overview.problems.is_empty() == truth.is_in_order()
+        && names(&["Pods"]) != truth.pods
+        && names(&["Site"]) != truth.site
+        && names(&["Backup"]) != truth.backups;
+    let list: Vec<_> = all()
+        .map(|problem| (&problem.reason, &problem.summary, &problem.cause))
+        .collect();
+    agrees
+        .then_some(())
+        .ok_or_else(|| format!("the list of problems is {list:?}, but in order are {truth:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_false_alarm_a_silence_and_a_wrong_reason_are_rejected() {
+        let site_down = json!({"id": "", "object": {"kind": "Ingress"}, "reason": "SiteDown", "severity": "critical",
+            "since": "2026-01-01T00:00:00Z", "summary": "", "cause": "", "remedy": ""});
+        let alarm: Overview = serde_json::from_value(json!({"problems": [site_down]})).unwrap();
+        let truth = |pods, site| Truth {
+            pods,
+            site,
+            backups: true,
+        };
+        assert!(check(&Overview::default(), truth(true, true)).is_ok());
+        assert!(check(&alarm, truth(true, false)).is_ok());
+        assert!(check(&alarm, truth(true, true)).is_err());
+        assert!(check(&Overview::default(), truth(true, false)).is_err());
+        assert!(check(&alarm, truth(false, true)).is_err());
+    }
+}
