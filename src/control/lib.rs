@@ -27,6 +27,7 @@ mod ingress;
 mod job;
 mod kinds;
 mod load_balancer;
+mod lost_pods;
 pub mod machines;
 mod mobility;
 mod namespace;

@@ -2,7 +2,9 @@
 //! tracking finalizer from pods that no longer belong to a Job.
 //!
 //! The pods are deleted without delay. This is safe because the cache applies the leader's changes in order, so a Node
-//! that is missing from the cache was really deleted.
+//! that is missing from the cache was really deleted. Only a pod with kept last words stays for a while (`lost_pods.rs`).
+
+use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::Resource;
@@ -15,7 +17,7 @@ use rand::RngCore;
 
 use super::job::{TRACKING_FINALIZER, untrack_pod};
 use super::kinds::has_finalizer;
-use super::{Controller, Outcome, ReconcileError, first_batch};
+use super::{Controller, Outcome, ReconcileError, first_batch, lost_pods};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:pod-garbage-collector",
@@ -24,6 +26,9 @@ const WRITER: Writer = Writer {
 /// `changed_owner_id` returns an id of the Node or Job whose pods must be checked. The id is either a Job's UID, or
 /// this prefix followed by a node's name.
 const NODE_OWNER_PREFIX: &str = "node ";
+
+/// How often to check whether a pod may still stay for its last words. No change of the pod tells that.
+const STAY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The controller of pods whose Node or Job no longer exists.
 #[derive(Debug, Default)]
@@ -66,7 +71,7 @@ impl Controller for PodCleanup {
         &self,
         cache: &Cache,
         key: &ObjectKey,
-        _now: Timestamp,
+        now: Timestamp,
         _entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
@@ -76,7 +81,14 @@ impl Controller for PodCleanup {
         if has_finalizer(&pod.metadata, TRACKING_FINALIZER) && !owning_job_exists(cache, key, pod) {
             outcome.write(untrack_pod(key, pod));
         }
-        if is_gone(cache, node_name(pod)) {
+        if !is_gone(cache, node_name(pod)) && !lost_pods::is_retired(pod) {
+            return Ok(outcome);
+        }
+        if lost_pods::stays(cache, key, pod) {
+            outcome.requeue_within(STAY_CHECK_INTERVAL);
+        } else if let Some(request) = lost_pods::retire(cache, (key, pod), WRITER, now) {
+            outcome.write(request);
+        } else {
             let deletion = Deletion {
                 grace_period_seconds: Some(0),
                 ..Deletion::default()
@@ -89,9 +101,10 @@ impl Controller for PodCleanup {
 
 /// The pod, unless its summary shows that there is nothing to do.
 fn pod_to_check<'a>(cache: &'a Cache, key: &ObjectKey) -> Option<&'a Pod> {
-    let summary = cache.pod_summary(key);
-    summary.filter(|pod| pod.has_finalizers() || is_gone(cache, pod.node_name()))?;
-    cache.get::<Pod>(key).map(AsRef::as_ref)
+    let summary = cache.pod_summary(key)?;
+    let is_due = summary.has_finalizers() || is_gone(cache, summary.node_name());
+    let pod = (is_due || summary.phase() == "Failed").then(|| cache.get::<Pod>(key))??;
+    (is_due || lost_pods::is_retired(pod)).then_some(pod.as_ref())
 }
 
 fn is_gone(cache: &Cache, node: Option<&str>) -> bool {

@@ -37,6 +37,8 @@ pub struct Keeping {
     pub backup_volumes: Option<String>,
     /// With it, the node takes part in the list of problems.
     pub watching: Option<Watching>,
+    /// Whether the node, while it leads, keeps the end of failed containers' logs in the state.
+    pub keeps_last_words: bool,
     /// Gets a line for each request to an Ingress.
     pub access_log: Option<AccessLog>,
 }

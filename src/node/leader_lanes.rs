@@ -16,6 +16,7 @@ use kagero_env::worker_threads::WorkerThreads;
 use kagero_leader::controllers::ControllerHost;
 use kagero_leader::dispatcher::Dispatcher;
 use kagero_leader::informer::{CacheReader, GetCache, Informer};
+use kagero_leader::last_words::{self, LastWordsKeeper};
 use kagero_leader::machines::MachineKeeper;
 use kagero_leader::outside_metrics::{MetricsClient, MetricsReader};
 use kagero_leader::relay::Relay;
@@ -35,6 +36,7 @@ pub(super) async fn start(
     env: &Env,
     options: &Options,
     actors: &NodeActors,
+    keeps_last_words: bool,
 ) -> Result<Recipient<GetCache>, StartError> {
     let env = LaneEnv {
         workers: WorkerThreads::none(),
@@ -67,6 +69,7 @@ pub(super) async fn start(
         machines: actors.machines.clone(),
         wiring: actors.wiring.clone(),
         service_ranges: options.service_cidr.clone(),
+        keeps_last_words,
         store,
         mailbox,
     };
@@ -81,6 +84,7 @@ struct Control {
     machines: Addr<MachineKeeper>,
     wiring: Wiring,
     service_ranges: Vec<String>,
+    keeps_last_words: bool,
     store: Addr<StoreService>,
     mailbox: Mailbox<StoreService>,
 }
@@ -91,7 +95,7 @@ impl Control {
         let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
         let (view_sender, cluster_view) = watch::channel(None);
         let store = wiring.store_service(env, view_sender);
-        let (_, admission) = wiring.start_outbound(env, &self.store);
+        let (pods, admission) = wiring.start_outbound(env, &self.store);
         let metrics_client = MetricsClient {
             webhook_client: admission.webhooks().clone(),
             signer: signer.clone(),
@@ -129,9 +133,19 @@ impl Control {
             .with_shortage(wiring.memory(env))
             .with_lag(wiring.cache_lag)
             .start();
+        let mut listeners = vec![LeaderListener::of(&informer)];
+        if self.keeps_last_words {
+            let keeper = LastWordsKeeper::new(last_words::Dependencies {
+                peer: wiring.peer.recipient(),
+                logs: pods.recipient(),
+                clock: env.clock.clone(),
+                quota: wiring.raft_metrics.quota_metrics(),
+            });
+            listeners.push(LeaderListener::of(&keeper.start()));
+        }
         let store = store
             .fed_by(wiring.feeds.control, CONTROL_FEED_INTERVAL)
-            .with_leader_listeners(vec![LeaderListener::of(&informer)]);
+            .with_leader_listeners(listeners);
         self.mailbox.start(store);
         informer.recipient()
     }

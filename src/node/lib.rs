@@ -464,7 +464,8 @@ async fn start_parts(
     let images = registry::replicate(&env, &actors, registry.as_ref());
     let backups = backups::start(&actors, &env, &options, id, depots, images);
     background::start_pod_network(&actors, &env, &options, id);
-    let informer = leader_lanes::start(lanes, &env, &options, &actors).await?;
+    let informer =
+        leader_lanes::start(lanes, &env, &options, &actors, keeping.keeps_last_words).await?;
     let watch = |it| watching::start(&env, &options, &actors, (informer, ingress.clone()), it);
     let watchman = keeping.watching.map(watch).transpose()?;
     let moving = setup.addresses.as_ref().map(|it| it.settings.api.clone());

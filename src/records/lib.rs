@@ -3,6 +3,7 @@
 pub mod backup_tasks;
 pub mod backups;
 pub mod claim_backups;
+pub mod last_words;
 pub mod ledger;
 pub mod machines;
 pub mod pod_network;

@@ -15,6 +15,7 @@ mod index;
 mod indexed;
 pub mod ingress_hosts;
 pub mod ingresses;
+pub mod last_words;
 pub mod nodes;
 mod partial;
 mod pod_claims;
@@ -155,6 +156,8 @@ macro_rules! tables {
             outside_metrics: OutsideMetrics,
             /// Fingerprints (hashes) of pod templates, by the UID of the object that has the template.
             fingerprints: OrdMap<Arc<str>, u64>,
+            /// The store keys of kept last words.
+            last_words: OrdSet<String>,
             $($field: Table<$kind>,)+
         }
 
@@ -193,6 +196,9 @@ macro_rules! tables {
             /// Sets (`Some`) or removes (`None`) the object with this store key. Ignores kinds that are not cached.
             /// Returns the change, or the reason why the value could not be decoded.
             fn set(&mut self, key: &str, record: Option<&Record>) -> Result<Option<Change>, serde_json::Error> {
+                if key.starts_with(last_words::LAST_WORDS_PREFIX) {
+                    self.set_last_words(key, record.is_some());
+                }
                 let Some((kind_prefix, key)) = split_key(key) else { return Ok(None) };
                 match kind_prefix {
                     $($kind_prefix => self.replace::<$kind>(key, record).map(Some),)+

@@ -118,7 +118,8 @@ impl World {
         self.apply(vec![Operation::Delete { key }]);
     }
 
-    fn apply(&mut self, operations: Vec<Operation>) {
+    /// Writes keys directly, also those that are no objects.
+    pub fn apply(&mut self, operations: Vec<Operation>) {
         let id = ProposalId {
             origin: 1,
             sequence: self.store.view().revision() + 1,

@@ -7,14 +7,15 @@ use kagero_control::machines::{LEDGER_NAME, LEDGER_NAMESPACE};
 use kagero_protocol::gate::TOLERANT_VOTERS_MIN;
 use kagero_protocol::wire::Contact;
 use kagero_raft::{Configuration, PeerId};
+use kagero_resource::cache::last_words::LAST_WORDS_PREFIX;
 use tokio::sync::Notify;
 
-/// Whether a running cluster writes this key by itself, and can write it again after a restore. It causes no disk write.
+/// Whether a running cluster writes this key by itself, and can write it again or do without it after a restore. It causes no disk write.
 pub fn is_bookkeeping(key: &str) -> bool {
     match key.split_once('/') {
         Some(("events" | "leases.coordination.k8s.io", _)) => true,
         Some(("configmaps", name)) => name.split_once('/') == Some((LEDGER_NAMESPACE, LEDGER_NAME)),
-        _ => false,
+        _ => key.starts_with(LAST_WORDS_PREFIX),
     }
 }
 

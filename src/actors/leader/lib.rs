@@ -8,6 +8,7 @@ pub mod clocks;
 pub mod controllers;
 pub mod dispatcher;
 pub mod informer;
+pub mod last_words;
 pub mod machines;
 pub mod manifests;
 mod node_status;

@@ -130,6 +130,7 @@ impl RunArgs {
             delays_init: self.config.is_some() && !self.require_init,
         };
         keeping.engine = Some(Rc::new(kagero_restic::Restic::default()));
+        keeping.keeps_last_words = true;
         let interval = &self.secret.state.backup_volumes;
         keeping.backup_volumes.clone_from(interval);
         let keeps_copies = keeping.reserved.is_some();

@@ -12,10 +12,11 @@ use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::pods::{is_terminated, is_terminating, is_tied, is_unique};
 use kagero_resource::cache::shutdown::last_shutdown;
 use kagero_resource::cache::taints::{NOT_READY, UNREACHABLE, taints, tolerations};
-use kagero_resource::{Cache, Deletion, ObjectKey};
+use kagero_resource::{Cache, Deletion, ObjectKey, Verb};
 use rand::RngCore;
 
 use super::{EventSource, Health, Level, NO_EXECUTE, Outcome, WRITER, event, ties};
+use crate::lost_pods;
 use crate::mobility::{can_move, holding_volumes};
 
 const COMPONENT: &str = "taint-eviction-controller";
@@ -88,7 +89,7 @@ pub(super) fn evict(
                 Some(duration) if duration > elapsed => {
                     outcome.requeue_within(duration.saturating_sub(elapsed));
                 }
-                Some(_) => evict_pod(pod_key, pod, is_due_to_health, now, entropy, outcome),
+                Some(_) => evict_pod(cache, pod_key, pod, is_due_to_health, now, entropy, outcome),
             }
         }
     }
@@ -154,8 +155,9 @@ fn toleration_duration(pod: &Pod, taint: &Taint, is_due_to_health: bool) -> Opti
 
 /// Deletes a pod, normally with its own grace period. But a lost (unready) node cannot confirm that a pod has ended. So
 /// a pod on such a node is deleted without a grace period, even if the pod is already being deleted. A tied pod is
-/// not, because no lease ends it.
+/// not, because no lease ends it. Nor is a pod that stays for its last words.
 fn evict_pod(
+    cache: &Cache,
     key: &ObjectKey,
     pod: &Pod,
     node_is_lost: bool,
@@ -175,7 +177,12 @@ fn evict_pod(
         grace_period_seconds: (node_is_lost && !is_tied(pod)).then_some(0),
         ..Deletion::default()
     };
-    let delete = WRITER.delete_with_options::<Pod>(key, &pod.metadata, deletion);
+    let retirement = lost_pods::retire(cache, (key, pod), WRITER, now);
+    let delete = match retirement.filter(|_| node_is_lost) {
+        Some(request) if matches!(request.verb, Verb::Delete(_)) => request,
+        Some(request) => return outcome.write(request),
+        None => WRITER.delete_with_options::<Pod>(key, &pod.metadata, deletion),
+    };
     let source = EventSource::core(COMPONENT, "Pod", &pod.metadata);
     let message = format!("Marking for deletion Pod {key}");
     let reason = "TaintManagerEviction";

@@ -94,6 +94,16 @@ pub(crate) fn reply(
     with_annotations(answer, reply.annotations)
 }
 
+/// Adds a warning, which kubectl prints on standard error.
+pub(crate) fn with_warning(mut answer: HttpResponse, warning: Option<String>) -> HttpResponse {
+    if let Some(warning) = warning {
+        answer
+            .headers_mut()
+            .append(header::WARNING, warning_value(&warning));
+    }
+    answer
+}
+
 /// Attaches annotations to a response, for the audit log.
 fn with_annotations(mut answer: HttpResponse, annotations: Annotations) -> HttpResponse {
     if !annotations.is_empty() {

@@ -3,6 +3,7 @@
 //! The error messages are the same as in Kubernetes, for example if the container has not started yet.
 
 mod by_websocket;
+mod kept;
 
 use actix_web::HttpResponse;
 use bytes::Bytes;
@@ -15,10 +16,10 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::upgrade::UpgradeRequest;
-use crate::context::ask;
 use crate::objects::read;
 use crate::request::call::Call;
 use crate::request::query::Query;
+use crate::response::answer::with_warning;
 use crate::transport::connections::ConnectionSlot;
 
 type LogPiece = Result<Bytes, Status>;
@@ -27,8 +28,11 @@ type LogPiece = Result<Bytes, Status>;
 pub(crate) async fn logs(call: Call) -> Result<HttpResponse, Status> {
     let options = parse_options(&call.query, call.context.wall_time())?;
     let container = call.query.text("container").to_owned();
-    let select = move |pod: &Value| open_message_for(pod, &container, options);
-    let Some(open_message) = read::extract_newest(&call, select).await? else {
+    let select = move |pod: &Value| {
+        let open = open_message_for(pod, &container, options)?;
+        Ok(open.map(|open| (kept::Keys::of(pod, &open), open)))
+    };
+    let Some((keys, open_message)) = read::extract_newest(&call, select).await? else {
         // Kubernetes sends an empty log for a pod without a node.
         return Ok(crate::response::answer::text(Bytes::new()));
     };
@@ -39,7 +43,7 @@ pub(crate) async fn logs(call: Call) -> Result<HttpResponse, Status> {
         .map(|request| request.choose(&by_websocket::PROTOCOLS));
     let protocol = protocol.transpose()?;
     let reservation = call.context.budget.reserve_stream()?;
-    let log = ask(&call.context.state.logs, open_message).await??;
+    let (log, warning) = kept::open(&call, open_message, keys).await?;
     let peer = call.request.peer_addr();
     let client_ip = peer.map_or([0; 4].into(), |peer| peer.ip());
     let (slot, registration) = call.context.log_readers.add(client_ip);
@@ -60,7 +64,7 @@ pub(crate) async fn logs(call: Call) -> Result<HttpResponse, Status> {
                 tracing::debug!(%error, "a reader of a log disconnected");
             }
         });
-        return Ok(response);
+        return Ok(with_warning(response, warning));
     }
     // The client may pause for hours.
     let guards = (
@@ -82,9 +86,10 @@ pub(crate) async fn logs(call: Call) -> Result<HttpResponse, Status> {
             Some((piece, (log, guards)))
         }
     });
-    Ok(HttpResponse::Ok()
+    let response = HttpResponse::Ok()
         .content_type("text/plain; charset=utf-8")
-        .streaming(pieces))
+        .streaming(pieces);
+    Ok(with_warning(response, warning))
 }
 
 /// The message that opens the log of the `requested` container; `None` if the pod has no node.

@@ -11,6 +11,7 @@ mod gate;
 mod history;
 mod host;
 mod images;
+mod last_words;
 mod late_cloud;
 mod lent_backups;
 mod manifests;

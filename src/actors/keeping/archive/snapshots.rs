@@ -25,6 +25,7 @@ use kagero_env::entropy::Entropy;
 use kagero_env::worker_threads::LONG_BYTES_MIN;
 use kagero_protocol::messages::{Applied, BecameLeader, LostLeadership, SnapshotStatus, Submit};
 use kagero_resource::Request;
+use kagero_resource::cache::last_words::LAST_WORDS_PREFIX;
 use kagero_resource::cache::storage::{AWAITS_SNAPSHOT, annotation};
 use kagero_resource::request::time;
 use kagero_store::{Event, Record, Revision, View};
@@ -150,18 +151,46 @@ pub struct Snapshots {
     volume_save_allowed_at: Instant,
     /// The newest revision that this node has certainly saved since it became the leader.
     saved_revision: Option<Revision>,
+    words_only: WordsOnly,
     /// The number of failed saves since the last successful one.
     consecutive_failures: u32,
     /// The fingerprint of the secret that encrypted the last snapshot.
     encryption_fingerprint: Option<String>,
 }
 
+/// The newest stretch of revisions that have changed only last words. Those are not worth a snapshot of their own.
+#[derive(Clone, Copy, Default)]
+struct WordsOnly {
+    after: Revision,
+    last: Revision,
+}
+
+impl WordsOnly {
+    /// A transaction that writes last words writes nothing else.
+    fn on_applied(&mut self, events: &[Event]) {
+        for event in events
+            .iter()
+            .filter(|event| event.key.starts_with(LAST_WORDS_PREFIX))
+        {
+            if event.revision > self.last + 1 {
+                self.after = event.revision - 1;
+            }
+            self.last = event.revision;
+        }
+    }
+
+    /// Whether nothing else has changed after `saved`, up to `newest`.
+    fn is_all_between(self, saved: Revision, newest: Revision) -> bool {
+        saved == newest || (self.after..newest).contains(&saved) && newest <= self.last
+    }
+}
+
 /// How a save ended.
 enum Outcome {
     /// The state was saved. `bytes` is the size of the encoded state.
     Saved { revision: Revision, bytes: usize },
-    /// Nothing has changed since the last save.
-    Unchanged,
+    /// Up to this revision, nothing but last words has changed since the last save.
+    Unchanged { revision: Revision },
     /// This node no longer leads.
     NotLeader,
 }
@@ -189,6 +218,7 @@ impl Snapshots {
             has_unsaved_volume: false,
             volume_save_allowed_at: Instant::now(),
             saved_revision: None,
+            words_only: WordsOnly::default(),
             consecutive_failures: 0,
             encryption_fingerprint: None,
         }
@@ -243,6 +273,7 @@ impl Snapshots {
             archive_owner: self.deps.archive_owner.clone(),
             wall_time: self.deps.clock.wall_time(),
             saved_revision: self.saved_revision,
+            words_only: self.words_only,
             submit: None,
         }
     }
@@ -301,7 +332,7 @@ impl Snapshots {
         self.publish_status(|status| {
             status.problem.clear();
             status.time = time::text(wall_time);
-            if let Outcome::Saved { revision, .. } = outcome {
+            if let Outcome::Saved { revision, .. } | Outcome::Unchanged { revision } = outcome {
                 status.revision = *revision;
             }
         });
@@ -323,6 +354,7 @@ struct SaveJob {
     archive_owner: ArchiveOwner,
     wall_time: Timestamp,
     saved_revision: Option<Revision>,
+    words_only: WordsOnly,
     /// Where to report that moved volumes are saved; `None` if the job must not wait for a write.
     submit: Option<Recipient<Submit>>,
 }
@@ -386,9 +418,12 @@ impl SaveJob {
             ..
         } = leader_snapshot;
         let revision = snapshot.view().revision();
-        if self.saved_revision == Some(revision) {
+        if self
+            .saved_revision
+            .is_some_and(|saved| self.words_only.is_all_between(saved, revision))
+        {
             self.release_volumes(snapshot.view()).await;
-            return Ok(Outcome::Unchanged);
+            return Ok(Outcome::Unchanged { revision });
         }
         self.archive_owner.ensure_ownership(cluster).await?;
         let header = Header {
@@ -452,8 +487,9 @@ impl Handler<BecameLeader> for Snapshots {
 impl Handler<Applied> for Snapshots {
     type Result = ();
 
-    /// Only volumes matter here. [`SaveJob::save`] detects all other changes by comparing revisions.
+    /// Only volumes and last words matter here. [`SaveJob::save`] detects all other changes by comparing revisions.
     fn handle(&mut self, applied: Applied, ctx: &mut Self::Context) {
+        self.words_only.on_applied(&applied.events);
         if self.has_unsaved_volume || !applied.events.iter().any(changes_volume) {
             return;
         }
@@ -526,5 +562,37 @@ impl Handler<SaveFinished> for Snapshots {
         };
         let volume_delay = self.has_unsaved_volume.then(|| self.volume_save_delay());
         self.set_timer(volume_delay.map_or(wait, |delay| delay.min(wait)), ctx);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_words_alone_cause_no_snapshot() {
+        let event = |revision, prefix: &str| Event {
+            revision,
+            key: format!("{prefix}a").into(),
+            previous: None,
+            current: None,
+        };
+        let mut words_only = WordsOnly::default();
+        words_only.on_applied(&[event(3, LAST_WORDS_PREFIX), event(4, "pods/")]);
+        words_only.on_applied(&[5, 5, 6].map(|revision| event(revision, LAST_WORDS_PREFIX)));
+        for (saved, newest, is_saved) in [
+            (4, 6, true),
+            (5, 6, true),
+            (9, 9, true),
+            (2, 6, false),
+            (3, 6, false),
+            (6, 7, false),
+        ] {
+            assert_eq!(
+                words_only.is_all_between(saved, newest),
+                is_saved,
+                "{saved} to {newest}"
+            );
+        }
     }
 }
