@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kagero_records::problems::{CLUSTER_KIND, Object, Overview, Problem};
+use kagero_records::problems::{CLUSTER_KIND, Overview};
 
 /// What a reader needs to see the problems of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,30 +38,7 @@ pub fn restrict(overview: &mut Overview, has: &dyn Fn(Right<'_>) -> bool) {
         *entry.or_insert_with(|| right_for(kind, namespace).is_some_and(has))
     };
     overview.is_partial = !MAIN_KINDS.iter().all(|kind| may_see(kind, ""));
-    overview
-        .sites
-        .retain(|site| may_see("Ingress", &site.namespace));
-    overview
-        .volumes
-        .retain(|volume| may_see("PersistentVolumeClaim", &volume.namespace));
-    let mut is_visible = |Object {
-                              kind, namespace, ..
-                          }: &Object| may_see(kind, namespace);
-    for list in [
-        &mut overview.problems,
-        &mut overview.pending,
-        &mut overview.silenced,
-    ] {
-        let visible = |mut problem: Problem| {
-            problem.effects.retain(|effect| is_visible(&effect.object));
-            if is_visible(&problem.object) {
-                vec![problem]
-            } else {
-                problem.effects
-            }
-        };
-        *list = std::mem::take(list).into_iter().flat_map(visible).collect();
-    }
+    overview.retain(may_see);
 }
 
 /// `None` for a kind that has no problems in this release.

@@ -128,6 +128,27 @@ pub struct Overview {
     pub volumes: Vec<Volume>,
 }
 
+impl Overview {
+    /// Keeps what is about objects of the wanted kind and namespace. An effect whose cause goes stands by itself.
+    pub fn retain(&mut self, mut is_wanted: impl FnMut(&str, &str) -> bool) {
+        self.sites.retain(|it| is_wanted("Ingress", &it.namespace));
+        self.volumes
+            .retain(|it| is_wanted("PersistentVolumeClaim", &it.namespace));
+        let mut is_kept = |it: &Problem| is_wanted(&it.object.kind, &it.object.namespace);
+        for list in [&mut self.problems, &mut self.pending, &mut self.silenced] {
+            let kept = |mut problem: Problem| {
+                problem.effects.retain(&mut is_kept);
+                if is_kept(&problem) {
+                    vec![problem]
+                } else {
+                    problem.effects
+                }
+            };
+            *list = std::mem::take(list).into_iter().flat_map(kept).collect();
+        }
+    }
+}
+
 /// One host of an Ingress.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -4,6 +4,7 @@
 //! `{"namespace": …}`, or `{"problem": …, "code": …}`. The row `pulse` changes each time that the cluster proves to be alive.
 
 use std::cell::{Cell, RefCell};
+use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -114,8 +115,17 @@ impl Feed {
             let client = client.with_timeout(PULSE_TIMEOUT + source.interval);
             match client.get(source.path).await {
                 Ok(document) => {
-                    self.set(id.clone(), &prune(&document, &shape));
-                    self.report_success(source.name, None);
+                    let document = match &self.cluster.only {
+                        Some(only) => (source.narrow)(document, only),
+                        None => Ok(document),
+                    };
+                    match document {
+                        Ok(document) => {
+                            self.set(id.clone(), &prune(&document, &shape));
+                            self.report_success(source.name, None);
+                        }
+                        Err(error) => self.report(source.name, &error, None),
+                    }
                     sleep(source.interval).await;
                 }
                 Err(error) => {
@@ -231,9 +241,13 @@ impl Feed {
         self.set(format!("sources/{name}"), &row);
     }
 
-    async fn report_and_wait(&self, name: &str, error: &ClientError, delay: Duration) {
-        let row = json!({"problem": error.to_string(), "code": error.code()});
+    fn report(&self, name: &str, error: &dyn Display, code: Option<u16>) {
+        let row = json!({"problem": error.to_string(), "code": code});
         self.set(format!("sources/{name}"), &row);
+    }
+
+    async fn report_and_wait(&self, name: &str, error: &ClientError, delay: Duration) {
+        self.report(name, error, error.code());
         let is_forbidden = error.code() == Some(403);
         sleep(if is_forbidden {
             FORBIDDEN_INTERVAL

@@ -1,16 +1,26 @@
 //! What the page may ask besides its feed. The list is closed, so that the key does not open Secrets or anything else.
 
 use kagero_client::client::{Client, ClientError};
+use kagero_client::status::items;
 use kagero_client::yaml;
+use serde_json::{Value, json};
+use url::form_urlencoded::byte_serialize;
 
 /// The end of a log: as much as a browser shows without delay.
 const LOG_BOUNDS: &str = "tailLines=500&limitBytes=2000000";
+/// Of a Service with more pods, the page lists only so many. detail.js has the same number.
+const SELECTED_MAX: usize = 200;
 
 /// A path in the cluster's API, and the form in which the page gets the answer.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Lookup {
     Verbatim(String),
     Yaml(String),
+    /// The selector and the ports of a Service, and the UIDs of the pods that it selects.
+    Selection {
+        service: String,
+        pods: String,
+    },
 }
 
 impl Lookup {
@@ -20,13 +30,24 @@ impl Lookup {
         if !parts.iter().all(|part| is_name(part)) {
             return None;
         }
-        let pod = |namespace: &str, name: &str| {
+        let within = |group: &str, namespace: &str, rest: &str| {
             only.is_none_or(|only| only == namespace)
-                .then(|| format!("/api/v1/namespaces/{namespace}/pods/{name}"))
+                .then(|| format!("{group}/namespaces/{namespace}/{rest}"))
         };
+        let pod = |namespace, name| within("/api/v1", namespace, &format!("pods/{name}"));
+        let service = |namespace, name| within("/api/v1", namespace, &format!("services/{name}"));
         Some(match parts[..] {
             ["history", range] => Self::Verbatim(format!("/kagero/v1/history?range={range}")),
             ["nodes", name] => Self::Yaml(format!("/api/v1/nodes/{name}")),
+            ["ingresses", namespace, name] => {
+                let rest = format!("ingresses/{name}");
+                Self::Yaml(within("/apis/networking.k8s.io/v1", namespace, &rest)?)
+            }
+            ["services", namespace, name] => Self::Yaml(service(namespace, name)?),
+            ["services", namespace, name, "pods"] => Self::Selection {
+                service: service(namespace, name)?,
+                pods: within("/api/v1", namespace, "pods")?,
+            },
             ["pods", namespace, name] => Self::Yaml(pod(namespace, name)?),
             [
                 "pods",
@@ -49,10 +70,30 @@ impl Lookup {
             Self::Verbatim(path) => client.text(path).await,
             Self::Yaml(path) => {
                 let mut object = client.get(path).await?;
-                if let Some(serde_json::Value::Object(metadata)) = object.get_mut("metadata") {
+                if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
                     metadata.remove("managedFields"); // as kubectl does
                 }
                 Ok(yaml::to_text(&object))
+            }
+            Self::Selection { service, pods } => {
+                let spec = &client.get(service).await?["spec"];
+                let labels = spec["selector"].as_object().into_iter().flatten();
+                let pair = |(key, value): (&String, &Value)| {
+                    format!("{key}={}", value.as_str().unwrap_or_default())
+                };
+                let selector = labels.map(pair).collect::<Vec<_>>().join(",");
+                let mut uids = Vec::new();
+                if !selector.is_empty() {
+                    let query: String = byte_serialize(selector.as_bytes()).collect();
+                    let path = format!("{pods}?labelSelector={query}&limit={SELECTED_MAX}");
+                    let list = client.get(&path).await?;
+                    uids.extend(
+                        items(&list)
+                            .iter()
+                            .map(|pod| pod["metadata"]["uid"].clone()),
+                    );
+                }
+                Ok(json!({"selector": selector, "ports": spec["ports"], "pods": uids}).to_string())
             }
         }
     }
@@ -72,9 +113,18 @@ mod tests {
     fn only_the_listed_routes_reach_the_cluster() {
         let pod = Lookup::Yaml("/api/v1/namespaces/a/pods/b.c".into());
         assert_eq!(Lookup::parse("pods/a/b.c", Some("a")), Some(pod));
-        assert_eq!(Lookup::parse("pods/other/b", Some("a")), None);
+        for route in [
+            "pods/o/b",
+            "services/o/b",
+            "services/o/b/pods",
+            "ingresses/o/b",
+        ] {
+            assert!(Lookup::parse(route, None).is_some(), "{route}");
+            assert_eq!(Lookup::parse(route, Some("a")), None, "{route}");
+        }
         for route in [
             "secrets/a/b",
+            "services/a/b/proxy",
             "nodes/",
             "nodes/..",
             "nodes/n1%2fproxy",

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kagero_records::problems::{self, Overview};
 use serde_json::{Map, Value};
 
 /// A kind of objects that is listed and then watched.
@@ -74,15 +75,26 @@ pub(crate) struct Polled {
     /// It is fetched only while a pod has this label, which the pods' shape must keep.
     pub needed_label: Option<&'static str>,
     pub shape: &'static str,
+    /// Leaves out what is in other namespaces than the one that the user chose.
+    pub narrow: fn(Value, &str) -> Result<Value, serde_json::Error>,
 }
 
-pub(crate) static POLLED: [Polled; 4] = [
+pub(crate) static POLLED: [Polled; 5] = [
+    Polled {
+        name: "problems",
+        path: problems::PATH,
+        interval: Duration::from_secs(2), // model.js relies on it
+        needed_label: None,
+        shape: "1",
+        narrow: problems_in,
+    },
     Polled {
         name: "status",
         path: kagero_client::status::PATH,
         interval: Duration::from_millis(500), // about one election
         needed_label: None,
         shape: "1",
+        narrow: whole,
     },
     Polled {
         name: "usage",
@@ -90,6 +102,7 @@ pub(crate) static POLLED: [Polled; 4] = [
         interval: Duration::from_secs(5), // the leader asks every node for it
         needed_label: None,
         shape: r#"{"items":{"metadata":{"name":1},"usage":1}}"#,
+        narrow: whole,
     },
     Polled {
         name: "cost",
@@ -97,6 +110,7 @@ pub(crate) static POLLED: [Polled; 4] = [
         interval: Duration::from_secs(15),
         needed_label: None,
         shape: r#"{"data":{"month":1}}"#,
+        narrow: whole,
     },
     Polled {
         name: "tenants",
@@ -104,8 +118,21 @@ pub(crate) static POLLED: [Polled; 4] = [
         interval: Duration::from_secs(5),
         needed_label: Some("kagero.dev/tenant"),
         shape: r#"{"items":{"metadata":{"namespace":1},"containers":{"usage":{"memory":1}}}}"#,
+        narrow: whole,
     },
 ];
+
+#[expect(clippy::unnecessary_wraps, reason = "the type of `Polled::narrow`")]
+fn whole(document: Value, _: &str) -> Result<Value, serde_json::Error> {
+    Ok(document)
+}
+
+fn problems_in(document: Value, only: &str) -> Result<Value, serde_json::Error> {
+    let mut overview: Overview = serde_json::from_value(document)?;
+    overview.retain(|_, namespace| namespace.is_empty() || namespace == only);
+    overview.is_partial = true;
+    serde_json::to_value(overview)
+}
 
 /// Keeps the fields that `shape` has. A shape applies to each item of a list, and `1` keeps a whole value.
 pub(crate) fn prune(value: &Value, shape: &Value) -> Value {

@@ -69,11 +69,67 @@ interface Status {
   snapshots?: { store: string; time: string; problem: string };
 }
 
+/** These four are as in `src/records/problems.rs`. */
+interface Problem {
+  id: string;
+  object: { kind: string; namespace?: string; name?: string };
+  reason: string;
+  severity: "warning" | "critical";
+  since: string;
+  summary: string;
+  cause: string;
+  remedy: string;
+  pod?: string;
+  effects?: Problem[];
+}
+
+interface Site {
+  namespace: string;
+  ingress: string;
+  host: string;
+  services: { name: string; ready: number | null; endpoints: number }[];
+  requests: number | null;
+  errors: number;
+  latencyMs: number | null;
+  hasTls: boolean;
+  certificateEnds: string | null;
+  problems: string[];
+}
+
+interface Volume {
+  namespace: string;
+  claim: string;
+  node: string | null;
+  sizeBytes: number;
+  capacityBytes: number | null;
+  freeBytes: number | null;
+  backupInterval: string | null;
+  backupTime: string | null;
+  problems: string[];
+}
+
+interface Overview { problems: Problem[]; pending: Problem[]; silenced: Problem[]; omitted: number; isPartial: boolean; sites: Site[]; volumes: Volume[] }
+
+/** A problem, with the part of the list in which it stands. */
+interface Entry extends Problem { part: "problems" | "pending" | "silenced" }
+
+/** What the drawer shows. */
+interface Subject {
+  kind: string;
+  name: string;
+  facts: unknown[];
+  /** Stands above the tabs. */
+  top?: Child;
+  tabs: Record<string, () => Child>;
+  /** The containers or Services among which the open tab chooses. */
+  parts?: string[];
+}
+
 /** How the reading of one source went. */
 interface Source { namespace?: string; address?: string; problem?: string; code?: number }
 
-/** What one drawing of the page works from, before any filter. */
-interface Scene { machines: Machine[]; pods: Pod[]; status?: Status; members: Member[] }
+/** What one drawing of the page works from, before any filter. It has an `overview` only while that is current. */
+interface Scene { machines: Machine[]; pods: Pod[]; status?: Status; overview?: Overview; members: Member[] }
 
 interface Series { name: string; title: string; unit: string; values: (number | null)[] }
 interface Recording { node: string; start: number; stepSeconds: number; series: Series[]; note?: string }

@@ -1,5 +1,5 @@
 // What the user does: filters, the theme, clicks, pointing and keys.
-import { openDetail } from "./detail.js";
+import { openMachine, openPod, openSite } from "./detail.js";
 import { byId, h, redraw } from "./dom.js";
 import { filter, tables } from "./model.js";
 
@@ -7,9 +7,9 @@ const root = document.documentElement;
 const targetOf = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target);
 
 /** @param {Scene} scene */
-export function namespaceOptions({ pods }) {
+export function namespaceOptions({ pods, overview }) {
   const only = tables.sources.get("pods")?.namespace;
-  const used = only ? [] : [...pods, ...tables.events.values()].map((each) => each.namespace);
+  const used = only ? [] : [...pods, ...tables.events.values(), ...(overview?.sites ?? []), ...(overview?.volumes ?? [])].map((each) => each.namespace);
   return [...new Set(["", filter.namespace, ...used])].sort().map((name) => h("option", { key: name, value: name }, name || only || "All namespaces"));
 }
 
@@ -26,10 +26,12 @@ export function listen() {
     root.style.colorScheme = localStorage.theme = isDark ? "light" : "dark";
   };
   addEventListener("click", (event) => {
-    const { node, filter: name, pod: uid = "" } = targetOf(event).dataset;
+    const link = /** @type {HTMLElement | null} */ (targetOf(event).closest("[data-node], [data-filter], [data-pod], [data-site]"));
+    const { node, site, filter: name, pod: uid = "" } = link?.dataset ?? {};
     const pod = tables.pods.get(uid);
-    if (pod) openDetail(pod.name, pod);
-    else if (node) openDetail(node);
+    if (pod) openPod(pod);
+    else if (node) openMachine(node);
+    else if (site) openSite(site);
     else if (name) {
       filter.name = /** @type {HTMLInputElement} */ (byId("name")).value = filter.name === name ? "" : name;
       redraw();

@@ -64,6 +64,10 @@ export const heading = (title, ...more) => h("header", {}, h("h2", {}, title), m
 /** @param {Child} text */
 export const note = (text) => text && h("p.note", {}, text);
 
+/** @type {(titles: string[], rows: Child) => View} */
+export const table = (titles, rows) =>
+  h("div.scroll", {}, h("table", {}, h("thead", {}, h("tr", {}, titles.map((title) => h("th", {}, title)))), h("tbody", {}, rows)));
+
 /** @param {number} share */
 export const bar = (share) => h("span.bar", {}, h("i", { style: `width:${(Math.min(1, share || 0) * 100).toFixed(1)}%` }));
 

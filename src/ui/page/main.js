@@ -7,10 +7,13 @@ import { historyPanel } from "./history.js";
 import { batchPanel, eventsPanel, waitingPanel } from "./lists.js";
 import { machinesPanel } from "./machines.js";
 import { onLine, onOpen, scene } from "./model.js";
+import { problemsPanel } from "./problems.js";
 import { raftPanel } from "./raft.js";
+import { sitesPanel } from "./sites.js";
 import { contactBadge, isOld, oldBanner, summaryPanel } from "./summary.js";
 import { tenantsPanel } from "./tenants.js";
 import { planFlights } from "./travel.js";
+import { volumesPanel } from "./volumes.js";
 
 /** What fills each element of index.html. @type {Record<string, (scene: Scene) => Child>} */
 const PANELS = {
@@ -18,6 +21,9 @@ const PANELS = {
   namespace: namespaceOptions,
   old: oldBanner,
   summary: summaryPanel,
+  problems: problemsPanel,
+  sites: sitesPanel,
+  volumes: volumesPanel,
   machines: machinesPanel,
   tenants: tenantsPanel,
   waiting: waitingPanel,

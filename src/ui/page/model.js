@@ -3,6 +3,8 @@ import { byName, quantity } from "./format.js";
 
 /** A healthy member answers its leader sooner, even in an idle cluster. */
 const SILENT_MS = 2500;
+/** The list of problems comes every 2 s, and an election takes less than the rest. */
+const LIST_AGE_MS_MAX = 7000;
 const STARTING = ["ContainerCreating", "PodInitializing"];
 
 export const tables = {
@@ -18,6 +20,7 @@ export const contact = { heard: Date.now(), current: Date.now(), problem: "" };
 export const filter = { namespace: "", name: "" };
 /** The tables that still hold an earlier feed's rows. @type {Set<string>} */
 let inherited = new Set();
+let listedAt = 0;
 
 document.addEventListener("visibilitychange", () => Object.assign(contact, { heard: Date.now(), problem: "the tab was hidden, and catches up" }));
 
@@ -42,6 +45,7 @@ export function onLine(rows) {
     if (rows[id]) table(name).set(key, read ? read(key, rows[id]) : rows[id]);
     else table(name).delete(key);
   }
+  if (rows["documents/problems"]) listedAt = Date.now();
   const broken = ["pulse", "pods", "nodes"].map((name) => tables.sources.get(name)).find(isBroken);
   contact.problem = broken?.problem ?? (inherited.has("pods") ? "its pods are being listed" : "");
   contact.heard = Date.now();
@@ -195,5 +199,6 @@ export function scene() {
     machine.pods.push(pod);
     return pod;
   });
-  return { status, pods, members: [...members.values()], machines: [...machines.values()].sort((a, b) => byName(a.name, b.name)) };
+  const overview = Date.now() - listedAt < LIST_AGE_MS_MAX ? tables.documents.get("problems") : undefined;
+  return { status, overview, pods, members: [...members.values()], machines: [...machines.values()].sort((a, b) => byName(a.name, b.name)) };
 }

@@ -22,30 +22,26 @@ export function oldBanner() {
   return isOld() && [h("b", {}, tables.pods.size + tables.nodes.size ? `This picture is ${age(contact.current)} old.` : "No picture yet."), h("span", { role: "alert" }, cause)];
 }
 
-/** The most urgent fact, and its tone. @type {(machines: Machine[], pods: Pod[]) => [string, string]} */
-function headline(machines, pods) {
-  /** @type {(some: Machine[], one: string, many: string) => string} */
-  const about = (some, one, many) => (some.length === 1 ? `${some[0].name} ${one}` : `${some.length} machines ${many}`);
-  const down = machines.filter(isDown);
-  const ending = machines.filter((machine) => machine.notice);
+/** What the list of problems comes to, and its tone. @type {(overview?: Overview) => [string, string]} */
+function headline(overview) {
   if (isOld()) return ["No news from the cluster", "warn"];
-  if (down.length) return [about(down, "is down", "are down"), "bad"];
-  if (ending.length) return [about(ending, "is about to go", "are about to go"), "warn"];
-  for (const state of ["lost", "failing", "waiting"]) {
-    const { length } = pods.filter((pod) => pod.state === state);
-    if (length) return [`${count(length, "pod")} ${length === 1 ? "is" : "are"} ${state}`, state === "waiting" ? "warn" : "bad"];
-  }
-  if (pods.length) return ["Everything is running", "good"];
-  return problemOf("pods") ? [tables.sources.get("pods")?.code === 403 ? "Pods are hidden" : "Connecting…", "warn"] : ["Ready for pods", "good"];
+  if (!overview) return [tables.sources.has("problems") ? "Its problems are not known" : "Connecting…", "warn"];
+  const { problems, pending, omitted, isPartial } = overview;
+  const total = problems.length + omitted;
+  const tone = problems.some((each) => each.severity === "critical") ? "bad" : "warn";
+  if (total) return [total === 1 && !omitted ? problems[0].summary : count(total, "problem"), tone];
+  if (pending.length) return [pending.length === 1 ? pending[0].summary : `${pending.length} things may pass by themselves`, "calm"];
+  return isPartial ? ["No problems in what you see", "calm"] : ["No problems", "good"];
 }
 
 /** @param {Scene} scene */
-export function summaryPanel({ machines, pods: all, status }) {
+export function summaryPanel({ machines, pods: all, status, overview }) {
   const pods = all.filter((pod) => !pod.hasEnded && !pod.isDeleted && !hasLeft(pod));
-  const [title, tone] = headline(machines, pods);
+  const [title, tone] = headline(overview);
   const source = tables.sources.get("pods");
   const lost = pods.filter((pod) => pod.state === "lost").length;
   const story = [
+    !overview && !isOld() && tables.sources.get("problems")?.problem,
     source?.code === 403 && "Name a namespace that you may read: kagero ui --namespace NAME",
     source?.namespace && `You see only the namespace ${source.namespace}`,
     status && !problemOf("status") && `${status.leader} leads in term ${status.term}`,
@@ -60,8 +56,7 @@ export function summaryPanel({ machines, pods: all, status }) {
       figure("Pods", "pods", [whole(pods.filter((pod) => pod.state === "running").length), `of ${whole(pods.length)} run`]),
       figure("Machines", "nodes", [whole(machines.filter((each) => !isDown(each)).length), `of ${whole(machines.length)} are up`]),
       figure("Cost this month", "cost", cost()),
-      figure("Last backup", "status", backup(status))),
-    status?.snapshots?.problem && h("p.alarm", {}, `Backups fail: ${status.snapshots.problem}`),
+      figure("Objects saved", "status", saved(status))),
   ];
 }
 
@@ -81,10 +76,10 @@ function cost() {
 }
 
 /** @param {Status} [status] */
-function backup(status) {
+function saved(status) {
   if (!status) return ["–", "not known"];
   const risk = status.atRisk ? `Lost if all machines stopped now: ${status.atRisk}` : "";
   if (!status.snapshots) return ["–", "no object store", risk];
   const { time } = status.snapshots;
-  return time ? [`${age(Date.parse(time))} ago`, "in the object store", risk] : ["–", "none by this leader yet", risk];
+  return time ? [`${age(Date.parse(time))} ago`, "without their volumes", risk] : ["–", "none by this leader yet", risk];
 }

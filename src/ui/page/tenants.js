@@ -1,7 +1,8 @@
 // The clusters of `kagero tenant`, as their pods describe them.
-import { h, heading } from "./dom.js";
+import { h, heading, table } from "./dom.js";
 import { byName, bytes, count, quantity } from "./format.js";
 import { isShown, problemOf, tables } from "./model.js";
+import { entriesOf, toneOf } from "./problems.js";
 
 const TITLES = ["Name", "Members", "Version", "Address", "Memory"];
 
@@ -17,12 +18,11 @@ function memoryByNamespace() {
   return sums;
 }
 
-/** @type {(pods: Pod[], memory?: number) => View} */
-function row(pods, memory) {
+/** @type {(pods: Pod[], tone: string, memory?: number) => View} */
+function row(pods, tone, memory) {
   const name = pods[0].tenant?.name;
   const [members, nested] = ["member", "nested"].map((role) => pods.filter((pod) => pod.tenant?.role === role));
   const [ready, wanted] = [countReady(members), members[0]?.tenant?.members];
-  const tone = !wanted || ready * 2 <= wanted ? "bad" : ready < wanted ? "warn" : "live";
   const all = (/** @type {"version" | "address"} */ fact) =>
     [...new Set(members.flatMap((pod) => pod.tenant?.[fact] ?? []))].sort(byName).join(", ") || "–";
   return h("tr", { key: name },
@@ -36,14 +36,15 @@ function row(pods, memory) {
 }
 
 /** @param {Scene} scene */
-export function tenantsPanel({ pods }) {
+export function tenantsPanel({ pods, overview }) {
   const groups = Map.groupBy(pods.filter((pod) => pod.tenant && !pod.hasEnded), (pod) => pod.namespace);
   const shown = [...groups].filter(([, group]) => group.some(isShown)).sort(([a], [b]) => byName(a, b));
   const memory = memoryByNamespace();
+  const entries = overview && entriesOf(overview);
+  const tone = (/** @type {string} */ namespace) =>
+    (entries ? toneOf(entries.filter(({ object }) => object.kind === "Namespace" && object.name === namespace)) : "unknown");
   return shown.length > 0 && [
     heading("Tenants", h("span", {}, count(shown.length, "tenant"))),
-    h("div.scroll", {}, h("table", {},
-      h("thead", {}, h("tr", {}, TITLES.map((title) => h("th", {}, title)))),
-      h("tbody", {}, shown.map(([namespace, group]) => row(group, memory.get(namespace)))))),
+    table(TITLES, shown.map(([namespace, group]) => row(group, tone(namespace), memory.get(namespace)))),
   ];
 }

@@ -17,7 +17,8 @@ from pathlib import Path
 from subprocess import check_output
 from threading import Thread
 
-from cluster import NAMES, Cluster, address, pod_spec, until
+from cluster import NAMES, Cluster, Json, address, pod_spec, until
+from first_screen import dead_sites, failing_backup, unknown_problems
 from playwright.sync_api import expect, sync_playwright
 from visit import Visit
 
@@ -25,6 +26,7 @@ MARKUP = '<img src=x onerror="window.ran=1"><script>window.ran=1</script>'
 WORKLOADS = {"shop/web": 18, "shop/api": 9, "default/queue": 6}
 PODS = sum(WORKLOADS.values())
 STATUS = "/kagero/v1/status"
+SILENCE = "kagero.dev/silence"
 COUNT_FLIGHTS = """window.flights = 0;
 new MutationObserver((all) => all.forEach((one) => (flights += one.addedNodes.length)))
   .observe(document.getElementById("trails"), {childList: true})"""
@@ -32,6 +34,9 @@ new MutationObserver((all) => all.forEach((one) => (flights += one.addedNodes.le
 
 def populate(cluster: Cluster) -> None:
     until("three Nodes are ready", lambda: cluster.ready_nodes() == 3)
+    # The nodes share this computer's disk.
+    for name in NAMES:
+        cluster.request("PATCH", f"/api/v1/nodes/{name}", {"metadata": {"annotations": {SILENCE: "DiskFilling"}}})
     cluster.create("v1", "Namespace", "shop")
     script = f"seq -f 'GET /cart/%g 200' 80; echo '{MARKUP}'; exec sleep 3600"
     for name, replicas in WORKLOADS.items():
@@ -60,7 +65,7 @@ def healthy(visit: Visit) -> None:
     visit.counts(".pod.running", PODS)
     visit.sees("#node-n2", "tokyo-b")
     expect(page.locator("#node-n2")).to_contain_text(re.compile(r"CPU[\d.]+Memory[\d.,]+ .iB"))
-    visit.sees("#summary", "Everything is running", "1,232.00", "6.60 an hour", "s ago")
+    visit.sees("#summary", "No problems", "1,232.00", "6.60 an hour", "s ago")
     visit.sees("#raft", "3 of 3 voters")
     visit.sees("#events", "Started")
     visit.shoot("healthy")
@@ -232,12 +237,24 @@ def tenants(visit: Visit) -> None:
     """The pods are marked as `kagero tenant` marks them. tests/operations/tenants reads the feed of real ones."""
     cluster, page = visit.cluster, visit.page
 
-    def add(tenant: str, name: str, version: str = "0.1.0-3f9c2a71", namespace: str = "") -> str:
+    def marks(tenant: str, name: str, version: str = "0.1.0-3f9c2a71") -> Json:
         labels = {"kagero.dev/tenant": tenant, "kagero.dev/tenant-role": name.split("-")[0]}
         members, api = {"bank": ("3", "10.0.0.208:6443"), "lab": ("1", "10.0.0.209:6443")}[tenant]
         facts = {"members": members, "address": api, "version": version}
-        metadata = {"labels": labels, "annotations": {f"kagero.dev/tenant-{key}": facts[key] for key in facts}}
-        return cluster.create("v1", "Pod", f"{namespace or f'tenant-{tenant}'}/{name}", metadata, spec=pod_spec())
+        return {"labels": labels, "annotations": {f"kagero.dev/tenant-{key}": facts[key] for key in facts}}
+
+    def add(tenant: str, name: str, namespace: str = "") -> str:
+        path = f"{namespace or f'tenant-{tenant}'}/{name}"
+        return cluster.create("v1", "Pod", path, marks(tenant, name), spec=pod_spec())
+
+    def add_refused_member(name: str, *version: str) -> Callable[[], object]:
+        """Returns what lets it have its pod."""
+        metadata, selector = marks("bank", name, *version), {"kagero.dev/tenant-member": name}
+        metadata["labels"] |= selector
+        template = {"metadata": metadata, "spec": pod_spec() | {"hostPID": True}}
+        spec = {"selector": {"matchLabels": selector}, "template": template}
+        path = cluster.create("apps/v1", "Deployment", f"tenant-bank/{name}", metadata, spec=spec)
+        return lambda: cluster.request("PATCH", path, {"spec": {"template": {"spec": {"hostPID": False}}}})
 
     visit.open()
     visit.counts(".pod.running", PODS)
@@ -251,13 +268,15 @@ def tenants(visit: Visit) -> None:
         add("lab", name)
     visit.sees("#tenants", "1 tenant", "1 of 1 ready", "2 of 2 nested", "0.1.0-3f9c2a71", "10.0.0.209:6443")
     expect(page.locator("#tenants td").last).to_have_text(re.compile(r"[1-9][\d.,]* .iB"))
-    add("bank", "member-1")
+    add_refused_member("member-1")()
+    start_second = add_refused_member("member-2", "0.2.0-b41e07d5")
+    start_third = add_refused_member("member-3", MARKUP)
     visit.sees("#tenants .bad", "1 of 3 ready")
-    add("bank", "member-2", "0.2.0-b41e07d5")
+    start_second()
     visit.sees("#tenants .warn", "2 of 3 ready")
     visit.sees("#tenants", "2 tenants", "0.1.0-3f9c2a71, 0.2.0-b41e07d5")
     visit.shoot("tenants")
-    add("bank", "member-3", MARKUP)
+    start_third()
     visit.sees("#tenants", "3 of 3 ready", MARKUP)
     page.set_viewport_size({"width": 360, "height": 740})
     assert page.evaluate("document.documentElement.scrollWidth") <= 360
@@ -416,6 +435,9 @@ CHECKS: list[Callable[[Visit], str | None]] = [
     hidden_tab,
     healthy,
     waiting_pods,
+    dead_sites,
+    failing_backup,
+    unknown_problems,
     batch,
     tenants,
     history_with_the_pages_role,

@@ -79,6 +79,7 @@ class Cluster:
                 "seeds": ",".join(f"{host(other)}:7443" for other in NAMES),
                 "runtime": "process",
                 "cloud": "none",
+                "ingress": f"{host(name)}:80,{host(name)}:443",
                 "machine-id": name,
                 "boot-id": uuid.uuid4(),
                 "run-dir": f"/run/{name}",
@@ -136,7 +137,7 @@ class Cluster:
         """The name may be NAMESPACE/NAME. Returns the object's path."""
         namespace, _, name = name.rpartition("/")
         group = "/api/v1" if version == "v1" else f"/apis/{version}"
-        path = f"{group}{namespace and '/namespaces/'}{namespace}/{kind.lower()}s"
+        path = f"{group}{namespace and '/namespaces/'}{namespace}/{kind.lower()}{'es' if kind.endswith('s') else 's'}"
         metadata = {"name": name, **(metadata or {})}
         self.request("POST", path, {"apiVersion": version, "kind": kind, "metadata": metadata, **fields})
         return f"{path}/{name}"

@@ -40,7 +40,7 @@ def film(page: Page, arguments: list[str]) -> Frames:
             break
     else:
         sys.exit("the demo printed no link")
-    page.wait_for_function("() => document.title.startsWith('Everything is running')", timeout=120_000)
+    page.wait_for_function("() => document.title.startsWith('No problems')", timeout=120_000)
     page.wait_for_function("() => !document.getAnimations().length")
     session.send("Animation.setPlaybackRate", {"playbackRate": 1 / SPEED})
     session.send("Page.startScreencast", {"format": "jpeg", "quality": 100})
