@@ -254,5 +254,18 @@ seeds:
 # by the cloud or by a new process in its place. The newest writes may be lost. Needs `snapshots`. Default: false.
 #auto-recover: false
 
+# Send a message here when a problem has lasted, and when it ends (docs/guides/problems.md). The URL is a secret; this may also be
+# the absolute path of a file that has it. The same on every node with the secret. Default: none.
+#notify: https://ntfy.sh/a-long-random-name
+
+# What that receiver takes: json, ntfy, slack, discord, or auto (by the URL's host).
+#notify-format: auto
+
+# How long a problem must have been on the list before a message tells of it: 5s to 24h.
+#notify-after: 2m
+
+# The leader fetches this URL each minute, so that a service outside notices a dead cluster. A secret, like `notify`. Default: none.
+#heartbeat: https://hc-ping.com/your-uuid
+
 # Log filter for standard error: error, warn, info, debug, trace, or module=level,… with these levels.
 #log: info

@@ -38,7 +38,7 @@ deploy/licenses.sh "$target" > "$out/archive/kagero-licenses.txt"
 install -D -m 0755 "$KAGERO" "$out/root/usr/bin/kagero"
 mkdir -p "$out/root/lib/systemd/system"
 sed 's|/usr/local/bin/kagero|/usr/bin/kagero|' deploy/kagero.service > "$out/root/lib/systemd/system/kagero.service"
-install -m 0644 deploy/config.yaml "$out/root/etc/kagero/config.yaml"
+install -m 0600 deploy/config.yaml "$out/root/etc/kagero/config.yaml"
 install -D -m 0644 "$out/archive/kagero-licenses.txt" "$out/root/usr/share/doc/kagero/copyright"
 cat > "$out/root/DEBIAN/control" <<END
 Package: kagero

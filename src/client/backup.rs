@@ -19,7 +19,8 @@ use serde_json::Value;
 
 use super::client::{Client, ClientError};
 use super::cluster_choice::ClusterChoice;
-use super::output::{OutputFormat, print};
+use super::output::{OutputFormat, print, print_stderr};
+use super::status::problems::about_backups;
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
@@ -109,6 +110,9 @@ impl BackupArgs {
                 }
             }
             BackupCommand::List => {
+                for line in about_backups(&client).await {
+                    print_stderr(format_args!("warning: {line}"));
+                }
                 let list: MarkedList = decode(&client, client.get(LIST_PATH).await)?;
                 show(self.output, &list, render::list(&list))?;
             }

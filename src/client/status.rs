@@ -4,7 +4,7 @@
 
 mod claims;
 pub mod manifests;
-mod problems;
+pub(crate) mod problems;
 mod transports;
 
 use std::collections::BTreeMap;

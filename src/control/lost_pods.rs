@@ -12,7 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::Resource;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod, ResourceQuota};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_resource::cache::controller_of;
 use kagero_resource::cache::pods::{is_terminated, is_terminating, is_unique, node_name, phase};
@@ -52,11 +52,9 @@ pub(crate) fn retire(
 ) -> Option<Request> {
     let is_crashing = now.duration_since(cache.last_kept_failure(key, pod)?) < CRASHING_TIME
         && fails_repeatedly(pod);
-    // Other controllers may wait for the pod's name, and volumes for its removal.
-    let has_plain_owner = controller_of(&pod.metadata)
-        .is_none_or(|owner| [ReplicaSet::KIND, Job::KIND].contains(&owner.kind.as_str()));
+    // Whoever has made a pod without a controller may wait for its name, and volumes wait for its removal.
     let may_stay = is_crashing
-        && has_plain_owner
+        && controller_of(&pod.metadata).is_some()
         && !is_terminated(pod)
         && pod.metadata.deletion_grace_period_seconds != Some(0)
         && claims_of(pod).next().is_none()
@@ -83,7 +81,9 @@ pub(crate) fn retire(
         (true, true, true) => {
             // With this condition, a Job does not count the pod against its `backoffLimit`.
             let disrupted = json!({"type": "DisruptionTarget", "status": "True", "reason": NODE_LOST, "lastTransitionTime": time::text(now)});
-            let status = json!({"phase": "Failed", "conditions": [disrupted]});
+            let [ready, containers] =
+                ["Ready", "ContainersReady"].map(|kind| json!({"type": kind, "status": "False"}));
+            let status = json!({"phase": "Failed", "conditions": [disrupted, ready, containers]});
             Some(patch_status(writer, key, pod, &status))
         }
     }
@@ -109,26 +109,31 @@ fn has_reason(pod: &Pod) -> bool {
     status.is_some_and(|status| status.reason.as_deref() == Some(NODE_LOST))
 }
 
-/// Whether something waits for the pod's removal: its successor of the same name, or the deletion of its namespace, its
-/// owner or a claim.
+/// Whether something waits for the pod's removal: its successor of the same name or under a quota of objects, or the
+/// deletion of its namespace, its owner or a claim.
 fn is_in_the_way(cache: &Cache, key: &ObjectKey, pod: &Pod) -> bool {
     let is_alive = |meta: &ObjectMeta| meta.deletion_timestamp.is_none();
     let sibling = |name: &str| ObjectKey::new(&key.namespace, name);
     let namespace = cache.get::<Namespace>(&ObjectKey::new("", &key.namespace));
-    let has_lost_owner = controller_of(&pod.metadata).is_some_and(|owner| {
+    let has_waiting_owner = controller_of(&pod.metadata).is_some_and(|owner| {
         let key = sibling(&owner.name);
         let meta = match owner.kind.as_str() {
             ReplicaSet::KIND => cache.get::<ReplicaSet>(&key).map(|it| &it.metadata),
             Job::KIND => cache.get::<Job>(&key).map(|it| &it.metadata),
-            // The garbage collector deletes the pods of other owners, which are never retired.
-            _ => return false,
+            // It may give its next pod the same name.
+            _ => return true,
         };
         !meta.is_some_and(|meta| is_alive(meta) && meta.uid.as_ref() == Some(&owner.uid))
     });
+    let is_counted = cache
+        .in_namespace::<ResourceQuota>(&key.namespace)
+        .filter_map(|(_, quota)| quota.spec.as_ref()?.hard.as_ref())
+        .any(|hard| hard.contains_key("count/pods"));
     let mut claims =
         claims_of(pod).filter_map(|used| cache.get::<PersistentVolumeClaim>(&sibling(&used.claim)));
     is_unique(pod)
-        || has_lost_owner
+        || has_waiting_owner
+        || is_counted
         || namespace.is_some_and(|namespace| !is_alive(&namespace.metadata))
         || claims.any(|claim| !is_alive(&claim.metadata))
 }
@@ -250,6 +255,31 @@ mod tests {
         let (mut world, pod, _) = crashing_replica();
         world.delete(&format!("pods/default/{pod}"), "Background");
         lose_node(&mut world);
+        assert!(!exists(&world, &pod));
+    }
+
+    #[test]
+    fn a_pod_goes_at_once_if_its_successor_may_need_its_name_or_its_quota() {
+        let spec = json!({"containers": [{"name": "c", "image": "i"}]});
+        let (mut world, pod, _) = crashing("pods", &spec);
+        lose_node(&mut world);
+        assert!(!exists(&world, &pod));
+
+        let (mut world, pod, _) = crashing("pods", &spec);
+        let owner = json!({"apiVersion": "example.com/v1", "kind": "Db", "name": "a", "uid": "1", "controller": true});
+        let failed =
+            json!({"metadata": {"ownerReferences": [owner]}, "status": {"phase": "Failed"}});
+        world.merge("pods/default/a", failed);
+        world.remove("nodes//n1");
+        settle(&mut world);
+        assert!(!exists(&world, &pod));
+
+        let (mut world, pod, _) = crashing_replica();
+        let metadata = json!({"name": "q", "namespace": "default"});
+        let quota = json!({"metadata": metadata, "spec": {"hard": {"count/pods": "1"}}});
+        world.create("resourcequotas", quota);
+        world.remove("nodes//n1");
+        world.settle(&[&PodCleanup]);
         assert!(!exists(&world, &pod));
     }
 

@@ -55,6 +55,7 @@ struct Queue {
     lost_count: usize,
     /// Why the output has refused some of those.
     error: Option<io::Error>,
+    warned_at: Option<Instant>,
     is_closed: bool,
 }
 
@@ -104,7 +105,8 @@ impl AccessLog {
         let mut queue = shared.lock();
         if queue.lines.len() + line.len() > QUEUE_BYTES_MAX {
             queue.lost_count += 1;
-            return;
+            // The writer may hang.
+            return report_loss_if_due(queue);
         }
         if queue.lines.is_empty() {
             shared.filled.notify_one();
@@ -127,7 +129,6 @@ impl Shared {
 
     /// The writer's thread. It does not wake up while no request comes.
     fn write_until_closed(&self, mut output: impl Output) {
-        let mut next_warning_at = Instant::now();
         loop {
             let is_idle = |queue: &mut Queue| {
                 queue.lines.is_empty() && queue.lost_count == 0 && !queue.is_closed
@@ -149,19 +150,24 @@ impl Shared {
                 queue.lost_count += line_count(unwritten);
                 queue.error = Some(error);
             }
-            if queue.lost_count > 0 && (is_closed || Instant::now() >= next_warning_at) {
-                next_warning_at = Instant::now() + WARNING_INTERVAL;
-                report_loss(queue);
-            }
             if is_closed {
-                return;
+                return report_loss(queue);
             }
+            report_loss_if_due(queue);
         }
     }
 }
 
 fn line_count(lines: &[u8]) -> usize {
     memchr::memchr_iter(b'\n', lines).count()
+}
+
+fn report_loss_if_due(mut queue: MutexGuard<'_, Queue>) {
+    let is_due = |time: Instant| time.elapsed() >= WARNING_INTERVAL;
+    if queue.lost_count > 0 && queue.warned_at.is_none_or(is_due) {
+        queue.warned_at = Some(Instant::now());
+        report_loss(queue);
+    }
 }
 
 /// Unlocks the queue first, because the node's log may be slow too.
@@ -211,17 +217,24 @@ mod tests {
         assert_eq!(next_batch(), 1);
         let queue_lines = QUEUE_BYTES_MAX / line.len();
         (0..queue_lines + 7).for_each(|_| log.push(line.as_bytes()));
-        assert_eq!(lost_count(), 7);
+        assert_eq!(
+            lost_count(),
+            6,
+            "the first loss is reported while the writer hangs"
+        );
 
         results.send(Ok(())).unwrap();
         assert_eq!(next_batch(), queue_lines);
-        assert_eq!(lost_count(), 0, "the first loss is reported at once");
         log.push(line.as_bytes());
         results
             .send(Err(io::ErrorKind::StorageFull.into()))
             .unwrap();
         assert_eq!(next_batch(), 1, "the writer goes on after an error");
-        assert_eq!(lost_count(), queue_lines, "the next warning has to wait");
+        assert_eq!(
+            lost_count(),
+            queue_lines + 6,
+            "the next warning has to wait"
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -40,6 +40,7 @@ use crate::limiter::{ClientLimiter, Permit};
 use crate::spawner::{CatchPanics, Spawner};
 use crate::states::States;
 use crate::upstream::Upstream;
+use crate::visit::Wait;
 use crate::write_timeout::WriteTimeoutStream;
 
 /// The names of the protocols in a TLS handshake.
@@ -496,12 +497,11 @@ impl PortServer {
             let visit = entry
                 .as_mut()
                 .map_or(&mut unlogged, |entry| &mut entry.visit);
-            let response = forwarder.handle_request(request, client, visit).await;
-            let (code, now) = (response.status(), Instant::now());
-            observer.on_response(code.as_u16(), now - started_at);
-            if let Some(site) = &visit.site {
-                site.on_response(code, visit.responder, now - started_at, now);
-            }
+            let mut wait = Wait::new(visit, started_at);
+            let response = forwarder.handle_request(request, client, wait.visit).await;
+            let code = response.status();
+            observer.on_response(code.as_u16(), wait.end(code));
+            drop(wait);
             match entry {
                 Some(entry) => entry.follow(response),
                 None => response,

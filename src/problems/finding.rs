@@ -1,6 +1,6 @@
 //! [`Finding`]: one difference between what is wanted and what is there, before it is known how long it has lasted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
@@ -96,8 +96,10 @@ impl Finding {
         self
     }
 
+    /// The text may be an Event's or a node's, and so empty.
     pub fn cause(self, cause: impl Into<String>) -> Self {
-        let cause = cause.into();
+        let cause = Some(cause.into()).filter(|it| !it.is_empty());
+        let cause = cause.unwrap_or_else(|| "no cause was given".to_owned());
         Self { cause, ..self }
     }
 
@@ -146,12 +148,25 @@ impl Finding {
 pub(crate) struct Findings<'a> {
     pub facts: &'a Facts,
     pub by_id: BTreeMap<String, Finding>,
+    /// The ids of told problems that cannot be checked now.
+    pub unrefuted: BTreeSet<String>,
 }
 
 impl<'a> Findings<'a> {
     pub fn new(facts: &'a Facts) -> Self {
-        let by_id = BTreeMap::new();
-        Self { facts, by_id }
+        Self {
+            facts,
+            by_id: BTreeMap::new(),
+            unrefuted: BTreeSet::new(),
+        }
+    }
+
+    /// There is no evidence about this part of the object, so no message may say that it is mended.
+    pub fn cannot_check(&mut self, object: &Object, reason: Reason) {
+        if !self.facts.told.is_empty() {
+            let id = self.facts.told.get(&id_of(object, reason));
+            self.unrefuted.extend(id.cloned());
+        }
     }
 
     /// Of two findings with one id, the worse stays, or else the first. `meta` is that of the finding's object.

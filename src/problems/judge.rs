@@ -3,12 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use kagero_records::problems::{Overview, Problem, Severity};
 
 use crate::checks::{self, Outages};
 use crate::facts::Facts;
-use crate::finding::{Finding, Findings};
+use crate::finding::{Finding, Findings, minutes};
+use crate::reason::Reason;
 
 /// The most entries in each part of an overview. All parts together then fit a frame between nodes.
 const ENTRIES_MAX: usize = 1_000;
@@ -16,13 +17,26 @@ const ENTRIES_MAX: usize = 1_000;
 const OTHERS_MAX: usize = 200;
 /// The longest chain of causes is a site, its workload, a claim, and that claim's machine.
 const CHAIN_LENGTH_MAX: usize = 8;
+/// A warning whose pod or reason keeps changing is a problem after this time.
+const CHANGING_PATIENCE: SignedDuration = minutes(30);
 
 /// One leader's memory between its judgements.
 #[derive(Default)]
 pub struct Judge {
-    /// For each current finding: when it began, and whether it has been a problem. It then stays one until it ends.
-    open: BTreeMap<String, (Timestamp, bool)>,
+    /// By the id of each current finding.
+    open: BTreeMap<String, Course>,
     outages: Outages,
+    has_judged: bool,
+}
+
+/// How a finding has gone so far.
+struct Course {
+    since: Timestamp,
+    reason: Reason,
+    reason_since: Timestamp,
+    /// Once it is a problem, it stays one until it ends.
+    is_due: bool,
+    is_background: bool,
 }
 
 /// The list at one moment.
@@ -30,7 +44,8 @@ pub struct Judge {
 pub struct Judgement {
     /// What an administrator sees.
     pub overview: Overview,
-    /// The ids of all findings that are not silenced, also of those that the overview has no room for.
+    /// The ids of all findings that are not silenced, also of those that the overview has no room for. And the told ones of
+    /// which it is not known whether they have ended.
     pub open: BTreeSet<String>,
     /// The ids of the silenced ones.
     pub silenced: BTreeSet<String>,
@@ -44,8 +59,8 @@ impl Judge {
         let (mut sites, mut volumes) = checks::run(&mut findings, &self.outages);
         sites.truncate(ENTRIES_MAX);
         volumes.truncate(ENTRIES_MAX);
-        let findings = findings.by_id;
-        self.follow(&findings, facts.now);
+        let (findings, unrefuted) = (findings.by_id, findings.unrefuted);
+        self.follow(&findings, facts);
         let (silenced, heard): (BTreeMap<_, _>, BTreeMap<_, _>) = findings
             .iter()
             .partition(|(_, finding)| finding.is_silenced);
@@ -55,8 +70,8 @@ impl Judge {
             let of_root = effects.entry(root).or_default();
             of_root.extend(Some(*id).filter(|id| *id != root));
         }
-        let describe = |id: &String| findings[id].to_problem(self.open[id].0);
-        let is_due = |id: &String| self.open[id].1;
+        let describe = |id: &String| findings[id].to_problem(self.open[id].since);
+        let is_due = |id: &String| self.open[id].is_due;
         let (mut problems, mut pending) = (Vec::new(), Vec::new());
         for (root, effects) in effects {
             let is_background = findings[root].is_background;
@@ -94,18 +109,41 @@ impl Judge {
         };
         Judgement {
             overview,
-            open: heard.into_keys().cloned().collect(),
+            open: heard.into_keys().cloned().chain(unrefuted).collect(),
             silenced: silenced.into_keys().cloned().collect(),
         }
     }
 
-    fn follow(&mut self, findings: &BTreeMap<String, Finding>, now: Timestamp) {
-        let earlier = std::mem::take(&mut self.open);
+    fn follow(&mut self, findings: &BTreeMap<String, Finding>, facts: &Facts) {
+        let (earlier, now) = (std::mem::take(&mut self.open), facts.now);
+        let is_first = !std::mem::replace(&mut self.has_judged, true);
         for (id, finding) in findings {
-            let (known, was_due) = earlier.get(id).copied().unwrap_or((now, false));
-            let since = finding.since.map_or(known, |since| since.min(known));
-            let is_due = was_due || now.duration_since(since) >= finding.patience;
-            self.open.insert(id.clone(), (since, is_due));
+            // The time in the background does not count, as for a stopped machine that boots.
+            let known = earlier
+                .get(id)
+                .filter(|known| finding.is_background || !known.is_background);
+            let since = known.map_or(now, |known| known.since);
+            let since = finding.since.map_or(since, |own| own.min(since));
+            let same_reason = known.filter(|known| known.reason == finding.reason);
+            let reason_since = same_reason.map_or(now, |known| known.reason_since);
+            let has_lasted = |since, patience| now.duration_since(since) >= patience;
+            // In a rollout, one pod after the other is late for a moment.
+            let is_late = match finding.severity {
+                Severity::Critical => has_lasted(since, finding.patience),
+                Severity::Warning => {
+                    has_lasted(finding.since.unwrap_or(reason_since), finding.patience)
+                        || has_lasted(since, finding.patience.max(CHANGING_PATIENCE))
+                }
+            };
+            let was_due = known.map_or(is_first && facts.told.contains(id), |known| known.is_due);
+            let course = Course {
+                since,
+                reason: finding.reason,
+                reason_since,
+                is_due: was_due || is_late,
+                is_background: finding.is_background,
+            };
+            self.open.insert(id.clone(), course);
         }
     }
 }

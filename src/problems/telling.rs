@@ -32,6 +32,8 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 const IDS_MAX: usize = 4;
 /// So many problems are remembered as told. Further ones wait until one of those ends.
 const TOLD_MAX: usize = 300;
+/// Warnings, such as failed Jobs that nobody deletes, leave room for what is critical.
+const TOLD_WARNINGS_MAX: usize = 200;
 
 /// What the receiver knows. It is in the cluster's state, for the next leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,9 +69,12 @@ pub struct Told {
 
 impl Told {
     fn of(problem: &Problem) -> Self {
+        // A stopped machine may stay away long after its effects have ended.
+        let is_about_effects = may_heal(problem) && problem.severity == Severity::Critical;
         Self {
             ids: problem
                 .with_effects()
+                .skip(usize::from(is_about_effects && !problem.effects.is_empty()))
                 .take(IDS_MAX)
                 .map(|it| it.id.clone())
                 .collect(),
@@ -86,12 +91,21 @@ impl Told {
     }
 }
 
+fn may_heal(root: &Problem) -> bool {
+    [Reason::NodeEvicted, Reason::PoolShort]
+        .map(Reason::name)
+        .contains(&&*root.reason)
+}
+
+fn is_dead_site(problem: &Problem) -> bool {
+    problem.object.kind == "Ingress" && problem.severity == Severity::Critical
+}
+
 /// What the user cares about most: a site that is down, before the reason why.
 fn headline(problem: &Problem) -> &str {
-    let is_site = |it: &&Problem| it.object.kind == "Ingress" && it.severity == Severity::Critical;
     &problem
         .with_effects()
-        .find(is_site)
+        .find(|it| is_dead_site(it))
         .unwrap_or(problem)
         .summary
 }
@@ -114,12 +128,19 @@ pub struct Message {
 pub struct Teller {
     delay: SignedDuration,
     record: Record,
-    /// Since when each id has been on the list.
-    listed: BTreeMap<String, Timestamp>,
+    /// By each id on the list.
+    listed: BTreeMap<String, Listed>,
     /// Since when each told problem has been gone, by its first id.
     gone: BTreeMap<String, Timestamp>,
     failures: u32,
     retry_at: Option<Timestamp>,
+}
+
+#[derive(Clone, Copy)]
+struct Listed {
+    since: Timestamp,
+    /// Whether it has stood under an eviction. It keeps that time while its pods start again.
+    may_heal: bool,
 }
 
 impl Teller {
@@ -144,13 +165,15 @@ impl Teller {
     pub fn follow(&mut self, judgement: &Judgement, is_complete: bool) -> Option<Message> {
         let (now, problems) = (judgement.overview.time, &judgement.overview.problems);
         let earlier = std::mem::take(&mut self.listed);
-        for id in problems
-            .iter()
-            .flat_map(Problem::with_effects)
-            .map(|it| &it.id)
-        {
-            self.listed
-                .insert(id.clone(), earlier.get(id).map_or(now, |it| now.min(*it)));
+        for root in problems {
+            for Problem { id, .. } in root.with_effects() {
+                let known = earlier.get(id);
+                let listed = Listed {
+                    since: known.map_or(now, |it| now.min(it.since)),
+                    may_heal: may_heal(root) || known.is_some_and(|it| it.may_heal),
+                };
+                self.listed.insert(id.clone(), listed);
+            }
         }
         let is_in =
             |told: &Told, ids: &BTreeSet<String>| told.ids.iter().any(|id| ids.contains(id));
@@ -173,14 +196,21 @@ impl Teller {
             let since = told.ids.first().and_then(|id| self.gone.get(id));
             since.is_some_and(|since| now.duration_since(*since) >= self.pause())
         };
-        let room = TOLD_MAX.saturating_sub(self.record.told.len());
+        let has_room = |(index, problem): &(usize, &Problem)| {
+            let count_max = match problem.severity {
+                Severity::Critical => TOLD_MAX,
+                Severity::Warning => TOLD_WARNINGS_MAX,
+            };
+            self.record.told.len() + index < count_max
+        };
         let message = Message {
             is_trial: false,
             began: problems
                 .iter()
                 .filter(|it| self.is_news(it, now))
-                .take(room)
-                .cloned()
+                .enumerate()
+                .take_while(has_room)
+                .map(|(_, problem)| problem.clone())
                 .collect(),
             ended: self.record.told.iter().filter(has_ended).cloned().collect(),
             open: problems.len() + judgement.overview.omitted,
@@ -230,30 +260,32 @@ impl Teller {
     }
 
     fn is_news(&self, problem: &Problem, now: Timestamp) -> bool {
-        let is_about = |reasons: [Reason; 2]| reasons.iter().any(|it| it.name() == problem.reason);
-        let may_heal = is_about([Reason::NodeEvicted, Reason::PoolShort]);
-        let delay = if may_heal {
-            self.delay.max(EVICTION_DELAY)
-        } else {
-            self.delay
+        let has_lasted = |it: &Problem| {
+            let Listed { since, may_heal } = self.listed[&it.id];
+            let least = if may_heal {
+                EVICTION_DELAY
+            } else {
+                SignedDuration::ZERO
+            };
+            now.duration_since(since) >= self.delay.max(least)
         };
-        let has_lasted = |it: &Problem| now.duration_since(self.listed[&it.id]) >= delay;
-        let told = self
-            .record
-            .told
-            .iter()
-            .filter(|told| told.is_about(problem));
-        match told.map(|told| told.severity).max() {
+        let told = self.record.told.iter();
+        let told: Vec<&Told> = told.filter(|told| told.is_about(problem)).collect();
+        let Some(severity) = told.iter().map(|told| told.severity).max() else {
             // A message cannot say that messages fail.
-            None => {
-                problem.reason != Reason::NotifyFailing.name()
-                    && problem.with_effects().any(has_lasted)
-            }
-            Some(severity) => {
-                let is_worse = |it: &&Problem| it.severity > severity;
-                let mut worse = problem.effects.iter().filter(is_worse).peekable();
-                is_worse(&problem) && (worse.peek().is_none() || worse.any(has_lasted))
-            }
-        }
+            return problem.reason != Reason::NotifyFailing.name()
+                && problem.with_effects().any(has_lasted);
+        };
+        let is_worse = |it: &&Problem| it.severity > severity;
+        let mut worse = problem.effects.iter().filter(is_worse).peekable();
+        let has_worsened = is_worse(&problem) && (worse.peek().is_none() || worse.any(has_lasted));
+        // An old problem that has become an effect must not hide a dead machine or a dead site.
+        let is_told = |it: &Problem| told.iter().any(|told| told.ids.contains(&it.id));
+        let has_new_machine = problem.object.kind == "Node"
+            && !may_heal(problem)
+            && !is_told(problem)
+            && has_lasted(problem);
+        let sites = || problem.with_effects().filter(|it| is_dead_site(it));
+        has_worsened || has_new_machine || !sites().any(is_told) && sites().any(has_lasted)
     }
 }

@@ -119,6 +119,7 @@ impl World {
     }
 
     /// Writes keys directly, also those that are no objects.
+    #[doc(hidden)]
     pub fn apply(&mut self, operations: Vec<Operation>) {
         let id = ProposalId {
             origin: 1,

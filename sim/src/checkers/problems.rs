@@ -1,6 +1,6 @@
 //! The list of problems is empty exactly if all wanted pods, sites and backups are in order.
 
-use kagero_records::problems::Overview;
+use kagero_records::problems::{Overview, Problem};
 
 /// What the machines and the object store really have. The cluster's state has no part in it.
 #[derive(Clone, Copy, Debug)]
@@ -22,12 +22,7 @@ impl Truth {
 
 /// Faults must have stopped, and the cluster must have had time to notice.
 pub fn check(overview: &Overview, truth: Truth) -> Result<(), String> {
-    let all = || {
-        overview
-            .problems
-            .iter()
-            .flat_map(|problem| problem.with_effects())
-    };
+    let all = || overview.problems.iter().flat_map(Problem::with_effects);
     let names = |reasons: &[&str]| {
         all().any(|problem| {
             reasons

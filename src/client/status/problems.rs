@@ -26,6 +26,23 @@ pub(super) async fn fetch(client: &Client) -> Result<Overview, String> {
     serde_json::from_value(answer).map_err(|error| format!("the list cannot be read: {error}"))
 }
 
+/// Lines about the backups that fail or are late, which a listing of the store cannot show.
+pub(crate) async fn about_backups(client: &Client) -> Vec<String> {
+    let overview = match fetch(client).await {
+        Ok(overview) => overview,
+        Err(why) => return vec![format!("it is not known whether backups fail: {why}")],
+    };
+    let entries = [&overview.problems, &overview.pending, &overview.silenced];
+    let entries = entries
+        .into_iter()
+        .flatten()
+        .flat_map(Problem::with_effects);
+    entries
+        .filter(|it| matches!(&*it.reason, "BackupFailing" | "BackupOverdue"))
+        .map(|it| format!("{}: {}", it.summary, it.cause))
+        .collect()
+}
+
 /// The fields of the JSON output. A list that is not known is `null`, never empty.
 pub(super) fn serialize<S: Serializer>(
     overview: &Result<Overview, String>,

@@ -62,6 +62,9 @@ pub(super) fn check(findings: &mut Findings<'_>) -> Vec<Volume> {
         for finding in found.into_iter().flatten() {
             findings.add(Some(&claim.metadata), finding);
         }
+        if node.is_some_and(|node| !facts.nodes.get(node).is_some_and(Result::is_ok)) {
+            findings.cannot_check(&object_of(&**claim), Reason::VolumeFilling);
+        }
         volumes.push(Volume {
             namespace: key.namespace.clone(),
             claim: key.name.clone(),

@@ -181,6 +181,10 @@ fn last_run(
     jobs: &[&Job],
 ) -> Option<Finding> {
     let (object, status) = (object_of(cron_job), cron_job.status.as_ref()?);
+    let spec = cron_job
+        .spec
+        .as_ref()
+        .filter(|it| it.suspend != Some(true))?;
     let finding = Finding::new(
         object.clone(),
         Reason::CronJobFailed,
@@ -201,8 +205,8 @@ fn last_run(
         );
         return (ended_at(end) > succeeded).then_some(finding);
     }
-    // With `failedJobsHistoryLimit: 0`, a failed Job is deleted at once.
-    let keeps_failures = cron_job.spec.as_ref()?.failed_jobs_history_limit != Some(0);
+    let lifetime = spec.job_template.spec.as_ref()?.ttl_seconds_after_finished;
+    let keeps_failures = spec.failed_jobs_history_limit != Some(0) && lifetime.is_none();
     let scheduled = time_of(status.last_schedule_time.as_ref());
     let is_running = jobs.iter().any(|job| end_of(job).is_none());
     let was_told = findings.facts.told.contains(&finding.id());

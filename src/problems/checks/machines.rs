@@ -26,6 +26,15 @@ const EVICTED_PATIENCE: SignedDuration = minutes(60);
 const REBOOT_PATIENCE: SignedDuration = minutes(15);
 /// How long a machine that the cloud has started may take to answer.
 const BOOT_PATIENCE: SignedDuration = minutes(3);
+/// How long after the end of its notice the cloud may still list a machine as running.
+const STOP_TIME_MAX: SignedDuration = minutes(10);
+/// What only a node that answers can refute.
+const MEASURED: [Reason; 4] = [
+    Reason::DiskFilling,
+    Reason::NodePressure,
+    Reason::StateNotKept,
+    Reason::NodeCertificateNotRenewed,
+];
 /// A node flaps if it was lost this often within [`FLAP_WINDOW`], without a notice.
 const FLAPS_MIN: usize = 3;
 const FLAP_WINDOW: SignedDuration = minutes(15);
@@ -72,6 +81,10 @@ pub(super) fn check(findings: &mut Findings<'_>, outages: &Outages) {
     let pooled = fleet::pooled_machines(facts);
     for (key, node) in facts.cache.list::<Node>() {
         let mut found = Vec::new();
+        let is_measured = is_ready(node) && facts.nodes.get(&key.name).is_some_and(Result::is_ok);
+        for reason in MEASURED.into_iter().filter(|_| !is_measured) {
+            findings.cannot_check(&object_of(&**node), reason);
+        }
         if is_ready(node) {
             let losses = outages.0.get(&key.name).map_or(0, Vec::len);
             found.extend((losses >= FLAPS_MIN).then(|| flapping(node, losses)));
@@ -84,18 +97,19 @@ pub(super) fn check(findings: &mut Findings<'_>, outages: &Outages) {
                 None => {}
             }
         } else if let Some(power) = fleet::machine_id(node).and_then(|id| pooled.get(id)) {
-            found.push(
-                if *power == Power::On && announced_termination_of(node).is_none() {
-                    // It may have been off for days, and boot just now.
-                    away(node).since(None).patience(BOOT_PATIENCE)
-                } else {
-                    let pool = findings.find(&Object::cluster(), Reason::PoolShort);
-                    evicted(node)
-                        .patience(EVICTED_PATIENCE)
-                        .background()
-                        .because(pool)
-                },
-            );
+            // A Node keeps the notice of its last stop until it is back.
+            let is_stopping = announced_termination_of(node)
+                .is_some_and(|notice| facts.now.duration_since(notice.deadline) < STOP_TIME_MAX);
+            found.push(if *power == Power::On && !is_stopping {
+                // It may have been off for days, and boot just now.
+                down(node).since(None).patience(BOOT_PATIENCE)
+            } else {
+                let pool = findings.find(&Object::cluster(), Reason::PoolShort);
+                evicted(node)
+                    .patience(EVICTED_PATIENCE)
+                    .background()
+                    .because(pool)
+            });
         } else {
             found.push(away(node));
         }
@@ -142,6 +156,10 @@ fn away(node: &Node) -> Finding {
         };
         return evicted(node).patience(patience);
     }
+    down(node)
+}
+
+fn down(node: &Node) -> Finding {
     let ready = condition(node, "Ready");
     let finding = match ready.filter(|ready| ready.status == "False") {
         Some(ready) => about(node, Reason::NodeNotReady, "cannot run pods")

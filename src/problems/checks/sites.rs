@@ -20,7 +20,7 @@ use super::certificates;
 use super::services::{Endpoints, Outage, check_load_balancers};
 use crate::evidence::last_warning;
 use crate::facts::Facts;
-use crate::finding::{Finding, Findings, id_of, minutes, object_of, time_of};
+use crate::finding::{Finding, Findings, minutes, object_of, time_of};
 use crate::reason::Reason;
 use crate::words::{count, kubectl};
 
@@ -97,11 +97,17 @@ pub(super) fn check(findings: &mut Findings<'_>) -> Vec<Site> {
         let certificate =
             certificates::check(facts, ingress, check.reports, check.is_ours, &mut rows);
         let failing = check.failing(down.as_ref());
+        let traffic = &check.reports.traffic;
+        let has_answered = traffic.iter().any(|site| site.success_age_ms.is_some());
         for finding in [check.ignored(), failing, down, certificate]
             .into_iter()
             .flatten()
         {
             findings.add(Some(&ingress.metadata), finding);
+        }
+        // The node that saw the failures may be gone. Only a good answer shows that the site is mended.
+        if !has_answered {
+            findings.cannot_check(&object_of(&**ingress), Reason::SiteFailing);
         }
         let problems = findings.ids_of(&object_of(&**ingress));
         sites.extend(rows.into_iter().take(ROWS_MAX).map(|row| Site {
@@ -361,28 +367,7 @@ impl<'a> Check<'a> {
         let failing = hosts
             .iter()
             .find_map(|host| Some((*host, failure_of(&self.traffic(host))?)));
-        let Some((host, (failure, count_text))) = failing.filter(|_| down.is_none()) else {
-            // The node that saw the failures may be gone. Only a good answer shows that the site is mended.
-            let has_answered = self
-                .reports
-                .traffic
-                .iter()
-                .any(|site| site.success_age_ms.is_some());
-            let was_told = self
-                .facts()
-                .told
-                .contains(&id_of(&self.object, Reason::SiteFailing));
-            return (was_told && !has_answered).then(|| {
-                Finding::new(
-                    self.object.clone(),
-                    Reason::SiteFailing,
-                    format!("{} may still fail", self.object),
-                )
-                .cause("it has failed, and no visitor has had a good answer since")
-                .remedy("visit it")
-                .background()
-            });
-        };
+        let (host, (failure, count_text)) = failing.filter(|_| down.is_none())?;
         let (gist, remedy) = match failure.origin {
             Origin::Application => ("the application sends errors", "read the log of its pods"),
             Origin::Unreachable => (

@@ -2,10 +2,9 @@
 
 use jiff::SignedDuration;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
-use k8s_openapi::api::core::v1::{Node, Pod, ReplicationController};
+use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use kagero_records::problems::Object;
 use kagero_resource::ObjectKey;
-use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::{Cached, controller_of};
 
 use super::pods::{Census, Tally, containers, diagnose, ending};
@@ -38,13 +37,10 @@ fn number(count: Option<i32>) -> usize {
 
 pub(super) fn check(findings: &mut Findings<'_>, census: &Census<'_>) {
     let cache = &findings.facts.cache;
-    let away = cache
-        .list::<Node>()
-        .filter(|(_, node)| !is_ready(node))
-        .count();
+    let stranded = |set: &DaemonSet| census.of(&object_of(set)).map_or(0, |it| it.stranded);
     check_all(findings, census, of_deployment);
     check_all(findings, census, of_stateful_set);
-    check_all(findings, census, |set| of_daemon_set(set, away));
+    check_all(findings, census, |set| of_daemon_set(set, stranded(set)));
     check_all(findings, census, |set: &ReplicaSet| {
         let owner = controller_of(&set.metadata);
         owner
@@ -63,7 +59,7 @@ pub(super) fn check(findings: &mut Findings<'_>, census: &Census<'_>) {
         })
     });
     for (_, set) in cache.list::<DaemonSet>() {
-        if let Some(finding) = misplaced(set) {
+        if let Some(finding) = misplaced(set, stranded(set)) {
             findings.add(Some(&set.metadata), finding);
         }
     }
@@ -207,9 +203,10 @@ fn of_stateful_set(set: &StatefulSet) -> Option<Wish> {
     })
 }
 
-/// `away` is the number of machines that are not ready.
-fn of_daemon_set(set: &DaemonSet, away: usize) -> Option<Wish> {
+/// `stranded` pods are on machines that are away. The status counts them as misplaced, or as wanted if they tolerate that.
+fn of_daemon_set(set: &DaemonSet, stranded: usize) -> Option<Wish> {
     let status = set.status.as_ref();
+    let away = stranded.saturating_sub(number(status.map(|it| it.number_misscheduled)));
     let pods = number(status.map(|it| it.desired_number_scheduled)).saturating_sub(away);
     let strategy = set.spec.as_ref()?.update_strategy.as_ref();
     let is_by_hand = strategy.and_then(|it| it.type_.as_deref()) == Some("OnDelete");
@@ -223,9 +220,9 @@ fn of_daemon_set(set: &DaemonSet, away: usize) -> Option<Wish> {
     })
 }
 
-fn misplaced(set: &DaemonSet) -> Option<Finding> {
-    let pods =
-        Some(number(Some(set.status.as_ref()?.number_misscheduled))).filter(|pods| *pods > 0)?;
+fn misplaced(set: &DaemonSet, stranded: usize) -> Option<Finding> {
+    let pods = number(Some(set.status.as_ref()?.number_misscheduled));
+    let pods = pods.checked_sub(stranded).filter(|pods| *pods > 0)?;
     let object = object_of(set);
     let finding = Finding::new(
         object.clone(),

@@ -3,10 +3,14 @@
 use std::time::Duration;
 
 use jiff::SignedDuration;
-use kagero_records::problems::SILENCE;
+use kagero_records::problems::{Problem, SILENCE, Severity};
+use kagero_records::usage::Supply;
+use kagero_records::vitals::Vitals;
+use kagero_resource::cache::nodes::TERMINATION_NOTICE;
 use serde_json::{Value, json};
 
 use super::{Format, Message, Record, Teller};
+use crate::Judgement;
 use crate::tests::machines::evict;
 use crate::tests::sites::{SERVICE, shop};
 use crate::tests::{Lab, assert_has};
@@ -35,6 +39,7 @@ impl Phone {
         for _ in 0..minutes * 4 {
             self.lab.world.advance_clock(Duration::from_secs(15));
             let now = self.lab.world.now;
+            self.lab.facts.told = self.teller.record().ids();
             if let Some(message) = self.teller.follow(&self.lab.judge(), true) {
                 match self.refusal {
                     None => self.teller.on_delivered(&message, now),
@@ -124,6 +129,84 @@ fn what_an_eviction_takes_down_has_ten_minutes() {
     phone.lab.settle();
     assert_eq!(phone.counts(9), []);
     assert_eq!(phone.counts(2), [(1, 0)]);
+    phone.lab.run_pods_on("n2");
+    assert_eq!(
+        phone.counts(5),
+        [(0, 1)],
+        "although the machine is still away"
+    );
+}
+
+#[test]
+fn an_eviction_that_heals_is_not_told_while_its_pods_start() {
+    let mut phone = Phone::new();
+    evict(&mut phone.lab, "n1");
+    phone.lab.world.remove_terminating_pods();
+    phone.lab.settle();
+    assert_eq!(phone.counts(4), []);
+    phone.lab.set_conditions("n1", &[("Ready", "True")]);
+    phone
+        .lab
+        .annotate("nodes//n1", TERMINATION_NOTICE, Value::Null);
+    phone
+        .lab
+        .set_waiting(&phone.lab.pod_names()[0], "ContainerCreating", "");
+    assert_eq!(phone.counts(2), []);
+    phone.lab.run_pods_on("n1");
+    assert_eq!(phone.counts(15), []);
+}
+
+#[test]
+fn a_dead_machine_is_told_and_mends_nothing() {
+    let mut phone = Phone::new();
+    let disk = Some(Supply {
+        available: 0,
+        capacity: 1 << 30,
+    });
+    phone.lab.set_vitals(
+        "n1",
+        Vitals {
+            disk,
+            ..Vitals::default()
+        },
+    );
+    phone.lab.workload("statefulsets.apps", "db", Some(1));
+    phone.lab.set_waiting("db-0", "ErrImagePull", "gone");
+    assert_eq!(phone.counts(5), [(1, 0), (1, 0)]);
+    phone.lab.facts.nodes.clear();
+    phone.lab.set_conditions("n1", &[("Ready", "Unknown")]);
+    let [message] = phone.wait(10).try_into().unwrap();
+    assert_eq!(
+        (&*message.began[0].reason, message.ended),
+        ("NodeDown", vec![])
+    );
+}
+
+#[test]
+fn many_old_warnings_leave_room_for_what_is_critical() {
+    let mut phone = Phone::new();
+    phone.lab.facts.state_bytes = Some((90, 100));
+    let mut judgement = phone.lab.judge();
+    let warning = judgement.overview.problems.remove(0);
+    let numbered = |number: usize| Problem {
+        id: number.to_string(),
+        ..warning.clone()
+    };
+    judgement.overview.problems = (0..400).map(numbered).collect();
+    let mut tell = |judgement: &mut Judgement| {
+        phone.teller.follow(judgement, false);
+        judgement.overview.time += DELAY;
+        let message = phone.teller.follow(judgement, false).unwrap();
+        phone.teller.on_delivered(&message, judgement.overview.time);
+        message.began.len()
+    };
+    assert_eq!(tell(&mut judgement), 200);
+    let critical = Problem {
+        severity: Severity::Critical,
+        ..numbered(400)
+    };
+    judgement.overview.problems.insert(0, critical);
+    assert_eq!(tell(&mut judgement), 1);
 }
 
 #[test]

@@ -143,7 +143,7 @@ fn a_pool_is_judged_in_place_of_its_stopped_machines() {
         lab.facts.fleet.machines = Some(machines.collect());
     };
     set_power(&mut lab, [Power::On, Power::Off]);
-    lose(&mut lab, "n2");
+    evict(&mut lab, "n2");
     lab.after(600);
     lab.expect_well();
     lab.facts
@@ -242,7 +242,7 @@ fn what_only_a_node_knows() {
         (Vitals { disk, ..well() }, "DiskFilling"),
         (
             Vitals {
-                journal_failure: why.clone(),
+                journal_failure: Some(String::new()),
                 ..well()
             },
             "StateNotKept",

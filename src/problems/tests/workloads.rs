@@ -1,10 +1,14 @@
 //! Workloads, Jobs, autoscalers, budgets and tenants.
 
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
 use kagero_records::problems::{SILENCE, Severity};
 use kagero_resource::world::template;
 use serde_json::{Value, json};
 
 use super::{Lab, assert_has};
+use crate::Judge;
 
 const WEB: &str = "deployments.apps/default/web";
 
@@ -190,6 +194,53 @@ fn a_daemon_set_with_too_few_or_too_many_pods() {
     lab.expect_well();
 }
 
+#[test]
+fn a_daemon_set_neither_misses_nor_blames_a_machine_that_is_away() {
+    let mut lab = running("daemonsets.apps", None);
+    lab.set_conditions("n2", &[("Ready", "Unknown")]);
+    lab.settle();
+    lab.expect(20, &["NodeDown"]);
+    let is_on_n1 = |pod: &Pod| pod.spec.as_ref().unwrap().node_name.as_deref() == Some("n1");
+    let (key, _) = lab
+        .world
+        .pods()
+        .into_iter()
+        .find(|it| is_on_n1(&it.1))
+        .unwrap();
+    lab.world.remove(&format!("pods/{key}"));
+    assert_eq!(
+        lab.after(2).problems.len(),
+        2,
+        "its only wanted pod is missing"
+    );
+}
+
+#[test]
+fn a_long_rollout_of_pods_that_start_slowly_is_no_problem() {
+    let mut lab = running("deployments.apps", Some(10));
+    let names = lab.pod_names();
+    let running = || json!({"restartCount": 0, "state": {"running": {}}});
+    for name in &names {
+        lab.set_container(name, "Running", false, running());
+        lab.warn("Pod", "default", name, "Unhealthy");
+        lab.expect_pending(0);
+        lab.world.advance_clock(Duration::from_secs(40));
+        lab.expect_pending(0);
+        lab.set_container(name, "Running", true, running());
+    }
+    lab.expect_well();
+}
+
+#[test]
+fn a_new_leader_does_not_wait_again_for_what_was_told() {
+    let mut lab = running("statefulsets.apps", Some(2));
+    let status = json!({"status": {"updatedReplicas": 1}});
+    lab.world.merge("statefulsets.apps/default/web", status);
+    let problem = lab.expect(30, &["RolloutStuck"]);
+    (lab.judge, lab.facts.told) = (Judge::default(), [problem.id].into());
+    lab.expect(0, &["RolloutStuck"]);
+}
+
 fn job_spec() -> Value {
     let mut template = template(&json!({}), "web:1");
     template["spec"]["restartPolicy"] = "Never".into();
@@ -199,8 +250,7 @@ fn job_spec() -> Value {
 /// Ends the pod that runs.
 fn end_job(lab: &mut Lab, code: i32) {
     lab.run_pods_on("n1");
-    let is_running =
-        |pod: &k8s_openapi::api::core::v1::Pod| kagero_resource::cache::pods::is_active(pod);
+    let is_running = |pod: &Pod| kagero_resource::cache::pods::is_active(pod);
     let (key, _) = lab
         .world
         .pods()
@@ -250,6 +300,25 @@ fn a_cron_job_stands_for_its_jobs() {
     lab.run_pods_on("n1");
     lab.expect(0, &["CronJobFailed"]);
     end_job(&mut lab, 0);
+    lab.expect_well();
+}
+
+#[test]
+fn a_cron_job_whose_failed_job_is_deleted_stays_a_problem_until_it_is_suspended() {
+    let mut lab = Lab::new();
+    let mut spec = job_spec();
+    spec["ttlSecondsAfterFinished"] = 60.into();
+    let spec = json!({"schedule": "0 * * * *", "jobTemplate": {"spec": spec}});
+    lab.create("cronjobs.batch", "dump", spec);
+    lab.after(61);
+    end_job(&mut lab, 1);
+    lab.after(2);
+    lab.settle();
+    assert_has(&lab.expect(1, &["CronJobFailed"]).cause, "is deleted");
+    lab.patch(
+        "cronjobs.batch/default/dump",
+        json!({"spec": {"suspend": true}}),
+    );
     lab.expect_well();
 }
 

@@ -56,6 +56,7 @@ pub(super) fn plan(seed: u64) -> Plan {
 
 /// What the operator has broken.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is switched by itself")]
 struct Shop {
     has_database: bool,
     has_wrong_selector: bool,
@@ -128,7 +129,7 @@ impl Shop {
                 .await?;
             }
             1 if std::mem::take(&mut self.has_stray_pod) => {
-                drop(api.delete(&format!("{DEPLOYMENTS}/stray")).await?)
+                drop(api.delete(&format!("{DEPLOYMENTS}/stray")).await?);
             }
             1 => {
                 self.has_stray_pod = true;

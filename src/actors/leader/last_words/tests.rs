@@ -152,19 +152,19 @@ fn nothing_happens_without_a_failure_that_is_news() {
     leader.fail("a", "good", |pod| end(pod)["exitCode"] = json!(0));
     assert!(leader.is_idle());
     leader.fail("a", "deleted", |pod| {
-        pod["metadata"]["deletionTimestamp"] = json!(Timestamp::MAX)
+        pod["metadata"]["deletionTimestamp"] = json!(Timestamp::MAX);
     });
     leader.fail("a", "sidecar", |pod| {
-        pod["status"]["phase"] = json!("Succeeded")
+        pod["status"]["phase"] = json!("Succeeded");
     });
     leader.fail("a", "never-ran", |pod| {
-        end(pod)["containerID"] = Value::Null
+        end(pod)["containerID"] = Value::Null;
     });
     leader.fail("a", "old", |pod| {
-        end(pod)["finishedAt"] = json!("2020-01-01T00:00:00Z")
+        end(pod)["finishedAt"] = json!("2020-01-01T00:00:00Z");
     });
     leader.fail("a", "future", |pod| {
-        end(pod)["finishedAt"] = json!("2040-01-01T00:00:00Z")
+        end(pod)["finishedAt"] = json!("2040-01-01T00:00:00Z");
     });
     leader.run_for(SECOND);
     assert!(leader.is_idle());
@@ -234,7 +234,7 @@ fn a_failed_read_is_repeated_a_few_times() {
     leader.log = None;
     leader.fail("a", "unreadable", |_| {});
     leader.fail("a", "no-node", |pod| {
-        pod["spec"]["nodeName"] = json!("gone")
+        pod["spec"]["nodeName"] = json!("gone");
     });
     leader.run_for(10 * MINUTE);
     assert!(leader.is_idle());

@@ -25,7 +25,7 @@ const NOT_SERVED: &str =
     "not served by Kagero's own Ingress; only another ingress controller can act on it";
 const CLOSES: &str = "not served by Kagero yet; it restricts access, so Kagero's own Ingress answers 503 to everybody";
 
-/// The warnings about an Ingress' new or changed annotations and paths.
+/// The warnings about an Ingress' new or changed annotations, paths and certificates.
 pub(crate) fn warnings(object: &Value, current: Option<&Value>) -> Vec<String> {
     let all = &object["metadata"]["annotations"];
     let values = NGINX.read(annotations(object));
@@ -53,6 +53,7 @@ pub(crate) fn warnings(object: &Value, current: Option<&Value>) -> Vec<String> {
         current["spec"] != object["spec"] || current["metadata"]["annotations"] != *all
     }) {
         found.extend(about_paths(object, &values));
+        found.extend(about_certificates(object));
     }
     found
 }
@@ -113,6 +114,17 @@ fn missing_prerequisite(all: &Value, key: &str) -> Option<String> {
     all[needed.as_str()]
         .is_null()
         .then(|| format!("has no effect without {needed}"))
+}
+
+fn about_certificates(object: &Value) -> Option<String> {
+    let is_nameless = |tls: &Value| {
+        !items(&tls["hosts"]).is_empty() && non_empty_str(&tls["secretName"]).is_none()
+    };
+    let index = items(&object["spec"]["tls"]).iter().position(is_nameless)?;
+    Some(format!(
+        "spec.tls[{index}].secretName: not set, so Kagero's own Ingress orders no certificate and shows a \
+         self-signed one; name the Secret that is to hold it"
+    ))
 }
 
 fn about_paths(object: &Value, values: &Values) -> Vec<String> {
@@ -189,6 +201,15 @@ mod tests {
             "{code}"
         );
         assert!(path.contains("paths[1].path: look-around"), "{path}");
+        assert_eq!(warnings(&object, Some(&object)), [""; 0]);
+    }
+
+    #[test]
+    fn tls_without_a_secret_gets_a_warning() {
+        let tls = json!([{"hosts": ["a"], "secretName": "a"}, {"hosts": ["b"]}]);
+        let object = json!({"spec": {"tls": tls}});
+        let [found] = warnings(&object, None).try_into().unwrap();
+        assert!(found.starts_with("spec.tls[1].secretName: "), "{found}");
         assert_eq!(warnings(&object, Some(&object)), [""; 0]);
     }
 
