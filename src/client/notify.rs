@@ -1,5 +1,7 @@
 //! `kagero notify`: lets the leader send a trial message and a heartbeat, the way that it sends the real ones.
 
+use std::time::Duration;
+
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use kagero_records::problems::{TRIAL_PATH, Trial};
@@ -7,6 +9,9 @@ use serde_json::json;
 
 use crate::cluster_choice::ClusterChoice;
 use crate::output::print;
+
+/// The node waits 20 s for the leader, which waits 10 s for its receivers.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
@@ -23,7 +28,7 @@ pub struct NotifyArgs {
 impl NotifyArgs {
     /// Fails unless each receiver has accepted its call.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let client = self.cluster.client().await?;
+        let client = self.cluster.client().await?.with_timeout(TIMEOUT);
         let address = client.current_address();
         let answer = match client.post(TRIAL_PATH, &json!({})).await {
             Err(error) if error.code() == Some(404) => {

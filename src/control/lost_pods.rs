@@ -217,6 +217,7 @@ mod tests {
 
     fn lose_node(world: &mut World) {
         set_ready(world, "n1", "Unknown");
+        settle(world);
         world.advance_clock(Duration::from_secs(6));
         settle(world);
     }
@@ -303,14 +304,15 @@ mod tests {
         let containers = json!([{"name": "c", "image": "i"}]);
         let template = json!({"spec": {"restartPolicy": "OnFailure", "containers": containers}});
         let spec =
-            json!({"backoffLimit": 0, "podReplacementPolicy": "Failed", "template": template});
+            json!({"backoffLimit": 5, "podReplacementPolicy": "Failed", "template": template});
         let (mut world, pod, _) = crashing("jobs.batch", &spec);
         world.remove("nodes//n1");
         settle(&mut world);
         assert!(exists(&world, &pod));
+        let status = &world.get("jobs.batch/default/a").unwrap()["status"];
         assert_eq!(
-            world.get("jobs.batch/default/a").unwrap()["status"]["active"],
-            1
+            [&status["active"], &status["failed"]],
+            [&json!(1), &Value::Null]
         );
     }
 

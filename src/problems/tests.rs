@@ -101,9 +101,11 @@ impl Lab {
                     pod.status.as_ref().and_then(|it| it.phase.as_deref()),
                     None | Some("Pending")
                 ) {
-                    let bound = pod.spec.as_ref().and_then(|spec| spec.node_name.clone());
-                    self.world
-                        .run_pod(&key.name, bound.as_deref().unwrap_or(node));
+                    let spec = json!(pod.spec);
+                    let terms = &spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+                    let pinned = &terms["nodeSelectorTerms"][0]["matchFields"][0]["values"][0];
+                    let bound = spec["nodeName"].as_str().or(pinned.as_str());
+                    self.world.run_pod(&key.name, bound.unwrap_or(node));
                     let ip = format!("10.42.0.{}", index + 2);
                     let status =
                         json!({"podIP": ip, "podIPs": [{"ip": ip}], "containerStatuses": null});
@@ -126,7 +128,7 @@ impl Lab {
     /// Gives a pod on `n1` one container with these fields.
     pub fn set_container(&mut self, pod: &str, phase: &str, is_ready: bool, mut container: Value) {
         for (field, value) in [
-            ("name", json!("web")),
+            ("name", json!("c")),
             ("image", json!("web:1")),
             ("imageID", json!("")),
             ("ready", json!(is_ready)),

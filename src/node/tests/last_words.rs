@@ -39,7 +39,7 @@ async fn create_pod(client: &Client, name: &str, node: &str, restart_policy: &st
         "nodeName": node, "restartPolicy": restart_policy, "automountServiceAccountToken": false,
         "containers": [{"name": "c", "image": "i:1"}],
     });
-    let pod = json!({"metadata": {"name": name}, "spec": spec});
+    let pod = json!({"metadata": {"name": name, "labels": {"app": name}}, "spec": spec});
     retry_until_ok("a pod", || client.post(PODS, &pod)).await;
 }
 
@@ -81,8 +81,18 @@ async fn last_words_outlive_the_leader_that_ran_the_pods_and_its_node_object() {
     let (leader, node) = (hosts.remove(index), format!("n{}", index + 1));
     let client = hosts[0].client(&net);
     let log = async |path: &str| client.text(&format!("{PODS}/{path}")).await.unwrap();
+    let node_path = format!("/api/v1/nodes/{node}");
+    retry_until_ok("its Node", || client.get(&node_path)).await;
     create_pod(&client, "failed", &node, "Never").await;
     create_pod(&client, "crashing", &node, "Always").await;
+    // It adopts that pod.
+    let labels = json!({"app": "crashing"});
+    let pod =
+        json!({"nodeSelector": {"no": "where"}, "containers": [{"name": "c", "image": "i:1"}]});
+    let spec = json!({"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}});
+    let set = json!({"metadata": {"name": "crashing"}, "spec": spec});
+    let sets = "/apis/apps/v1/namespaces/default/replicasets";
+    client.post(sets, &set).await.unwrap();
     let restarts = |pod: &Value| pod["status"]["containerStatuses"][0]["restartCount"].clone();
     wait_for_pod(&client, "crashing", |pod| {
         restarts(pod) == 2 && pod["status"]["containerStatuses"][0]["state"]["waiting"].is_object()
@@ -110,10 +120,7 @@ async fn last_words_outlive_the_leader_that_ran_the_pods_and_its_node_object() {
     .await;
     for is_node_deleted in [false, true] {
         if is_node_deleted {
-            client
-                .delete(&format!("/api/v1/nodes/{node}"))
-                .await
-                .unwrap();
+            client.delete(&node_path).await.unwrap();
             create_pod(&client, "wordless", &node, "Never").await;
             let is_removed = async || {
                 client

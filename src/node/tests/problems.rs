@@ -130,6 +130,7 @@ async fn a_broken_site_gives_one_message_and_its_mending_another_although_the_le
     let leader = hosts.iter().position(Host::is_leading).unwrap();
     let follower = (leader + 1) % 3;
     let client = hosts[follower].client(&outside.net);
+    let client = client.with_timeout(Duration::from_secs(30));
     sleep(Duration::from_secs(10)).await;
     let revision = |hosts: &[Host]| hosts[follower].node.cluster_view.view().unwrap().revision();
     let before = revision(&hosts);

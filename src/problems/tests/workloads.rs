@@ -262,7 +262,7 @@ fn end_job(lab: &mut Lab, code: i32) {
         &key.name,
         phase,
         false,
-        json!({"restartCount": 0, "state": lab.exit("Error", code)}),
+        json!({"containerID": "1", "restartCount": 0, "state": lab.exit("Error", code)}),
     );
 }
 

@@ -17,7 +17,8 @@ export const titleOf = ({ host, ingress }) => host || `any host (${ingress})`;
 function readyPods({ services }) {
   const own = services.filter((each) => each.ready !== null);
   const sum = (/** @type {"ready" | "endpoints"} */ field) => whole(own.reduce((total, each) => total + (each[field] ?? 0), 0));
-  return own.length ? `${sum("ready")} of ${sum("endpoints")}` : "–";
+  if (!own.length) return "–";
+  return own.some((each) => each.endpoints) ? `${sum("ready")} of ${sum("endpoints")}` : "none";
 }
 
 /** @param {Site} site */

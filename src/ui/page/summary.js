@@ -2,6 +2,8 @@
 import { h } from "./dom.js";
 import { age, count, money, whole } from "./format.js";
 import { contact, embedded, isDown, problemOf, tables } from "./model.js";
+import { judged } from "./problems.js";
+import { titleOf } from "./sites.js";
 import { hasLeft, moves } from "./travel.js";
 
 /** An election, or a change to another member, is over sooner. */
@@ -40,7 +42,9 @@ export function summaryPanel({ machines, pods: all, status, overview }) {
   const [title, tone] = headline(overview);
   const source = tables.sources.get("pods");
   const lost = pods.filter((pod) => pod.state === "lost").length;
+  const hit = overview ? judged(overview.sites, overview).filter((site) => site.tone === "bad").map(({ thing }) => titleOf(thing)) : [];
   const story = [
+    hit.length > 0 && `${hit.length > 2 ? `${whole(hit.length)} of ${count(overview?.sites.length ?? 0, "site")}` : hit.join(" and ")} ${hit.length > 1 ? "are" : "is"} affected`,
     !overview && !isOld() && tables.sources.get("problems")?.problem,
     source?.code === 403 && "Name a namespace that you may read: kagero ui --namespace NAME",
     source?.namespace && `You see only the namespace ${source.namespace}`,

@@ -16,7 +16,7 @@ CAUSES = {
     "blog": "app=blgo",
     "wiki": "no Service sites/wiki",
     "api": "take no connection",
-    "mail": "exit code 3",
+    "mail": "exited with code 3",
     "video": "Insufficient memory",
 }
 
@@ -81,6 +81,7 @@ def dead_sites(visit: Visit) -> None:
     expose(cluster, "video", "video", 8083)
     until("visitors fail", lambda: [code_of("api") for _ in range(3)] == [502] * 3)
     visit.sees("#summary h1", "5 problems")
+    visit.sees("#summary", "5 of 6 sites are affected")
     visit.counts("#problems li[data-tone=bad]", 5)
     for name, cause in CAUSES.items():
         row = page.locator("#problems li", has_text=f"{name}.example.com")
