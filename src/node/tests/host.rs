@@ -5,10 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
+use jiff::Timestamp;
 use kagero_client::client::Client;
 use kagero_cluster::testing::host::env;
 use kagero_control::machines::MachineOptions;
 use kagero_env::Env;
+use kagero_env::clock::{Clock, SystemClock};
 use kagero_env::objects::Objects;
 use kagero_env::testing::network::TestNet;
 use kagero_protocol::testing::{contact, peer_address};
@@ -122,5 +124,23 @@ impl Host {
 impl Drop for Host {
     fn drop(&mut self) {
         self.tasks.abort();
+    }
+}
+
+/// A clock whose date follows tokio's paused time.
+#[derive(Default)]
+pub(crate) struct PausedClock(SystemClock);
+
+impl Clock for PausedClock {
+    fn now(&self) -> Duration {
+        self.0.now()
+    }
+
+    fn wall_time(&self) -> Timestamp {
+        Timestamp::constant(1_800_000_000, 0) + self.now()
+    }
+
+    fn since_boot(&self) -> Duration {
+        self.now()
     }
 }

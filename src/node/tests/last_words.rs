@@ -13,13 +13,14 @@ use kagero_resource::cache::last_words::LAST_WORDS_PREFIX;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::host::{Host, options};
+use super::host::{Host, PausedClock, options};
 use crate::{Keeping, Setup};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-async fn start(net: &TestNet, number: u16) -> Host {
+async fn start(net: &TestNet, number: u16, clock: Rc<PausedClock>) -> Host {
     let mut env = env(net, number.into());
+    env.clock = clock;
     env.runtime = Rc::new(CrashingRuntime::new(env.clock.clone()));
     let keeping = Keeping {
         keeps_last_words: true,
@@ -71,10 +72,10 @@ async fn warns(net: &TestNet, host: &Host, pod: &str) -> bool {
 #[actix::test]
 async fn last_words_outlive_the_leader_that_ran_the_pods_and_its_node_object() {
     tokio::time::pause();
-    let net = TestNet::default();
+    let (net, clock) = (TestNet::default(), Rc::<PausedClock>::default());
     let mut hosts = Vec::new();
     for number in 1..=3 {
-        hosts.push(start(&net, number).await);
+        hosts.push(start(&net, number, clock.clone()).await);
     }
     eventually("a leader", || hosts.iter().any(Host::is_leading)).await;
     let index = hosts.iter().position(Host::is_leading).unwrap();

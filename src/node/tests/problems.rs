@@ -4,10 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use async_trait::async_trait;
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 use kagero_cluster::replica::StoreHandle;
 use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
-use kagero_env::clock::{Clock, SystemClock};
 use kagero_env::receiver::{Call, Receiver, Undelivered};
 use kagero_env::testing::network::TestNet;
 use kagero_leader::watchman::{Notify, Receivers};
@@ -16,7 +15,7 @@ use kagero_records::problems::{Overview, PATH, TRIAL_PATH};
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 
-use super::host::{Host, options};
+use super::host::{Host, PausedClock, options};
 use crate::{Keeping, Setup, Watching};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
@@ -26,25 +25,11 @@ const DELAY: Duration = Duration::from_secs(40);
 #[derive(Default)]
 struct Outside {
     net: TestNet,
-    clock: SystemClock,
+    clock: Rc<PausedClock>,
     starts: Cell<u64>,
     is_hanging: Cell<bool>,
     messages: RefCell<Vec<Value>>,
     heartbeats: Cell<usize>,
-}
-
-impl Clock for Outside {
-    fn now(&self) -> Duration {
-        self.clock.now()
-    }
-
-    fn wall_time(&self) -> Timestamp {
-        Timestamp::constant(1_800_000_000, 0) + self.now()
-    }
-
-    fn since_boot(&self) -> Duration {
-        self.now()
-    }
 }
 
 #[async_trait(?Send)]
@@ -71,7 +56,7 @@ impl Outside {
     async fn start(self: &Rc<Self>, number: u16) -> Host {
         self.starts.update(|count| count + 1);
         let mut env = env(&self.net, self.starts.get());
-        env.clock = self.clone();
+        env.clock = self.clock.clone();
         let notify = Notify {
             receiver: self.clone(),
             format: Format::Json,
