@@ -172,6 +172,7 @@ fn serve() -> Result<ExitCode> {
         memory: kagero_ingress::MemoryCheck::NONE,
         catch_panics,
         access_log: None,
+        suspects: kagero_ingress::Suspects::default(),
         observer: Arc::new(Metrics(
             IntCounterVec::new(Opts::new("requests", "by code"), &["code"])?,
             Histogram::with_opts(HistogramOpts::new("seconds", "latency"))?,

@@ -187,20 +187,26 @@ impl Body for Upload {
     }
 }
 
-/// The body of a backend's response. It ends with an error if the backend is silent for too long.
+/// The body of a backend's response. It ends with an error if neither it nor the request's body moves for too long.
 #[derive(Debug)]
 pub(crate) struct Download {
     body: BoxedBody,
     read_timeout: Duration,
+    upload: Arc<UploadProgress>,
     /// The idle timer, set while waiting for the next chunk.
     idle_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Download {
-    pub(crate) fn new(body: BoxedBody, read_timeout: Duration) -> Self {
+    pub(crate) fn new(
+        body: BoxedBody,
+        read_timeout: Duration,
+        upload: Arc<UploadProgress>,
+    ) -> Self {
         Self {
             body,
             read_timeout,
+            upload,
             idle_timer: None,
         }
     }
@@ -218,10 +224,14 @@ impl Body for Download {
             self.idle_timer = None;
             return Poll::Ready(frame);
         }
-        let read_timeout = self.read_timeout;
+        let (read_timeout, uploaded_at) = (self.read_timeout, self.upload.last_read_at());
         let idle_timer = self
             .idle_timer
             .get_or_insert_with(|| Box::pin(sleep(read_timeout)));
+        let deadline = uploaded_at.checked_add(read_timeout);
+        if let Some(deadline) = deadline.filter(|it| *it > idle_timer.deadline()) {
+            idle_timer.as_mut().reset(deadline);
+        }
         ready!(idle_timer.as_mut().poll(cx));
         Poll::Ready(Some(Err(BodyError::ReadTimeout(read_timeout))))
     }

@@ -6,7 +6,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -28,6 +28,14 @@ use crate::send_error::SendError;
 /// within milliseconds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// After this time, a second endpoint is tried beside the first. RFC 8305 has the same for a server's addresses.
+const SPARE_DELAY: Duration = Duration::from_millis(250);
+/// The kernel probes a connection that is silent for this long, and ends it after as long again without an answer. So the
+/// WebSockets of vanished phones and machines end.
+pub(crate) const KEEP_ALIVE_TIME: Duration = Duration::from_secs(60);
+pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+pub(crate) const KEEP_ALIVE_PROBES: u32 = 4;
+
 /// A connection to an endpoint, with or without TLS.
 pub(crate) type BackendStream = TokioIo<MaybeHttpsStream<TokioIo<TcpStream>>>;
 
@@ -40,6 +48,9 @@ impl Connector {
         let mut tcp = HttpConnector::new_with_resolver(ExternalResolver(GaiResolver::new()));
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
+        tcp.set_keepalive(Some(KEEP_ALIVE_TIME));
+        tcp.set_keepalive_interval(Some(KEEP_ALIVE_INTERVAL));
+        tcp.set_keepalive_retries(Some(KEEP_ALIVE_PROBES));
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         let mut tls = unverified_tls_config(None)?;
         tls.alpn_protocols = protocols;
@@ -60,6 +71,31 @@ impl Connector {
             // The errors of TCP have a type of their own.
             Err(error) if error.is::<io::Error>() => Err(SendError::Handshake(error.to_string())),
             Err(error) => Err(SendError::connect(error)),
+        }
+    }
+
+    /// Connects to `endpoint`. If that is slow, also to `spare`. Returns the first connection with its endpoint, or else
+    /// the error of `endpoint`.
+    pub(crate) async fn connect_either<'a>(
+        &self,
+        endpoint: &'a str,
+        spare: Option<&'a str>,
+        is_tls: bool,
+    ) -> Result<(BackendStream, &'a str), SendError> {
+        let open = |endpoint: &'a str| async move {
+            Ok((self.connect(endpoint, is_tls).await?, endpoint))
+        };
+        let mut first = pin!(open(endpoint));
+        let Some(spare) = spare else {
+            return first.await;
+        };
+        if let Ok(result) = timeout(SPARE_DELAY, &mut first).await {
+            return result;
+        }
+        tokio::select! {
+            biased;
+            result = first => result,
+            Ok(second) = open(spare) => Ok(second),
         }
     }
 

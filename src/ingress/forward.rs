@@ -1,5 +1,6 @@
 //! Answers one request: finds its route, checks the route's conditions, and passes it to an endpoint.
 
+mod awaited_body;
 mod external_auth;
 mod headers;
 mod relay;
@@ -13,9 +14,11 @@ use std::sync::atomic::AtomicUsize;
 
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, StatusCode, Version};
+use kagero_suspicion::Suspects;
 use tokio::sync::watch;
 
 use crate::bodies::{BoxedBody, text_body};
+use crate::budget::Budget;
 use crate::spawner::Spawner;
 use crate::states::States;
 use crate::upstream::Upstream;
@@ -56,6 +59,9 @@ pub(crate) struct Forwarder {
     /// The HTTP client that sends requests to endpoints.
     pub(crate) upstream: Upstream,
     pub(crate) spawner: Spawner,
+    pub(crate) suspects: Suspects,
+    /// For the bodies that are awaited.
+    pub(crate) body_budget: Budget,
     /// The proxy's HTTPS port, for redirects.
     pub(crate) tls_port: u16,
     /// Counts requests, for round-robin load balancing.
@@ -142,7 +148,15 @@ impl Forwarder {
         let is_http1 = request.version() <= Version::HTTP_11;
         let upgrade = request.headers().get(header::UPGRADE).cloned();
         let upgrade = upgrade.filter(|protocol| is_http1 && !is_http2_upgrade(protocol));
-        let (mut parts, body) = request.into_parts();
+        let (mut parts, mut body) = request.into_parts();
+        if awaited_body::is_due(route, &parts.headers, &body) {
+            let awaiting =
+                awaited_body::await_body(route, &mut parts.headers, body, &self.body_budget);
+            body = match Box::pin(awaiting).await {
+                Ok(body) => body,
+                Err(rejection) => return *rejection,
+            };
+        }
         rewrite_headers_for_backend(&mut parts.headers, &to.host, upgrade, to.client);
         for (name, value) in &to.headers {
             parts.headers.insert(name, value.clone());

@@ -8,6 +8,7 @@
 //! client may have only a few HTTP/2 connections, and `read_gate.rs` closes connections when memory is full.
 
 pub(crate) mod client;
+mod late_frames;
 mod read_gate;
 mod receive;
 mod send;

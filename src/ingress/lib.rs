@@ -7,7 +7,7 @@
 //! | `path`, `table` | finds the backend for a host and path; no I/O |
 //! | `states`, `certificates` | selects the rules and the TLS certificate for a client |
 //! | `passwords` | HTTP basic authentication |
-//! | `bodies`, `write_timeout`, `limiter`, `closing` | limits for clients and backends that are slow or send too much |
+//! | `bodies`, `budget`, `write_timeout`, `limiter`, `closing` | limits for clients and backends that are slow or send too much |
 //! | `access_log` | writes a line for each request |
 //! | `spawner` | starts tasks so that a panic ends only one connection |
 //! | `send_error`, `connector` | connects to backends |
@@ -22,6 +22,7 @@
 mod access_log;
 mod affinity;
 mod bodies;
+mod budget;
 mod canary;
 mod certificates;
 mod closing;
@@ -60,6 +61,7 @@ pub use http2::MemoryCheck;
 pub use kagero_outbound::{
     ClientIdentity, connect_tls_unverified, has_only_host_characters, unverified_tls_config,
 };
+pub use kagero_suspicion::Suspects;
 pub use passwords::Users;
 pub use server::{Listeners, Observer, Proxy, Settings, bind, bind_absent};
 pub use site::{Responder, SITE_WINDOW_SECONDS, Site, SiteReport};

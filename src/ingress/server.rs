@@ -17,10 +17,11 @@ use std::time::Duration;
 use std::{fmt, thread};
 
 use hyper::{Request, Response, StatusCode};
+use kagero_suspicion::Suspects;
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::server::{Acceptor, ResolvesServerCertUsingSni};
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, copy, sink, split};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
@@ -31,8 +32,10 @@ use tokio_rustls::server::TlsStream;
 use crate::State;
 use crate::access_log::AccessLog;
 use crate::bodies::BoxedBody;
+use crate::budget::Budget;
 use crate::certificates::CertificateResolver;
 use crate::closing::{Closing, HEAD_TIMEOUT, LINGER_TIMEOUT, Phase, wait_until_idle};
+use crate::connector::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_PROBES, KEEP_ALIVE_TIME};
 use crate::forward::{Client, Forwarder, text_response};
 use crate::http1::{self, server::ClientStream};
 use crate::http2::{self, MemoryCheck};
@@ -61,6 +64,9 @@ const CLIENT_SHARE_DIVISOR: usize = 4;
 /// One client may have at most `connections_max` divided by this number of HTTP/2 connections, because it can make each
 /// take megabytes. A browser needs one for each host.
 const HTTP2_SHARE_DIVISOR: usize = 64;
+/// The budgets for awaited bodies and for windows of HTTP/2 each have so many bytes for each of `connections_max`.
+const BUDGET_BYTES_PER_CONNECTION: usize = 8 << 10;
+const BUDGET_BYTES_MIN: usize = 2 << 20;
 /// The pause after `accept` fails. Such a failure means that the process has run out of file descriptors or memory.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -95,6 +101,8 @@ pub struct Settings {
     pub observer: Arc<dyn Observer>,
     /// Gets a line for each request.
     pub access_log: Option<AccessLog>,
+    /// The machines whose endpoints are tried last.
+    pub suspects: Suspects,
 }
 
 /// Listens on an address. The port can be reused immediately after a previous process has ended.
@@ -148,6 +156,18 @@ impl Proxy {
         let request_limiter = limiter(CLIENT_SHARE_DIVISOR);
         let http2_limiter = limiter(HTTP2_SHARE_DIVISOR);
         let tls_port = listeners.https.local_addr()?.port();
+        let budget_bytes = settings
+            .connections_max
+            .saturating_mul(BUDGET_BYTES_PER_CONNECTION);
+        let [body_budget, window_budget] = [budget_bytes.max(BUDGET_BYTES_MIN); 2].map(Budget::new);
+        let keep_alive = TcpKeepalive::new()
+            .with_time(KEEP_ALIVE_TIME)
+            .with_interval(KEEP_ALIVE_INTERVAL)
+            .with_retries(KEEP_ALIVE_PROBES);
+        // Their connections inherit it.
+        for listener in [&listeners.http, &listeners.https] {
+            SockRef::from(listener).set_tcp_keepalive(&keep_alive)?;
+        }
         for number in 0..settings.threads.max(1) {
             let spawner = Spawner(settings.catch_panics);
             let http_server = PortServer {
@@ -155,6 +175,8 @@ impl Proxy {
                     state: state_receiver.clone(),
                     upstream: Upstream::new(spawner, settings.memory).map_err(io::Error::other)?,
                     spawner,
+                    suspects: settings.suspects.clone(),
+                    body_budget: body_budget.clone(),
                     tls_port,
                     request_counter: AtomicUsize::new(number),
                     auth_request_counter: AtomicUsize::new(number),
@@ -162,6 +184,7 @@ impl Proxy {
                 connection_limiter: connection_limiter.clone(),
                 http2_limiter: http2_limiter.clone(),
                 memory: settings.memory,
+                window_budget: window_budget.clone(),
                 request_limiter: request_limiter.clone(),
                 observer: settings.observer.clone(),
                 access_log: settings.access_log.clone(),
@@ -250,6 +273,8 @@ struct PortServer {
     /// Limits the number of HTTP/2 connections.
     http2_limiter: Arc<ClientLimiter>,
     memory: MemoryCheck,
+    /// For the windows of HTTP/2 connections that have several uploads.
+    window_budget: Budget,
     closing: Closing,
     tls: Option<Arc<ServerConfig>>,
 }
@@ -442,7 +467,8 @@ impl PortServer {
         let serving = async {
             let (spawner, shutdown) = (self.forwarder.spawner, shutdown.notified());
             let stream = (&mut reader, writer);
-            let serving = http2::server::serve(stream, spawner, self.memory, shutdown, handle);
+            let memory = (self.memory, self.window_budget.share());
+            let serving = http2::server::serve(stream, spawner, memory, shutdown, handle);
             Box::pin(serving).await.map_err(io::Error::other)?;
             drop(permit);
             timeout(LINGER_TIMEOUT, copy(&mut reader, &mut sink())).await?

@@ -7,7 +7,9 @@ mod endings;
 mod features;
 mod framing;
 mod http2;
+mod like_nginx;
 mod memory;
+mod silent_machines;
 mod sites;
 mod small_frames;
 mod tls;
@@ -58,6 +60,7 @@ impl Observer for StatusRecorder {
 struct TestProxy {
     inner: Proxy,
     codes: Arc<StatusRecorder>,
+    suspects: crate::Suspects,
     http: SocketAddr,
     https: SocketAddr,
 }
@@ -85,7 +88,9 @@ fn start_proxy_with(state: State, access_log: Option<crate::AccessLog>) -> TestP
     let (http, https) = (bind(any_port).unwrap(), bind(any_port).unwrap());
     let (http_address, https_address) = (http.local_addr().unwrap(), https.local_addr().unwrap());
     let codes = Arc::new(StatusRecorder::default());
+    let suspects = crate::Suspects::default();
     let settings = Settings {
+        suspects: suspects.clone(),
         threads: 1,
         connections_max: 100,
         memory: crate::MemoryCheck::NONE,
@@ -97,6 +102,7 @@ fn start_proxy_with(state: State, access_log: Option<crate::AccessLog>) -> TestP
     TestProxy {
         inner,
         codes,
+        suspects,
         http: http_address,
         https: https_address,
     }

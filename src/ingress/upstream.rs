@@ -27,7 +27,7 @@ pub(crate) struct BackendRequest<'a> {
     body: &'a ClientBody,
     is_tls: bool,
     /// Whether it does no harm if the request is carried out twice.
-    is_repeatable: bool,
+    pub(crate) is_repeatable: bool,
     /// `None` for HTTP/2.
     http1: Option<Http1Request>,
 }
@@ -57,6 +57,11 @@ impl<'a> BackendRequest<'a> {
             is_repeatable,
             http1,
         }
+    }
+
+    /// Whether the last attempt went to the spare endpoint of [`Upstream::send`].
+    pub(crate) fn has_used_spare(&self) -> bool {
+        self.http1.as_ref().is_some_and(|it| it.has_used_spare)
     }
 
     /// Prepares another attempt after `error`. Returns false if that is not safe, or if a part of the body is gone.
@@ -104,9 +109,11 @@ impl Upstream {
         }
     }
 
+    /// With HTTP/1, the request goes to `spare` if a connection to `endpoint` is slow to open, and that one is quicker.
     pub(crate) async fn send(
         &self,
         endpoint: &str,
+        spare: Option<&str>,
         request: &mut BackendRequest<'_>,
     ) -> Result<Response<BoxedBody>, SendError> {
         let client = if request.is_tls {
@@ -115,7 +122,7 @@ impl Upstream {
             &self.http
         };
         match &mut request.http1 {
-            Some(request) => client.send(endpoint, request).await,
+            Some(request) => client.send(endpoint, spare, request).await,
             None => Box::pin(self.send_http2(endpoint, request)).await,
         }
     }

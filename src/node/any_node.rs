@@ -88,7 +88,7 @@ impl NodeActors {
         Ok(ingress::start_server_with(
             ingress,
             env.runtime.runs_pods().then_some(trusted_proxies),
-            access_log,
+            (access_log, env.data_plane.suspects()),
             &dependencies,
             env.machine.open_files_max(),
             options.process_memory_bytes,

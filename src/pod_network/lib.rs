@@ -65,7 +65,7 @@ pub mod trial;
 mod wireguard;
 mod wiring;
 
-pub use address::{IpFamily, Range, RangeError, Ranges};
+pub use address::{IpFamily, Range, RangeError, Ranges, gateway};
 pub use address_guard::AddressGuard;
 pub use dns::{
     BindError, DnsEndpoint, DnsPort, DnsRecords, DnsServer, DnsService, NameSource, NameUpdate,

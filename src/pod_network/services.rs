@@ -26,11 +26,12 @@ pub mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::os::fd::AsFd;
 
 use self::chains::{AddressKind, LAST_CHAIN, base_table, chain_name};
 use self::sources::{Restrictions, Sources};
-use crate::address::{IpFamily, Range};
+use crate::address::{IpFamily, Range, read_address};
 use crate::conntrack::{Conntrack, Flow};
 use crate::error::{KernelError, OpenError, Step};
 use crate::firewall::{binding_key, destination_value};
@@ -50,6 +51,8 @@ const SERVICES: &str = "services";
 const ENDPOINTS: &str = "endpoints";
 const NODE_PORTS: &str = "node_ports";
 const NODE_ENDPOINTS: &str = "node_endpoints";
+/// The addresses on other machines to which new connections have lately been sent.
+const IN_USE: &str = "in_use";
 /// The network device that the route to IPv6 Services uses. Loopback cannot be used, because an IPv6 route to loopback
 /// rejects all packets. The device is a veth, which every machine with pods supports. No packet passes through the
 /// device, because the rules translate or refuse each packet earlier.
@@ -87,6 +90,8 @@ impl Backends {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct PortState {
     slots: Vec<Endpoint>,
+    /// The endpoints that have no slot because of [`Services::avoid`].
+    avoided: Vec<Endpoint>,
     sticky: bool,
     sources: Option<Sources>,
 }
@@ -105,6 +110,7 @@ pub struct Services {
     /// The range of ClusterIPs (`--service-cidr`).
     range: Range,
     port_states: BTreeMap<Binding, PortState>,
+    avoided: Vec<RangeInclusive<IpAddr>>,
     /// The nftables generation (the kernel's counter of rule changes) when the table was last checked. `None` until the
     /// first [`replace`](Self::replace).
     generation: Option<u32>,
@@ -138,6 +144,7 @@ impl Services {
             conntrack: Conntrack::open().step("open connection tracking")?,
             range,
             port_states: BTreeMap::new(),
+            avoided: Vec::new(),
             generation: None,
             is_incomplete: false,
         })
@@ -239,6 +246,47 @@ impl Services {
         }
     }
 
+    /// Sends no new connections to these addresses, except for a binding that has no other endpoint. Existing connections
+    /// and UDP flows stay. It replaces the addresses of the last call.
+    #[doc(hidden)]
+    pub fn avoid(&mut self, addresses: Vec<RangeInclusive<IpAddr>>) -> Result<(), KernelError> {
+        if self.avoided == addresses {
+            return Ok(());
+        }
+        self.avoided = addresses;
+        let (mut changes, mut restrictions) = (BTreeMap::new(), Restrictions::new());
+        for (binding, state) in &self.port_states {
+            if !state.avoided.is_empty() || state.slots.iter().any(|it| self.is_avoided(it)) {
+                let endpoints = state.slots.iter().chain(&state.avoided).copied().collect();
+                let sticky = state.sticky;
+                changes.insert(*binding, Backends { endpoints, sticky });
+                restrictions.extend(state.sources.clone().map(|sources| (*binding, sources)));
+            }
+        }
+        self.update_restricted(&changes, &restrictions)
+    }
+
+    /// The addresses on other machines that have had a new connection within 10 s, or would have had without
+    /// [`avoid`](Self::avoid).
+    #[doc(hidden)]
+    pub fn addresses_in_use(&mut self) -> Result<Vec<IpAddr>, KernelError> {
+        let elements = self.nftables.elements(self.range.family(), TABLE, IN_USE);
+        let elements = elements.step("read nftables")?;
+        let mut addresses: Vec<_> = elements
+            .iter()
+            .filter_map(|(key, _)| read_address(key))
+            .collect();
+        if !self.avoided.is_empty() {
+            let avoided = self.port_states.values().flat_map(|state| &state.avoided);
+            addresses.extend(avoided.map(|(address, _)| address));
+        }
+        Ok(addresses)
+    }
+
+    fn is_avoided(&self, (address, _): &Endpoint) -> bool {
+        self.avoided.iter().any(|range| range.contains(address))
+    }
+
     /// Reloads the table if another program has flushed it, and returns true in that case. Also restores the route to
     /// Services, which the kernel deletes when the gateway's address is removed. Call this method every two seconds: it
     /// is cheap if no rule has changed.
@@ -296,7 +344,20 @@ impl Services {
         backends_in_family
             .endpoints
             .retain(|(address, _)| family.has(*address));
+        let endpoints = &mut backends_in_family.endpoints;
+        let mut avoided: Vec<_> = endpoints
+            .iter()
+            .copied()
+            .filter(|it| self.is_avoided(it))
+            .collect();
+        if avoided.len() == endpoints.len() {
+            avoided.clear();
+        }
+        for endpoint in &avoided {
+            endpoints.remove(endpoint);
+        }
         Some(PortState {
+            avoided,
             sources: restrictions.get(&binding).cloned(),
             ..build_port_state(self.port_states.get(&binding), &backends_in_family)?
         })
@@ -346,7 +407,10 @@ impl Services {
         let is_stale = |flow: &Flow, bindings: &[Binding]| {
             bindings.iter().any(&is_changed)
                 && match bindings.iter().find_map(|one| self.port_states.get(one)) {
-                    Some(state) => !state.slots.contains(&flow.translated_destination),
+                    Some(state) => {
+                        let mut endpoints = state.slots.iter().chain(&state.avoided);
+                        !endpoints.any(|it| *it == flow.translated_destination)
+                    }
                     None => flow.is_translated(),
                 }
         };
@@ -398,6 +462,7 @@ fn build_port_state(previous: Option<&PortState>, backends: &Backends) -> Option
     };
     (!slots.is_empty()).then_some(PortState {
         slots,
+        avoided: Vec::new(),
         sticky: backends.sticky,
         sources: None,
     })

@@ -126,7 +126,9 @@ impl Plugin {
             "it printed no ExecCredential of the apiVersion {version}"
         );
         let field = |key| text(&answer["status"][key]);
-        let expiry = field("expirationTimestamp").map(|time| time.parse());
+        // A token without an end may say 9999-12-31, which is later than any `Timestamp`.
+        let expiry = field("expirationTimestamp").filter(|time| !time.starts_with("9999-"));
+        let expiry = expiry.map(|time| time.parse());
         let grant = Grant {
             authorization: field("token").map(|token| format!("Bearer {token}")),
             certificate: field("clientCertificateData").zip(field("clientKeyData")),

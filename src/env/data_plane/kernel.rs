@@ -8,7 +8,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -18,11 +18,13 @@ use kagero_pod_network::{
     HostFirewall, IpFamily, KernelError, NodeRoutes, Policies, Protocol, Ranges, Restrictions,
     RouteOptions, ServiceName, Services, Upstream, local_addresses,
 };
+use kagero_suspicion::{Suspects, knock};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::mode::{PodNetworkInfo, PodNetworkMode};
+use super::silent_machines::{machines_of, steer};
 use super::taken_ports::TakenPorts;
 use super::writer_lock::WriterLock;
 use super::{DataPlane, MachineRoutes, NameChanges, PodPolicies, Problems, ServiceChanges};
@@ -61,7 +63,8 @@ pub struct KernelOptions {
 pub struct KernelDataPlane {
     info: PodNetworkInfo,
     pods: Ranges,
-    commands: Sender<(Command, oneshot::Sender<()>)>,
+    commands: Arc<Commands>,
+    suspects: Suspects,
     records: Arc<RwLock<DnsRecords>>,
     /// Whether the DNS records are complete.
     names_loaded: watch::Sender<bool>,
@@ -73,7 +76,11 @@ pub struct KernelDataPlane {
 /// The pods' policies; `None` if the cluster has no NetworkPolicy.
 type WantedPolicies = Option<PodPolicies>;
 
+type Commands = Sender<(Command, oneshot::Sender<()>)>;
+
 enum Command {
+    /// The suspects have changed.
+    Steer,
     UpdateServices(ServiceChanges, Restrictions),
     SetRoutes(MachineRoutes),
     SetPolicies(WantedPolicies),
@@ -86,7 +93,7 @@ impl KernelDataPlane {
         matches!(WriterLock::try_acquire(LOCK_NAME), Ok(None))
     }
 
-    /// Starts two threads: one writes rules, and the other answers DNS queries. `records` starts with only the cluster
+    /// Starts two threads: one writes rules, and the other answers DNS queries and probes machines. `records` starts with only the cluster
     /// domain; [`DataPlane::update_names`] adds the Services later.
     pub fn start(
         options: KernelOptions,
@@ -96,6 +103,7 @@ impl KernelDataPlane {
         let (name, service) = dns_service(options.services);
         records.set(&name, Some(service));
         let (commands, queue) = channel();
+        let (commands, suspects) = (Arc::new(commands), Suspects::default());
         let problems = watch::Sender::new(Problems::new());
         let records = Arc::new(RwLock::new(records));
         let names_loaded = watch::Sender::new(false);
@@ -112,6 +120,7 @@ impl KernelDataPlane {
         let pods = options.pods;
         let writer = Writer {
             policies_loaded: loaded_sender,
+            suspects: suspects.clone(),
             options,
             gateway,
             services: None,
@@ -128,11 +137,21 @@ impl KernelDataPlane {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        thread("dns").spawn(move || runtime.block_on(dns_task.run()))?;
+        let (watched, to_writer) = (suspects.clone(), Arc::downgrade(&commands));
+        thread("dns").spawn(move || {
+            runtime.block_on(async {
+                tokio::select! {
+                    () = dns_task.run() => {}
+                    () = watched.watch(knock) => {}
+                    () = steer_on_changes(&watched, to_writer) => {}
+                }
+            });
+        })?;
         Ok(Self {
             info,
             pods,
             commands,
+            suspects,
             records,
             names_loaded,
             policies_loaded,
@@ -208,6 +227,7 @@ impl DataPlane for KernelDataPlane {
     }
 
     async fn set_routes(&self, machines: MachineRoutes) {
+        self.suspects.set_machines(machines_of(&machines));
         self.send_command(Command::SetRoutes(machines)).await;
     }
 
@@ -225,8 +245,26 @@ impl DataPlane for KernelDataPlane {
         self.info.clone()
     }
 
+    fn suspects(&self) -> Suspects {
+        self.suspects.clone()
+    }
+
     fn problems(&self) -> watch::Receiver<Problems> {
         self.problems.subscribe()
+    }
+}
+
+/// Tells the writer of each change, without the node's own threads, which may be busy. Returns when the writer has ended.
+async fn steer_on_changes(suspects: &Suspects, writer: Weak<Commands>) {
+    let mut changes = suspects.changes();
+    while changes.changed().await.is_ok() {
+        let (done_sender, done) = oneshot::channel();
+        let is_sent = writer
+            .upgrade()
+            .is_some_and(|it| it.send((Command::Steer, done_sender)).is_ok());
+        if !is_sent || done.await.is_err() {
+            return;
+        }
     }
 }
 
@@ -343,6 +381,7 @@ struct Writer {
     /// All wanted Services; `None` until they are known.
     services: Option<ServiceChanges>,
     restrictions: Restrictions,
+    suspects: Suspects,
     /// All wanted routes to other machines; `None` until they are known.
     machines: Option<MachineRoutes>,
     /// All wanted NetworkPolicy rules; `None` until they are known.
@@ -396,6 +435,7 @@ impl Writer {
 
     fn execute(&mut self, command: Command) {
         match command {
+            Command::Steer => {}
             Command::UpdateServices(changes, restrictions) => {
                 self.restrictions
                     .retain(|binding, _| !changes.contains_key(binding));
@@ -548,6 +588,7 @@ impl Writer {
                 if services.repair().map_err(|error| error.to_string())? {
                     warn!("another program removed the rules of Services; they are loaded again");
                 }
+                steer(services, &self.suspects).map_err(|error| error.to_string())?;
                 if !freed.is_empty() {
                     services
                         .update_restricted(&freed, &self.restrictions)

@@ -8,6 +8,7 @@
 mod kernel;
 pub mod mode;
 pub mod moving;
+mod silent_machines;
 mod taken_ports;
 mod writer_lock;
 
@@ -18,6 +19,7 @@ use async_trait::async_trait;
 pub use kagero_pod_network::{AllowRule, Backends, Binding, Peers, PodPolicy, PortRange, Protocol};
 use kagero_pod_network::{DnsService, NameUpdate, PeerRanges, Restrictions, ServiceName};
 pub use kagero_records::pod_network::{OVERLAY_PORT, WIREGUARD_PORT};
+pub use kagero_suspicion::Suspects;
 pub use kernel::{KernelDataPlane, KernelOptions};
 use mode::PodNetworkInfo;
 use tokio::sync::watch;
@@ -83,6 +85,12 @@ pub trait DataPlane {
     /// The settings that other nodes need to reach this node's pods. They never change.
     fn info(&self) -> PodNetworkInfo {
         PodNetworkInfo::default()
+    }
+
+    /// The machines that have fallen silent. Services avoid them by themselves.
+    #[doc(hidden)]
+    fn suspects(&self) -> Suspects {
+        Suspects::default()
     }
 
     /// The current problems; empty if the whole desired state is in force.

@@ -7,7 +7,7 @@ use http_body_util::BodyExt;
 use hyper::http::request::Parts;
 use hyper::http::uri::PathAndQuery;
 use hyper::{Method, Response, StatusCode, header};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::headers::remove_hop_by_hop;
 use super::{ENDPOINTS_TRIED_MAX, Forwarder, payload_too_large, text_response};
@@ -17,6 +17,9 @@ use crate::site::Responder;
 use crate::table::Route;
 use crate::upstream::BackendRequest;
 use crate::visit::Visit;
+
+/// No machine becomes suspect in less time.
+const SILENCE_CHECK_DELAY: Duration = Duration::from_millis(300);
 
 impl Forwarder {
     /// Sends a request to the first endpoint of `route`, and retries with the next ones where that is safe. `target`
@@ -48,27 +51,38 @@ impl Forwarder {
         let mut request = BackendRequest::new(route.protocol, parts, target, &body);
         let (name, mut attempts) = (&route.name, 0);
         loop {
+            let first = attempts % route.endpoints.len();
+            let (endpoint, spare) = (&route.endpoints[first], route.endpoints.get(attempts + 1));
+            let spare = spare.map(String::as_str);
+            visit.endpoint = Some((route.endpoints.clone(), first));
+            let result = {
+                let spare_for_repeat = spare.filter(|_| request.is_repeatable);
+                let sending = pin!(self.upstream.send(endpoint, spare, &mut request));
+                let sending = pin!(self.unless_silent(sending, endpoint, spare_for_repeat));
+                with_read_timeout(sending, route.read_timeout, &body).await
+            };
+            attempts += usize::from(request.has_used_spare());
             let index = attempts % route.endpoints.len();
             let endpoint = &route.endpoints[index];
-            visit.endpoint = Some((route.endpoints.clone(), index));
-            let error = {
-                let sending = pin!(self.upstream.send(endpoint, &mut request));
-                match with_read_timeout(sending, route.read_timeout, &body).await {
-                    Ok(mut response) if response.status() != StatusCode::SWITCHING_PROTOCOLS => {
-                        visit.responder = Responder::Backend;
-                        remove_hop_by_hop(response.headers_mut());
-                        let download = |body| Download::new(body, route.read_timeout).boxed();
-                        return Ok((response.map(download), index));
-                    }
-                    Ok(response) if parts.headers.contains_key(header::UPGRADE) => {
-                        visit.responder = Responder::Backend;
-                        return Ok((response, index));
-                    }
-                    Ok(_) => SendError::Malformed(
-                        "it changes the protocol without being asked".to_owned(),
-                    ),
-                    Err(error) => error,
+            if index != first {
+                visit.endpoint = Some((route.endpoints.clone(), index));
+            }
+            let error = match result {
+                Ok(mut response) if response.status() != StatusCode::SWITCHING_PROTOCOLS => {
+                    visit.responder = Responder::Backend;
+                    remove_hop_by_hop(response.headers_mut());
+                    let download =
+                        |it| Download::new(it, route.read_timeout, body.progress.clone()).boxed();
+                    return Ok((response.map(download), index));
                 }
+                Ok(response) if parts.headers.contains_key(header::UPGRADE) => {
+                    visit.responder = Responder::Backend;
+                    return Ok((response, index));
+                }
+                Ok(_) => {
+                    SendError::Malformed("it changes the protocol without being asked".to_owned())
+                }
+                Err(error) => error,
             };
             if body.progress.is_too_long() {
                 return Err(payload_too_large().into());
@@ -87,6 +101,31 @@ impl Forwarder {
                 return Err(failure_response(name, &error).into());
             }
         }
+    }
+
+    /// Gives up on a request when its endpoint's machine is silent, if `spare` can answer it instead.
+    async fn unless_silent<T>(
+        &self,
+        mut sending: Pin<&mut impl Future<Output = Result<T, SendError>>>,
+        endpoint: &str,
+        spare: Option<&str>,
+    ) -> Result<T, SendError> {
+        let Some(spare) = spare else {
+            return sending.await;
+        };
+        // Most responses come sooner, and need no subscription that all threads share.
+        if let Ok(result) = timeout(SILENCE_CHECK_DELAY, &mut sending).await {
+            return result;
+        }
+        let mut changes = self.suspects.changes();
+        while !self.is_suspect(endpoint) || self.is_suspect(spare) {
+            tokio::select! {
+                biased;
+                result = &mut sending => return result,
+                changed = changes.changed() => changed.expect("`self.suspects` has the sender"),
+            }
+        }
+        Err(SendError::no_response("its machine is silent"))
     }
 }
 

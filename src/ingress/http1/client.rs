@@ -23,7 +23,7 @@ use tokio::io::Interest;
 use tokio::time::timeout;
 
 use super::decode::{Decoder, take_whole_body};
-use super::encode::{Outgoing, WriteError, known_length};
+use super::encode::{Outgoing, Spelling, WriteError, known_length};
 use super::head::{Framing, Head, HeadError, parse_response};
 use super::pool::{Connection, Pool};
 use crate::bodies::{BodyError, BoxedBody, Upload};
@@ -45,6 +45,7 @@ pub(crate) struct Http1Request {
     has_small_body: bool,
     kind: Kind,
     is_retry: bool,
+    pub(crate) has_used_spare: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -88,9 +89,11 @@ impl Http1Request {
                 has_unusual_body: body.is_some() && parts.method.is_safe(),
             },
             is_retry: false,
+            has_used_spare: false,
             outgoing: Some(Outgoing::new(
                 &start.map(str::as_bytes),
                 &parts.headers,
+                Spelling::Usual,
                 framing,
                 body,
             )),
@@ -99,7 +102,7 @@ impl Http1Request {
 
     /// Prepares another attempt. Returns false if a part of the request is gone.
     pub(crate) fn rewind(&mut self) -> bool {
-        self.is_retry = true;
+        (self.is_retry, self.has_used_spare) = (true, false);
         self.outgoing.as_mut().is_some_and(Outgoing::rewind)
     }
 }
@@ -136,9 +139,10 @@ impl Http1Client {
     }
 
     /// Sends a request. The upload stops when the response has ended or is dropped.
-    pub(crate) async fn send(
+    pub(crate) async fn send<'a>(
         &self,
-        endpoint: &str,
+        mut endpoint: &'a str,
+        spare: Option<&'a str>,
         request: &mut Http1Request,
     ) -> Result<Response<BoxedBody>, SendError> {
         let (kind, outgoing) = (request.kind, request.outgoing.as_mut());
@@ -149,12 +153,14 @@ impl Http1Client {
         let pooled = (!request.is_retry)
             .then(|| self.pool.take(endpoint))
             .flatten();
-        let connection = match pooled.filter(|one| kind.is_repeatable || is_surely_open(one)) {
-            Some(connection) => connection,
-            None => Connection::new(
-                self.connector.connect(endpoint, self.is_tls).await?,
-                endpoint,
-            ),
+        let pooled = pooled.filter(|one| kind.is_repeatable || is_surely_open(one));
+        let connection = if let Some(connection) = pooled {
+            connection
+        } else {
+            let opening = self.connector.connect_either(endpoint, spare, self.is_tls);
+            let (stream, chosen) = Box::pin(opening).await?;
+            (request.has_used_spare, endpoint) = (chosen != endpoint, chosen);
+            Connection::new(stream, endpoint)
         };
         let mut exchange = Exchange {
             connection,

@@ -34,6 +34,45 @@ const NEVER_TRAILERS: [HeaderName; 12] = [
     header::TRANSFER_ENCODING,
 ];
 
+/// The names whose usual spelling has other capitals than the first letter of each word.
+const ODD_NAMES: [&str; 8] = [
+    "Content-MD5",
+    "DNT",
+    "Sec-WebSocket-Extensions",
+    "Sec-WebSocket-Key",
+    "Sec-WebSocket-Protocol",
+    "Sec-WebSocket-Version",
+    "SOAPAction",
+    "TE",
+];
+
+/// How the names of headers are written.
+#[derive(Clone, Copy)]
+pub(super) enum Spelling {
+    /// `content-length`
+    Lower,
+    /// `Content-Length`. Routers, cameras and other small servers understand no other.
+    Usual,
+}
+
+impl Spelling {
+    fn push(self, buffer: &mut Vec<u8>, name: &HeaderName) {
+        let (name, start) = (name.as_str(), buffer.len());
+        buffer.extend_from_slice(name.as_bytes());
+        if let Self::Usual = self {
+            let written = &mut buffer[start..];
+            match ODD_NAMES.iter().find(|odd| odd.eq_ignore_ascii_case(name)) {
+                Some(odd) => written.copy_from_slice(odd.as_bytes()),
+                None => {
+                    for word in written.split_inclusive_mut(|byte| *byte == b'-') {
+                        word[0].make_ascii_uppercase();
+                    }
+                }
+            }
+        }
+    }
+}
+
 /// Which side has failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WriteError {
@@ -72,6 +111,7 @@ impl<B: Body<Data = Bytes, Error = BodyError> + Unpin> Outgoing<B> {
     pub(super) fn new(
         start: &[&[u8]],
         headers: &HeaderMap,
+        spelling: Spelling,
         framing: Framing,
         body: Option<B>,
     ) -> Self {
@@ -79,16 +119,18 @@ impl<B: Body<Data = Bytes, Error = BodyError> + Unpin> Outgoing<B> {
         for piece in start {
             buffer.extend_from_slice(piece);
         }
-        push_fields(&mut buffer, headers, |name| {
+        push_fields(&mut buffer, headers, spelling, |name| {
             name != header::CONTENT_LENGTH && name != header::TRANSFER_ENCODING
         });
         let mut trailer_names = Vec::new();
         match framing {
             Framing::Length(length) => {
-                write!(buffer, "content-length: {length}\r\n").expect("a Vec takes all");
+                spelling.push(&mut buffer, &header::CONTENT_LENGTH);
+                write!(buffer, ": {length}\r\n").expect("a Vec takes all");
             }
             Framing::Chunked => {
-                buffer.extend_from_slice(b"transfer-encoding: chunked\r\n");
+                spelling.push(&mut buffer, &header::TRANSFER_ENCODING);
+                buffer.extend_from_slice(b": chunked\r\n");
                 let names = tokens(headers, &header::TRAILER).take(HEADERS_MAX);
                 let names = names.filter_map(|name| HeaderName::from_bytes(name).ok());
                 trailer_names.extend(names.filter(|name| !NEVER_TRAILERS.contains(name)));
@@ -205,7 +247,7 @@ impl<B: Body<Data = Bytes, Error = BodyError> + Unpin> Outgoing<B> {
             Framing::Chunked => {
                 self.buffer.extend_from_slice(b"0\r\n");
                 if let Some(trailers) = trailers {
-                    push_fields(&mut self.buffer, trailers, |name| {
+                    push_fields(&mut self.buffer, trailers, Spelling::Lower, |name| {
                         self.trailer_names.contains(name)
                     });
                 }
@@ -216,9 +258,14 @@ impl<B: Body<Data = Bytes, Error = BodyError> + Unpin> Outgoing<B> {
     }
 }
 
-fn push_fields(buffer: &mut Vec<u8>, fields: &HeaderMap, is_wanted: impl Fn(&HeaderName) -> bool) {
+fn push_fields(
+    buffer: &mut Vec<u8>,
+    fields: &HeaderMap,
+    spelling: Spelling,
+    is_wanted: impl Fn(&HeaderName) -> bool,
+) {
     for (name, value) in fields.iter().filter(|(name, _)| is_wanted(name)) {
-        buffer.extend_from_slice(name.as_ref());
+        spelling.push(buffer, name);
         buffer.extend_from_slice(b": ");
         buffer.extend_from_slice(value.as_bytes());
         buffer.extend_from_slice(b"\r\n");

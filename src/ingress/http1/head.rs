@@ -11,8 +11,10 @@ use hyper::{Method, Request, Response, StatusCode, Uri, Version};
 
 use crate::bodies::HEAD_BYTES_MAX;
 
-/// The maximum number of headers of a message, and of its trailers. Apache has the same default.
+/// The maximum number of headers of a request, and of trailers. Apache has the same default.
 pub(super) const HEADERS_MAX: usize = 100;
+/// The same for a response, which may set many cookies.
+const RESPONSE_HEADERS_MAX: usize = 256;
 /// Room for the headers that the proxy adds to a request.
 const ADDED_HEADERS: usize = 6;
 
@@ -23,7 +25,9 @@ pub(super) enum HeadError {
     Closed,
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("the head has more than {HEAD_BYTES_MAX} bytes or {HEADERS_MAX} headers")]
+    #[error(
+        "the head has more than {HEAD_BYTES_MAX} bytes, or too many headers ({HEADERS_MAX} in a request)"
+    )]
     TooLarge,
     #[error("{0} is not valid")]
     Invalid(&'static str),
@@ -59,8 +63,13 @@ pub(super) struct Head<M> {
 pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<Head<Request<()>>>, HeadError> {
     let mut fields = [const { MaybeUninit::uninit() }; HEADERS_MAX];
     let mut parsed = httparse::Request::new(&mut []);
-    let Status::Complete(length) = parsed.parse_with_uninit_headers(input, &mut fields)? else {
-        return Ok(None);
+    let length = match parsed.parse_with_uninit_headers(input, &mut fields) {
+        Ok(Status::Complete(length)) => length,
+        Ok(Status::Partial) => return Ok(None),
+        Err(error) => {
+            *input = with_escaped_first_line(input).ok_or(error)?;
+            return parse_request(input);
+        }
     };
     let text = HeadText::new(&input[..length])?;
     let mut message = Request::new(());
@@ -72,6 +81,9 @@ pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<Head<Request<
     input.advance(length);
 
     let headers = message.headers();
+    if headers.get_all(header::HOST).iter().nth(1).is_some() {
+        return Err(HeadError::Invalid("a second Host"));
+    }
     let framing = {
         let mut codings = tokens(headers, &header::TRANSFER_ENCODING);
         match (codings.next(), codings.next(), content_length(headers)?) {
@@ -94,13 +106,31 @@ pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<Head<Request<
     }))
 }
 
+/// Old clients send a query in Latin-1, and the parser takes only UTF-8. `None` if the first line has only that.
+fn with_escaped_first_line(input: &[u8]) -> Option<BytesMut> {
+    let start = input.len() - input.trim_ascii_start().len();
+    let end = memchr::memchr(b'\n', &input[start..]).map_or(input.len(), |end| start + end);
+    let (line, rest) = input.split_at(end);
+    str::from_utf8(line).err()?;
+    let mut escaped = BytesMut::with_capacity(input.len());
+    for byte in line {
+        match byte {
+            0x80.. => escaped.extend_from_slice(format!("%{byte:02X}").as_bytes()),
+            _ => escaped.extend_from_slice(&[*byte]),
+        }
+    }
+    escaped.extend_from_slice(rest);
+    Some(escaped)
+}
+
 /// Takes the head of a response from `input`. `is_head` tells whether it answers a `HEAD` request.
 pub(super) fn parse_response(
     input: &mut BytesMut,
     is_head: bool,
 ) -> Result<Option<Head<Response<()>>>, HeadError> {
-    let mut fields = [const { MaybeUninit::uninit() }; HEADERS_MAX];
-    let (mut parsed, parser) = (httparse::Response::new(&mut []), ParserConfig::default());
+    let mut fields = [const { MaybeUninit::uninit() }; RESPONSE_HEADERS_MAX];
+    let (mut parsed, mut parser) = (httparse::Response::new(&mut []), ParserConfig::default());
+    parser.allow_multiple_spaces_in_response_status_delimiters(true);
     let status = parser.parse_response_with_uninit_headers(&mut parsed, input, &mut fields)?;
     let Status::Complete(length) = status else {
         return Ok(None);

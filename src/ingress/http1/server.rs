@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::client::Upgraded;
 use super::decode::{Decoder, take_whole_body};
-use super::encode::{Outgoing, WriteError, known_length};
+use super::encode::{Outgoing, Spelling, WriteError, known_length};
 use super::head::{
     Framing, Head, HeadError, allows_body, content_length, has_token, parse_request,
 };
@@ -238,7 +238,13 @@ impl Connection {
             b"\r\n",
             connection_line.as_bytes(),
         ];
-        Outgoing::new(&start, headers, framing, has_body.then_some(body))
+        Outgoing::new(
+            &start,
+            headers,
+            Spelling::Lower,
+            framing,
+            has_body.then_some(body),
+        )
     }
 
     async fn send(&self, response: &mut Outgoing<BoxedBody>) -> io::Result<()> {

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -14,17 +15,21 @@ use hyper::{Method, Request, Response};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, join};
 use tokio::time::{sleep, timeout};
 
+use super::late_frames::LateFrames;
 use super::read_gate::ReadGate;
 use super::receive::Http2Body;
 use super::send::{SendQueue, copy_values};
 use super::{MemoryCheck, REQUESTS_MAX, WINDOW_BYTES};
 use crate::bodies::{BoxedBody, HEAD_BYTES_MAX, boxed};
+use crate::budget::Share;
 use crate::spawner::Spawner;
 
 /// The first bytes that an HTTP/2 client sends (RFC 9113, 3.4).
 pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The maximum number of concurrent requests on one connection. nginx has the same default.
 const STREAMS_MAX: u32 = 128;
+/// So many uploads of one connection get a window of their own, beside the first. A browser runs six at a time.
+const FURTHER_WINDOWS_MAX: usize = 7;
 /// A connection is closed if its client sends this many more requests than [`REQUESTS_MAX`], although it was told to stop.
 const LATE_REQUESTS_MAX: usize = 1_000;
 /// `h2` closes a connection whose uncopied small frames take more bytes than this. It counts up to 256 bytes for each.
@@ -50,10 +55,12 @@ pub(crate) async fn read_preface(mut reader: impl AsyncRead + Unpin) -> io::Resu
 /// `handle` returns the future of a response, and a guard that is dropped when all of the response is written. It
 /// returns `None` to refuse a request. The stream is then reset, because an error response would stay in memory until
 /// the client reads it.
+///
+/// The connection's window grows by `more_window`, so that uploads for a busy backend do not block other requests.
 pub(crate) async fn serve<F, G>(
     (reader, writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
     spawner: Spawner,
-    memory: MemoryCheck,
+    (memory, mut more_window): (MemoryCheck, Share),
     shutdown: impl Future<Output = ()>,
     handle: impl Fn(Request<BoxedBody>) -> Option<(F, G)>,
 ) -> Result<(), h2::Error>
@@ -68,12 +75,14 @@ where
         .initial_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .data_frame_budget(SMALL_FRAME_BYTES_MAX)
-        .handshake(join(gate.wrap(reader, memory), writer));
+        .handshake(join(gate.wrap(LateFrames::new(reader), memory), writer));
     gate.run(async move {
         let mut connection = handshake.await?;
         let pings = connection.ping_pong().expect("this is the first call");
         let (mut silence, mut shutdown) = (pin!(wait_for_lost_ping(pings)), pin!(shutdown));
         let (mut is_closing, mut request_count) = (false, 0);
+        // Each request with a body holds a clone.
+        let uploads = Arc::new(());
         while request_count < REQUESTS_MAX + LATE_REQUESTS_MAX {
             let accepted = tokio::select! {
                 biased;
@@ -92,11 +101,17 @@ where
             if request_count == REQUESTS_MAX {
                 connection.graceful_shutdown();
             }
+            let upload = (!request.body().is_end_stream()).then(|| uploads.clone());
+            let further_uploads = Arc::strong_count(&uploads).saturating_sub(2);
+            let wanted = further_uploads.min(FURTHER_WINDOWS_MAX) * WINDOW_BYTES as usize;
+            if wanted != more_window.bytes() && more_window.resize(wanted) {
+                connection.set_target_window_size(WINDOW_BYTES + wanted as u32);
+            }
             let is_head = request.method() == Method::HEAD;
             match handle(request.map(|body| boxed(Http2Body::new(body, spawner)))) {
                 Some((response, guard)) => spawner.spawn(async move {
                     respond(sender, response, is_head).await;
-                    drop(guard);
+                    drop((guard, upload));
                 }),
                 None => sender.send_reset(Reason::REFUSED_STREAM),
             }

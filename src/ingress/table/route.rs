@@ -33,6 +33,8 @@ pub struct Route {
     pub read_timeout: Duration,
     /// The maximum size of a request body, in bytes. `None` means no limit.
     pub body_bytes_max: Option<u64>,
+    /// Whether a request's body of unknown length is passed on as it comes. Otherwise a small one is awaited.
+    pub streams_requests: bool,
     /// Whether plain HTTP requests are redirected to HTTPS.
     pub needs_tls: bool,
     /// The same, except for requests with `X-Forwarded-Proto: https`, whoever sends them. So a proxy in front causes no

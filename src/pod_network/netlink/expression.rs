@@ -419,6 +419,22 @@ pub fn is_new_connection(scratch: Register) -> [Expression; 3] {
     [state, masked, equal(scratch, &[0; 4])]
 }
 
+/// Matches if the destination of the packet's connection is translated.
+pub fn is_translated(scratch: Register) -> [Expression; 3] {
+    const STATUS: u32 = 2;
+    const DESTINATION_NAT: u32 = 0x20;
+    let status = Expression::of_numbers("ct", &[(2, STATUS), (1, scratch.number())]);
+    let masked = bitwise(scratch, &DESTINATION_NAT.to_ne_bytes(), &[0; 4]);
+    [status, masked, differs(scratch, &[0; 4])]
+}
+
+/// Adds the key that begins in a register to an expiring set, or restarts its time. The rule ends if the set is full.
+pub fn remember(set: &str, key: Register) -> Expression {
+    const UPDATE: u32 = 1;
+    let data = Attributes::new().text(1, set).big_endian(3, UPDATE);
+    Expression::new("dynset", &data.big_endian(4, key.number()))
+}
+
 /// Counts the packets that match the rule's earlier expressions.
 pub fn counter() -> Expression {
     Expression::new("counter", &Attributes::new())

@@ -4,6 +4,8 @@
 //! Each table has the family `ip` or `ip6`, so no rule needs to check a packet's family. The expressions of rules are in
 //! [`super::expression`].
 
+use std::time::Duration;
+
 use rustix::io::Errno;
 
 use super::expression::{Expression, Verdict, verdict_data};
@@ -64,7 +66,13 @@ mod set {
     pub const KEY_LENGTH: u16 = 5;
     pub const DATA_TYPE: u16 = 6;
     pub const DATA_LENGTH: u16 = 7;
+    pub const DESCRIPTION: u16 = 9;
     pub const ID: u16 = 10;
+    pub const TIMEOUT: u16 = 11;
+    /// Within [`DESCRIPTION`].
+    pub const SIZE: u16 = 1;
+    /// The bits in [`FLAGS`] for elements that rules add, and that expire.
+    pub const EXPIRING: u32 = 0x10 | 0x20;
     /// The bit in [`FLAGS`] that makes a set a map.
     pub const MAP: u32 = 8;
 }
@@ -333,6 +341,32 @@ impl Transaction {
             flags::CREATE,
             &attributes.big_endian(set::ID, id),
         );
+        self
+    }
+
+    /// Adds a set that rules fill. It has up to `size` elements, and each stays for `lifetime`.
+    #[must_use]
+    pub fn add_expiring_set(
+        mut self,
+        name: &str,
+        key: &[Field],
+        size: u32,
+        lifetime: Duration,
+    ) -> Self {
+        let (key_type, length) = type_and_length(self.family, key);
+        let attributes = self
+            .table_attribute()
+            .text(NAME, name)
+            .big_endian(set::FLAGS, set::EXPIRING)
+            .big_endian(set::KEY_TYPE, key_type)
+            .big_endian(set::KEY_LENGTH, length)
+            .nested(
+                set::DESCRIPTION,
+                &Attributes::new().big_endian(set::SIZE, size),
+            )
+            .bytes(set::TIMEOUT, &(lifetime.as_millis() as u64).to_be_bytes())
+            .big_endian(set::ID, self.messages.len() as u32 + 1);
+        self.push(kind::NEW_SET, flags::CREATE, &attributes);
         self
     }
 

@@ -3,14 +3,16 @@
 //! A Service has numbered *slots*, and each slot holds an endpoint. A chain picks one slot for each connection. For a
 //! *sticky* Service (session affinity), a client always gets the same slot.
 
-use super::{ENDPOINTS, NODE_ENDPOINTS, NODE_PORTS, SERVICES, TABLE, sources};
+use std::time::Duration;
+
+use super::{ENDPOINTS, IN_USE, NODE_ENDPOINTS, NODE_PORTS, SERVICES, TABLE, sources};
 use crate::address::Range;
 use crate::device_names::POD_DEVICE_PREFIX;
 use crate::host_port::Protocol;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, Verdict, bitwise, compare_range, destination_is_local,
-    differs, dnat, equal, hash, leaves_not_by, map, masquerade, meta, payload, port_key, random,
-    reject, reset, set_mark, verdict, verdict_map,
+    differs, dnat, equal, hash, is_translated, leaves_not_by, map, masquerade, meta, payload,
+    port_key, random, reject, remember, reset, set_mark, verdict, verdict_map,
 };
 use crate::netlink::nftables::{Field, HookPoint, Transaction, ValueType};
 use crate::slots::{ONE_SLOT_EACH_MAX, SLOTS_MAX, STICKY_SLOTS_MIN};
@@ -23,6 +25,10 @@ pub const ADDRESSES_PRIORITY: i32 = -105;
 /// Marks packets that arrived at a node port or an external address. They are masqueraded, so that the replies return
 /// through this node. kube-proxy uses the same bit, so software that works with kube-proxy also works here.
 const MASQUERADE_MARK: u32 = 0x4000;
+
+/// The size of the set [`IN_USE`], and how long an address stays in it.
+const IN_USE_MAX: u32 = 1_024;
+const IN_USE_TIME: Duration = Duration::from_secs(10);
 
 /// The kind of address at which a Service is reached. Each kind has its own chains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +63,8 @@ pub fn base_table(range: Range) -> Transaction {
         .add_set(SERVICES, &[Address, Protocol, Port], ValueType::Verdicts)
         .add_set(ENDPOINTS, &[Address, Protocol, Port, Mark], endpoint)
         .add_set(NODE_PORTS, &[Protocol, Port], ValueType::Verdicts)
-        .add_set(NODE_ENDPOINTS, &[Protocol, Port, Mark], endpoint);
+        .add_set(NODE_ENDPOINTS, &[Protocol, Port, Mark], endpoint)
+        .add_expiring_set(IN_USE, &[Address], IN_USE_MAX, IN_USE_TIME);
     // Each possible number of slots needs a chain. Above `ONE_SLOT_EACH_MAX`, only powers of two are possible.
     let large_slot_counts = || {
         std::iter::successors(Some(2 * ONE_SLOT_EACH_MAX), |slots| {
@@ -145,6 +152,12 @@ fn add_hooks(table: Transaction, service_range: Range) -> Transaction {
     ]
     .concat();
     let leaves_machine = leaves_not_by(POD_DEVICE_PREFIX, R0);
+    let in_use_rule = [
+        &is_translated(R0)[..],
+        &leaves_machine,
+        &[payload(Part::Destination(family), R0), remember(IN_USE, R0)],
+    ]
+    .concat();
     // Clear the mark. Otherwise the overlay's outer packet would inherit it and be masqueraded too.
     let masquerade_rule = [
         &is_from_outside()[..],
@@ -177,6 +190,7 @@ fn add_hooks(table: Transaction, service_range: Range) -> Transaction {
         .add_hook("node_output", "nat", HookPoint::Output, -100)
         .add_rule("node_output", &node_port_rule)
         .add_hook("postrouting", "nat", HookPoint::PostRouting, 100)
+        .add_rule("postrouting", &in_use_rule)
         .add_rule("postrouting", &masquerade_rule)
         .add_chain("refuse")
         .add_rule("refuse", &[meta(Meta::Protocol, R0), is_tcp, reset()])

@@ -89,6 +89,36 @@ fn names<const N: usize>(names: [&str; N]) -> BTreeSet<String> {
 }
 
 #[test]
+fn new_connections_avoid_some_addresses_but_never_the_last_endpoint() {
+    const ONLY: &str = "10.43.0.21:80";
+    let mut node = Node::new();
+    node.set_endpoints(binding_at(WEB, Protocol::Udp), &[3], NOT_STICKY);
+    let flow = node.machine.udp_to(WEB);
+    assert!(ask_udp(&flow).unwrap().starts_with('3'));
+    for protocol in [Protocol::Tcp, Protocol::Udp] {
+        node.set_endpoints(binding_at(WEB, protocol), &[2, 3], NOT_STICKY);
+    }
+    node.set_endpoints(binding_at(ONLY, Protocol::Tcp), &[3], NOT_STICKY);
+    let third = [10, 42, 1, 3].into();
+    node.services.avoid(vec![third..=third]).unwrap();
+    assert_eq!(answering_servers(&node.machine, WEB), names(["2"]));
+    assert_eq!(answering_servers(&node.machine, ONLY), names(["3"]));
+    assert!(ask_udp(&flow).unwrap().starts_with('3'), "a flow stays");
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2, 3, 4], NOT_STICKY);
+    assert_eq!(answering_servers(&node.machine, WEB), names(["2", "4"]));
+    assert_eq!(node.services.addresses_in_use().unwrap(), [third; 2]);
+    node.services.avoid(Vec::new()).unwrap();
+    assert_eq!(
+        answering_servers(&node.machine, WEB),
+        names(["2", "3", "4"])
+    );
+    assert!(
+        node.services.addresses_in_use().unwrap().is_empty(),
+        "all are local"
+    );
+}
+
+#[test]
 fn connections_are_balanced_among_the_endpoints() {
     let mut node = Node::new();
     node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2, 3, 4], NOT_STICKY);

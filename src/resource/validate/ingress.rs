@@ -16,13 +16,17 @@ use super::{Causes, check_name};
 use crate::request::names;
 use crate::schema::json::{items, non_empty_str};
 
-/// The annotations of ingress-nginx that Kagero supports, without the prefix [`NGINX_PREFIX`].
-pub const SUPPORTED_NGINX_ANNOTATIONS: [&str; NGINX.annotations.len()] = {
-    let (mut names, mut index) = ([""; NGINX.annotations.len()], 0);
-    while index < names.len() {
-        names[index] = NGINX.annotations[index].name;
-        index += 1;
+/// The annotations of ingress-nginx that release 617c2f7c supports, without the prefix [`NGINX_PREFIX`]. Their number is
+/// part of this type. [`NGINX`] has all.
+pub const SUPPORTED_NGINX_ANNOTATIONS: [&str; 56] = {
+    let (mut names, mut count, mut rest) = ([""; 56], 0, NGINX.annotations);
+    while let [served, others @ ..] = rest {
+        if !matches!(served.name.as_bytes(), b"proxy-request-buffering") {
+            (names[count], count) = (served.name, count + 1);
+        }
+        rest = others;
     }
+    assert!(count == names.len());
     names
 };
 /// Unsupported annotations of ingress-nginx that restrict access, each with the value that turns the restriction off.

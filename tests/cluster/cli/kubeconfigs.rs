@@ -202,6 +202,12 @@ fn a_login_is_renewed_when_it_expires_or_is_refused_and_not_more_often() {
         // Each case is what the first and the later runs of the program do, the outcome, and the number of runs.
         for (first, later, expected, runs) in [
             ("token old", "token new", "Bearer old", 1),
+            (
+                "token old | sed s/2200-01-01/9999-12-31/",
+                "token new",
+                "Bearer old",
+                1,
+            ),
             ("token old 2001", "token new", "Bearer new", 2),
             ("token revoked", "token new", "Bearer new", 2),
             ("token revoked", "cat certificate.json", "certificate ec", 2),

@@ -33,6 +33,7 @@ pub(super) struct AnnotationSettings {
     pub(super) protocol: Option<Protocol>,
     pub(super) read_timeout: Duration,
     pub(super) body_bytes_max: Option<u64>,
+    pub(super) streams_requests: bool,
     pub(super) https_redirect: HttpsRedirect,
     pub(super) allowed_from: Option<AddressRanges>,
     pub(super) denied_from: Option<AddressRanges>,
@@ -129,6 +130,7 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
             .text("proxy-body-size")
             .and_then(parse_size)
             .filter(|bytes| *bytes > 0),
+        streams_requests: values.text("proxy-request-buffering") == Some("off"),
         https_redirect: match values.flag("ssl-redirect") {
             _ if values.is_true("force-ssl-redirect") => HttpsRedirect::Always,
             Some(true) => HttpsRedirect::HostsWithCertificate,

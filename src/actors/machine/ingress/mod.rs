@@ -43,7 +43,7 @@ use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::machine::{Machine, ThisMachine};
 use kagero_env::worker_threads::{WorkerThreads, catch_panic_async};
-pub use kagero_ingress::{AccessLog, AccessLogFormat, AddressRanges};
+pub use kagero_ingress::{AccessLog, AccessLogFormat, AddressRanges, Suspects};
 use kagero_ingress::{ConnectionTask, MemoryCheck, Settings};
 use kagero_protocol::messages::Submit;
 use kagero_raft::PeerId;
@@ -136,18 +136,18 @@ pub fn start_server(
     start_server_with(
         options,
         trusted_proxies,
-        None,
+        (None, Suspects::default()),
         deps,
         open_files_max,
         memory_bytes,
     )
 }
 
-/// Like [`start_server`], with an access log.
+/// Like [`start_server`], with an access log, and the machines to avoid.
 pub fn start_server_with(
     options: IngressOptions,
     trusted_proxies: Option<AddressRanges>,
-    access_log: Option<AccessLog>,
+    (access_log, suspects): (Option<AccessLog>, Suspects),
     deps: &Dependencies,
     open_files_max: Option<u64>,
     memory_bytes: u64,
@@ -174,6 +174,7 @@ pub fn start_server_with(
         catch_panics,
         observer: handle.observer(deps.metrics.clone()),
         access_log,
+        suspects,
     };
     let may_listen = trusted_proxies.is_some();
     let mut server = IngressServer::new(

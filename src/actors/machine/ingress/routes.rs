@@ -240,6 +240,7 @@ impl<'a> RulesBuilder<'a> {
             host: settings.host.clone(),
             read_timeout: settings.read_timeout,
             body_bytes_max: settings.body_bytes_max,
+            streams_requests: settings.streams_requests,
             allowed_from: settings.allowed_from.clone(),
             denied_from: settings.denied_from.clone(),
             closed_reason: settings.closed_reason.clone(),

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use super::served::NGINX;
 use super::typos::intended_access_rule;
-use super::{NGINX_PREFIX, SUPPORTED_NGINX_ANNOTATIONS, restricts_access};
+use super::{NGINX_PREFIX, restricts_access};
 
 /// The domains of the controllers' annotations. Subdomains count too: Traefik and the controllers of AWS and Azure use
 /// subdomains of `ingress.kubernetes.io`.
@@ -166,9 +167,7 @@ pub fn is_unenforced_access_rule<'a>(
     if !is_known || matches!(value.trim(), "" | "false" | "False" | "none" | "off") {
         return false;
     }
-    if SUPPORTED_NGINX_ANNOTATIONS.contains(&name)
-        && annotation(&format!("{NGINX_PREFIX}{name}")) == Some(value)
-    {
+    if NGINX.find(name).is_some() && annotation(&format!("{NGINX_PREFIX}{name}")) == Some(value) {
         return false;
     }
     match name {

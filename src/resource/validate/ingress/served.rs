@@ -60,6 +60,7 @@ pub const NGINX: Dialect = Dialect { prefix: NGINX_PREFIX, annotations: &[
     served("preserve-trailing-slash", Flag, "", "none: the redirect to HTTPS always keeps the path"),
     served("proxy-body-size", Size, "0", "a larger request gets 413; 0 means no limit"),
     served("proxy-read-timeout", Seconds, "300", "how long the backend may be silent; at most a day"),
+    served("proxy-request-buffering", OneOf(&["on", "off"]), "on", "with `off`, a request's body of unknown length is not awaited"),
     vital("rewrite-target", Line, "", "the path and query for the backend, or a URL to redirect to with 302. The visitor's query is appended unless it ends with `?`. Implies `use-regex`"),
     served("session-cookie-change-on-failure", Flag, "false", "a session whose pod fails a request does not return to it"),
     served("session-cookie-domain", Attribute, "", "the cookie's `Domain`"),

@@ -1,0 +1,122 @@
+//! Awaits a request's body of unknown length, so that the backend gets a `Content-Length`.
+//!
+//! Django and other WSGI applications take a chunked body for an empty one. They rely on a proxy like nginx.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Frame, SizeHint};
+use hyper::header::{self, HeaderMap};
+use hyper::{Response, StatusCode};
+use tokio::time::timeout;
+
+use super::{payload_too_large, text_response};
+use crate::bodies::{BodyError, BoxedBody};
+use crate::budget::{Budget, Share};
+use crate::table::{Protocol, Route};
+
+/// A longer body is passed on as it comes.
+const AWAITED_BYTES_MAX: usize = 1 << 20;
+/// So much of a body needs no budget, so that slow strangers cannot make small requests lose their length.
+const FREE_BYTES: usize = 16 << 10;
+/// The backend's connection copies a whole frame.
+const FRAME_BYTES_MAX: usize = 16 << 10;
+
+/// Whether the body has no length, and its backend may need one.
+pub(super) fn is_due(route: &Route, headers: &HeaderMap, body: &BoxedBody) -> bool {
+    let is_grpc = || {
+        let content_type = headers.get(header::CONTENT_TYPE);
+        content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
+    };
+    !body.is_end_stream()
+        && !headers.contains_key(header::CONTENT_LENGTH)
+        && !headers.contains_key(header::TRAILER)
+        && !route.streams_requests
+        && matches!(route.protocol, Protocol::Http | Protocol::Https)
+        && !is_grpc()
+}
+
+/// Returns the same body, or the response for the client. If the body has ended in time, `headers` get its length.
+pub(super) async fn await_body(
+    route: &Route,
+    headers: &mut HeaderMap,
+    mut body: BoxedBody,
+    budget: &Budget,
+) -> Result<BoxedBody, Box<Response<BoxedBody>>> {
+    let (mut start, mut share) = (Vec::new(), budget.share());
+    let rest = loop {
+        let Ok(frame) = timeout(route.read_timeout, body.frame()).await else {
+            let message = "the rest of the request's body has not come";
+            return Err(text_response(StatusCode::REQUEST_TIMEOUT, message).into());
+        };
+        let frame = frame.transpose();
+        let frame = frame.map_err(|why| text_response(StatusCode::BAD_REQUEST, why.to_string()))?;
+        // Trailers that the head has not announced would not be sent on anyway.
+        let Some(Ok(data)) = frame.map(Frame::into_data) else {
+            headers.insert(header::CONTENT_LENGTH, start.len().into());
+            break None;
+        };
+        let length = start.len() + data.len();
+        if route.body_bytes_max.is_some_and(|max| length as u64 > max) {
+            return Err(payload_too_large().into());
+        }
+        let capacity = length.next_power_of_two();
+        let fits = length <= AWAITED_BYTES_MAX && share.resize(capacity.saturating_sub(FREE_BYTES));
+        start.reserve_exact(if fits { capacity } else { length } - start.len());
+        start.extend_from_slice(&data);
+        if !fits {
+            break Some(body);
+        }
+    };
+    let start = Bytes::from_owner(Counted(start, share));
+    Ok(AwaitedBody { start, rest }.boxed())
+}
+
+/// Keeps its share for as long as its bytes take memory.
+struct Counted(
+    Vec<u8>,
+    #[expect(dead_code, reason = "it is only dropped")] Share,
+);
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+struct AwaitedBody {
+    start: Bytes,
+    /// `None` if `start` is all.
+    rest: Option<BoxedBody>,
+}
+
+impl Body for AwaitedBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let Self { start, rest } = self.get_mut();
+        match (start.len(), rest) {
+            (0, None) => Poll::Ready(None),
+            (0, Some(rest)) => Pin::new(rest).poll_frame(cx),
+            (..=FRAME_BYTES_MAX, _) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(start))))),
+            _ => Poll::Ready(Some(Ok(Frame::data(start.split_to(FRAME_BYTES_MAX))))),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.start.is_empty() && self.rest.is_none()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self.rest {
+            None => SizeHint::with_exact(self.start.len() as u64),
+            Some(_) => SizeHint::new(),
+        }
+    }
+}
