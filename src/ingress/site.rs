@@ -44,7 +44,7 @@ impl Responder {
     ];
 }
 
-/// The responses of a site. A *failure* is a response with a code from 500 on.
+/// The responses of a site. A *failure* is a response with a code from 500 on, except 501 and 505.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SiteReport {
     /// The responses within [`SITE_WINDOW_SECONDS`].
@@ -171,13 +171,15 @@ impl Site {
         let step = counts.step(number);
         step.requests.add(number, 1);
         step.latency_micros.add(number, latency.as_micros() as u64);
-        if code.as_u16() >= 500 {
+        // With these, a server refuses an odd request, such as a scanner's.
+        let is_refusal = matches!(code.as_u16(), 501 | 505);
+        if code.as_u16() >= 500 && !is_refusal {
             step.errors.add(number, 1);
             let failure = now_ms << 24 | (responder as u64) << 16 | u64::from(code.as_u16());
             self.last_failure.store(failure, Ordering::Relaxed);
             // Whoever sees this failure counted also sees it described.
             self.failures_in_a_row.fetch_add(1, Ordering::Release);
-        } else if responder == Responder::Backend {
+        } else if responder == Responder::Backend && !is_refusal {
             store_if_other(&counts.last_success, now_ms + 1);
             store_if_other(&self.failures_in_a_row, 0);
         }
@@ -233,6 +235,14 @@ mod tests {
     fn respond(site: &Site, code: u16, responder: Responder, now: Instant) {
         let code = StatusCode::from_u16(code).unwrap();
         site.on_response(code, responder, Duration::from_micros(7), now);
+    }
+
+    #[test]
+    fn the_refusal_of_an_odd_request_is_no_failure() {
+        let (site, now) = (site(), Instant::now());
+        respond(&site, 501, Responder::Backend, now);
+        let report = site.report(now).unwrap();
+        assert_eq!((report.errors, report.success_age), (0, None));
     }
 
     #[test]

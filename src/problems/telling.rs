@@ -122,9 +122,13 @@ pub struct Message {
     pub ended: Vec<Told>,
     /// How many problems the list has.
     pub open: usize,
+    /// How many more are silenced.
+    pub silenced: usize,
+    /// Whether it is the last that the hour allows.
+    pub is_last: bool,
 }
 
-/// One leader's part of telling. Invariant: `record` changes only with a delivery, or in ways that need no message.
+/// One leader's part of telling. Invariant: `record` changes only with a delivery.
 pub struct Teller {
     delay: SignedDuration,
     record: Record,
@@ -177,16 +181,14 @@ impl Teller {
         }
         let is_in =
             |told: &Told, ids: &BTreeSet<String>| told.ids.iter().any(|id| ids.contains(id));
-        // What is silenced has not ended, and needs no word.
-        self.record
-            .told
-            .retain(|told| is_in(told, &judgement.open) || !is_in(told, &judgement.silenced));
+        // What is silenced has not ended.
+        let lasts = |told: &Told| is_in(told, &judgement.open) || is_in(told, &judgement.silenced);
         let earlier = std::mem::take(&mut self.gone);
         for told in self
             .record
             .told
             .iter()
-            .filter(|told| is_complete && !is_in(told, &judgement.open))
+            .filter(|told| is_complete && !lasts(told))
         {
             let id = told.ids.first()?;
             self.gone
@@ -214,6 +216,8 @@ impl Teller {
                 .collect(),
             ended: self.record.told.iter().filter(has_ended).cloned().collect(),
             open: problems.len() + judgement.overview.omitted,
+            silenced: judgement.silenced.len(),
+            is_last: self.sent_within(minutes(60), now) + 1 == MESSAGES_PER_HOUR_MAX,
         };
         let has_content = !message.began.is_empty() || !message.ended.is_empty();
         (has_content && self.may_send(now)).then_some(message)
@@ -242,21 +246,21 @@ impl Teller {
         self.delay.min(PAUSE_MAX)
     }
 
-    fn may_send(&self, now: Timestamp) -> bool {
+    fn sent_within(&self, span: SignedDuration, now: Timestamp) -> usize {
         // An earlier leader's clock may have been ahead.
-        let is_within = |time: &Timestamp, span| {
-            (SignedDuration::ZERO..span).contains(&now.duration_since(*time))
-        };
-        let sent = &self.record.sent;
+        let ages = self
+            .record
+            .sent
+            .iter()
+            .map(|time| now.duration_since(*time));
+        ages.filter(|age| (SignedDuration::ZERO..span).contains(age))
+            .count()
+    }
+
+    fn may_send(&self, now: Timestamp) -> bool {
         self.retry_at.is_none_or(|time| time <= now)
-            && !sent
-                .last()
-                .is_some_and(|time| is_within(time, self.pause()))
-            && sent
-                .iter()
-                .filter(|time| is_within(time, minutes(60)))
-                .count()
-                < MESSAGES_PER_HOUR_MAX
+            && self.sent_within(self.pause(), now) == 0
+            && self.sent_within(minutes(60), now) < MESSAGES_PER_HOUR_MAX
     }
 
     fn is_news(&self, problem: &Problem, now: Timestamp) -> bool {

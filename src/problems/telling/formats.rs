@@ -191,13 +191,20 @@ fn text(
     bytes_max: usize,
     escape: fn(&str) -> String,
 ) -> String {
-    let last_line = match message.open {
-        0 => "The cluster has no problems.".to_owned(),
-        open => format!(
+    let mut last_line = match (message.open, message.silenced) {
+        (0, 0) => "The cluster has no problems.".to_owned(),
+        (0, silenced) => format!(
+            "The cluster has only {}.",
+            count(silenced, "silenced problem")
+        ),
+        (open, _) => format!(
             "The cluster has {}; `kagero status` lists them.",
             count(open, "problem")
         ),
     };
+    if message.is_last {
+        last_line += " This was the tenth message within an hour, so the next may come late.";
+    }
     let last_line = escape(&last_line);
     let trial = message
         .is_trial

@@ -118,7 +118,13 @@ fn problems_share_a_message_and_a_warning_is_told_again_when_it_is_critical() {
     );
     assert_eq!(phone.counts(5), [], "what is silenced is not mended");
     phone.lab.facts.state_bytes = None;
-    assert_eq!(phone.counts(5), [(0, 1)]);
+    let [message] = phone.wait(5).try_into().unwrap();
+    assert_has(
+        &Format::Ntfy.post(&message, "c").body,
+        "only 1 silenced problem",
+    );
+    phone.select("web");
+    assert_eq!(phone.counts(5), [(0, 1)], "its real end is told");
 }
 
 #[test]
@@ -218,12 +224,12 @@ fn a_refusing_receiver_is_spared_and_the_rate_is_bounded() {
     phone.refusal = None;
     assert_eq!(phone.counts(10), [(1, 0)]);
     phone.counts(60);
-    let mut count = 0;
+    let mut are_last = Vec::new();
     for turn in 0..20 {
         phone.select(["web", "wbe"][turn % 2]);
-        count += phone.counts(3).len();
+        are_last.extend(phone.wait(3).iter().map(|it| it.is_last));
     }
-    assert_eq!(count, 10);
+    assert_eq!(are_last, (1..=10).map(|it| it == 10).collect::<Vec<_>>());
 }
 
 #[test]

@@ -153,6 +153,7 @@ impl Notifier {
         let message = Message {
             is_trial: true,
             open: judgement.overview.problems.len(),
+            silenced: judgement.silenced.len(),
             ..Message::default()
         };
         let notify = async {
