@@ -33,6 +33,7 @@ function headline(overview) {
   const tone = problems.some((each) => each.severity === "critical") ? "bad" : "warn";
   if (total) return [total === 1 && !omitted ? problems[0].summary : count(total, "problem"), tone];
   if (pending.length) return [pending.length === 1 ? pending[0].summary : `${pending.length} things may pass by themselves`, "calm"];
+  if (tables.sources.get("pods")?.code === 403) return ["Pods are hidden", "warn"];
   return isPartial ? ["No problems in what you see", "calm"] : ["No problems", "good"];
 }
 

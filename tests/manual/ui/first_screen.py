@@ -95,7 +95,7 @@ def dead_sites(visit: Visit) -> None:
     page.locator("#detail li .name").click()
     visit.sees("#detail pre", "<b>no password</b>")
     visit.shoot("last-words")
-    page.get_by_role("button", name="Back").click()
+    page.get_by_role("button", name="Back", exact=True).click()
     page.get_by_role("button", name="Ingress", exact=True).click()
     visit.sees("#detail pre", "host: mail.example.com")
     page.keyboard.press("Escape")
