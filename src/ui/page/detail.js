@@ -6,7 +6,7 @@ import { eventList } from "./lists.js";
 import { place } from "./machines.js";
 import { hidden } from "./model.js";
 import { describe, sign } from "./pods.js";
-import { entriesOf, problemRow } from "./problems.js";
+import { causesOf, problemRow } from "./problems.js";
 import { keyOf, titleOf } from "./sites.js";
 
 const REFRESH_MS = 2000;
@@ -135,7 +135,7 @@ function aboutSite(key, { overview, pods }, service) {
   const parts = site?.services.map((each) => each.name) ?? [];
   service ||= parts[0];
   const route = `services/${namespace}/${service}`;
-  const problems = overview && entriesOf(overview).filter((each) => site?.problems.includes(each.id));
+  const problems = overview && causesOf(overview).filter((cause) => [cause, ...(cause.effects ?? [])].some(({ id }) => site?.problems.includes(id)));
   return {
     kind: `Site in ${namespace}`,
     name: titleOf({ host, ingress }),

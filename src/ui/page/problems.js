@@ -11,7 +11,7 @@ const LABELS = { problems: "", pending: "may pass", silenced: "silenced" };
 const TONES = ["bad", "warn", "calm", "muted", "live"];
 
 /** @type {(overview: Overview) => Entry[]} */
-const causesOf = (overview) => PARTS.flatMap((part) => overview[part].map((problem) => ({ ...problem, part })));
+export const causesOf = (overview) => PARTS.flatMap((part) => overview[part].map((problem) => ({ ...problem, part })));
 
 /** All entries of the list, and their effects. @type {(overview: Overview) => Entry[]} */
 export const entriesOf = (overview) =>

@@ -45,7 +45,7 @@ export function summaryPanel({ machines, pods: all, status, overview }) {
   const lost = pods.filter((pod) => pod.state === "lost").length;
   const hit = overview ? judged(overview.sites, overview).filter((site) => site.tone === "bad").map(({ thing }) => titleOf(thing)) : [];
   const story = [
-    hit.length > 0 && `${hit.length > 2 ? `${whole(hit.length)} of ${count(overview?.sites.length ?? 0, "site")}` : hit.join(" and ")} ${hit.length > 1 ? "are" : "is"} affected`,
+    hit.some((name) => !title.includes(name)) && `${hit.length > 2 ? `${whole(hit.length)} of ${count(overview?.sites.length ?? 0, "site")}` : hit.join(" and ")} ${hit.length > 1 ? "are" : "is"} affected`,
     !overview && !isOld() && tables.sources.get("problems")?.problem,
     source?.code === 403 && "Name a namespace that you may read: kagero ui --namespace NAME",
     source?.namespace && `You see only the namespace ${source.namespace}`,

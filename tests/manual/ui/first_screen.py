@@ -90,7 +90,7 @@ def dead_sites(visit: Visit) -> None:
     visit.shoot("five-dead-sites")
 
     page.get_by_role("button", name="mail.example.com").click()
-    visit.sees("#detail", "Service mail selects 1 pod by app=mail", "80 → 8082")
+    visit.sees("#detail", "Service mail selects 1 pod by app=mail", "80 → 8082", "exited with code 3")
     visit.shoot("service")
     page.locator("#detail li .name").click()
     visit.sees("#detail pre", "<b>no password</b>")
