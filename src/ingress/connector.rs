@@ -7,6 +7,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -38,6 +39,23 @@ pub(crate) const KEEP_ALIVE_PROBES: u32 = 4;
 
 /// A connection to an endpoint, with or without TLS.
 pub(crate) type BackendStream = TokioIo<MaybeHttpsStream<TokioIo<TcpStream>>>;
+
+/// The endpoint that gets a request if the first one is slow to connect.
+pub(crate) struct Spare<'a> {
+    pub(crate) endpoint: &'a str,
+    is_used: AtomicBool,
+}
+
+impl<'a> Spare<'a> {
+    pub(crate) fn new(endpoint: &'a str) -> Self {
+        let is_used = AtomicBool::new(false);
+        Self { endpoint, is_used }
+    }
+
+    pub(crate) fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::Relaxed)
+    }
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct Connector(HttpsConnector<HttpConnector<ExternalResolver>>);
@@ -79,7 +97,7 @@ impl Connector {
     pub(crate) async fn connect_either<'a>(
         &self,
         endpoint: &'a str,
-        spare: Option<&'a str>,
+        spare: Option<&Spare<'a>>,
         is_tls: bool,
     ) -> Result<(BackendStream, &'a str), SendError> {
         let open = |endpoint: &'a str| async move {
@@ -93,10 +111,13 @@ impl Connector {
             return result;
         }
         tokio::select! {
-            biased;
-            result = first => result,
-            Ok(second) = open(spare) => Ok(second),
+                   biased;
+                   result = first => result,
+                   Ok(second) = open(spare.endpoint) => {
+        spare.is_used.store(true, Ordering::Relaxed);
+        Ok(second)
         }
+               }
     }
 
     /// Whether an endpoint refuses connections, at once or within `time`. One that is only slow still listens.

@@ -9,7 +9,7 @@ use hyper::{Method, Request, Response, Version};
 use tokio::time::sleep;
 
 use crate::bodies::{BoxedBody, ClientBody};
-use crate::connector::{Connector, uri_at};
+use crate::connector::{Connector, Spare, uri_at};
 use crate::http1::client::{Http1Client, Http1Request};
 use crate::http2::MemoryCheck;
 use crate::http2::client::Http2Client;
@@ -57,11 +57,6 @@ impl<'a> BackendRequest<'a> {
             is_repeatable,
             http1,
         }
-    }
-
-    /// Whether the last attempt went to the spare endpoint of [`Upstream::send`].
-    pub(crate) fn has_used_spare(&self) -> bool {
-        self.http1.as_ref().is_some_and(|it| it.has_used_spare)
     }
 
     /// Prepares another attempt after `error`. Returns false if that is not safe, or if a part of the body is gone.
@@ -113,7 +108,7 @@ impl Upstream {
     pub(crate) async fn send(
         &self,
         endpoint: &str,
-        spare: Option<&str>,
+        spare: Option<&Spare<'_>>,
         request: &mut BackendRequest<'_>,
     ) -> Result<Response<BoxedBody>, SendError> {
         let client = if request.is_tls {

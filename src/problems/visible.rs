@@ -20,7 +20,7 @@ pub enum Right<'a> {
     },
 }
 
-/// Whoever may list these everywhere, and read the status, is taken to see the whole list.
+/// Whoever may list these everywhere, and read the status, sees the whole list, unless it has other kinds.
 const MAIN_KINDS: [&str; 6] = [
     CLUSTER_KIND,
     "Node",
@@ -37,8 +37,13 @@ pub fn restrict(overview: &mut Overview, has: &dyn Fn(Right<'_>) -> bool) {
         let entry = known.entry((kind.to_owned(), namespace.to_owned()));
         *entry.or_insert_with(|| right_for(kind, namespace).is_some_and(has))
     };
-    overview.is_partial = !MAIN_KINDS.iter().all(|kind| may_see(kind, ""));
-    overview.retain(may_see);
+    let mut is_partial = !MAIN_KINDS.iter().all(|kind| may_see(kind, ""));
+    overview.retain(|kind, namespace| {
+        let is_visible = may_see(kind, namespace);
+        is_partial |= !is_visible;
+        is_visible
+    });
+    overview.is_partial = is_partial;
 }
 
 /// `None` for a kind that has no problems in this release.

@@ -129,7 +129,9 @@ fn whole(document: Value, _: &str) -> Result<Value, serde_json::Error> {
 
 fn problems_in(document: Value, only: &str) -> Result<Value, serde_json::Error> {
     let mut overview: Overview = serde_json::from_value(document)?;
-    overview.retain(|_, namespace| namespace.is_empty() || namespace == only);
+    // A tenant's problem is about its Namespace.
+    overview
+        .retain(|kind, namespace| namespace == only || namespace.is_empty() && kind != "Namespace");
     overview.is_partial = true;
     serde_json::to_value(overview)
 }

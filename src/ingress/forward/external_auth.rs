@@ -248,7 +248,6 @@ impl Forwarder {
             return Err(unavailable(format!("{} has no ready endpoint", route.name)));
         }
         let endpoints = round_robin(&route.endpoints, &self.auth_request_counter);
-        let endpoints = self.suspects_last(endpoints);
         Ok((copy_for_request(route, route, endpoints), path))
     }
 }

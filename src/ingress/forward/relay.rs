@@ -1,5 +1,6 @@
 //! Sends a request that has passed all checks to the endpoints of its route.
 
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::headers::remove_hop_by_hop;
 use super::{ENDPOINTS_TRIED_MAX, Forwarder, payload_too_large, text_response};
 use crate::bodies::{BoxedBody, ClientBody, Download};
+use crate::connector::Spare;
 use crate::send_error::SendError;
 use crate::site::Responder;
 use crate::table::Route;
@@ -50,19 +52,25 @@ impl Forwarder {
         let body = ClientBody::new(body, route.body_bytes_max);
         let mut request = BackendRequest::new(route.protocol, parts, target, &body);
         let (name, mut attempts) = (&route.name, 0);
+        let order = self.order_of(&route.endpoints);
+        let index_of = |attempt: usize| order[attempt % route.endpoints.len()];
         loop {
-            let first = attempts % route.endpoints.len();
-            let (endpoint, spare) = (&route.endpoints[first], route.endpoints.get(attempts + 1));
-            let spare = spare.map(String::as_str);
+            let first = index_of(attempts);
+            // One lost packet must not take a session from its pod.
+            let has_spare = route.endpoints.len() > 1
+                && attempts + 1 < ENDPOINTS_TRIED_MAX
+                && route.affinity.is_none();
+            let spare = has_spare.then(|| Spare::new(&route.endpoints[index_of(attempts + 1)]));
             visit.endpoint = Some((route.endpoints.clone(), first));
             let result = {
+                let (endpoint, spare) = (&route.endpoints[first], spare.as_ref());
                 let spare_for_repeat = spare.filter(|_| request.is_repeatable);
                 let sending = pin!(self.upstream.send(endpoint, spare, &mut request));
                 let sending = pin!(self.unless_silent(sending, endpoint, spare_for_repeat));
                 with_read_timeout(sending, route.read_timeout, &body).await
             };
-            attempts += usize::from(request.has_used_spare());
-            let index = attempts % route.endpoints.len();
+            attempts += usize::from(spare.is_some_and(|it| it.is_used()));
+            let index = index_of(attempts);
             let endpoint = &route.endpoints[index];
             if index != first {
                 visit.endpoint = Some((route.endpoints.clone(), index));
@@ -103,12 +111,28 @@ impl Forwarder {
         }
     }
 
+    /// The indexes of a request's endpoints, those on silent machines last. An only endpoint's machine is not probed.
+    fn order_of(&self, endpoints: &[String]) -> [usize; ENDPOINTS_TRIED_MAX] {
+        let mut order = std::array::from_fn(|index| index);
+        if endpoints.len() > 1 {
+            let is_last: [bool; ENDPOINTS_TRIED_MAX] =
+                order.map(|index: usize| endpoints.get(index).is_none_or(|it| self.is_suspect(it)));
+            order.sort_by_key(|index| is_last[*index]);
+        }
+        order
+    }
+
+    fn is_suspect(&self, endpoint: &str) -> bool {
+        let address = endpoint.parse::<SocketAddr>();
+        address.is_ok_and(|address| self.suspects.is_suspect(address.ip()))
+    }
+
     /// Gives up on a request when its endpoint's machine is silent, if `spare` can answer it instead.
     async fn unless_silent<T>(
         &self,
         mut sending: Pin<&mut impl Future<Output = Result<T, SendError>>>,
         endpoint: &str,
-        spare: Option<&str>,
+        spare: Option<&Spare<'_>>,
     ) -> Result<T, SendError> {
         let Some(spare) = spare else {
             return sending.await;
@@ -118,7 +142,7 @@ impl Forwarder {
             return result;
         }
         let mut changes = self.suspects.changes();
-        while !self.is_suspect(endpoint) || self.is_suspect(spare) {
+        while spare.is_used() || !self.is_suspect(endpoint) || self.is_suspect(spare.endpoint) {
             tokio::select! {
                 biased;
                 result = &mut sending => return result,

@@ -3,7 +3,7 @@
 //! A request keeps only a small copy of its route. The routing table may take hundreds of megabytes, and each change of
 //! an Ingress replaces it. So requests that wait for slow backends must not keep old tables in memory.
 
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -161,23 +161,7 @@ impl Forwarder {
             Some(session) => session.rank(endpoints, ENDPOINTS_TRIED_MAX),
             None => round_robin(endpoints, &self.request_counter),
         };
-        let endpoints = self.suspects_last(endpoints);
         Ok((copy_for_request(found.route, backend, endpoints), session))
-    }
-
-    /// Moves the endpoints on silent machines to the end. An only endpoint has no choice, so its machine is not probed.
-    pub(super) fn suspects_last(&self, endpoints: Arc<[String]>) -> Arc<[String]> {
-        let is_suspect = |endpoint: &&String| self.is_suspect(endpoint);
-        if endpoints.len() < 2 || endpoints.iter().filter(is_suspect).count() == 0 {
-            return endpoints;
-        }
-        let (suspects, others): (Vec<_>, Vec<_>) = endpoints.iter().partition(is_suspect);
-        others.into_iter().chain(suspects).cloned().collect()
-    }
-
-    pub(super) fn is_suspect(&self, endpoint: &str) -> bool {
-        let address = endpoint.parse::<SocketAddr>();
-        address.is_ok_and(|address| self.suspects.is_suspect(address.ip()))
     }
 }
 
@@ -313,6 +297,7 @@ pub(super) fn copy_for_request(route: &Route, backend: &Route, endpoints: Arc<[S
         read_timeout: route.read_timeout,
         body_bytes_max: route.body_bytes_max,
         streams_requests: route.streams_requests,
+        affinity: backend.affinity.clone(),
         users: route.users.clone(),
         external_auth: route.external_auth.clone(),
         ..Route::default()

@@ -27,7 +27,7 @@ use super::encode::{Outgoing, Spelling, WriteError, known_length};
 use super::head::{Framing, Head, HeadError, parse_response};
 use super::pool::{Connection, Pool};
 use crate::bodies::{BodyError, BoxedBody, Upload};
-use crate::connector::{Connector, socket_of};
+use crate::connector::{Connector, Spare, socket_of};
 use crate::send_error::SendError;
 
 /// Servers take a request of up to so many bytes with one read. Of a larger one, they may have acted on the beginning
@@ -45,7 +45,6 @@ pub(crate) struct Http1Request {
     has_small_body: bool,
     kind: Kind,
     is_retry: bool,
-    pub(crate) has_used_spare: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -89,7 +88,6 @@ impl Http1Request {
                 has_unusual_body: body.is_some() && parts.method.is_safe(),
             },
             is_retry: false,
-            has_used_spare: false,
             outgoing: Some(Outgoing::new(
                 &start.map(str::as_bytes),
                 &parts.headers,
@@ -102,7 +100,7 @@ impl Http1Request {
 
     /// Prepares another attempt. Returns false if a part of the request is gone.
     pub(crate) fn rewind(&mut self) -> bool {
-        (self.is_retry, self.has_used_spare) = (true, false);
+        self.is_retry = true;
         self.outgoing.as_mut().is_some_and(Outgoing::rewind)
     }
 }
@@ -142,7 +140,7 @@ impl Http1Client {
     pub(crate) async fn send<'a>(
         &self,
         mut endpoint: &'a str,
-        spare: Option<&'a str>,
+        spare: Option<&Spare<'a>>,
         request: &mut Http1Request,
     ) -> Result<Response<BoxedBody>, SendError> {
         let (kind, outgoing) = (request.kind, request.outgoing.as_mut());
@@ -159,7 +157,7 @@ impl Http1Client {
         } else {
             let opening = self.connector.connect_either(endpoint, spare, self.is_tls);
             let (stream, chosen) = Box::pin(opening).await?;
-            (request.has_used_spare, endpoint) = (chosen != endpoint, chosen);
+            endpoint = chosen;
             Connection::new(stream, endpoint)
         };
         let mut exchange = Exchange {

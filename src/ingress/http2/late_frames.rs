@@ -150,7 +150,8 @@ mod tests {
         };
         for (written, read) in (1..40).flat_map(|written| [1, 4, 100].map(|read| (written, read))) {
             let (mut client, server) = duplex(written);
-            tokio::spawn(async move { client.write_all(&bytes(WINDOW_UPDATE)).await });
+            let sent = bytes(WINDOW_UPDATE);
+            tokio::spawn(async move { client.write_all(&sent).await });
             let (mut reader, mut all, mut part) =
                 (LateFrames::new(server), Vec::new(), vec![0; read]);
             while let count @ 1.. = reader.read(&mut part).await.unwrap() {

@@ -15,6 +15,10 @@ use crate::site::Site;
 
 /// A backend, and the conditions for requests to it.
 #[derive(Clone, Debug, Default)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each is a setting of its own"
+)]
 pub struct Route {
     /// The backend's name in error messages, e.g. `Service default/web`.
     pub name: String,

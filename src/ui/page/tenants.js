@@ -41,8 +41,11 @@ export function tenantsPanel({ pods, overview }) {
   const shown = [...groups].filter(([, group]) => group.some(isShown)).sort(([a], [b]) => byName(a, b));
   const memory = memoryByNamespace();
   const entries = overview && entriesOf(overview);
-  const tone = (/** @type {string} */ namespace) =>
-    (entries ? toneOf(entries.filter(({ object }) => object.kind === "Namespace" && object.name === namespace)) : "unknown");
+  const isWhole = overview && !overview.isPartial && !overview.omitted;
+  const tone = (/** @type {string} */ namespace) => {
+    const own = entries?.filter(({ object }) => object.kind === "Namespace" && object.name === namespace) ?? [];
+    return own.length || isWhole ? toneOf(own) : "unknown";
+  };
   return shown.length > 0 && [
     heading("Tenants", h("span", {}, count(shown.length, "tenant"))),
     table(TITLES, shown.map(([namespace, group]) => row(group, tone(namespace), memory.get(namespace)))),

@@ -11,6 +11,7 @@ from playwright.sync_api import expect
 from visit import Visit
 
 NAMESPACE = "sites"
+REQUEST = "kagero.dev/backup-request"
 # Each dead site, and the words with which the first screen must name its cause.
 CAUSES = {
     "blog": "app=blgo",
@@ -127,12 +128,12 @@ def failing_backup(visit: Visit) -> None:
     cluster.deploy(f"{NAMESPACE}/orders", 1, pod_spec() | {"volumes": volumes})
     visit.open()
     visit.sees("#volumes", "sites/orders", "2 GiB", "not set up", "in order")
-    cluster.request("PATCH", claim, {"metadata": {"annotations": {"kagero.dev/backup": "1h"}}})
+    cluster.request("PATCH", claim, {"metadata": {"annotations": {"kagero.dev/backup": "1h", REQUEST: "1"}}})
     visit.sees("#volumes", "s ago", "every 1h")
     obstacle = cluster.files / "store/backups/volumes" / NAMESPACE
     obstacle.rename(cluster.files / "aside")
     obstacle.touch()
-    cluster.request("PATCH", claim, {"metadata": {"annotations": {"kagero.dev/backup-request": "1"}}})
+    cluster.request("PATCH", claim, {"metadata": {"annotations": {REQUEST: "2"}}})
     visit.sees("#summary h1", "sites/orders is not backed up")
     visit.sees("#volumes", "BackupFailing")
     visit.shoot("failing-backup")
