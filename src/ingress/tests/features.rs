@@ -307,8 +307,8 @@ async fn the_authentication_server_gets_its_query_method_and_headers() {
     ]);
     let seen = [
         "seen: POST /auth?allowed_groups=admin HTTP",
-        "x-forwarded-method: DELETE",
-        "x-original-uri: /open",
+        "X-Forwarded-Method: DELETE",
+        "X-Original-Uri: /open",
     ];
     assert_has(&send(&proxy, "DELETE /open", &[]).await, &seen);
     assert_has(
@@ -383,8 +383,8 @@ async fn only_a_trusted_proxy_speaks_for_its_visitor() {
     assert_has(
         &send(&proxy, "GET /auth", &front).await,
         &[
-            "x-original-url: https://a/auth",
-            ", x-forwarded-for: 192.0.2.7",
+            "X-Original-Url: https://a/auth",
+            ", X-Forwarded-For: 192.0.2.7",
         ],
     );
     assert_has(

@@ -239,7 +239,8 @@ async fn a_body_that_is_cut_off_never_looks_complete() {
             .await;
         assert!(client.rest().await.ends_with(end));
 
-        let client = Peer::client(&proxy, &format!("{POST}{sent}")).await;
+        // With a trailer, the body is not awaited.
+        let client = Peer::client(&proxy, &format!("{POST}Trailer: sum\r\n{sent}")).await;
         let mut backend = Peer::accept(&listener).await;
         backend.until(end).await;
         drop(client);

@@ -277,5 +277,5 @@ async fn an_http2_backend_gets_the_clients_host_and_upgrades_by_http1() {
     assert_eq!(request.uri(), "http://a:8/");
     let _client = Peer::client(&proxy, &format!("{head}Upgrade: websocket\r\n\r\n")).await;
     let request = Peer::accept(&listener).await.head().await;
-    assert!(request.contains("upgrade: websocket\r\n"), "{request}");
+    assert!(request.contains("Upgrade: websocket\r\n"), "{request}");
 }

@@ -55,6 +55,9 @@ async fn a_body_that_never_ends_or_is_too_large_reaches_no_backend() {
         let mut client = Peer::client(&proxy, &[CHUNKED_POST, chunk].concat()).await;
         assert_eq!(&client.head().await[9..12], code);
     }
+    let mut client = Peer::client(&proxy, &[CHUNKED_POST, "1\r\na\r\n"].concat()).await;
+    client.0.shutdown().await.unwrap();
+    assert_eq!(&client.head().await[9..12], "400");
 }
 
 #[tokio::test]
