@@ -8,6 +8,7 @@ use kagero_records::machines::Power;
 use kagero_records::problems::Object;
 use kagero_records::usage::Supply;
 use kagero_records::vitals::Vitals;
+use kagero_resource::ObjectKey;
 use kagero_resource::cache::nodes::{
     STATE_UNSAVED, announced_termination_of, condition, is_ready, join_token,
 };
@@ -78,7 +79,7 @@ pub(super) fn is_below(supply: Supply, percent: u64) -> bool {
 
 pub(super) fn check(findings: &mut Findings<'_>, outages: &Outages) {
     let facts = findings.facts;
-    let pooled = fleet::pooled_machines(facts);
+    let (pooled, loads) = (fleet::pooled_machines(facts), loads(facts));
     for (key, node) in facts.cache.list::<Node>() {
         let mut found = Vec::new();
         let is_measured = is_ready(node) && facts.nodes.get(&key.name).is_some_and(Result::is_ok);
@@ -89,7 +90,7 @@ pub(super) fn check(findings: &mut Findings<'_>, outages: &Outages) {
             let losses = outages.0.get(&key.name).map_or(0, Vec::len);
             found.extend((losses >= FLAPS_MIN).then(|| flapping(node, losses)));
             found.extend(conditions(node));
-            found.extend(pods_on(facts, node));
+            found.extend(pods_on(facts, node, loads[&key.name]));
             found.extend(alarms(facts, node));
             match facts.nodes.get(&key.name) {
                 Some(Ok(vitals)) => found.extend(of_vitals(facts, node, vitals)),
@@ -242,16 +243,34 @@ fn conditions(node: &Node) -> Vec<Finding> {
         .collect()
 }
 
-fn pods_on(facts: &Facts, node: &Node) -> Vec<Finding> {
-    let name = node.metadata.name.as_deref().unwrap_or_default();
-    let (mut active, mut evicted) = (0, None);
-    for (key, pod) in facts.cache.pod_summaries_on(name, None) {
-        active += u64::from(pod.is_active());
-        let time = pod.evicted_at();
-        if time.is_some_and(|time| facts.now.duration_since(time) < EVICTION_MEMORY) {
-            evicted = Some(key);
+/// The pods of one node.
+#[derive(Clone, Copy, Default)]
+struct Load<'a> {
+    active: u64,
+    /// One that it has evicted lately.
+    evicted: Option<&'a ObjectKey>,
+}
+
+/// One pass over all pods is far quicker than a search for each pod of each node.
+fn loads(facts: &Facts) -> BTreeMap<String, Load<'_>> {
+    let nodes = facts.cache.list::<Node>();
+    // The copied names are close together in memory.
+    let mut loads: BTreeMap<_, _> = nodes
+        .map(|(key, _)| (key.name.clone(), Load::default()))
+        .collect();
+    for (key, pod) in facts.cache.pod_summaries_after(None) {
+        if let Some(load) = pod.node_name().and_then(|name| loads.get_mut(name)) {
+            load.active += u64::from(pod.is_active());
+            let time = pod.evicted_at();
+            if time.is_some_and(|time| facts.now.duration_since(time) < EVICTION_MEMORY) {
+                load.evicted = Some(key);
+            }
         }
     }
+    loads
+}
+
+fn pods_on(facts: &Facts, node: &Node, Load { active, evicted }: Load<'_>) -> Vec<Finding> {
     let status = evicted.and_then(|key| facts.cache.get::<Pod>(key)?.status.as_ref());
     let evicted = evicted.zip(status).map(|(key, status)| {
         about(node, Reason::PodsEvicted, "has evicted pods")

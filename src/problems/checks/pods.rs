@@ -81,6 +81,7 @@ impl<'a> Census<'a> {
             .collect();
         let mut tallies: BTreeMap<Owner<'a>, Tally<'a>> = BTreeMap::new();
         let mut previous = None;
+        let mut current: Option<(Owner<'a>, Tally<'a>)> = None;
         for (key, pod) in cache.pod_summaries_after(None) {
             // The pods of one controller are mostly neighbours.
             let controller = pod.controlled_by().map(|it| (&key.namespace, it));
@@ -91,7 +92,9 @@ impl<'a> Census<'a> {
                 _ => owner_of(cache, key, pod),
             };
             previous = controller.map(|controller| (controller, owner));
-            let tally = tallies.entry(owner).or_default();
+            tallies.extend(current.take_if(|(same, _)| *same != owner));
+            let (_, tally) =
+                current.get_or_insert_with(|| (owner, tallies.remove(&owner).unwrap_or_default()));
             let node_away = pod.node_name().and_then(|node| away.get(node));
             if pod.phase() == "Failed" {
                 tally.failed = Some(key);
@@ -113,6 +116,7 @@ impl<'a> Census<'a> {
                 tally.troubled.push(key);
             }
         }
+        tallies.extend(current);
         Self(tallies)
     }
 

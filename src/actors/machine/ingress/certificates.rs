@@ -108,7 +108,11 @@ impl TlsSecretCache {
                         key: load_key_pair(view, &secret),
                     })
                 });
-                if let Err(reason) = &entry.key {
+                let is_repeated =
+                    |it: &UnusableSecret| it.secret == secret && it.ingress == *ingress_key;
+                if let Err(reason) = &entry.key
+                    && !unusable.last().is_some_and(is_repeated)
+                {
                     unusable.push(UnusableSecret {
                         secret,
                         ingress: ingress_key.clone(),
@@ -179,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_without_a_key_pair_is_reported_once_per_change() {
+    fn a_secret_without_a_key_pair_is_reported_for_as_long_as_that_lasts() {
         let spec = json!({"rules": [{"host": "a"}], "tls": [{"secretName": "cert"}, {"hosts": ["B"], "secretName": "cert"}]});
         let ingress = Arc::new(
             serde_json::from_value::<Ingress>(json!({"metadata": {}, "spec": spec})).unwrap(),

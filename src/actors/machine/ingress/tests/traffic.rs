@@ -62,6 +62,7 @@ async fn a_site_keeps_its_counts_until_it_is_removed() {
         assert_eq!((failure.code, failure.origin), (502, Origin::Unreachable));
 
         node.add_ingress(start_backend("mended").await);
+        node.wait_for_response("mended").await;
         let wildcard = || site(&node, "*.example.com").unwrap();
         until(|| wildcard().failures_in_a_row == 0).await;
         assert_eq!(wildcard().last_failure, None);
