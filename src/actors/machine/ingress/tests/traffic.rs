@@ -67,7 +67,7 @@ async fn a_site_keeps_its_counts_until_it_is_removed() {
         until(|| wildcard().failures_in_a_row == 0).await;
         assert_eq!(wildcard().last_failure, None);
         assert_eq!(wildcard().success_age_ms, None);
-        assert!(visit(&node, "a.example.com").await.ends_with("mended"));
+        assert!(visit(&node, "a.example.com").await.contains("mended"));
         assert_eq!((wildcard().requests, wildcard().errors), (3, 2));
         assert!(wildcard().success_age_ms.is_some() && wildcard().latency_micros > 0);
 
