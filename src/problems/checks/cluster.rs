@@ -6,7 +6,7 @@ use kagero_records::backups::STATE_NAMESPACE;
 use kagero_records::problems::Object;
 use kagero_resource::cache::nodes::{is_ready, join_token};
 
-use crate::evidence::recent_warning;
+use crate::evidence::{last_success, recent_warning};
 use crate::facts::Facts;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
 use crate::reason::Reason;
@@ -107,7 +107,7 @@ fn state_backups(facts: &Facts) -> Option<Finding> {
         .cause(event.message)
         .remedy("run `kagero doctor` on the leader, and then `kagero backup save`")
         .since(Some(event.time));
-    Some(finding)
+    (last_success(facts, &namespace, "SnapshotKept") <= Some(event.time)).then_some(finding)
 }
 
 fn manifests(facts: &Facts) -> Option<Finding> {

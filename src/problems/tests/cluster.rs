@@ -77,3 +77,17 @@ fn the_budget_runs_out() {
     lab.after(31 * 24 * 60);
     lab.expect_well();
 }
+
+#[test]
+fn a_failed_copy_of_the_state_ends_with_the_next_success() {
+    let mut lab = Lab::new();
+    lab.warn("Namespace", "", "kube-system", "BackupFailed");
+    lab.expect(1, &["BackupFailing"]);
+    let event = serde_json::json!({
+        "metadata": {"name": "kube-system.z", "namespace": "default"},
+        "involvedObject": {"kind": "Namespace", "name": "kube-system"},
+        "type": "Normal", "reason": "SnapshotKept", "message": "again", "lastTimestamp": lab.world.now,
+    });
+    lab.world.create("events", event);
+    lab.expect_well();
+}

@@ -28,6 +28,8 @@ use crate::registry::backups::ImageBackups;
 
 /// The time between two scheduled copies. A namespace that has lived this long can be restored for an hour.
 const INTERVAL: Duration = Duration::from_secs(600);
+/// The same after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The time between two searches for the backups of deleted claims, if the state does not change.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// The pause after a change of the state, before it is searched for a request.
@@ -60,6 +62,7 @@ impl StateBackups {
         let mut next_copy = Instant::now() + INTERVAL;
         // `seen` is the revision of the namespace whose request was last looked at.
         let (mut copied, mut seen, mut next_prune) = (None, None, None);
+        let mut has_failed = false;
         loop {
             match timeout_at(next_copy, self.cluster_view.changed()).await {
                 Ok(Ok(())) => sleep(DEBOUNCE_DELAY).await,
@@ -93,9 +96,15 @@ impl StateBackups {
                 match self.copy(false).await {
                     Ok(Some((_, revision))) => {
                         (copied, next_prune) = (Some(revision), Some(Instant::now()));
+                        if std::mem::take(&mut has_failed) {
+                            self.report_recovery();
+                        }
                     }
                     Ok(None) => {}
-                    Err(error) => self.report_failure(&error),
+                    Err(error) => {
+                        (has_failed, next_copy) = (true, Instant::now() + RETRY_DELAY);
+                        self.report_failure(&error);
+                    }
                 }
             }
             if is_due && next_prune.is_some_and(|time| time <= Instant::now()) {
@@ -146,6 +155,13 @@ impl StateBackups {
         let message = format!("Cannot keep a snapshot for `kagero backup`: {error}");
         let (reporter, level) = (&self.reporter, Level::Warning);
         reporter.event("Namespace", &meta, level, "BackupFailed", &message);
+    }
+
+    /// This Event ends the failure on the list of problems.
+    fn report_recovery(&self) {
+        let meta = kagero_control::named(STATE_NAMESPACE);
+        let (reporter, message) = (&self.reporter, "Snapshots are kept again");
+        reporter.event("Namespace", &meta, Level::Normal, "SnapshotKept", message);
     }
 
     /// Removes the backups of long-deleted claims. Returns whether there is more to remove later.
