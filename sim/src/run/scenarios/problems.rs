@@ -189,7 +189,7 @@ impl Shop {
 }
 
 /// Asks a random node.
-async fn list(world: &World) -> turmoil::Result<Overview> {
+pub(super) async fn list(world: &World) -> turmoil::Result<Overview> {
     let node = format!("n{}", world.random_range(1..=MACHINES.into()));
     Ok(serde_json::from_value(
         world.client(&node).get(PATH).await?,

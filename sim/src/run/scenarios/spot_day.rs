@@ -121,8 +121,12 @@ pub(super) async fn play_quiet_day(world: World) -> turmoil::Result {
     let shortage = world.random_range(SHORTAGE_SECONDS.0..=SHORTAGE_SECONDS.1);
     reclaim_pool(&world, "z1", Duration::from_secs(shortage));
     end(&world, [timer]).await;
-    // A message about the last eviction would come within this time.
-    sleep(Duration::from_secs(180)).await;
+    // A message is made from the list as it is, so none can follow.
+    wait_until(&world, "an empty list of problems", async || {
+        let overview = super::problems::list(&world).await.ok()?;
+        overview.problems.is_empty().then_some(())
+    })
+    .await;
     match (
         world.phone().messages().first(),
         world.phone().heartbeat_count(),
