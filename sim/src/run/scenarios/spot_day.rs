@@ -117,10 +117,10 @@ pub(super) async fn play_days(world: World, days: u32) -> turmoil::Result {
 /// A day that ends with the loss of a whole pool. The phone must get heartbeats, and no message.
 pub(super) async fn play_quiet_day(world: World) -> turmoil::Result {
     play_days(world.clone(), 1).await?;
-    let timer = spawn_local(run_timer(world.clone(), TIMER_PERIOD));
+    let tasks = start_tasks(&world, TIMER_PERIOD);
     let shortage = world.random_range(SHORTAGE_SECONDS.0..=SHORTAGE_SECONDS.1);
     reclaim_pool(&world, "z1", Duration::from_secs(shortage));
-    end(&world, [timer]).await;
+    end(&world, tasks).await;
     // A message is made from the list as it is, so none can follow.
     wait_until(&world, "an empty list of problems", async || {
         let overview = super::problems::list(&world).await.ok()?;
@@ -156,14 +156,19 @@ async fn begin(world: &World, timer_period: Duration) -> turmoil::Result<[JoinHa
         (newest_snapshot(world)?.1.revision >= deployed).then_some(())
     })
     .await;
-    Ok([
+    Ok(start_tasks(world, timer_period))
+}
+
+/// The measurement also judges what each restore has lost.
+fn start_tasks(world: &World, timer_period: Duration) -> [JoinHandle<()>; 2] {
+    [
         spawn_local(run_timer(world.clone(), timer_period)),
         spawn_local(downtime::measure(world.clone())),
-    ])
+    ]
 }
 
 /// Waits until the machines and the application are back, and ends the tasks of [`begin`].
-async fn end(world: &World, tasks: impl IntoIterator<Item = JoinHandle<()>>) {
+async fn end(world: &World, tasks: [JoinHandle<()>; 2]) {
     wait_for_next_eviction(world, Duration::MAX).await;
     wait_until(world, "all pods running again", async || {
         all_running(world, &world.client(&leader(world)?), POD_COUNT).await
