@@ -218,6 +218,10 @@ seeds:
 # kagero.dev/backup overrides it, also with `never`. The same on every node with the secret. Default: none.
 #backup-volumes: 6h
 
+# Refuse `kagero image push` at this node if all its pushed images would then take more (docs/guides/images.md).
+# Default: none; for a tenant's members 10Gi.
+#image-quota: 20Gi
+
 # Folder of manifests (*.yaml, *.yml, *.json; not its subfolders), in order of name, applied once when the cluster has
 # formed: created, or merged into what the snapshot had. The same on every node. Default: none.
 # Or a URL that the cluster follows, with subfolders and pruning (docs/guides/git.md): a repository's archive, such as

@@ -178,18 +178,21 @@ async fn accept(
                         Ok(Accepted::Inquiry(stream, question)) => {
                             inquiry::serve(stream, &peer_role, question, watchman).await;
                         }
-                        Ok(Accepted::General(AcceptedConnection {
-                            outbox,
-                            mut inbox,
-                            from,
-                        })) => {
+                        Ok(Accepted::General(
+                            AcceptedConnection {
+                                outbox,
+                                mut inbox,
+                                from,
+                            },
+                            unpacks,
+                        )) => {
                             if !is_member {
                                 inbox.limit_frame_size(UNTRUSTED_FRAME_BYTES_MAX);
                             }
                             let peer = port.peer.clone();
                             let conversation = Box::pin(async move {
                                 let _slot = slot;
-                                converse(outbox, inbox, port, (address, &peer_role)).await;
+                                converse(outbox, inbox, port, (address, &peer_role), unpacks).await;
                             });
                             // Only Raft's connections begin with an introduction.
                             let Some(introduction) = from.filter(|_| is_member) else {
@@ -228,13 +231,21 @@ async fn converse(
     inbox: Inbox<FromDialler>,
     port: Rc<PeerPort>,
     (address, peer_role): (SocketAddr, &PeerRole),
+    unpacks: bool,
 ) {
     let role = port.workers.role(peer_role);
     let conversation = async {
         if role == Role::Unauthenticated {
             return answer_once(&outbox, inbox, port.clone(), peer_role).await;
         }
-        serve_connection(outbox, inbox, port.clone(), (address, peer_role, role)).await;
+        serve_connection(
+            outbox,
+            inbox,
+            port.clone(),
+            (address, peer_role, role),
+            unpacks,
+        )
+        .await;
     };
     tokio::select! {
         () = conversation => {}
@@ -282,6 +293,7 @@ async fn serve_connection(
     mut inbox: Inbox<FromDialler>,
     port: Rc<PeerPort>,
     (address, peer_role, role): (SocketAddr, &PeerRole, Role),
+    unpacks: bool,
 ) {
     let outbox = Rc::new(outbox);
     let call_permits = Arc::new(Semaphore::new(CALLS_MAX));
@@ -346,7 +358,10 @@ async fn serve_connection(
                 return streams.serve_stream(agent, open, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::WatchState)) => {
-                return port.followers.serve(peer_role, &outbox, &mut inbox).await;
+                return port
+                    .followers
+                    .serve((peer_role, unpacks), &outbox, &mut inbox)
+                    .await;
             }
             Some(Ok(
                 FromDialler::LogAck(_) | FromDialler::Stream(_) | FromDialler::Subscribe(_),

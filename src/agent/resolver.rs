@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{PodDNSConfig, PodSpec};
 use serde::{Deserialize, Serialize};
 
 /// The DNS suffix of every Service and pod (Kubernetes' default).
-pub const CLUSTER_DOMAIN: &str = "cluster.local";
+pub const CLUSTER_DOMAIN: &str = kagero_resource::cache::crossings::CLUSTER_DOMAIN;
 
 /// The C library ignores all name servers in the file after this many.
 const SERVERS_MAX: usize = 3;

@@ -2,15 +2,17 @@
 //! usage of each new object. This controller recounts all objects, which is needed after a deletion and for a new
 //! quota.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, Pod, ResourceQuota, ResourceQuotaStatus, Service,
 };
+use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 use kagero_resource::admission::quota::{
-    Amounts, Object, format_amount, hard_limits, is_in_scope, kind_counts_toward, usage,
+    Amounts, Object, address_usage, format_amount, hard_limits, is_in_scope, kind_counts_toward,
+    shared_address, usage,
 };
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::schema::quantity::Quantity;
@@ -108,6 +110,7 @@ fn add_usage(
     used: &mut Amounts,
     outcome: &mut Outcome,
 ) {
+    let mut addresses = BTreeSet::new();
     for key in objects {
         let object = match kind_prefix {
             Pod::KIND_PREFIX => cache.get(key).map(|pod| Object::Pod(pod)),
@@ -119,7 +122,13 @@ fn add_usage(
         if !is_in_scope(quota, object) {
             continue;
         }
-        let (amounts, time_until_usage_changes) = usage(kind_prefix, object, now);
+        let (mut amounts, time_until_usage_changes) = usage(kind_prefix, object, now);
+        if kind_prefix == Ingress::KIND_PREFIX
+            && let Some(ingress) = cache.get::<Ingress>(key)
+            && shared_address(ingress).is_none_or(|address| addresses.insert(address))
+        {
+            amounts.extend(address_usage(ingress));
+        }
         if let Some(delay) = time_until_usage_changes {
             outcome.requeue_within(delay);
         }
@@ -244,6 +253,27 @@ mod tests {
             world.remove(&format!("{kind_prefix}/default/o"));
             world.settle(&[&ResourceQuotas]);
             assert_eq!(used(&world)[name], "0", "{kind_prefix}");
+        }
+    }
+
+    #[test]
+    fn an_ingress_with_an_address_of_its_own_counts_as_a_load_balancer() {
+        let mut world = World::new();
+        world.create(
+            "resourcequotas",
+            quota(&json!({"services.loadbalancers": "1"})),
+        );
+        let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+        let meta = json!({"name": "site", "namespace": "default"});
+        world.create(
+            Ingress::KIND_PREFIX,
+            json!({"metadata": meta, "spec": {"defaultBackend": backend}}),
+        );
+        for (address, count) in [(json!("auto"), "1"), (json!(null), "0")] {
+            let patch = json!({"metadata": {"annotations": {"kagero.dev/address": address}}});
+            world.merge("ingresses.networking.k8s.io/default/site", patch);
+            world.settle(&[&ResourceQuotas]);
+            assert_eq!(used(&world)["services.loadbalancers"], count);
         }
     }
 

@@ -41,7 +41,11 @@ pub fn app(
         InitError = (),
     >,
 > {
-    app_with_context(web::Data::new(Context::new(state, None, None)))
+    app_with_context(web::Data::new(Context::new(
+        state,
+        None,
+        crate::Extras::default(),
+    )))
 }
 
 /// Like [`app`], but takes an existing context, which the caller may also use.

@@ -71,14 +71,23 @@ pub(crate) struct Server {
     pub(crate) extension_discovery: tokio::sync::Mutex<ExtensionLists>,
     /// This node; `None` if the API runs without one.
     pub(crate) local_node: Option<LocalNode>,
-    /// Gets the list of problems; `None` if the node keeps none.
-    pub(crate) watchman: Option<Recipient<AskLeader>>,
+    /// What the node has beside its [`State`].
+    pub(crate) extras: Extras,
     /// The cached RBAC policy and flow control configuration.
     pub(crate) policy_cache: PolicyCache,
     /// The binding that allowed the latest request. It is tried first, because a busy client repeats itself.
     pub(crate) last_binding: RefCell<Option<ObjectKey>>,
     /// The cached metadata of the objects, such as pods, that ServiceAccount tokens are bound to.
     pub(crate) bound_metadata: BoundMetadataCache,
+}
+
+/// What [`State`], a released type, has no field for.
+#[derive(Clone, Default)]
+pub struct Extras {
+    /// Gets the list of problems; `None` if the node keeps none.
+    pub watchman: Option<Recipient<AskLeader>>,
+    /// The setting `image-quota`.
+    pub image_bytes_max: Option<u64>,
 }
 
 impl Deref for Context {
@@ -91,18 +100,14 @@ impl Deref for Context {
 
 impl Context {
     /// Creates a server and registers its metrics.
-    pub(crate) fn new(
-        state: State,
-        local_node: Option<LocalNode>,
-        watchman: Option<Recipient<AskLeader>>,
-    ) -> Self {
+    pub(crate) fn new(state: State, local_node: Option<LocalNode>, extras: Extras) -> Self {
         let memory = state.memory_shortage.clone();
         let server = Server {
             metrics: Metrics::new(&state.registry),
             policy_cache: PolicyCache::new(Gate::new(register_flow_rejections(&state.registry))),
             state,
             local_node,
-            watchman,
+            extras,
             list_views: ViewCache::default(),
             tokens: RefCell::default(),
             last_binding: RefCell::default(),

@@ -26,8 +26,9 @@ use kagero_env::network::Listener;
 
 pub use app::app;
 pub use auth::login::{Login, LoginRules};
+pub use context::Extras;
 pub use operations::node_reports::LocalNode;
 pub use registry::{serve_pulls, serve_registry};
 pub use state::State;
 pub use streams::{spdy, websocket};
-pub use transport::server::{connections_max, serve, serve_on_node, serve_with_problems};
+pub use transport::server::{connections_max, serve, serve_on_node, serve_with_extras};

@@ -102,6 +102,21 @@ impl Blobs {
         fs::remove_file(self.upload_path(upload_id))
     }
 
+    /// The size of a blob, if it is here.
+    #[doc(hidden)]
+    pub fn size(&self, digest: &Digest) -> Option<u64> {
+        Some(fs::metadata(self.0.join(digest.as_str())).ok()?.len())
+    }
+
+    /// The bytes of all blobs and uploads.
+    #[doc(hidden)]
+    pub fn bytes(&self) -> u64 {
+        let entries = fs::read_dir(&self.0).into_iter().flatten().flatten();
+        entries
+            .filter_map(|entry| Some(entry.metadata().ok()?.len()))
+            .sum()
+    }
+
     /// The digests of all blobs.
     pub fn list(&self) -> Vec<Digest> {
         let entries = fs::read_dir(&self.0).into_iter().flatten().flatten();

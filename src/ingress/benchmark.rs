@@ -1,7 +1,7 @@
 //! Compares the speed of this crate's proxy with Debian's nginx. The two proxies are measured in turns, and forward to
-//! the same backend.
+//! the same backend. Their clients speak plain HTTP first, and then HTTPS.
 //!
-//! `cargo bench -p kagero-ingress` needs the packages `nginx-light` and `wrk`, and two idle processors. Processor 0
+//! `cargo bench -p kagero-ingress` needs the packages `nginx-light`, `openssl` and `wrk`, and two idle processors. Processor 0
 //! runs the proxies. Processor 1 runs the backend (an nginx that returns a short text) and the load generator `wrk`.
 
 #![expect(
@@ -37,6 +37,7 @@ const ROUNDS: usize = 9;
 const ROUND_SECONDS: u32 = 2;
 /// The benchmark fails below this share of nginx's requests a second, or above this multiple of its 99th percentile.
 const RATE_RATIO_MIN: f64 = 0.85;
+const TLS_RATE_RATIO_MIN: f64 = 1.0;
 const P99_RATIO_MAX: f64 = 1.25;
 const HOST: &str = "web.example.com";
 const CONNECTIONS: u32 = 64;
@@ -46,6 +47,8 @@ const LOAD_PROCESSOR: &str = "1";
 const BACKEND_ADDRESS: &str = "127.0.0.1:18090";
 const NGINX_ADDRESS: &str = "127.0.0.1:18091";
 const KAGERO_ADDRESS: &str = "127.0.0.1:18092";
+const NGINX_TLS_ADDRESS: &str = "127.0.0.1:18093";
+const KAGERO_TLS_ADDRESS: &str = "127.0.0.1:18094";
 
 /// Does the work of a node's `IngressMetrics`, whose crate depends on this one.
 #[derive(Debug)]
@@ -97,6 +100,18 @@ fn main() -> Result<ExitCode> {
         proxy_set_header Connection ''; proxy_set_header Host $http_host; proxy_set_header X-Forwarded-For $remote_addr; \
         proxy_set_header X-Real-IP $remote_addr; proxy_set_header X-Forwarded-Host $http_host; \
         proxy_set_header X-Forwarded-Proto $scheme; proxy_set_header X-Forwarded-Port $server_port; }";
+    let pem = config_dir.path().join("pem").display().to_string();
+    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=web";
+    let mut openssl = Command::new("openssl");
+    openssl
+        .args(request.split(' '))
+        .args(["-keyout", &pem, "-out", &pem]);
+    if !openssl.stderr(Stdio::null()).status()?.success() {
+        return Err("openssl has made no certificate".into());
+    }
+    let proxy_config = format!(
+        "listen {NGINX_TLS_ADDRESS} ssl; ssl_protocols TLSv1.3; ssl_certificate {pem}; ssl_certificate_key {pem}; {proxy_config}"
+    );
     let _backend = start_nginx(
         config_dir.path(),
         "backend",
@@ -108,20 +123,30 @@ fn main() -> Result<ExitCode> {
         config_dir.path(),
         "proxy",
         NGINX_ADDRESS,
-        proxy_config,
+        &proxy_config,
         PROXY_PROCESSOR,
     )?;
     let kagero = spawn_on_processor(PROXY_PROCESSOR, &[&own_executable, "serve"])?;
     thread::sleep(Duration::from_secs(1));
+    let plain = [(NGINX_ADDRESS, &nginx), (KAGERO_ADDRESS, &kagero)];
+    let with_tls = [(NGINX_TLS_ADDRESS, &nginx), (KAGERO_TLS_ADDRESS, &kagero)];
+    let failed =
+        compare("http", plain, RATE_RATIO_MIN)? + compare("https", with_tls, TLS_RATE_RATIO_MIN)?;
+    println!("{} passed, {failed} failed", 4 - failed);
+    Ok(ExitCode::from(failed))
+}
+
+/// Measures both proxies, each at its address. Returns how many of the two limits are missed.
+fn compare(scheme: &str, [nginx, kagero]: [(&str, &ChildGuard); 2], rate_min: f64) -> Result<u8> {
     let mut proxies = [
-        ("nginx", NGINX_ADDRESS, &nginx, Vec::new()),
-        ("kagero-ingress", KAGERO_ADDRESS, &kagero, Vec::new()),
+        ("nginx", nginx.0, nginx.1, Vec::new()),
+        ("kagero-ingress", kagero.0, kagero.1, Vec::new()),
     ];
     for round in 0..ROUNDS {
         // Each proxy goes first in every second round.
         for index in [round % 2, 1 - round % 2] {
             let (_, address, process, rounds) = &mut proxies[index];
-            rounds.push(run_load(address, process)?);
+            rounds.push(run_load(&format!("{scheme}://{address}/"), process)?);
         }
     }
     let [theirs, ours] = proxies.map(|(name, _, _, rounds)| {
@@ -133,13 +158,11 @@ fn main() -> Result<ExitCode> {
         [rate, p99, time]
     });
     let [rate, p99, time] = [0, 1, 2].map(|figure| ours[figure] / theirs[figure]);
-    let passed = usize::from(rate >= RATE_RATIO_MIN) + usize::from(p99 <= P99_RATIO_MAX);
-    let failed = 2 - passed;
     println!(
-        "{passed} passed, {failed} failed; beside nginx: requests/s {rate:.2} x (at least {RATE_RATIO_MIN}), \
+        "{scheme} beside nginx: requests/s {rate:.2} x (at least {rate_min}), \
          p99 {p99:.2} x (at most {P99_RATIO_MAX}), processor time {time:.2} x"
     );
-    Ok(ExitCode::from(failed as u8))
+    Ok(u8::from(rate < rate_min) + u8::from(p99 > P99_RATIO_MAX))
 }
 
 /// Runs this crate's proxy. The benchmark starts itself a second time with the argument `serve`, and that process calls
@@ -164,7 +187,7 @@ fn serve() -> Result<ExitCode> {
     };
     let listeners = Listeners {
         http: bind(KAGERO_ADDRESS.parse()?)?,
-        https: bind("127.0.0.1:0".parse()?)?,
+        https: bind(KAGERO_TLS_ADDRESS.parse()?)?,
     };
     let settings = Settings {
         threads: 1,
@@ -173,6 +196,7 @@ fn serve() -> Result<ExitCode> {
         catch_panics,
         access_log: None,
         suspects: kagero_ingress::Suspects::default(),
+        inside: kagero_ingress::AddressRanges::default(),
         observer: Arc::new(Metrics(
             IntCounterVec::new(Opts::new("requests", "by code"), &["code"])?,
             Histogram::with_opts(HistogramOpts::new("seconds", "latency"))?,
@@ -235,10 +259,9 @@ fn processor_us(process: &ChildGuard) -> Result<f64> {
 }
 
 /// Runs `wrk` against a proxy.
-fn run_load(address: &str, proxy: &ChildGuard) -> Result<Round> {
+fn run_load(url: &str, proxy: &ChildGuard) -> Result<Round> {
     let used_before = processor_us(proxy)?;
     let (connections, seconds) = (format!("-c{CONNECTIONS}"), format!("-d{ROUND_SECONDS}s"));
-    let url = format!("http://{address}/");
     let output = Command::new("taskset")
         .args([
             "-c",
@@ -250,7 +273,7 @@ fn run_load(address: &str, proxy: &ChildGuard) -> Result<Round> {
             "--latency",
             "-H",
             &format!("Host: {HOST}"),
-            &url,
+            url,
         ])
         .stderr(Stdio::inherit())
         .output()?;

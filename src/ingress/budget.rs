@@ -6,7 +6,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Clones share the bytes.
 #[derive(Clone, Debug)]
-pub(crate) struct Budget(Arc<Semaphore>);
+pub(crate) struct Budget {
+    left: Arc<Semaphore>,
+    bytes: usize,
+}
 
 /// A part of a [`Budget`]. It goes back when it is dropped.
 #[derive(Debug)]
@@ -14,12 +17,18 @@ pub(crate) struct Share(OwnedSemaphorePermit);
 
 impl Budget {
     pub(crate) fn new(bytes: usize) -> Self {
-        Self(Arc::new(Semaphore::new(bytes)))
+        let left = Arc::new(Semaphore::new(bytes));
+        Self { left, bytes }
+    }
+
+    /// Whether half of it is taken.
+    pub(crate) fn is_short(&self) -> bool {
+        self.left.available_permits() < self.bytes / 2
     }
 
     /// A share of no bytes.
     pub(crate) fn share(&self) -> Share {
-        let nothing = self.0.clone().try_acquire_many_owned(0);
+        let nothing = self.left.clone().try_acquire_many_owned(0);
         Share(nothing.expect("a budget is never closed"))
     }
 }

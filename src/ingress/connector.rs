@@ -24,6 +24,7 @@ use tokio::time::timeout;
 use tower_service::Service;
 
 use crate::send_error::SendError;
+use crate::table::AddressRanges;
 
 /// The timeout for connecting to an endpoint. After the timeout, the next endpoint is tried. A working node answers
 /// within milliseconds.
@@ -61,9 +62,13 @@ impl<'a> Spare<'a> {
 pub(crate) struct Connector(HttpsConnector<HttpConnector<ExternalResolver>>);
 
 impl Connector {
-    /// The TLS handshake offers `protocols`.
-    pub(crate) fn new(protocols: Vec<Vec<u8>>) -> Result<Self, rustls::Error> {
-        let mut tcp = HttpConnector::new_with_resolver(ExternalResolver(GaiResolver::new()));
+    /// The TLS handshake offers `protocols`. No name may lead to the addresses `inside`.
+    pub(crate) fn new(
+        protocols: Vec<Vec<u8>>,
+        inside: AddressRanges,
+    ) -> Result<Self, rustls::Error> {
+        let mut tcp =
+            HttpConnector::new_with_resolver(ExternalResolver(GaiResolver::new(), inside));
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_keepalive(Some(KEEP_ALIVE_TIME));
@@ -111,13 +116,13 @@ impl Connector {
             return result;
         }
         tokio::select! {
-                   biased;
-                   result = first => result,
-                   Ok(second) = open(spare.endpoint) => {
-        spare.is_used.store(true, Ordering::Relaxed);
-        Ok(second)
+            biased;
+            result = first => result,
+            Ok(second) = open(spare.endpoint) => {
+                spare.is_used.store(true, Ordering::Relaxed);
+                Ok(second)
+            }
         }
-               }
     }
 
     /// Whether an endpoint refuses connections, at once or within `time`. One that is only slow still listens.
@@ -160,9 +165,9 @@ pub(crate) fn socket_of(stream: &BackendStream) -> &TcpStream {
 
 /// Resolves names of servers outside the cluster with the operating system's resolver. Keeps only the addresses for
 /// which [`is_remote_address`] is true. Otherwise an Ingress could expose services that are meant for local programs,
-/// such as the cloud's metadata service.
+/// such as the cloud's metadata service. It also drops the cluster's own addresses, which may be another namespace's.
 #[derive(Clone, Debug)]
-struct ExternalResolver(GaiResolver);
+struct ExternalResolver(GaiResolver, AddressRanges);
 
 impl Service<Name> for ExternalResolver {
     type Response = std::vec::IntoIter<SocketAddr>;
@@ -174,14 +179,16 @@ impl Service<Name> for ExternalResolver {
     }
 
     fn call(&mut self, name: Name) -> Self::Future {
-        let addresses = self.0.call(name);
+        let (addresses, inside) = (self.0.call(name), self.1.clone());
         Box::pin(async move {
-            let addresses = addresses
-                .await?
-                .filter(|address| is_remote_address(address.ip()));
+            let addresses = addresses.await?.filter(|address| {
+                is_remote_address(address.ip()) && !inside.contains(address.ip())
+            });
             let addresses: Vec<_> = addresses.collect();
             if addresses.is_empty() {
-                return Err(io::Error::other("the name leads to this machine itself"));
+                return Err(io::Error::other(
+                    "the name leads to this machine itself, or into the cluster",
+                ));
             }
             Ok(addresses.into_iter())
         })
@@ -213,6 +220,19 @@ pub fn is_remote_address(address: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_name_may_not_lead_into_the_cluster() {
+        // The system's resolver reads this number as 10.42.0.5, and asks no server.
+        for (inside, is_allowed) in [("10.42.0.0/16", false), ("10.43.0.0/16", true)] {
+            let mut resolver =
+                ExternalResolver(GaiResolver::new(), AddressRanges::parse(inside).unwrap());
+            assert_eq!(
+                resolver.call("170524677".parse().unwrap()).await.is_ok(),
+                is_allowed
+            );
+        }
+    }
 
     #[test]
     fn local_and_metadata_addresses_are_not_remote() {

@@ -8,6 +8,7 @@
 //! it. So a client and a backend cannot be made to disagree about where a message ends.
 
 pub(crate) mod client;
+pub(crate) mod comparison;
 mod decode;
 mod encode;
 mod head;

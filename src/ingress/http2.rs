@@ -4,16 +4,18 @@
 //! read buffer of many kilobytes in memory, so flow control alone does not limit the memory. The proxy must copy each
 //! frame at once, but open the flow-control window only when it has passed the bytes on. hyper cannot separate the two.
 //!
-//! `h2` also keeps memory that the proxy cannot count: its table for header compression refers to read buffers too. So a
-//! client may have only a few HTTP/2 connections, and `read_gate.rs` closes connections when memory is full.
+//! The table for header compression refers to read buffers too, which `header_table.rs` counts. A client may have only a
+//! few HTTP/2 connections, and `read_gate.rs` closes connections when memory is full.
 
 pub(crate) mod client;
+mod header_table;
 mod late_frames;
 mod read_gate;
 mod receive;
 mod send;
 pub(crate) mod server;
 
+pub(crate) use read_gate::Limits;
 pub use read_gate::MemoryCheck;
 
 /// The flow-control window of one stream, in bytes: how much of a body may wait in the proxy.

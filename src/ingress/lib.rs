@@ -57,6 +57,8 @@ pub use certificates::{CertificateError, Certificates, parse_certificate, self_s
 pub use connector::is_remote_address;
 pub use cors::Cors;
 pub use forward::is_redirect_target;
+#[doc(hidden)]
+pub use http1::comparison::compare_with_hyper;
 pub use http2::MemoryCheck;
 pub use kagero_outbound::{
     ClientIdentity, connect_tls_unverified, has_only_host_characters, unverified_tls_config,

@@ -38,10 +38,11 @@ use crate::closing::{Closing, HEAD_TIMEOUT, LINGER_TIMEOUT, Phase, wait_until_id
 use crate::connector::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_PROBES, KEEP_ALIVE_TIME};
 use crate::forward::{Client, Forwarder, text_response};
 use crate::http1::{self, server::ClientStream};
-use crate::http2::{self, MemoryCheck};
-use crate::limiter::{ClientLimiter, Permit};
+use crate::http2::{self, Limits, MemoryCheck};
+use crate::limiter::{ClientLimiter, Line, Permit};
 use crate::spawner::{CatchPanics, Spawner};
 use crate::states::States;
+use crate::table::AddressRanges;
 use crate::upstream::Upstream;
 use crate::visit::Wait;
 use crate::write_timeout::WriteTimeoutStream;
@@ -64,7 +65,7 @@ const CLIENT_SHARE_DIVISOR: usize = 4;
 /// One client may have at most `connections_max` divided by this number of HTTP/2 connections, because it can make each
 /// take megabytes. A browser needs one for each host.
 const HTTP2_SHARE_DIVISOR: usize = 64;
-/// The budgets for awaited bodies and for windows of HTTP/2 each have so many bytes for each of `connections_max`.
+/// The budgets for awaited bodies, and for the windows and the header tables of HTTP/2, each have so many bytes for each of `connections_max`.
 const BUDGET_BYTES_PER_CONNECTION: usize = 8 << 10;
 const BUDGET_BYTES_MIN: usize = 2 << 20;
 /// The pause after `accept` fails. Such a failure means that the process has run out of file descriptors or memory.
@@ -103,6 +104,8 @@ pub struct Settings {
     pub access_log: Option<AccessLog>,
     /// The machines whose endpoints are tried last.
     pub suspects: Suspects,
+    /// The ranges of pods and of Services. The name of a server outside the cluster may not lead there.
+    pub inside: AddressRanges,
 }
 
 /// Listens on an address. The port can be reused immediately after a previous process has ended.
@@ -159,7 +162,17 @@ impl Proxy {
         let budget_bytes = settings
             .connections_max
             .saturating_mul(BUDGET_BYTES_PER_CONNECTION);
-        let [body_budget, window_budget] = [budget_bytes.max(BUDGET_BYTES_MIN); 2].map(Budget::new);
+        let [body_budget, window_budget, header_tables, backends_tables] =
+            [budget_bytes.max(BUDGET_BYTES_MIN); 4].map(Budget::new);
+        let limits = Limits {
+            memory: settings.memory,
+            header_tables,
+        };
+        // Strangers must not use up the budget of the backends.
+        let backends_limits = Limits {
+            header_tables: backends_tables,
+            ..limits.clone()
+        };
         let keep_alive = TcpKeepalive::new()
             .with_time(KEEP_ALIVE_TIME)
             .with_interval(KEEP_ALIVE_INTERVAL)
@@ -173,7 +186,8 @@ impl Proxy {
             let http_server = PortServer {
                 forwarder: Arc::new(Forwarder {
                     state: state_receiver.clone(),
-                    upstream: Upstream::new(spawner, settings.memory).map_err(io::Error::other)?,
+                    upstream: Upstream::new(spawner, backends_limits.clone(), &settings.inside)
+                        .map_err(io::Error::other)?,
                     spawner,
                     suspects: settings.suspects.clone(),
                     body_budget: body_budget.clone(),
@@ -183,7 +197,7 @@ impl Proxy {
                 }),
                 connection_limiter: connection_limiter.clone(),
                 http2_limiter: http2_limiter.clone(),
-                memory: settings.memory,
+                limits: limits.clone(),
                 window_budget: window_budget.clone(),
                 request_limiter: request_limiter.clone(),
                 observer: settings.observer.clone(),
@@ -272,7 +286,7 @@ struct PortServer {
     access_log: Option<AccessLog>,
     /// Limits the number of HTTP/2 connections.
     http2_limiter: Arc<ClientLimiter>,
-    memory: MemoryCheck,
+    limits: Limits,
     /// For the windows of HTTP/2 connections that have several uploads.
     window_budget: Budget,
     closing: Closing,
@@ -350,12 +364,18 @@ impl PortServer {
             is_tls: self.tls.is_some(),
             port: local.port(),
         };
-        let Some(permit) = self.acquire(&self.connection_limiter, client) else {
+        let line = Line::from(client.address);
+        let Some(permit) = self.acquire(&self.connection_limiter, client, &line) else {
             return;
         };
         let server = self.clone();
         self.forwarder.spawner.spawn(async move {
-            if let Err(error) = server.serve(stream, client, permit).await {
+            let result = tokio::select! {
+                biased;
+                () = line.until_cut() => Err(io::Error::other("other clients need the room")),
+                result = server.serve(stream, client, &line, permit) => result,
+            };
+            if let Err(error) = result {
                 tracing::trace!(from = %peer, %error, "a connection ended early");
             }
             drop(guard);
@@ -363,8 +383,13 @@ impl PortServer {
     }
 
     /// A trusted proxy in front brings all visitors, so it may have more than one client's share.
-    fn acquire(&self, limiter: &Arc<ClientLimiter>, client: Client) -> Option<Permit> {
-        limiter.try_acquire_or_exceed(client.address, || {
+    fn acquire(
+        &self,
+        limiter: &Arc<ClientLimiter>,
+        client: Client,
+        line: &Arc<Line>,
+    ) -> Option<Permit> {
+        limiter.try_acquire(line, || {
             let states = self.forwarder.state.borrow();
             states
                 .at(client.local)
@@ -373,7 +398,13 @@ impl PortServer {
         })
     }
 
-    async fn serve(&self, stream: TcpStream, client: Client, permit: Permit) -> io::Result<()> {
+    async fn serve(
+        &self,
+        stream: TcpStream,
+        client: Client,
+        line: &Arc<Line>,
+        permit: Permit,
+    ) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let address = client.address;
         let stream = WriteTimeoutStream::new(stream, WRITE_TIMEOUT, permit);
@@ -382,7 +413,7 @@ impl PortServer {
             Some(tls) => {
                 let handshake = timeout(
                     HANDSHAKE_TIMEOUT,
-                    Box::pin(self.accept_tls(tls, stream, client)),
+                    Box::pin(self.accept_tls(tls, stream, client, line)),
                 );
                 let (stream, permit) = handshake
                     .await
@@ -399,11 +430,11 @@ impl PortServer {
             () = self.closing.after_stop() => return Ok(()),
         };
         if first_bytes == http2::server::PREFACE {
-            let permit = http2_permit.or_else(|| self.http2_limiter.try_acquire(address));
+            let permit = http2_permit.or_else(|| self.http2_limiter.try_acquire(line, || false));
             let permit = permit.ok_or_else(|| self.refuse_http2())?;
-            return Box::pin(self.serve_http2(stream, client, permit)).await;
+            return Box::pin(self.serve_http2(stream, client, line, permit)).await;
         }
-        let handle = |request| self.admit(request, client);
+        let handle = |request| self.admit(request, client, line);
         let refusal = |code, reason| self.refuse_http1(code, reason, client);
         http1::server::serve(stream, &first_bytes, &self.closing, handle, refusal).await
     }
@@ -428,13 +459,14 @@ impl PortServer {
         tls: &ServerConfig,
         stream: S,
         client: Client,
+        line: &Arc<Line>,
     ) -> io::Result<(TlsStream<S>, Option<Permit>)> {
         let handshake = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let [offers_http2, offers_http1] = [ALPN_HTTP2, ALPN_HTTP1].map(|protocol| {
             let offered = handshake.client_hello().alpn();
             offered.is_some_and(|mut offered| offered.any(|name| name == protocol))
         });
-        let permit = offers_http2.then(|| self.http2_limiter.try_acquire(client.address));
+        let permit = offers_http2.then(|| self.http2_limiter.try_acquire(line, || false));
         let permit = permit.flatten();
         if offers_http2 && !offers_http1 && permit.is_none() {
             return Err(self.refuse_http2());
@@ -454,6 +486,7 @@ impl PortServer {
         &self,
         stream: Box<dyn ClientStream>,
         client: Client,
+        line: &Arc<Line>,
         permit: Permit,
     ) -> io::Result<()> {
         let (reader, writer) = split(stream);
@@ -461,13 +494,13 @@ impl PortServer {
         let (was_used, shutdown) = (Arc::new(AtomicBool::new(false)), Notify::new());
         let handle = |request| {
             was_used.store(true, Ordering::Relaxed);
-            let (response, permit) = self.admit(request, client)?;
+            let (response, permit) = self.admit(request, client, line)?;
             Some((response, (permit, was_used.clone())))
         };
         let serving = async {
             let (spawner, shutdown) = (self.forwarder.spawner, shutdown.notified());
             let stream = (&mut reader, writer);
-            let memory = (self.memory, self.window_budget.share());
+            let memory = (&self.limits, self.window_budget.share());
             let serving = http2::server::serve(stream, spawner, memory, shutdown, handle);
             Box::pin(serving).await.map_err(io::Error::other)?;
             drop(permit);
@@ -504,6 +537,7 @@ impl PortServer {
         &self,
         request: Request<BoxedBody>,
         client: Client,
+        line: &Arc<Line>,
     ) -> Option<(
         impl Future<Output = Response<BoxedBody>> + Unpin + use<>,
         Permit,
@@ -511,7 +545,7 @@ impl PortServer {
         let (forwarder, observer) = (self.forwarder.clone(), self.observer.clone());
         let log = self.access_log.as_ref();
         let mut entry = log.map(|log| log.begin(Some(&request), client.visit()));
-        let Some(permit) = self.acquire(&self.request_limiter, client) else {
+        let Some(permit) = self.acquire(&self.request_limiter, client, line) else {
             self.report_refusal();
             if let Some(entry) = &mut entry {
                 entry.code = StatusCode::SERVICE_UNAVAILABLE.as_u16();

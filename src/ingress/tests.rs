@@ -90,6 +90,7 @@ fn start_proxy_with(state: State, access_log: Option<crate::AccessLog>) -> TestP
     let codes = Arc::new(StatusRecorder::default());
     let suspects = crate::Suspects::default();
     let settings = Settings {
+        inside: crate::AddressRanges::default(),
         suspects: suspects.clone(),
         threads: 1,
         connections_max: 100,

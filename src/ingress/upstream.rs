@@ -11,11 +11,11 @@ use tokio::time::sleep;
 use crate::bodies::{BoxedBody, ClientBody};
 use crate::connector::{Connector, Spare, uri_at};
 use crate::http1::client::{Http1Client, Http1Request};
-use crate::http2::MemoryCheck;
+use crate::http2::Limits;
 use crate::http2::client::Http2Client;
 use crate::send_error::SendError;
 use crate::spawner::Spawner;
-use crate::table::Protocol;
+use crate::table::{AddressRanges, Protocol};
 
 /// How long an unused connection is kept open.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -79,13 +79,17 @@ pub(crate) struct Upstream {
 }
 
 impl Upstream {
-    pub(crate) fn new(spawner: Spawner, memory: MemoryCheck) -> Result<Self, rustls::Error> {
-        let connector = Connector::new(Vec::new())?;
+    pub(crate) fn new(
+        spawner: Spawner,
+        limits: Limits,
+        inside: &AddressRanges,
+    ) -> Result<Self, rustls::Error> {
+        let connector = Connector::new(Vec::new(), inside.clone())?;
         Ok(Self {
             http: Http1Client::new(connector.clone(), false),
             https: Http1Client::new(connector, true),
-            http2: Http2Client::new(spawner, memory),
-            http2_connector: Connector::new(vec![b"h2".to_vec()])?,
+            http2: Http2Client::new(spawner, limits),
+            http2_connector: Connector::new(vec![b"h2".to_vec()], inside.clone())?,
         })
     }
 

@@ -74,6 +74,13 @@ impl NodeActors {
             return Ok(ingress::Handle::default());
         };
         let (topic_view, submit) = self.subscribe(env, &options.name, Topic::Ingresses);
+        let ranges = options
+            .service_cidr
+            .iter()
+            .map(String::as_str)
+            .chain(options.pod_cidr.split(','));
+        let ranges: Vec<_> = ranges.filter(|range| !range.is_empty()).collect();
+        let inside = ingress::AddressRanges::parse(&ranges.join(",")).unwrap_or_default();
         let dependencies = ingress::Dependencies {
             incarnation: id,
             node_name: options.name,
@@ -88,7 +95,7 @@ impl NodeActors {
         Ok(ingress::start_server_with(
             ingress,
             env.runtime.runs_pods().then_some(trusted_proxies),
-            (access_log, env.data_plane.suspects()),
+            (access_log, env.data_plane.suspects(), inside),
             &dependencies,
             env.machine.open_files_max(),
             options.process_memory_bytes,

@@ -15,11 +15,10 @@ use kagero_env::Env;
 use kagero_env::gateway_listener::GatewayListener;
 use kagero_env::lanes::OnLane;
 use kagero_env::signer::Signer;
-use kagero_http::{LocalNode, Login, State, connections_max, serve_with_problems};
+use kagero_http::{Extras, LocalNode, Login, State, connections_max, serve_with_extras};
 use kagero_keeping::backup::Backups;
 use kagero_keeping::membership::readiness;
 use kagero_keeping::registry::Registry;
-use kagero_protocol::inquiry::AskLeader;
 use tokio::sync::watch;
 
 use super::addresses::listen_also_at;
@@ -29,18 +28,14 @@ use super::status::StatusReporter;
 use super::{NodeActors, Options, StartError};
 
 /// What the API calls on the lane `node`.
-type Services = (
-    Option<Backups>,
-    Option<Rc<Registry>>,
-    Option<Recipient<AskLeader>>,
-);
+type Services = (Option<Backups>, Option<Rc<Registry>>, Extras);
 
 pub(super) async fn start(
     port: Port,
     env: &Env,
     options: &Options,
     actors: &NodeActors,
-    (backups, registry, watchman): Services,
+    (backups, registry, extras): Services,
     moving_addresses: BTreeSet<IpAddr>,
 ) -> Result<(), StartError> {
     let (wiring, address) = (actors.wiring.clone(), port.address);
@@ -129,12 +124,7 @@ pub(super) async fn start(
             }),
         };
         let listener = env.network.with_client_handshake(Box::new(proxy));
-        kagero_env::task::spawn(serve_with_problems(
-            listener,
-            state,
-            Some(local_node),
-            watchman,
-        ));
+        kagero_env::task::spawn(serve_with_extras(listener, state, Some(local_node), extras));
         Ok(())
     });
     started.await

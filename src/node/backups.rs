@@ -8,6 +8,7 @@ use kagero_env::repositories::Engine;
 use kagero_env::task::spawn;
 use kagero_keeping::archive::Archive;
 use kagero_keeping::backup::depot::{Depots, read_from};
+use kagero_keeping::backup::failures::Failures;
 use kagero_keeping::backup::former_key::FormerKey;
 use kagero_keeping::backup::remote::{Lender, Members, RemoteDepot};
 use kagero_keeping::backup::state::{StateBackups, refuse_requests};
@@ -76,6 +77,7 @@ pub(super) fn start(
     id: PeerId,
     depots: Depots,
     images: Option<ImageBackups>,
+    failures: Failures,
 ) -> Option<Backups> {
     let (replica, submit) = actors.volume_access(env, options, id);
     let (reporter, cluster_view) = (reporter(actors, env, options), actors.cluster_view.clone());
@@ -102,11 +104,12 @@ pub(super) fn start(
             cluster_view: actors.cluster_view.clone(),
             save_now: state.save_now.clone(),
             reporter: reporter.clone(),
+            failures: failures.clone(),
         };
         spawn(former_key.run());
-        spawn(state.run_with(images.clone()));
+        spawn(state.run_with(images.clone(), failures.clone()));
         if let Some(images) = images.clone() {
-            spawn(images.run(reporter.clone()));
+            spawn(images.run(reporter.clone(), failures));
         }
     } else {
         spawn(refuse_requests(

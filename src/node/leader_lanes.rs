@@ -69,6 +69,7 @@ pub(super) async fn start(
         machines: actors.machines.clone(),
         wiring: actors.wiring.clone(),
         service_ranges: options.service_cidr.clone(),
+        state_quota: options.state_quota,
         keeps_last_words,
         store,
         mailbox,
@@ -84,6 +85,7 @@ struct Control {
     machines: Addr<MachineKeeper>,
     wiring: Wiring,
     service_ranges: Vec<String>,
+    state_quota: u64,
     keeps_last_words: bool,
     store: Addr<StoreService>,
     mailbox: Mailbox<StoreService>,
@@ -113,14 +115,12 @@ impl Control {
             service_ranges: self.service_ranges,
             root_ca: root_ca(signer),
         };
-        let controllers = ControllerHost::new(
-            controllers(bootstrap),
-            submit.clone(),
-            clock.clone(),
-            entropy.clone(),
-        )
-        .with_metrics(wiring.cluster_metrics.usage(), outside_metrics)
-        .with_admission(admission.with_submit(submit), cluster_view);
+        let mut controllers = controllers(bootstrap);
+        controllers.push(Box::new(kagero_control::EndedPods::new(self.state_quota)));
+        let controllers =
+            ControllerHost::new(controllers, submit.clone(), clock.clone(), entropy.clone())
+                .with_metrics(wiring.cluster_metrics.usage(), outside_metrics)
+                .with_admission(admission.with_submit(submit), cluster_view);
         // The dispatcher is first, so that its mailbox has each pod before a controller can try to delete that pod.
         let readers = vec![
             CacheReader::of(&relay),

@@ -462,15 +462,36 @@ async fn start_parts(
     );
     background::follow_public_addresses(&actors, &env, setup.public_addresses);
     let images = registry::replicate(&env, &actors, registry.as_ref());
-    let backups = backups::start(&actors, &env, &options, id, depots, images);
+    let failures = kagero_keeping::backup::failures::Failures::default();
+    let backups = backups::start(
+        &actors,
+        &env,
+        &options,
+        id,
+        depots,
+        images,
+        failures.clone(),
+    );
     background::start_pod_network(&actors, &env, &options, id);
     let informer =
         leader_lanes::start(lanes, &env, &options, &actors, keeping.keeps_last_words).await?;
-    let watch = |it| watching::start(&env, &options, &actors, (informer, ingress.clone()), it);
+    let watch = |it| {
+        watching::start(
+            &env,
+            &options,
+            &actors,
+            (informer, ingress.clone(), failures),
+            it,
+        )
+    };
     let watchman = keeping.watching.map(watch).transpose()?;
     let moving = setup.addresses.as_ref().map(|it| it.settings.api.clone());
     let moving = moving.unwrap_or_default();
-    let services = (backups, registry, watchman.clone().map(Addr::recipient));
+    let extras = kagero_http::Extras {
+        watchman: watchman.clone().map(Addr::recipient),
+        image_bytes_max: keeping.image_bytes_max,
+    };
+    let services = (backups, registry, extras);
     api_lane::start(api_port, &env, &options, &actors, services, moving).await?;
     if !setup.addresses_of_others.is_empty() {
         publish_settings(setup.addresses_of_others, id, warnings.clone());

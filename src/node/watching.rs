@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use actix::prelude::*;
 use kagero_env::Env;
+use kagero_keeping::backup::failures::Failures;
 use kagero_leader::informer::GetCache;
 use kagero_leader::watchman::{self, Receivers, Watchman};
 use kagero_machine::ingress;
@@ -26,7 +27,7 @@ pub(super) fn start(
     env: &Env,
     options: &Options,
     actors: &NodeActors,
-    (informer, ingress): (Recipient<GetCache>, ingress::Handle),
+    (informer, ingress, backup_failures): (Recipient<GetCache>, ingress::Handle, Failures),
     watching: Watching,
 ) -> prometheus::Result<Addr<Watchman>> {
     let (agent, disk) = (
@@ -42,6 +43,7 @@ pub(super) fn start(
                 .as_ref()
                 .and_then(kagero_keeping::disk::Disk::journal_problem),
             renewal_failure: watching.renewal_failure.borrow().clone(),
+            backup_failure: backup_failures.first(),
             orders_certificates,
             ..Vitals::default()
         };
@@ -63,6 +65,7 @@ pub(super) fn start(
         cluster: actors.store_service.clone().recipient(),
         machines: actors.machines.clone().recipient(),
         vitals,
+        pod_security: options.pod_security,
         submit: actors.store_service.clone().recipient(),
         receivers: watching.receivers,
         network: env.network.clone(),

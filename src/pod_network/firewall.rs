@@ -358,6 +358,7 @@ fn base_table(table: Transaction, range: Range) -> Transaction {
         })
         .add_hook(INPUT_CHAIN, "filter", HookPoint::Input, 0)
         .add_rule(INPUT_CHAIN, &guard_loopback(family))
+        .add_rule(INPUT_CHAIN, &accept_probes(gateway))
         .add_rule(INPUT_CHAIN, &drop_from_outside(gateway))
         .add_rule(INPUT_CHAIN, &drop_tunneled_dns(gateway, VXLAN_DEVICE))
         .add_rule(INPUT_CHAIN, &drop_tunneled_dns(gateway, WIREGUARD_DEVICE));
@@ -482,6 +483,20 @@ fn drop_to_metadata(service: IpAddr) -> Vec<Expression> {
     ];
     let drop = [verdict(&Verdict::Drop)];
     [&to_service[..], &is_new_connection(R0), &drop].concat()
+}
+
+/// Lets the probes of `suspicion` reach their closed port. With direct routes, they arrive at the machine's own device.
+fn accept_probes(gateway: IpAddr) -> Vec<Expression> {
+    const DISCARD_PORT: u16 = 9;
+    vec![
+        payload(Part::Destination(IpFamily::of(gateway)), R0),
+        equal(R0, &octets(gateway)),
+        meta(Meta::Protocol, R0),
+        equal(R0, &[Protocol::Tcp.number()]),
+        payload(Part::DestinationPort, R0),
+        equal(R0, &DISCARD_PORT.to_be_bytes()),
+        verdict(&Verdict::Accept),
+    ]
 }
 
 /// Drops new connections to the pods' gateway from devices that are not Kagero's. Linux accepts packets for that

@@ -4,6 +4,7 @@ mod certificates;
 mod claims;
 mod cluster;
 mod fleet;
+mod guards;
 mod jobs;
 mod machines;
 mod pods;
@@ -27,6 +28,7 @@ pub(crate) fn run(findings: &mut Findings<'_>, outages: &Outages) -> (Vec<Site>,
     let census = pods::Census::take(findings);
     workloads::check(findings, &census);
     jobs::check(findings, &census);
+    guards::check(findings);
     tenants::check(findings);
     scaling::check(findings);
     (sites::check(findings), volumes)

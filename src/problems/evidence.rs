@@ -29,15 +29,6 @@ struct Involved {
 
 /// The object's newest warning with one of these reasons.
 pub(crate) fn last_warning(facts: &Facts, object: &Object, reasons: &[&str]) -> Option<Warning> {
-    last_event(facts, object, "Warning", reasons)
-}
-
-/// When the object has last had a normal Event with this reason.
-pub(crate) fn last_success(facts: &Facts, object: &Object, reason: &str) -> Option<Timestamp> {
-    last_event(facts, object, "Normal", &[reason]).map(|event| event.time)
-}
-
-fn last_event(facts: &Facts, object: &Object, level: &str, reasons: &[&str]) -> Option<Warning> {
     let namespace = match &*object.namespace {
         "" => "default",
         namespace => namespace,
@@ -51,7 +42,7 @@ fn last_event(facts: &Facts, object: &Object, level: &str, reasons: &[&str]) -> 
         .filter(|event: &Warning| {
             let involved = &event.involved_object;
             (&involved.kind, &involved.name) == (&object.kind, &object.name)
-                && event.level == level
+                && event.level == "Warning"
                 && reasons.contains(&event.reason.as_str())
         })
         .max_by_key(|event| event.time)

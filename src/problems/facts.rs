@@ -8,6 +8,7 @@ use kagero_records::backup_tasks::ClaimData;
 use kagero_records::machines::{Machine, MachineOptions};
 use kagero_records::vitals::Vitals;
 use kagero_resource::Cache;
+use kagero_resource::PodSecurity;
 use kagero_store::View;
 
 /// Everything that the leader knows at one moment.
@@ -23,6 +24,8 @@ pub struct Facts {
     pub claims: Vec<ClaimData>,
     /// What each node has last answered. One that was not asked yet is absent.
     pub nodes: BTreeMap<String, NodeAnswer>,
+    /// The level of namespaces without a label.
+    pub pod_security: PodSecurity,
     /// Raft's voters.
     pub votes: Votes,
     /// The memory that the state takes, and that it may take, in bytes.

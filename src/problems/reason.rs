@@ -43,6 +43,7 @@ reasons! {
     "serving": SiteDown, ServiceDown, ApiServiceDown;
     "answers": SiteFailing;
     "rules": SiteMisconfigured;
+    "guards": Unguarded;
     "certificate": CertificateMissing, CertificateInvalid, CertificateExpiring, NodeCertificateNotRenewed;
     "data": ClaimPending, ClaimWithoutData, VolumeFailed;
     "space": VolumeFilling, DiskFilling, StateFilling;

@@ -44,6 +44,9 @@ struct Hello {
     /// The connection is only for this question. Release 617c2f7c ignores this too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     inquiry: Option<Inquiry>,
+    /// Whether the dialling node reads the packed updates of `actors/keeping/follow/packing.rs`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    unpacks: bool,
 }
 
 impl Hello {
@@ -54,6 +57,7 @@ impl Hello {
             slows: true,
             backups_of: None,
             inquiry: None,
+            unpacks: false,
         }
     }
 }
@@ -101,6 +105,18 @@ pub async fn dial(
 ) -> Result<Connection, DialError> {
     match dial_any_role(network, address, from).await? {
         (connection, PeerRole::Member) => Ok(connection),
+        _ => Err(io_error(NO_MEMBER)),
+    }
+}
+
+/// Like [`dial`], for a node that follows the objects of the pods' network, and reads packed updates.
+pub async fn dial_to_follow(network: &dyn Network, address: &str) -> Result<Connection, DialError> {
+    let hello = Hello {
+        unpacks: true,
+        ..Hello::new()
+    };
+    match connect(network, address, hello).await? {
+        (stream, PeerRole::Member) => Ok(frames::open(stream)),
         _ => Err(io_error(NO_MEMBER)),
     }
 }
@@ -235,15 +251,15 @@ pub async fn receive_hello_with_budget(
     budget: &Budget,
 ) -> Result<AcceptedConnection, ConnectionError> {
     match receive_any_hello(stream, budget).await? {
-        Accepted::General(connection) => Ok(connection),
+        Accepted::General(connection, _) => Ok(connection),
         Accepted::Backups(..) | Accepted::Inquiry(..) => Err(ConnectionError::WrongProtocol),
     }
 }
 
 /// An incoming connection, by the frames that it carries.
 pub enum Accepted {
-    /// Those of `wire.rs`.
-    General(AcceptedConnection),
+    /// Those of `wire.rs`, and whether it comes from [`dial_to_follow`].
+    General(AcceptedConnection, bool),
     /// It comes from [`dial_for_backups`], with this name. Nothing has proved the name.
     Backups(BoxStream, String),
     /// It brings this question.
@@ -270,11 +286,14 @@ pub async fn receive_any_hello(
     if hello.slows {
         outbox.allow_slowdown();
     }
-    Ok(Accepted::General(AcceptedConnection {
-        outbox,
-        inbox,
-        from: hello.from,
-    }))
+    Ok(Accepted::General(
+        AcceptedConnection {
+            outbox,
+            inbox,
+            from: hello.from,
+        },
+        hello.unpacks,
+    ))
 }
 
 impl DialError {

@@ -20,6 +20,8 @@ pub struct Vitals {
     pub ingresses: Vec<IngressTrouble>,
     /// Why its journal is not written.
     pub journal_failure: Option<String>,
+    /// While it leads: why a copy of the state, or of pushed images, is not kept.
+    pub backup_failure: Option<String>,
     /// Why a worker's certificate was not renewed.
     pub renewal_failure: Option<String>,
     /// Whether it has the setting `notify`.
@@ -64,6 +66,8 @@ pub enum IngressEffect {
     BadCertificate,
     /// The last order of its certificate has failed.
     OrderFailed,
+    /// It is served without a guard that a new Ingress would get.
+    Unguarded,
     /// A path or an annotation has no effect.
     #[serde(other)]
     Ignored,

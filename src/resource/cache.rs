@@ -8,6 +8,7 @@
 //! react to changes.
 
 pub mod addresses;
+pub mod crossings;
 mod custom;
 mod entry;
 mod filling;

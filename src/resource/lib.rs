@@ -41,7 +41,7 @@ pub(crate) mod webhook;
 #[doc(hidden)] // public because other crates' tests use it
 pub mod world;
 
-pub use admission::pod_security::Level as PodSecurity;
+pub use admission::pod_security::{Level as PodSecurity, forbids_probe_hosts};
 pub use cache::{Cache, ObjectKey};
 pub use kagero_image_reference as image;
 pub use plan::{plan, scale_of};

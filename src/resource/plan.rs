@@ -38,6 +38,7 @@ pub mod codec;
 mod conditions;
 mod conversion;
 mod create;
+mod crossings;
 mod decode;
 mod definitions;
 mod delete;

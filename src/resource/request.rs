@@ -98,6 +98,11 @@ impl Request {
     pub fn is_internal(&self) -> bool {
         self.user.starts_with(INTERNAL_USER_PREFIX)
     }
+
+    /// Whether its content was admitted earlier, as that of a controller's pod or of a restored object.
+    pub(crate) fn passes_on_stored_objects(&self) -> bool {
+        self.is_internal() && self.user != MANIFESTS_USER
+    }
 }
 
 /// What to do with the object.

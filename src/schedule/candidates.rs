@@ -112,7 +112,7 @@ impl Candidates {
             {
                 candidates.check_node(node, search);
             }
-        } else if !is_small_cluster {
+        } else if !is_small_cluster && search.pod_info.neighbours.has_node_rules() {
             let preferred_nodes =
                 (0..topology_map.len()).filter(|node| search.pod_info.neighbours.attracts(*node));
             for node in preferred_nodes.take(nodes_min) {

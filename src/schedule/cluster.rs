@@ -61,7 +61,7 @@ pub struct Cluster {
     /// The cache in which a plan looks up objects, such as PersistentVolumeClaims. It is set only in the copy for a
     /// plan, because a long-lived clone of the cache would keep old pods in memory.
     pub(super) cache: Cache,
-    /// The nodes by index. Like `cache`, this field is set only in the copy for a plan.
+    /// The nodes by index.
     numbered_nodes: NumberedNodes,
 }
 
@@ -90,7 +90,7 @@ impl Cluster {
     /// A copy for one plan, in which nodes can be looked up by index.
     pub(super) fn with_numbered_nodes(&self) -> Self {
         Self {
-            numbered_nodes: NumberedNodes::of(self.nodes.iter()),
+            numbered_nodes: self.numbered_nodes.for_plan(&self.nodes),
             ..self.clone()
         }
     }
@@ -102,8 +102,7 @@ impl Cluster {
 
     /// The state of the node with this index.
     pub(super) fn node_state(&self, node: usize) -> &NodeState {
-        let cached_state = self.numbered_nodes.state(node);
-        cached_state.unwrap_or_else(|| &self.nodes[&self.numbered_nodes.names()[node]])
+        self.numbered_nodes.state(node, &self.nodes)
     }
 
     /// Whether a pod other than `pod` has a node and uses the PersistentVolumeClaim `claim`.
@@ -319,6 +318,14 @@ impl Cluster {
     fn refresh_node(&mut self, cache: &Cache, name: &str) {
         let node = cache.get::<Node>(&ObjectKey::new("", name));
         let node = node.filter(|node| has_runtime(node)).cloned();
+        if node.is_some()
+            != self
+                .nodes
+                .get(name)
+                .is_some_and(|state| state.node.is_some())
+        {
+            self.numbered_nodes = NumberedNodes::default();
+        }
         self.update_node(&name.into(), |state| state.set_node(node));
     }
 

@@ -442,6 +442,11 @@ impl<'a> Neighbours<'a> {
                 .is_some_and(|pod_count| pod_count > 0)
         })
     }
+
+    /// False only if no node [`attracts`](Self::attracts).
+    pub(super) fn has_node_rules(&self) -> bool {
+        self.rules_in(RuleScope::Node).next().is_some()
+    }
 }
 
 impl Rule<'_> {

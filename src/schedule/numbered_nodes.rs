@@ -1,44 +1,50 @@
 //! [`NumberedNodes`] looks up nodes by index. The scheduler checks hundreds of nodes for each pod, and a lookup by name
 //! would take as long as the check itself.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+
+use imbl::OrdMap;
 
 use super::node_state::NodeState;
 
-/// The nodes that have a Node object, sorted by name. The list is built anew for each batch of pods.
+type Nodes = OrdMap<Arc<str>, Arc<NodeState>>;
+
+/// The nodes that have a Node object, sorted by name. A plan pays only for the nodes that it checks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NumberedNodes {
-    names: Arc<[Arc<str>]>,
-    /// The state of each node in `names`. `None` for a node that has changed since this list was built.
-    states: Vec<Option<Arc<NodeState>>>,
+    /// Shared by all plans until a node comes or goes.
+    names: Arc<OnceLock<Arc<[Arc<str>]>>>,
+    /// The state of each node in `names`, from its first use in a plan. Empty outside a plan.
+    states: Vec<OnceLock<Arc<NodeState>>>,
 }
 
 impl NumberedNodes {
-    pub(super) fn of<'a>(nodes: impl Iterator<Item = (&'a Arc<str>, &'a Arc<NodeState>)>) -> Self {
-        let nodes = nodes.filter(|(_, state)| state.node.is_some());
-        let (names, states): (Vec<_>, _) = nodes
-            .map(|(name, state)| (name.clone(), Some(state.clone())))
-            .unzip();
+    pub(super) fn for_plan(&self, nodes: &Nodes) -> Self {
+        let names = self.names.get_or_init(|| {
+            let nodes = nodes.iter().filter(|(_, state)| state.node.is_some());
+            nodes.map(|(name, _)| name.clone()).collect()
+        });
         Self {
-            names: names.into(),
-            states,
+            names: self.names.clone(),
+            states: vec![OnceLock::new(); names.len()],
         }
     }
 
     /// Drops the cached state of a node that is about to change.
     pub(super) fn invalidate(&mut self, name: &str) {
-        if let Some(node) = find(&self.names, name) {
-            self.states[node] = None;
+        if !self.states.is_empty()
+            && let Some(node) = find(self.names(), name)
+        {
+            self.states[node].take();
         }
     }
 
     pub(super) fn names(&self) -> &Arc<[Arc<str>]> {
-        &self.names
+        self.names.get().expect("only a plan numbers the nodes")
     }
 
-    /// A node's state. `None` if the node has changed since this list was built.
-    pub(super) fn state(&self, node: usize) -> Option<&NodeState> {
-        self.states[node].as_deref()
+    pub(super) fn state(&self, node: usize, nodes: &Nodes) -> &NodeState {
+        self.states[node].get_or_init(|| nodes[&self.names()[node]].clone())
     }
 }
 

@@ -11,6 +11,7 @@ use crate::plan::{CONFIG, FILE_PREFIX, VARIABLE_PREFIX, manifest_key};
 use crate::record::{Member, Name, RECORD, ROLE_LABEL, SECRET, TENANT_LABEL, Tenant};
 use crate::{address, digest, token};
 
+const IMAGE_QUOTA: &str = "KAGERO_IMAGE_QUOTA";
 pub const MEMBERS_MAX: usize = 3;
 /// The roles of objects.
 pub const MEMBER: &str = "member";
@@ -155,6 +156,10 @@ pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u
         variables.push(json!({"name": key, "valueFrom": {"secretKeyRef": source}}));
     }
     variables.push(field("HOST_IP", "status.hostIP"));
+    // The images lie on the host's disks. Unlike a flag, a variable does not stop a release that lacks the setting.
+    if !plan.settings.contains_key("image-quota") && !plan.variables.contains_key(IMAGE_QUOTA) {
+        variables.push(json!({"name": IMAGE_QUOTA, "value": "10Gi"}));
+    }
     if index == 0 {
         // Not in the template, so that taking it back restarts nothing.
         let source = json!({"name": RECORD, "key": "init"});

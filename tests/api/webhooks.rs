@@ -211,3 +211,23 @@ async fn a_policy_can_deny_a_command_in_a_pod() {
         assert_eq!(answer.code, code, "{command}");
     }
 }
+
+/// A known weakness, which the manual lists.
+#[actix::test]
+async fn a_policy_cannot_warn_of_a_command_in_a_pod() {
+    let (_backend, api) = start().await;
+    let create = async |uri: &str, spec: Value| {
+        let object = json!({"metadata": {"name": "p"}, "spec": spec});
+        assert_created(&post(&api, uri, &object).await);
+    };
+    let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]});
+    create(PODS, spec).await;
+    let group = "/apis/admissionregistration.k8s.io/v1";
+    let rule = json!({"operations": ["CONNECT"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods/exec"]});
+    let spec = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": "false"}]});
+    create(&format!("{group}/validatingadmissionpolicies"), spec).await;
+    let spec = json!({"policyName": "p", "validationActions": ["Warn"]});
+    create(&format!("{group}/validatingadmissionpolicybindings"), spec).await;
+    let answer = open_websocket(&api, &format!("{PODS}/p/exec?command=sh")).await;
+    assert_eq!((answer.code, answer.header("warning")), (101, ""));
+}

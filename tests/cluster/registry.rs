@@ -238,7 +238,7 @@ impl Shop {
     fn open() -> Self {
         let dir = tempfile::tempdir().unwrap();
         shell(dir.path(), &format!("umask 077; {KAGERO} secret > secret")).unwrap();
-        let node = Node::start(dir.path(), "n1", "--secret secret --init");
+        let node = Node::start(dir.path(), "n1", "--secret secret --init --image-quota 10M");
         let shop = Self { node, dir };
         let issue = format!(
             "{KAGERO} kubeconfig --secret secret --server {}",
@@ -301,6 +301,29 @@ fn a_refused_push_says_why_and_stores_nothing() {
     assert!(!shop.dir.path().join("n1/registry").exists());
     let forced = shop.run("push other.tar -n shop --any-architecture 2>&1");
     assert_contains(&forced.unwrap(), "nodeSelector");
+}
+
+#[test]
+fn pushes_stay_within_the_quotas_of_their_namespace_and_of_their_node() {
+    let shop = Shop::open();
+    let set_quota = |size| {
+        shop.run(&format!(
+            "k annotate --overwrite namespace shop kagero.dev/image-quota={size}"
+        ))
+        .unwrap()
+    };
+    let push_new =
+        || shop.run("head -c 4000000 /dev/urandom > root/large; image 1 | push - -n shop");
+    set_quota("much");
+    assert_contains(&push_new().unwrap_err(), "is not a size");
+    set_quota("6M");
+    push_new().unwrap();
+    shop.run("image 2 | push - -n shop").unwrap();
+    assert_contains(&push_new().unwrap_err(), "exceed its quota of 6Mi");
+    set_quota("1Gi");
+    push_new().unwrap();
+    assert_contains(&push_new().unwrap_err(), "image-quota of 10Mi");
+    assert_eq!(shop.images().len(), 3);
 }
 
 #[test]

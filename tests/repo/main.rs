@@ -11,3 +11,4 @@ mod offered;
 #[path = "../released/mod.rs"]
 mod released;
 mod tidy;
+mod weaknesses;

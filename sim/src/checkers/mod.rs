@@ -28,6 +28,7 @@ pub mod policies;
 pub mod problems;
 pub mod replicas;
 pub mod revisions;
+pub mod routes;
 pub mod services;
 pub mod stops;
 pub mod unique;
@@ -60,6 +61,7 @@ pub struct Checks {
     membership: membership::MembershipChecker,
     exits: exits::ExitChecker,
     unique: unique::UniquePodChecker,
+    routes: routes::RouteChecker,
     services: services::ServiceChecker,
     addresses: addresses::AddressChecker,
     forks: forks::ForkChecker,
@@ -72,6 +74,9 @@ pub enum Violation {
     /// See [`replicas`].
     #[error(transparent)]
     Replicas(#[from] replicas::Diverged),
+    /// See [`routes`].
+    #[error(transparent)]
+    Routes(#[from] routes::StillAvoided),
     /// See [`clusters`].
     #[error(transparent)]
     Clusters(#[from] clusters::SecondCluster),
@@ -174,6 +179,7 @@ impl Checks {
                 world.count("volumes: data found on another machine", 1);
             }
         }
+        self.routes.observe(world)?;
         let correct_endpoints = self.services.observe(world)?;
         if correct_endpoints > 0 {
             world.count("services: endpoints found right", correct_endpoints);

@@ -150,6 +150,15 @@ async fn run_node(
     let connect_future = world.cloud().connect(&name, &machine, entropy.clone());
     let (cloud, machine_id) = connect_future.await?;
     let boot_id = machine.boot_id(&name);
+    if plan.pod_network {
+        let suspects = kagero_suspicion::Suspects::default();
+        machine.with(|contents| contents.suspects = suspects.clone());
+        tokio::task::spawn_local(crate::world::edges::suspect_machines(
+            world.clone(),
+            name.clone(),
+            suspects,
+        ));
+    }
     let mut env = Env {
         network: Rc::new(world.network(&name)),
         clock: Rc::new(machine.clock().clone()),

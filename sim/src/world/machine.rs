@@ -83,6 +83,8 @@ pub struct Contents {
     pub services: BTreeMap<Binding, Backends>,
     /// The routes to other machines' pods.
     pub routes: MachineRoutes,
+    /// The machines that the node's Services avoid.
+    pub suspects: kagero_suspicion::Suspects,
     /// The NetworkPolicy rules of the pods on this machine; `None` if all connections are allowed.
     pub policies: Option<PodPolicies>,
     /// Running containers that the agent stopped. The simulation's checkers read and empty this list.

@@ -9,6 +9,7 @@ mod arrival;
 mod claims;
 pub mod defaults;
 pub mod depot;
+pub mod failures;
 pub mod former_key;
 pub mod metrics;
 pub mod overview;
@@ -113,13 +114,6 @@ impl Reporter {
         if let Err(error) = self.write(write).await {
             tracing::warn!(name = meta.name, %error, "cannot answer the request for a backup");
         }
-    }
-
-    /// Logs a failure that concerns the whole cluster's backups, and writes it as an Event.
-    pub(crate) fn warn(&self, text: &str) {
-        tracing::warn!("{text}");
-        let meta = kagero_control::named(STATE_NAMESPACE);
-        self.event("Namespace", &meta, Level::Warning, "BackupFailed", text);
     }
 
     /// Writes an Event about an object of the core group.

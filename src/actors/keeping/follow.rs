@@ -14,6 +14,7 @@
 mod forwarder;
 mod hub;
 mod network_copy;
+mod packing;
 mod selection;
 pub mod service;
 pub mod subscriber;
@@ -29,7 +30,7 @@ use bytes::Bytes;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_env::entropy::Entropy;
 use kagero_env::network::Network;
-use kagero_protocol::dial::dial;
+use kagero_protocol::dial::dial_to_follow;
 use kagero_protocol::wire::{FromDialler, FromListener};
 use kagero_protocol::workers::StateUpdatePart;
 use kagero_raft::ClusterId;
@@ -159,7 +160,7 @@ async fn follow(
     publisher: &watch::Sender<Option<View>>,
 ) {
     mirror.pending_changes.clear();
-    let Ok((outbox, mut inbox)) = dial(network, address, None).await else {
+    let Ok((outbox, mut inbox)) = dial_to_follow(network, address).await else {
         return;
     };
     outbox.relax();
@@ -167,6 +168,12 @@ async fn follow(
         return;
     }
     while let Some(Ok(FromListener::StateUpdate(part))) = inbox.next().await {
+        let part = match packing::unpacked(part) {
+            Ok(part) => part,
+            Err(error) => {
+                return tracing::warn!(address, %error, "a member's update cannot be read");
+            }
+        };
         if mirror.add_part(part) {
             publisher.send_replace(Some(mirror.store.view()));
         }

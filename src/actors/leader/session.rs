@@ -30,7 +30,7 @@ use kagero_raft::{ClusterId, PeerId, Term};
 use kagero_resource::{ObjectKey, Reply, Request, Status, limits};
 use listening::listen;
 use notifications::{NodeReplied, SessionReady};
-use queues::{Queues, Turn};
+use queues::{Need, Queues, Turn};
 use readiness::Readiness;
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -168,7 +168,9 @@ pub(super) struct NodeSession {
     silence_checked_at: Instant,
     /// How often the node was dialled since it last sent something.
     dial_count: u64,
-    is_in_dial_queue: bool,
+    /// The task that waits for a turn to dial.
+    dial_waiter: Option<SpawnHandle>,
+    need: Need,
     readiness: Readiness,
     /// The status that was last written from the node's own description.
     last_status: Option<Value>,
@@ -239,7 +241,8 @@ impl NodeSession {
             last_heard: Instant::now(),
             silence_checked_at: Instant::now(),
             dial_count: 0,
-            is_in_dial_queue: false,
+            dial_waiter: None,
+            need: Need::CatchUp,
             last_status: None,
             last_description: NodeDescription::default(),
             clock_skew: ClockSkewMonitor::default(),
@@ -258,13 +261,28 @@ impl NodeSession {
     }
 
     fn dial(&mut self, ctx: &mut Context<Self>) {
-        self.is_in_dial_queue = true;
-        let turn = self.deps.queues.turn_to_dial().into_actor(self);
-        ctx.spawn(turn.map(|turn, session, ctx| session.dial_now(turn, ctx)));
+        let turn = self.deps.queues.turn_to_dial(self.need).into_actor(self);
+        self.dial_waiter =
+            Some(ctx.spawn(turn.map(|turn, session, ctx| session.dial_now(turn, ctx))));
+    }
+
+    /// Moves to the queues of [`Need::News`].
+    fn hurry(&mut self, ctx: &mut Context<Self>) {
+        if std::mem::replace(&mut self.need, Need::News) == Need::News {
+            return;
+        }
+        if let Some(waiter) = self.dial_waiter.take() {
+            ctx.cancel_future(waiter);
+            self.dial(ctx);
+        }
+        if let Some(waiter) = self.write_waiter.take() {
+            ctx.cancel_future(waiter);
+            self.write_pending(ctx);
+        }
     }
 
     fn dial_now(&mut self, turn: Turn, ctx: &mut Context<Self>) {
-        self.is_in_dial_queue = false;
+        self.dial_waiter = None;
         self.dial_count += 1;
         let (network, address) = (self.deps.network.clone(), self.target.address.clone());
         let (node, token) = (self.target.name.clone(), self.target.token.clone());
@@ -356,7 +374,7 @@ impl NodeSession {
             && !self.pending_reports.is_empty()
             && self.write_waiter.is_none()
         {
-            let turn = self.deps.queues.turn_to_write().into_actor(self);
+            let turn = self.deps.queues.turn_to_write(self.need).into_actor(self);
             self.write_waiter = Some(ctx.spawn(turn.map(|turn, session, ctx| {
                 session.write_waiter = None;
                 session.write_now(Some(turn), ctx);
@@ -532,7 +550,10 @@ impl Handler<Received> for NodeSession {
 impl Handler<Assign> for NodeSession {
     type Result = ();
 
-    fn handle(&mut self, assign: Assign, _: &mut Self::Context) {
+    fn handle(&mut self, assign: Assign, ctx: &mut Self::Context) {
+        if !assign.full {
+            self.hurry(ctx);
+        }
         let (full, mut upsert, remove) = (assign.full, assign.upsert, assign.remove);
         self.target.needs_lease |= assign.poll;
         self.has_sent_all_pods = self.outbox.is_some() && (self.has_sent_all_pods || full);
@@ -569,6 +590,9 @@ impl Handler<WriteFinished> for NodeSession {
 
     fn handle(&mut self, finished: WriteFinished, ctx: &mut Self::Context) {
         self.is_writing = false;
+        if !finished.reports.is_empty() {
+            self.need = Need::News;
+        }
         let mut replies = finished.replies.into_iter();
         let mut should_retry = false;
         // If the batch contained the Node's status, the first reply is for that write.

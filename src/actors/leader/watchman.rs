@@ -68,6 +68,8 @@ pub struct Dependencies {
     pub machines: Recipient<DescribeFleet>,
     /// Measures this node.
     pub vitals: MeasureVitals,
+    /// The level of namespaces without a label.
+    pub pod_security: kagero_resource::PodSecurity,
     /// Writes down what was told.
     pub submit: Recipient<Submit>,
     /// Get the messages and the heartbeats.

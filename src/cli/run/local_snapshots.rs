@@ -55,6 +55,9 @@ pub(super) struct StateArgs {
     /// overrides it, also with `never`. All nodes with the secret need the same value
     #[arg(long, env = "KAGERO_BACKUP_VOLUMES", value_name = "TIME", value_parser = check_interval)]
     pub(super) backup_volumes: Option<String>,
+    /// Refuse `kagero image push` at this node if all its pushed images would then take more, such as 20Gi
+    #[arg(long, env = "KAGERO_IMAGE_QUOTA", value_name = "QUANTITY", value_parser = crate::cli::machine::parse_memory_bytes)]
+    pub(super) image_quota: Option<u64>,
 }
 
 fn check_interval(text: &str) -> Result<String, String> {

@@ -248,6 +248,14 @@ fn the_state_quota_comes_from_the_flag_or_has_a_default() {
     assert!((QUOTA_BYTES_MIN..=2 << 30).contains(&quota("")));
 }
 
+/// A known weakness, which the manual lists.
+#[test]
+fn the_image_quota_has_no_default() {
+    let quota = |flags: &str| parse(flags).unwrap().secret.state.image_quota;
+    assert_eq!(quota("--init --image-quota 1Gi"), Some(1 << 30));
+    assert_eq!(quota("--init"), None);
+}
+
 #[test]
 fn reserving_all_cpu_is_refused() {
     let arguments = parse("--init --reserved-cpu 100000").unwrap();

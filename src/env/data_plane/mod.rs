@@ -8,7 +8,7 @@
 mod kernel;
 pub mod mode;
 pub mod moving;
-mod silent_machines;
+pub mod silent_machines;
 mod taken_ports;
 mod writer_lock;
 

@@ -10,7 +10,7 @@ use super::MachineRoutes;
 
 /// A probe goes to a machine's address in its pods' range. So it takes the same way as the packets for those pods, and
 /// passes the firewalls that they pass.
-pub(super) fn machines_of(routes: &MachineRoutes) -> Vec<Machine> {
+pub fn machines_of(routes: &MachineRoutes) -> Vec<Machine> {
     let mut machines: BTreeMap<IpAddr, Machine> = BTreeMap::new();
     for (range, (address, _)) in routes {
         let machine = machines.entry(*address).or_insert_with(|| Machine {

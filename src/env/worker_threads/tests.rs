@@ -35,6 +35,32 @@ async fn a_flow_whose_jobs_hang_leaves_a_thread_to_another() {
     assert_eq!(jobs.await, [Ok(()); 2 * THREADS_MAX]);
 }
 
+/// A known weakness, which the manual lists.
+#[tokio::test]
+async fn the_hanging_jobs_of_two_flows_leave_no_thread_to_a_third() {
+    let workers = WorkerThreads {
+        pool: Some(Pool::new(THREADS_MIN, None)),
+        flow: Arc::default(),
+    };
+    let flows = ["a", "b"].map(|name| workers.for_flow(name));
+    let lock = Arc::new(tokio::sync::Mutex::new(()));
+    let started = Arc::new(tokio::sync::Semaphore::new(0));
+    let held = lock.lock().await;
+    let mut jobs = join_all(flows.iter().map(|flow| {
+        let (lock, started) = (lock.clone(), started.clone());
+        flow.compute(move || {
+            started.add_permits(1);
+            drop(lock.blocking_lock());
+        })
+    }));
+    assert!((&mut jobs).now_or_never().is_none());
+    started.acquire_many(2).await.unwrap().forget();
+    let third = tokio::time::timeout(Duration::from_millis(100), workers.compute(|| 1));
+    assert!(third.await.is_err());
+    drop(held);
+    assert_eq!(jobs.await, [Ok(()); 2]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_job_frees_its_input_at_once() {
     let (workers, input) = (WorkerThreads::simulated(1), Arc::new(()));

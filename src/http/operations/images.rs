@@ -52,10 +52,13 @@ pub(crate) async fn push(request: HttpRequest, context: web::Data<Context>) -> A
     let relay = async move |mut client| {
         let (mut near_end, far_end) = duplex(BUFFER_BYTES);
         let (owner, registrys_share) = (namespace.clone(), Arc::clone(&memory));
+        let bytes_max = context.extras.image_bytes_max;
         // The registry's task outlives the connection, so that it removes an unfinished blob.
         let started = registry.call(async move |registry| {
             kagero_env::task::spawn(async move {
-                registry.receive(owner, name, far_end).await;
+                registry
+                    .receive_within(bytes_max, owner, name, far_end)
+                    .await;
                 drop(registrys_share);
             });
         });

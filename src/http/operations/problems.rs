@@ -69,6 +69,7 @@ async fn ask_leader(
     inquiry: Inquiry,
 ) -> Result<Bytes, Status> {
     let watchman = context
+        .extras
         .watchman
         .as_ref()
         .ok_or_else(|| Status::unknown_path(request.path()))?;

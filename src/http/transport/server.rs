@@ -78,18 +78,18 @@ pub async fn serve_on_node(
     state: State,
     local_node: Option<LocalNode>,
 ) {
-    serve_with_problems(listener, state, local_node, None).await;
+    serve_with_extras(listener, state, local_node, crate::Extras::default()).await;
 }
 
-/// Like [`serve_on_node`], with the list of problems.
-pub async fn serve_with_problems(
+/// Like [`serve_on_node`], with the list of problems and a quota of images.
+pub async fn serve_with_extras(
     listener: Box<dyn Listener>,
     state: State,
     local_node: Option<LocalNode>,
-    watchman: Option<actix::Recipient<kagero_protocol::inquiry::AskLeader>>,
+    extras: crate::Extras,
 ) {
     let connections = Connections::new(state.connections_max, state.memory_shortage.clone());
-    let context = web::Data::new(Context::new(state, local_node, watchman));
+    let context = web::Data::new(Context::new(state, local_node, extras));
     let tasks = Rc::new(FairTasks::start());
     let accepting = accept(
         listener,

@@ -4,6 +4,7 @@
 //! The request passes only if the authentication server answers with success. If the server does not answer, the
 //! request is refused.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -102,6 +103,7 @@ impl ExternalAuth {
                 .map(|name| name.parse().ok())
                 .collect::<Option<_>>()?,
             options: AuthOptions::default(),
+            namespaces: None,
         })
     }
 
@@ -109,6 +111,13 @@ impl ExternalAuth {
     #[must_use]
     pub fn with_options(self, options: AuthOptions) -> Self {
         Self { options, ..self }
+    }
+
+    /// Lets only the rules of these namespaces stand for the server's host.
+    #[must_use]
+    pub fn answered_by(self, namespaces: Option<BTreeSet<String>>) -> Self {
+        let namespaces = namespaces.map(Arc::new);
+        Self { namespaces, ..self }
     }
 
     /// The host, and the path with its query, of the request to the authentication server. `None` if one is too long.
@@ -216,7 +225,9 @@ impl Forwarder {
             // server.
             _ if auth.is_service => None,
             // No wildcard: its site may answer 200 to everything, while the real server is outside.
-            Some(_) => state.table.find_in_rules_of(&host_name, path, None),
+            Some(_) => state
+                .table
+                .find_in_rules_of(&host_name, path, auth.namespaces.as_deref()),
             // The host is from the client's request, so the rules for any host count too.
             None => state.table.find(&host_name, path),
         });
@@ -232,9 +243,12 @@ impl Forwarder {
             })?;
             path = rewritten.unwrap_or(path);
         }
+        // The host of another namespace's server leads back to this cluster, where anybody may have it by now.
+        let is_inside =
+            !auth.is_service && auth.namespaces.as_ref().is_some_and(|all| all.len() > 1);
         let route = ingress_match
             .map(|found| found.route)
-            .or(auth.server.as_ref());
+            .or(auth.server.as_ref().filter(|_| !is_inside));
         let route =
             route.ok_or_else(|| unavailable(format!("no Ingress leads to {auth_host}{path}")))?;
         // An authentication server that itself needs authentication could cause an endless loop of requests.

@@ -1,25 +1,15 @@
 //! Compares the reading and writing of messages with hyper's, for valid and damaged messages in pieces of any size.
-//! The proxy may refuse a damaged message that hyper takes. But if both take one, they must agree on its body.
 
 use std::future::poll_fn;
-use std::io::Cursor;
-use std::sync::Mutex;
 
-use bytes::Bytes;
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
-use hyper::service::service_fn;
-use hyper::{HeaderMap, Request, Response};
-use hyper_util::rt::TokioIo;
+use hyper::HeaderMap;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, duplex, empty, join, sink};
 
-use super::decode::Decoder;
+use super::comparison::{compare_with_hyper, hypers_bodies, run};
 use super::encode::Outgoing;
-use super::head::{Framing, parse_request, parse_response};
-use super::wire::Wire;
+use super::head::Framing;
 use crate::bodies::text_body;
 
 /// What bodies and damage are made of.
@@ -86,88 +76,6 @@ fn message() -> impl Strategy<Value = (String, String)> {
         })
 }
 
-/// The bodies of all requests up to the first error, or that of the first response. Each read ends at one of `cuts`.
-async fn own_bodies(mut bytes: &[u8], is_request: bool, cuts: &[Index]) -> Vec<Bytes> {
-    let mut reader: Box<dyn AsyncRead + Unpin> = Box::new(empty());
-    let mut rests: Vec<_> = cuts
-        .iter()
-        .map(|cut| cut.index(bytes.len()))
-        .chain([0])
-        .collect();
-    rests.sort_unstable();
-    for rest in rests.into_iter().rev() {
-        let piece = bytes.split_off(..bytes.len() - rest).unwrap();
-        reader = Box::new(reader.chain(piece));
-    }
-    let (mut wire, mut bodies) = (Wire::new(reader, &[]), Vec::new());
-    while let Some(body) = own_body(&mut wire, is_request).await {
-        bodies.push(body);
-        if !is_request {
-            break;
-        }
-    }
-    bodies
-}
-
-async fn own_body(wire: &mut Wire<impl AsyncRead + Unpin>, is_request: bool) -> Option<Bytes> {
-    let framing = if is_request {
-        poll_fn(|cx| wire.poll_head(cx, parse_request))
-            .await
-            .ok()?
-            .framing
-    } else {
-        poll_fn(|cx| wire.poll_head(cx, |input| parse_response(input, false)))
-            .await
-            .ok()?
-            .framing
-    };
-    let (mut decoder, mut body) = (Decoder::new(framing), Vec::new());
-    while let Some(frame) = poll_fn(|cx| decoder.poll_frame(cx, wire)).await {
-        body.extend(frame.ok()?.into_data().unwrap_or_default());
-    }
-    Some(body.into())
-}
-
-async fn hypers_bodies(bytes: &[u8], is_request: bool) -> Vec<Bytes> {
-    let bodies = Mutex::new(Vec::new());
-    let record = async |body: Incoming| {
-        let body = body.collect().await?.to_bytes();
-        bodies.lock().unwrap().push(body);
-        hyper::Result::Ok(Response::new(String::new()))
-    };
-    // An error shows as a missing body.
-    if is_request {
-        let stream = TokioIo::new(join(Cursor::new(bytes.to_vec()), sink()));
-        let service = service_fn(|request: Request<Incoming>| record(request.into_body()));
-        let _ = hyper::server::conn::http1::Builder::new()
-            .half_close(true)
-            .serve_connection(stream, service)
-            .await;
-    } else {
-        let (near, mut far) = duplex(1 << 16);
-        #[expect(clippy::disallowed_methods, reason = "a test's own client")]
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(near))
-            .await
-            .unwrap();
-        tokio::spawn(connection);
-        let response = sender.send_request(Request::new(String::new()));
-        far.read_u8().await.unwrap();
-        far.write_all(bytes).await.unwrap();
-        far.shutdown().await.unwrap();
-        if let Ok(response) = response.await {
-            let _ = record(response.into_body()).await;
-        }
-    }
-    bodies.into_inner().unwrap()
-}
-
-fn run<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread()
-        .build()
-        .unwrap()
-        .block_on(future)
-}
-
 proptest! {
     #[test]
     fn messages_are_read_as_hyper_reads_them(
@@ -182,11 +90,8 @@ proptest! {
             damaged.splice(place..place + removed, word.bytes());
         }
         let bytes = [start, &damaged, start, text.as_bytes()].concat();
-        let own = run(own_bodies(&bytes, is_request, &[]));
-        let hypers = run(hypers_bodies(&bytes, is_request));
-        let shown = bytes.escape_ascii();
-        prop_assert_eq!(&own, &run(own_bodies(&bytes, is_request, &cuts)), "{}", shown);
-        prop_assert!(own.iter().zip(&hypers).all(|(a, b)| a == b), "{shown}: {own:?}, {hypers:?}");
+        let cuts: Vec<_> = cuts.iter().map(|cut| cut.index(bytes.len())).collect();
+        let (own, hypers) = compare_with_hyper(&bytes, is_request, &cuts);
         if damage.is_empty() {
             prop_assert_eq!(&own, &vec![body; 1 + usize::from(is_request)]);
             prop_assert_eq!(own, hypers);

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::read_gate::ReadGate;
 use super::receive::Http2Body;
 use super::send::{SendQueue, copy_values};
-use super::{MemoryCheck, REQUESTS_MAX, WINDOW_BYTES};
+use super::{Limits, REQUESTS_MAX, WINDOW_BYTES};
 use crate::bodies::{BoxedBody, Upload, boxed, with_guard};
 use crate::send_error::SendError;
 use crate::spawner::{OwnedTask, Spawner};
@@ -49,7 +49,7 @@ struct Pooled {
 pub(crate) struct Http2Client {
     pool: Mutex<Pool>,
     spawner: Spawner,
-    memory: MemoryCheck,
+    limits: Limits,
 }
 
 #[derive(Debug)]
@@ -61,12 +61,12 @@ struct Connection {
 }
 
 impl Http2Client {
-    pub(crate) fn new(spawner: Spawner, memory: MemoryCheck) -> Self {
+    pub(crate) fn new(spawner: Spawner, limits: Limits) -> Self {
         let pool = Mutex::default();
         Self {
             pool,
             spawner,
-            memory,
+            limits,
         }
     }
 
@@ -80,7 +80,7 @@ impl Http2Client {
     ) -> Result<Response<BoxedBody>, SendError> {
         let shared = self.connection_to(request.uri().scheme_str().unwrap_or_default(), endpoint);
         let open = || {
-            Box::pin(async { Connection::open(connect.await?, self.spawner, self.memory).await })
+            Box::pin(async { Connection::open(connect.await?, self.spawner, &self.limits).await })
         };
         let connection = shared.get_or_init(open).await.as_ref();
         let connection = connection.map_err(SendError::clone)?;
@@ -145,7 +145,7 @@ impl Connection {
     async fn open(
         stream: impl AsyncRead + AsyncWrite + Send + 'static,
         spawner: Spawner,
-        memory: MemoryCheck,
+        limits: &Limits,
     ) -> Result<Self, SendError> {
         let (gate, (reader, writer)) = (ReadGate::default(), split(stream));
         let mut builder = kagero_outbound::http2_builder(HEADER_BYTES_MAX);
@@ -153,7 +153,7 @@ impl Connection {
             .initial_max_send_streams(INITIAL_STREAMS_MAX)
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .handshake(join(gate.wrap(reader, memory), writer));
+            .handshake(join(gate.wrap(reader, 0, limits), writer));
         let (sender, connection) = handshake.await.map_err(SendError::connect)?;
         Ok(Self {
             sender,
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_connection_is_replaced_after_many_requests() {
-        let client = Http2Client::new(Spawner(|task| task), MemoryCheck::NONE);
+        let client = Http2Client::new(Spawner(|task| task), crate::MemoryCheck::NONE.into());
         let connection = || client.connection_to("http", "a");
         let first = connection();
         let replaced_at = (1..2 * REQUESTS_MAX).find(|_| !Arc::ptr_eq(&first, &connection()));
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn the_pool_is_limited_and_keeps_only_busy_connections_after_the_timeout() {
-        let client = Http2Client::new(Spawner(|task| task), MemoryCheck::NONE);
+        let client = Http2Client::new(Spawner(|task| task), crate::MemoryCheck::NONE.into());
         let connection_to = |port| client.connection_to("http", &format!("a:{port}"));
         let busy = connection_to(0);
         for port in 1..2 * POOL_SIZE_MAX {

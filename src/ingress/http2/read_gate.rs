@@ -1,16 +1,20 @@
 //! [`ReadGate`] makes the task of an HTTP/2 connection yield after it has read a few kilobytes.
 //!
 //! Otherwise `h2` would read megabytes from each connection before other tasks can copy the frames and free its buffers.
-//! The gate also ends a connection that goes on reading while the memory of the process is full.
+//! The gate also ends a connection that goes on reading while the memory of the process is full, or whose table of
+//! headers exceeds the budget.
 
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, ReadBuf};
+
+use super::header_table::HeaderTable;
+use crate::budget::Budget;
 
 /// After this many bytes, one poll of a connection starts no further read.
 const POLL_BYTES_MAX: usize = 16 << 10;
@@ -38,27 +42,62 @@ impl MemoryCheck {
     }
 }
 
+/// What all HTTP/2 connections of a proxy share.
+#[derive(Clone, Debug)]
+pub(crate) struct Limits {
+    pub(crate) memory: MemoryCheck,
+    pub(crate) header_tables: Budget,
+}
+
+#[cfg(test)]
+impl From<MemoryCheck> for Limits {
+    fn from(memory: MemoryCheck) -> Self {
+        let header_tables = Budget::new(0);
+        Self {
+            memory,
+            header_tables,
+        }
+    }
+}
+
 /// Counts the bytes that one connection has read in its current poll. Clones share the count.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ReadGate(Arc<AtomicUsize>);
+pub(super) struct ReadGate(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    poll_bytes: AtomicUsize,
+    has_large_table: AtomicBool,
+}
 
 impl ReadGate {
-    /// Returns a reader that obeys this gate. Use it only inside of [`Self::run`].
-    pub(super) fn wrap<R>(&self, reader: R, memory: MemoryCheck) -> GatedReader<R> {
+    /// Returns a reader that obeys this gate. Use it only inside of [`Self::run`]. Frames begin after `preface_bytes`.
+    pub(super) fn wrap<R>(
+        &self,
+        reader: R,
+        preface_bytes: usize,
+        limits: &Limits,
+    ) -> GatedReader<R> {
         let gate = self.clone();
         GatedReader {
             reader,
             gate,
-            memory,
+            memory: limits.memory,
+            table: HeaderTable::new(preface_bytes, limits.header_tables.share()),
             bytes_since_check: 0,
         }
+    }
+
+    /// Whether the client should connect again, which empties its table of headers, before it must be cut off.
+    pub(super) fn wants_new_table(&self, limits: &Limits) -> bool {
+        self.0.has_large_table.load(Ordering::Relaxed) && limits.header_tables.is_short()
     }
 
     /// Awaits a connection, and restarts the count before each poll.
     pub(super) async fn run<T>(self, connection: impl Future<Output = T>) -> T {
         let mut connection = pin!(connection);
         poll_fn(|cx| {
-            self.0.store(0, Ordering::Relaxed);
+            self.0.poll_bytes.store(0, Ordering::Relaxed);
             connection.as_mut().poll(cx)
         })
         .await
@@ -71,6 +110,7 @@ pub(super) struct GatedReader<R> {
     reader: R,
     gate: ReadGate,
     memory: MemoryCheck,
+    table: HeaderTable,
     bytes_since_check: usize,
 }
 
@@ -84,9 +124,10 @@ impl<R: AsyncRead + Unpin> AsyncRead for GatedReader<R> {
             reader,
             gate,
             memory,
+            table,
             bytes_since_check,
         } = self.get_mut();
-        if gate.0.load(Ordering::Relaxed) >= POLL_BYTES_MAX {
+        if gate.0.poll_bytes.load(Ordering::Relaxed) >= POLL_BYTES_MAX {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -102,8 +143,18 @@ impl<R: AsyncRead + Unpin> AsyncRead for GatedReader<R> {
         let filled_before = buffer.filled().len();
         let result = Pin::new(reader).poll_read(cx, buffer);
         let bytes = buffer.filled().len() - filled_before;
+        if !table.admits(&buffer.filled()[filled_before..]) {
+            tracing::debug!(
+                "closed an HTTP/2 connection, because the tables of headers take too much memory"
+            );
+            buffer.set_filled(filled_before);
+            return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
+        }
         *bytes_since_check += bytes;
-        gate.0.fetch_add(bytes, Ordering::Relaxed);
+        gate.0
+            .has_large_table
+            .store(table.is_large(), Ordering::Relaxed);
+        gate.0.poll_bytes.fetch_add(bytes, Ordering::Relaxed);
         result
     }
 }
@@ -119,7 +170,7 @@ mod tests {
     #[test]
     fn each_poll_reads_a_limited_number_of_bytes() {
         let gate = ReadGate::default();
-        let mut reader = gate.wrap(tokio::io::repeat(0), MemoryCheck::NONE);
+        let mut reader = gate.wrap(tokio::io::repeat(0), 0, &MemoryCheck::NONE.into());
         let mut reading = pin!(gate.run(async {
             for _ in 0..3 * POLL_BYTES_MAX / 1_024 {
                 reader.read_exact(&mut [0; 1_024]).await.unwrap();
@@ -139,7 +190,8 @@ mod tests {
                 resident_bytes_max,
             };
             let (gate, bytes) = (ReadGate::default(), vec![0; 2 * CHECK_INTERVAL_BYTES]);
-            let (mut reader, mut sink) = (gate.wrap(&bytes[..], memory), tokio::io::sink());
+            let (mut reader, mut sink) =
+                (gate.wrap(&bytes[..], 0, &memory.into()), tokio::io::sink());
             let copied = gate.run(tokio::io::copy(&mut reader, &mut sink)).await;
             assert_eq!(copied.is_ok(), is_allowed);
         }

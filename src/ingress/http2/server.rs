@@ -19,7 +19,7 @@ use super::late_frames::LateFrames;
 use super::read_gate::ReadGate;
 use super::receive::Http2Body;
 use super::send::{SendQueue, copy_values};
-use super::{MemoryCheck, REQUESTS_MAX, WINDOW_BYTES};
+use super::{Limits, REQUESTS_MAX, WINDOW_BYTES};
 use crate::bodies::{BoxedBody, HEAD_BYTES_MAX, boxed};
 use crate::budget::Share;
 use crate::spawner::Spawner;
@@ -60,7 +60,7 @@ pub(crate) async fn read_preface(mut reader: impl AsyncRead + Unpin) -> io::Resu
 pub(crate) async fn serve<F, G>(
     (reader, writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
     spawner: Spawner,
-    (memory, mut more_window): (MemoryCheck, Share),
+    (limits, mut more_window): (&Limits, Share),
     shutdown: impl Future<Output = ()>,
     handle: impl Fn(Request<BoxedBody>) -> Option<(F, G)>,
 ) -> Result<(), h2::Error>
@@ -75,50 +75,54 @@ where
         .initial_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .data_frame_budget(SMALL_FRAME_BYTES_MAX)
-        .handshake(join(gate.wrap(LateFrames::new(reader), memory), writer));
-    gate.run(async move {
-        let mut connection = handshake.await?;
-        let pings = connection.ping_pong().expect("this is the first call");
-        let (mut silence, mut shutdown) = (pin!(wait_for_lost_ping(pings)), pin!(shutdown));
-        let (mut is_closing, mut request_count) = (false, 0);
-        // Each request with a body holds a clone.
-        let uploads = Arc::new(());
-        while request_count < REQUESTS_MAX + LATE_REQUESTS_MAX {
-            let accepted = tokio::select! {
-                biased;
-                accepted = connection.accept() => accepted.transpose()?,
-                () = &mut silence => return Err(Reason::CANCEL.into()),
-                () = &mut shutdown, if !is_closing => {
+        .handshake(join(
+            gate.wrap(LateFrames::new(reader), PREFACE.len(), limits),
+            writer,
+        ));
+    gate.clone()
+        .run(async move {
+            let mut connection = handshake.await?;
+            let pings = connection.ping_pong().expect("this is the first call");
+            let (mut silence, mut shutdown) = (pin!(wait_for_lost_ping(pings)), pin!(shutdown));
+            let (mut is_closing, mut request_count) = (false, 0);
+            // Each request with a body holds a clone.
+            let uploads = Arc::new(());
+            while request_count < REQUESTS_MAX + LATE_REQUESTS_MAX {
+                let accepted = tokio::select! {
+                    biased;
+                    accepted = connection.accept() => accepted.transpose()?,
+                    () = &mut silence => return Err(Reason::CANCEL.into()),
+                    () = &mut shutdown, if !is_closing => {
+                        connection.graceful_shutdown();
+                        is_closing = true;
+                        continue;
+                    }
+                };
+                let Some((request, mut sender)) = accepted else {
+                    return Ok(());
+                };
+                request_count += 1;
+                if request_count == REQUESTS_MAX || gate.wants_new_table(limits) {
                     connection.graceful_shutdown();
-                    is_closing = true;
-                    continue;
                 }
-            };
-            let Some((request, mut sender)) = accepted else {
-                return Ok(());
-            };
-            request_count += 1;
-            if request_count == REQUESTS_MAX {
-                connection.graceful_shutdown();
+                let upload = (!request.body().is_end_stream()).then(|| uploads.clone());
+                let further_uploads = Arc::strong_count(&uploads).saturating_sub(2);
+                let wanted = further_uploads.min(FURTHER_WINDOWS_MAX) * WINDOW_BYTES as usize;
+                if wanted != more_window.bytes() && more_window.resize(wanted) {
+                    connection.set_target_window_size(WINDOW_BYTES + wanted as u32);
+                }
+                let is_head = request.method() == Method::HEAD;
+                match handle(request.map(|body| boxed(Http2Body::new(body, spawner)))) {
+                    Some((response, guard)) => spawner.spawn(async move {
+                        respond(sender, response, is_head).await;
+                        drop((guard, upload));
+                    }),
+                    None => sender.send_reset(Reason::REFUSED_STREAM),
+                }
             }
-            let upload = (!request.body().is_end_stream()).then(|| uploads.clone());
-            let further_uploads = Arc::strong_count(&uploads).saturating_sub(2);
-            let wanted = further_uploads.min(FURTHER_WINDOWS_MAX) * WINDOW_BYTES as usize;
-            if wanted != more_window.bytes() && more_window.resize(wanted) {
-                connection.set_target_window_size(WINDOW_BYTES + wanted as u32);
-            }
-            let is_head = request.method() == Method::HEAD;
-            match handle(request.map(|body| boxed(Http2Body::new(body, spawner)))) {
-                Some((response, guard)) => spawner.spawn(async move {
-                    respond(sender, response, is_head).await;
-                    drop((guard, upload));
-                }),
-                None => sender.send_reset(Reason::REFUSED_STREAM),
-            }
-        }
-        Err(Reason::ENHANCE_YOUR_CALM.into())
-    })
-    .await
+            Err(Reason::ENHANCE_YOUR_CALM.into())
+        })
+        .await
 }
 
 /// Pings the client until it does not answer in time.

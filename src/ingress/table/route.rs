@@ -1,5 +1,6 @@
 //! [`Route`]: what happens to the requests that match a rule.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,6 +116,8 @@ pub struct ExternalAuth {
     /// Headers of the server's response that are passed on to the backend.
     pub(crate) response_headers: Vec<HeaderName>,
     pub(crate) options: AuthOptions,
+    /// Whose rules may stand for `host`. `None` means all.
+    pub(crate) namespaces: Option<Arc<BTreeSet<String>>>,
 }
 
 /// The less common settings of an [`ExternalAuth`].

@@ -190,8 +190,10 @@ fn add_hooks(table: Transaction, service_range: Range) -> Transaction {
         .add_hook("node_output", "nat", HookPoint::Output, -100)
         .add_rule("node_output", &node_port_rule)
         .add_hook("postrouting", "nat", HookPoint::PostRouting, 100)
-        .add_rule("postrouting", &in_use_rule)
         .add_rule("postrouting", &masquerade_rule)
+        // Before any chain that translates the source, which ends the hook.
+        .add_hook("note_use", "nat", HookPoint::PostRouting, 98)
+        .add_rule("note_use", &in_use_rule)
         .add_chain("refuse")
         .add_rule("refuse", &[meta(Meta::Protocol, R0), is_tcp, reset()])
         .add_rule("refuse", &[reject(family)])

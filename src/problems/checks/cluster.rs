@@ -2,11 +2,9 @@
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
-use kagero_records::backups::STATE_NAMESPACE;
 use kagero_records::problems::Object;
 use kagero_resource::cache::nodes::{is_ready, join_token};
 
-use crate::evidence::{last_success, recent_warning};
 use crate::facts::Facts;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
 use crate::reason::Reason;
@@ -101,13 +99,13 @@ fn store(facts: &Facts) -> Option<Finding> {
 
 /// The copies of the state that are kept for hours and days, and the backups of pushed images.
 fn state_backups(facts: &Facts) -> Option<Finding> {
-    let namespace = Object::new("Namespace", "", STATE_NAMESPACE);
-    let event = recent_warning(facts, &namespace, &["BackupFailed"], minutes(15))?;
+    let cause = facts
+        .vitals()
+        .find_map(|(_, it)| it.backup_failure.as_ref())?;
     let finding = about(Reason::BackupFailing, "A backup of the cluster has failed")
-        .cause(event.message)
-        .remedy("run `kagero doctor` on the leader, and then `kagero backup save`")
-        .since(Some(event.time));
-    (last_success(facts, &namespace, "SnapshotKept") <= Some(event.time)).then_some(finding)
+        .cause(cause)
+        .remedy("run `kagero doctor` on the leader, and then `kagero backup save`");
+    Some(finding)
 }
 
 fn manifests(facts: &Facts) -> Option<Finding> {

@@ -99,9 +99,15 @@ pub(super) fn check(findings: &mut Findings<'_>) -> Vec<Site> {
         let failing = check.failing(down.as_ref());
         let traffic = &check.reports.traffic;
         let has_answered = traffic.iter().any(|site| site.success_age_ms.is_some());
-        for finding in [check.ignored(), failing, down, certificate]
-            .into_iter()
-            .flatten()
+        for finding in [
+            check.ignored(),
+            check.unguarded(),
+            failing,
+            down,
+            certificate,
+        ]
+        .into_iter()
+        .flatten()
         {
             findings.add(Some(&ingress.metadata), finding);
         }
@@ -398,6 +404,14 @@ impl<'a> Check<'a> {
                 .remedy(remedy)
                 .critical(),
         )
+    }
+
+    fn unguarded(&self) -> Option<Finding> {
+        let summary = format!("{} lacks a guard between namespaces", self.object);
+        let finding = Finding::new(self.object.clone(), Reason::Unguarded, summary)
+            .cause(self.reports.trouble(IngressEffect::Unguarded)?)
+            .remedy("add that annotation with `kubectl annotate`. The site goes on meanwhile");
+        Some(finding)
     }
 
     fn ignored(&self) -> Option<Finding> {

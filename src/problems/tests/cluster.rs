@@ -10,7 +10,18 @@ type Cause = fn(&mut Facts);
 #[test]
 fn each_fact_about_the_cluster_begins_and_ends_a_problem() {
     let mut lab = Lab::new();
-    let cases: [(Cause, &str); 8] = [
+    let cases: [(Cause, &str); 9] = [
+        (
+            |facts| {
+                let backup_failure = Some("403".into());
+                let vitals = kagero_records::vitals::Vitals {
+                    backup_failure,
+                    ..Default::default()
+                };
+                facts.nodes.insert("n1".into(), Ok(vitals.into()));
+            },
+            "BackupFailing",
+        ),
         (|facts| facts.votes.wanted = 3, "VotesMissing"),
         (|facts| facts.state_bytes = Some((86, 100)), "StateFilling"),
         (
@@ -44,7 +55,6 @@ fn each_fact_about_the_cluster_begins_and_ends_a_problem() {
 fn an_alarm_that_only_an_event_gives_ends_with_time() {
     let mut lab = Lab::new();
     for (kind, name, event, reason) in [
-        ("Namespace", "kube-system", "BackupFailed", "BackupFailing"),
         ("Node", "n1", "DnsCommandFailed", "DnsCommandFailing"),
         ("Node", "n1", "NewerSnapshotFound", "StateForked"),
     ] {
@@ -75,19 +85,5 @@ fn the_budget_runs_out() {
         lab.expect(0, &[reason]);
     }
     lab.after(31 * 24 * 60);
-    lab.expect_well();
-}
-
-#[test]
-fn a_failed_copy_of_the_state_ends_with_the_next_success() {
-    let mut lab = Lab::new();
-    lab.warn("Namespace", "", "kube-system", "BackupFailed");
-    lab.expect(1, &["BackupFailing"]);
-    let event = serde_json::json!({
-        "metadata": {"name": "kube-system.z", "namespace": "default"},
-        "involvedObject": {"kind": "Namespace", "name": "kube-system"},
-        "type": "Normal", "reason": "SnapshotKept", "message": "again", "lastTimestamp": lab.world.now,
-    });
-    lab.world.create("events", event);
     lab.expect_well();
 }

@@ -6,12 +6,13 @@
 mod checks;
 
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
 use serde_json::Value;
 
+use crate::schema::json::{items, non_empty_str};
 use crate::validate::Causes;
 use crate::version::KUBERNETES_MINOR;
 
@@ -89,6 +90,37 @@ impl FromStr for Version {
 pub(crate) struct VersionedLevel {
     pub(crate) level: Level,
     version: Version,
+}
+
+impl VersionedLevel {
+    /// Kubernetes has this rule from 1.34 on. Without it, a pod could make its node call the metadata service.
+    pub(crate) fn forbids_probe_hosts(self) -> bool {
+        self.level >= Level::Baseline && self.version.0.is_none_or(|minor| minor >= 34)
+    }
+}
+
+/// Whether a namespace refuses new probes and hooks with a `host`. `default` is the cluster's level.
+pub fn forbids_probe_hosts(namespace: &Value, default: Level) -> bool {
+    let policy = Policy::of(namespace, default, &mut Causes::default());
+    policy.enforce.forbids_probe_hosts()
+}
+
+/// The hosts that the probes and hooks of a pod's spec name.
+pub(crate) fn probe_hosts(spec: &Value) -> BTreeSet<&str> {
+    let containers = ["initContainers", "containers"].into_iter();
+    let containers = containers.flat_map(|list| items(&spec[list]));
+    let handlers = containers.flat_map(|it| {
+        let hooks = &it["lifecycle"];
+        [
+            &it["livenessProbe"],
+            &it["readinessProbe"],
+            &it["startupProbe"],
+            &hooks["postStart"],
+            &hooks["preStop"],
+        ]
+    });
+    let hosts = handlers.flat_map(|it| [&it["httpGet"]["host"], &it["tcpSocket"]["host"]]);
+    hosts.filter_map(non_empty_str).collect()
 }
 
 impl fmt::Display for VersionedLevel {

@@ -7,6 +7,7 @@
 //! subtracts the usage of objects that are gone.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -15,9 +16,12 @@ use k8s_openapi::api::core::v1::{
     Container, PersistentVolumeClaim, Pod, PodAffinityTerm, ResourceQuota,
     ScopedResourceSelectorRequirement, Service,
 };
+use k8s_openapi::api::networking::v1::Ingress;
 
 use crate::cache;
+use crate::cache::addresses::{ADDRESS, asks_for_address};
 use crate::cache::pods::{AmountKind, is_extended, is_terminated, pod_level_resources, totals};
+use crate::cache::storage::annotation;
 use crate::grounds::Ground;
 use crate::kinds::registry::{Kind, kinds};
 use crate::schema::quantity::Quantity;
@@ -48,8 +52,9 @@ pub(crate) const POD_RESOURCES: [&str; 10] = [
 ];
 const REQUIRED_RESOURCE_COUNT: usize = 6;
 /// The names under which a quota counts a Service.
-pub(crate) const SERVICE_RESOURCES: [&str; 3] =
-    ["services", "services.loadbalancers", "services.nodeports"];
+pub(crate) const SERVICE_RESOURCES: [&str; 3] = ["services", LOAD_BALANCERS, "services.nodeports"];
+const LOAD_BALANCERS: &str = "services.loadbalancers";
+const INGRESSES: &str = "ingresses.networking.k8s.io";
 /// The resource names under which a quota counts PersistentVolumeClaims of all storage classes. The name for a single
 /// class is `<class>.storageclass.storage.k8s.io/<name>`.
 pub(crate) const PVC_RESOURCES: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
@@ -168,6 +173,29 @@ fn service_usage(service: &Service) -> Amounts {
     ])
 }
 
+/// What an Ingress uses beside its count: an address of its own is from the same range as those of LoadBalancers.
+pub fn address_usage(ingress: &Ingress) -> Amounts {
+    let one = (LOAD_BALANCERS.to_owned(), Quantity::from_units(1));
+    asks_for_address(&ingress.metadata)
+        .then_some(one)
+        .into_iter()
+        .collect()
+}
+
+/// The same text for the Ingresses of a namespace that share an address; `None` until it is known.
+pub fn shared_address(ingress: &Ingress) -> Option<String> {
+    let named = annotation(&ingress.metadata, ADDRESS)?.split(',');
+    let entries = ingress.status.iter().flat_map(|it| &it.load_balancer);
+    let given = entries
+        .flat_map(|it| it.ingress.iter().flatten())
+        .filter_map(|it| it.ip.as_deref());
+    let named = named
+        .filter_map(|text| text.trim().parse::<IpAddr>().ok())
+        .min();
+    let address = named.or_else(|| given.filter_map(|text| text.parse().ok()).min());
+    address.map(|it| it.to_string())
+}
+
 fn claim_usage(claim: &PersistentVolumeClaim) -> Amounts {
     let spec = claim.spec.as_ref();
     let requests = spec.and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
@@ -198,6 +226,7 @@ pub fn kind_counts_toward(kind_prefix: &str, name: &str) -> bool {
     match kind_prefix {
         "persistentvolumeclaims" => is_claim_resource,
         "services" => SERVICE_RESOURCES.contains(&name),
+        INGRESSES => name == LOAD_BALANCERS,
         "pods" => {
             let pod_resource_prefixes = ["requests.", "limits.", "hugepages-"];
             POD_RESOURCES.contains(&name)
@@ -424,12 +453,13 @@ pub(crate) fn exceeded_error(
     Some((ground, message))
 }
 
-/// The owned form of [`Object`]. Only pods, Services and claims are decoded.
+/// The owned form of [`Object`]. Only pods, Services, claims and Ingresses are decoded.
 #[derive(Debug)]
 pub(crate) enum OwnedObject {
     Pod(Box<Pod>),
     Service(Box<Service>),
     Claim(Box<PersistentVolumeClaim>),
+    Ingress(Box<Ingress>),
     Other,
 }
 
@@ -440,6 +470,7 @@ impl OwnedObject {
             "pods" => Self::Pod(serde_json::from_slice(json)?),
             "services" => Self::Service(serde_json::from_slice(json)?),
             "persistentvolumeclaims" => Self::Claim(serde_json::from_slice(json)?),
+            INGRESSES => Self::Ingress(serde_json::from_slice(json)?),
             _ => Self::Other,
         })
     }
@@ -450,8 +481,17 @@ impl OwnedObject {
             Self::Pod(pod) => Object::Pod(pod),
             Self::Service(service) => Object::Service(service),
             Self::Claim(claim) => Object::Claim(claim),
-            Self::Other => Object::Other,
+            Self::Ingress(_) | Self::Other => Object::Other,
         }
+    }
+
+    /// All that it uses now.
+    pub(crate) fn usage(&self, kind_prefix: &str, now: Timestamp) -> Amounts {
+        let (mut used, _) = usage(kind_prefix, self.get(), now);
+        if let Self::Ingress(ingress) = self {
+            used.extend(address_usage(ingress));
+        }
+        used
     }
 }
 

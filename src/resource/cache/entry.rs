@@ -89,6 +89,7 @@ pub struct PodSummary {
     /// Whether the scheduler has found no node for the pod and will try again.
     is_unschedulable: bool,
     mishap: Option<Mishap>,
+    created_second: u32,
     /// The result of [`decoded_pod_bytes`].
     decoded_bytes: usize,
 }
@@ -115,6 +116,11 @@ impl PodSummary {
             labels,
             is_unschedulable: node.is_none() && has_scheduling_failed,
             mishap: Mishap::of(pod),
+            created_second: pod
+                .metadata
+                .creation_timestamp
+                .as_ref()
+                .map_or(0, |it| it.0.as_second() as u32),
             decoded_bytes: decoded_pod_bytes(pod, json),
             node,
             phase: phase(pod).into(),
@@ -177,6 +183,12 @@ impl PodSummary {
     #[doc(hidden)]
     pub fn crashed_again_at(&self) -> Option<Timestamp> {
         self.mishap?.crashed_again_at()
+    }
+
+    /// When the pod was created, in seconds since 1970.
+    #[doc(hidden)]
+    pub fn created_second(&self) -> u32 {
+        self.created_second
     }
 
     /// When its node evicted the pod, for lack of memory or disk.

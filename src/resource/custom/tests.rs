@@ -200,6 +200,17 @@ fn a_stored_rule_that_was_written_for_the_types_of_json_still_runs() {
     );
 }
 
+/// A known weakness, which the manual lists.
+#[test]
+fn a_stored_pattern_beyond_the_limits_checks_nothing() {
+    let errors = |bytes: usize| {
+        let schema = json!({"type": "string", "pattern": "a".repeat(bytes)});
+        invalid_fields(&schema, Value::Null, json!("b"))
+    };
+    assert_eq!(errors(1), ["spec"]);
+    assert_eq!(errors(20_000), [""; 0]);
+}
+
 #[test]
 fn a_reordered_set_equals_its_previous_value() {
     let set =

@@ -6,18 +6,22 @@
 //! deleted objects. Its writes also commit only if the quota has not changed. As a result, the usage never exceeds the
 //! quota.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LimitRange, PersistentVolumeClaim, PodSpec, ResourceQuota};
+use k8s_openapi::api::networking::v1::Ingress;
 use kagero_store::{Compare, Operation, Revision, Transaction, View};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::super::admission::limit_range;
 use super::super::admission::pod_security::{
-    ENFORCE, Level, Policy, Violations, existing_pod_warnings, required_level,
+    ENFORCE, Level, Policy, Violations, existing_pod_warnings, probe_hosts, required_level,
 };
 use super::super::admission::quota::{self, Amounts, OwnedObject};
+use super::super::cache::addresses::{ADDRESS, asks_for_address};
 use super::super::cache::pods::METADATA_SERVICE_ANNOTATION;
 use super::super::kinds::registry::{self, kinds};
 use super::super::request::{PlanInputs, Request, Status, Verb};
@@ -168,6 +172,21 @@ fn check_pod_security(
     }
     let namespace = ctx.namespace_summary()?.unwrap_or(&Value::Null);
     let policy = Policy::of(namespace, default_level, &mut Causes::default());
+    // Nothing but the workload itself can be refused: a controller's pods must go on under an existing one.
+    let old_spec = current
+        .and_then(|old| find(old, path))
+        .unwrap_or(&Value::Null);
+    if !ctx.request.passes_on_stored_objects()
+        && policy.enforce.forbids_probe_hosts()
+        && let Some(host) = probe_hosts(spec).difference(&probe_hosts(old_spec)).next()
+    {
+        let why = format!(
+            "violates PodSecurity \"{}\": probe or lifecycle host ({host:?} would be called by the node itself); remove \
+             `host`, or allow it: kubectl label --overwrite namespace {name} {ENFORCE}-version=v1.33",
+            policy.enforce
+        );
+        return Err(forbidden(ctx, object, &why).because(Ground::PodSecurity));
+    }
     let pod_pointer = path.strip_suffix("/spec").unwrap_or_default();
     let annotations = find(object, &[pod_pointer, "/metadata/annotations"].concat());
     let annotations = annotations.unwrap_or(&Value::Null);
@@ -246,7 +265,7 @@ impl AdmissionEffects {
 
 /// Checks a valid object against the namespace's LimitRanges, quotas and PodSecurity level. `current` is the stored
 /// version of the object, if any. Limits and quotas are checked only for writes that can increase the usage: a new
-/// object, a changed Service, a changed PersistentVolumeClaim, or a resized pod.
+/// object, a changed Service, a changed PersistentVolumeClaim, an Ingress that asks for an address, or a resized pod.
 ///
 /// # Errors
 /// 403 if the namespace does not allow the object.
@@ -263,16 +282,28 @@ pub(super) fn admit(
         });
     }
     let is_new = current.is_none();
-    let is_changed =
-        |old: &Value| old["spec"] != object["spec"] || gains_metadata_access(object, old);
+    let address = &object["metadata"]["annotations"][ADDRESS];
+    let gains_address = ctx.kind.built_in_kind() == "Ingress"
+        && !address.is_null()
+        && current.is_none_or(|old| old["metadata"]["annotations"][ADDRESS] != *address);
+    let is_changed = |old: &Value| {
+        old["spec"] != object["spec"] || gains_metadata_access(object, old) || gains_address
+    };
     let has_changes = current.is_none_or(is_changed);
     // The checks are also skipped if a controller updates an object. Such an update must not fail because of what a
     // client stored earlier.
-    if !has_changes || (!is_new && ctx.request.is_internal()) {
+    let is_template = ctx
+        .kind
+        .rules
+        .pod_spec_pointer
+        .is_some_and(|path| path != "/spec");
+    let is_guarded = !ctx.request.passes_on_stored_objects() && (gains_address || is_template);
+    if !has_changes || (!is_new && ctx.request.is_internal() && !is_guarded) {
         return Ok(AdmissionEffects::default());
     }
     let warnings = check_pod_security(ctx, object, current, inputs.pod_security)?;
     let may_increase_usage = is_new
+        || gains_address
         || matches!(
             ctx.kind.built_in_kind(),
             "Service" | "PersistentVolumeClaim"
@@ -308,7 +339,7 @@ fn charge_quotas(
     }
     let decode_with_usage = |object: &Value| {
         let decoded = decode_for_quota(&qualified_plural, object.to_string().as_bytes())?;
-        let (used, _) = quota::usage(&qualified_plural, decoded.get(), now);
+        let used = decoded.usage(&qualified_plural, now);
         Ok::<_, Status>((decoded, used))
     };
     let (new, mut requested) = decode_with_usage(object)?;
@@ -317,6 +348,9 @@ fn charge_quotas(
         for (name, amount) in &mut requested {
             *amount = amount.saturating_sub(before.get(name).copied().unwrap_or_default());
         }
+    }
+    if let OwnedObject::Ingress(ingress) = &new {
+        charge_address(ctx, ingress, &mut requested)?;
     }
     requested.retain(|_, amount| *amount != Quantity::default());
     let (mut quota_updates, mut recount_bytes) = (Vec::new(), 0);
@@ -352,6 +386,41 @@ fn charge_quotas(
         quota_updates.push(stored.quota_status_update(&quota, &used)?);
     }
     Ok(quota_updates)
+}
+
+/// Sets what a new address of an Ingress adds: nothing if another Ingress has it, or if it takes the place of one that
+/// only this Ingress had.
+fn charge_address(
+    ctx: &Context<'_>,
+    ingress: &Ingress,
+    requested: &mut Amounts,
+) -> Result<(), Status> {
+    let charge = quota::address_usage(ingress);
+    if charge.is_empty() {
+        return Ok(());
+    }
+    let (mut others, mut own) = (BTreeSet::new(), None);
+    for (_, record) in ctx.view.range(&ctx.kind.key_prefix(ctx.namespace())) {
+        if codec::mentions(&record.value, ADDRESS) {
+            let stored: Ingress = serde_json::from_slice(&record.value).map_err(decode_error)?;
+            if stored.metadata.name != ingress.metadata.name {
+                others.extend(quota::shared_address(&stored));
+            } else if asks_for_address(&stored.metadata) {
+                own = Some(quota::shared_address(&stored));
+            }
+        }
+    }
+    let is_shared = |address: Option<String>| address.is_some_and(|it| others.contains(&it));
+    let named = Ingress {
+        metadata: ingress.metadata.clone(),
+        ..Ingress::default()
+    };
+    let is_free =
+        is_shared(quota::shared_address(&named)) || own.is_some_and(|own| !is_shared(own));
+    for (name, amount) in charge {
+        requested.insert(name, if is_free { Quantity::default() } else { amount });
+    }
+    Ok(())
 }
 
 /// A ResourceQuota or LimitRange as it is stored.
@@ -438,7 +507,7 @@ fn current_usage(
             if !quota::is_in_scope(quota, object.get()) {
                 continue;
             }
-            let (amounts, _) = quota::usage(&qualified_plural, object.get(), now);
+            let amounts = object.usage(&qualified_plural, now);
             for name in &names {
                 let sum = used.entry((**name).clone()).or_default();
                 *sum = sum.plus(amounts.get(**name).copied().unwrap_or_default());
@@ -521,7 +590,7 @@ fn all_in_namespace<T: DeserializeOwned>(
     Ok(found)
 }
 
-/// Decodes an object for computing its usage. Kinds other than pods, Services and PersistentVolumeClaims are only
+/// Decodes an object for computing its usage. Most kinds are only
 /// counted, and become `OwnedObject::Other`.
 fn decode_for_quota(qualified_plural: &str, json: &[u8]) -> Result<OwnedObject, Status> {
     OwnedObject::new(qualified_plural, json).map_err(decode_error)

@@ -71,6 +71,7 @@ pub(super) fn create(
     let field_warnings = apply_defaults(ctx, &mut object, inputs)?;
     let mut object = run_mutating_webhooks(ctx, object, inputs)?;
     super::host_places::record(ctx, &mut object, None);
+    super::crossings::mark(ctx, &mut object, None);
     let mut causes = Causes::default();
     ctx.check_object(&object, None, &mut causes);
     check_create_rules(ctx, &object, &mut causes);

@@ -6,6 +6,7 @@ mod create;
 mod custom;
 mod delete;
 mod ephemeral;
+mod guards;
 mod hostile;
 mod mistakes;
 mod names;

@@ -120,6 +120,7 @@ pub(super) fn replace(
         Ok(object)
     })?;
     super::host_places::record(ctx, &mut object, Some(current));
+    super::crossings::mark(ctx, &mut object, Some(current));
     let mut causes = new_errors(ctx, &object, current);
     forbid_new_finalizers(&object, current, &mut causes);
     (rules.validate_update)(&object, current, &mut causes);

@@ -233,7 +233,10 @@ impl Node {
     /// Follows a topic, or the pods' network, until the connection fails.
     async fn follow(&self, member: &str, topic: Option<TopicRequest>) -> anyhow::Result<()> {
         let turn = self.fleet.dials.acquire().await?;
-        let (outbox, mut inbox) = dial(&self.network, member, None).await?;
+        let (outbox, mut inbox) = match topic {
+            None => kagero_protocol::dial::dial_to_follow(&self.network, member).await?,
+            Some(_) => dial(&self.network, member, None).await?,
+        };
         drop(turn);
         outbox.relax();
         outbox.send(&FromDialler::WatchState)?;

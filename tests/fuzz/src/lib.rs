@@ -12,6 +12,7 @@ mod cel;
 mod cluster;
 mod custom;
 mod formats;
+mod http1;
 pub mod mutate;
 mod patch;
 mod peer;
@@ -23,7 +24,7 @@ mod query;
 pub type Target = fn(&[u8]);
 
 /// All targets by name; each has its stored inputs in the folder `corpus/NAME`.
-pub const TARGETS: [(&str, Target); 10] = [
+pub const TARGETS: [(&str, Target); 11] = [
     ("body", body::run),
     ("patch", patch::run),
     ("query", query::run),
@@ -34,6 +35,7 @@ pub const TARGETS: [(&str, Target); 10] = [
     ("proof", proof::run),
     ("cluster", cluster::run),
     ("formats", formats::run),
+    ("http1", http1::run),
 ];
 
 #[cfg(test)]
@@ -106,5 +108,10 @@ mod tests {
     #[test]
     fn the_corpus_of_formats_passes() {
         replay("formats");
+    }
+
+    #[test]
+    fn the_corpus_of_http1_passes() {
+        replay("http1");
     }
 }

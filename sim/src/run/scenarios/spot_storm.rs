@@ -92,6 +92,8 @@ pub(super) const NETWORK_REQUIRED_COVERAGE: &[&str] = &[
     "fault: cut-off",
     "fault: pause",
     "services: endpoints found right",
+    crate::checkers::routes::AGREED,
+    crate::checkers::routes::AGREED_AFTER_ONE_WAY,
     "policies: pairs of pods kept apart",
 ];
 

@@ -20,7 +20,7 @@ mod runtime;
 pub use bugs::EdgeBug;
 pub use clock::{CORRECT_RATE_PERCENT, START_UNIX_SECONDS, SimClock};
 pub use cloud::{POOL, SimCloud};
-pub use data_plane::FakeDataPlane;
+pub use data_plane::{FakeDataPlane, suspect_machines};
 pub use disk::{Disk, OpenDisk};
 pub use ethernet::{Device, Ethernet};
 pub use folders::{SimFolders, VolumeWrite, VolumeWriter};

@@ -40,7 +40,8 @@ impl CutLinks {
         self.0.borrow().contains(&(from.to_owned(), to.to_owned()))
     }
 
-    fn is_cut_between(&self, one: &str, other: &str) -> bool {
+    /// Whether either direction is cut.
+    pub fn is_cut_between(&self, one: &str, other: &str) -> bool {
         self.is_cut(one, other) || self.is_cut(other, one)
     }
 }

@@ -480,7 +480,7 @@ impl RaftPeer {
         if restored {
             self.quota.recount_events(&member.store.view());
         } else {
-            self.quota.update_event_count(&events);
+            self.quota.on_changes(&events);
         }
         for (tag, index) in ready.reads {
             member.on_read_index(tag, index);

@@ -9,10 +9,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use allowances::Allowances;
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::ResourceQuota;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kagero_env::memory::Memory;
+use kagero_env::memory::{Memory, MemoryUsage};
 use kagero_env::worker_threads::LONG_BYTES_MIN;
 use kagero_protocol::commit::{EVENTS_MAX, Refused};
 use kagero_protocol::wire::Contact;
@@ -28,6 +29,7 @@ use serde_json::Value;
 use crate::cache_lag::CacheLag;
 use crate::disk_link::is_bookkeeping;
 
+mod allowances;
 mod pressure;
 
 /// By default, the state may take 1/12 of a machine's memory. A leader needs much more memory than the state itself: it
@@ -147,6 +149,7 @@ pub(super) struct StateQuota {
     smallest: Option<SmallestQuota>,
     event_count: usize,
     memory: MemoryMonitor,
+    allowances: Allowances,
     cache_lag: CacheLag,
 }
 
@@ -175,8 +178,9 @@ impl StateQuota {
         self.smallest.as_ref()
     }
 
-    /// Updates the number of Kubernetes Events after these changes of the store.
-    pub(super) fn update_event_count(&mut self, changes: &[StoreChange]) {
+    /// Updates the number of Kubernetes Events, and the allowances, after these changes of the store.
+    pub(super) fn on_changes(&mut self, changes: &[StoreChange]) {
+        self.allowances.refund(changes);
         for change in changes.iter().filter(|c| c.key.starts_with(EVENTS_PREFIX)) {
             match (&change.previous, &change.current) {
                 (None, Some(_)) => self.event_count += 1,
@@ -215,18 +219,24 @@ impl StateQuota {
         };
         let used = view.memory_bytes();
         let growth_max = operations.iter().map(max_growth).sum();
-        let pressure = self.memory.record_write(growth_max).err();
+        let mut pressure = self.memory.record_write(growth_max).err();
+        if pressure.is_none() {
+            self.allowances.reset();
+        }
         // The fast path, which nearly all writes take. It needs no lookups.
         if pressure.is_none() && used + growth_max <= *quota {
             return Ok(());
         }
         // A client's write may shrink the stored object and still enlarge the decoded object a hundred times.
-        if let Some(pressure) = pressure
-            && pressure.is_above(CRITICAL_MEMORY_PERCENT)
-            && origin == WriteOrigin::Client
-            && !only_tidies(view, operations.iter(), &[])
+        let is_critical = |usage: &mut MemoryUsage| {
+            usage.is_above(CRITICAL_MEMORY_PERCENT)
+                && origin == WriteOrigin::Client
+                && !only_tidies(view, operations.iter(), &[])
+        };
+        if let Some(usage) = pressure.take_if(is_critical)
+            && !self.allowances.spend(operations, usage)
         {
-            return Err(pressure.into());
+            return Err(usage.into());
         }
         let growth: i64 = operations.iter().map(|op| view.memory_growth(op)).sum();
         let fits = |reserve: u64| used.saturating_add_signed(growth) <= quota + reserve;
@@ -237,6 +247,7 @@ impl StateQuota {
         let priority = priority.unwrap_or(Priority::Optional);
         if let Some(pressure) = pressure
             && priority == Priority::Optional
+            && !self.allowances.spend(operations, pressure)
         {
             return Err(pressure.into());
         }

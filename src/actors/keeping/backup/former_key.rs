@@ -19,6 +19,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::failures::{Failures, Saved};
 use super::{Reporter, WRITER};
 use crate::archive::snapshots::SaveNow;
 
@@ -39,6 +40,8 @@ pub struct FormerKey {
     pub save_now: Recipient<SaveNow>,
     /// Writes the answer and Events.
     pub reporter: Reporter,
+    /// Gets its failure.
+    pub failures: Failures,
 }
 
 impl FormerKey {
@@ -48,11 +51,12 @@ impl FormerKey {
             return;
         }
         // `unsaved` outlasts the old line, which may be removed while the store is down.
-        let (mut seen, mut unsaved, mut has_warned) = (Vec::new(), None, false);
+        let (mut seen, mut unsaved) = (Vec::new(), None);
         while self.cluster_view.has_changed().is_ok() {
             timers::sleep(CHECK_INTERVAL).await;
             if !self.cluster_view.is_leading() {
                 (seen, unsaved) = (Vec::<SealingKey>::new(), None);
+                self.failures.end(Saved::FormerKey);
                 continue;
             }
             let keys = self
@@ -64,20 +68,21 @@ impl FormerKey {
             if let [new, old] = &keys[..]
                 && keys != seen
             {
-                (unsaved, has_warned) = (Some((new.clone(), old.clone())), false);
+                unsaved = Some((new.clone(), old.clone()));
             }
             seen = keys;
             let Some((new, old)) = &unsaved else {
                 continue;
             };
             match self.save_and_answer(new, old).await {
-                Ok(()) => unsaved = None,
-                Err(_) if has_warned => {}
+                Ok(()) => {
+                    unsaved = None;
+                    self.failures.end(Saved::FormerKey);
+                }
                 Err(error) => {
-                    has_warned = true;
-                    self.reporter.warn(&format!(
-                        "Keep the old secret, which the backups still need: {error}"
-                    ));
+                    let text =
+                        format!("Keep the old secret, which the backups still need: {error}");
+                    self.failures.set(Saved::FormerKey, text, &self.reporter);
                 }
             }
         }

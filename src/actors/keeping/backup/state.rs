@@ -12,7 +12,6 @@ use kagero_cluster::raft::peer::archive::TakeSnapshot;
 use kagero_cluster::raft::peer::snapshot::encode;
 use kagero_cluster::replica::StoreHandle;
 use kagero_cluster::task_budget::spend;
-use kagero_control::Level;
 use kagero_records::backups::{STATE_NAMESPACE, VolumeBackup};
 use kagero_records::claim_backups::{ClaimBackups, REFILL_FROM};
 use kagero_resource::cache::storage::{annotation, phase};
@@ -20,6 +19,7 @@ use kagero_store::{Revision, View};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::failures::{Failures, Saved};
 use super::{RESTORE_FROM, Reporter, metadata_of, open_request};
 use crate::archive::snapshots::SaveNow;
 use crate::archive::{Archive, Header};
@@ -52,17 +52,16 @@ pub struct StateBackups {
 impl StateBackups {
     /// Runs until the node stops.
     pub async fn run(self) {
-        self.run_with(None).await;
+        self.run_with(None, Failures::default()).await;
     }
 
     /// Like [`Self::run`]. A requested copy succeeds only if `images` has saved all pushed images.
     #[doc(hidden)]
-    pub async fn run_with(mut self, images: Option<ImageBackups>) {
+    pub async fn run_with(mut self, images: Option<ImageBackups>, failures: Failures) {
         let namespace_key = format!("namespaces//{STATE_NAMESPACE}");
         let mut next_copy = Instant::now() + INTERVAL;
         // `seen` is the revision of the namespace whose request was last looked at.
         let (mut copied, mut seen, mut next_prune) = (None, None, None);
-        let mut has_failed = false;
         loop {
             match timeout_at(next_copy, self.cluster_view.changed()).await {
                 Ok(Ok(())) => sleep(DEBOUNCE_DELAY).await,
@@ -75,6 +74,7 @@ impl StateBackups {
             }
             let Some(view) = self.view_if_leading() else {
                 seen = None;
+                failures.end(Saved::State);
                 continue;
             };
             if let Some(record) = view.get(&namespace_key)
@@ -84,6 +84,9 @@ impl StateBackups {
                 && let Some(result) = self.copy(true).await.transpose()
             {
                 let mut result = result.map(|(id, _)| id);
+                if result.is_ok() {
+                    failures.end(Saved::State);
+                }
                 if let (Ok(id), Some(images)) = (&result, &images)
                     && let Err(error) = images.save().await
                 {
@@ -96,14 +99,13 @@ impl StateBackups {
                 match self.copy(false).await {
                     Ok(Some((_, revision))) => {
                         (copied, next_prune) = (Some(revision), Some(Instant::now()));
-                        if std::mem::take(&mut has_failed) {
-                            self.report_recovery();
-                        }
+                        failures.end(Saved::State);
                     }
                     Ok(None) => {}
                     Err(error) => {
-                        (has_failed, next_copy) = (true, Instant::now() + RETRY_DELAY);
-                        self.report_failure(&error);
+                        next_copy = Instant::now() + RETRY_DELAY;
+                        let text = format!("Cannot keep a snapshot for `kagero backup`: {error}");
+                        failures.set(Saved::State, text, &self.reporter);
                     }
                 }
             }
@@ -147,21 +149,6 @@ impl StateBackups {
             .await;
         let id = id.map_err(|error| error.to_string())?;
         Ok(Some((id, header.revision)))
-    }
-
-    fn report_failure(&self, error: &str) {
-        tracing::warn!(error, "cannot keep a snapshot for `kagero backup`");
-        let meta = kagero_control::named(STATE_NAMESPACE);
-        let message = format!("Cannot keep a snapshot for `kagero backup`: {error}");
-        let (reporter, level) = (&self.reporter, Level::Warning);
-        reporter.event("Namespace", &meta, level, "BackupFailed", &message);
-    }
-
-    /// This Event ends the failure on the list of problems.
-    fn report_recovery(&self) {
-        let meta = kagero_control::named(STATE_NAMESPACE);
-        let (reporter, message) = (&self.reporter, "Snapshots are kept again");
-        reporter.event("Namespace", &meta, Level::Normal, "SnapshotKept", message);
     }
 
     /// Removes the backups of long-deleted claims. Returns whether there is more to remove later.

@@ -1,6 +1,6 @@
 //! [`NetworkCopy`]: the objects that a member sends to every follower, for the pods' network.
 //!
-//! Every node gets every Node. So Nodes and pods are trimmed to what the network needs, once for all followers, and a
+//! Every node needs a route to every other. So Nodes and pods are trimmed to what the network needs, once for all followers, and a
 //! change of any other field reaches nobody.
 
 use bytes::Bytes;

@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::hub::{Hub, Join};
+use super::packing::{Packs, parts};
 use super::selection::Reader;
 use super::topics::{Subscription, Update};
 use super::{has_leader, split_into_parts, worker_writes};
@@ -42,6 +43,7 @@ const WRITE_WINDOW: Duration = Duration::from_secs(30);
 pub struct FollowerService {
     workers: WorkerService,
     hub: mpsc::Sender<Join>,
+    packs: Packs,
     submit: Recipient<Submit>,
     write_counts: Rc<RefCell<WriteCounts>>,
 }
@@ -81,6 +83,7 @@ impl FollowerService {
     /// Creates the service. `submit` plans writes on this node's replica.
     pub fn new(workers: WorkerService, threads: WorkerThreads, submit: Recipient<Submit>) -> Self {
         Self {
+            packs: Packs::new(threads.for_flow("system:kagero:followers")),
             hub: Hub::start(
                 workers.cluster_view.clone(),
                 threads.for_flow("system:kagero:followers"),
@@ -92,11 +95,12 @@ impl FollowerService {
         }
     }
 
-    /// Streams changes to a node until it disconnects, or until this member loses contact with the leader.
+    /// Streams changes to a node until it disconnects, or until this member loses contact with the leader. It
+    /// `unpacks` if its hello has said so.
     #[doc(hidden)]
     pub async fn serve(
         &self,
-        peer_role: &PeerRole,
+        (peer_role, unpacks): (&PeerRole, bool),
         outbox: &Outbox<FromListener>,
         inbox: &mut Inbox<FromDialler>,
     ) {
@@ -104,7 +108,7 @@ impl FollowerService {
             biased;
             frame = inbox.next() => frame,
             () = self.until_leader_is_lost(outbox, LEADER_CHECK_INTERVAL) => return,
-            _ = self.send_network(outbox) => return,
+            _ = self.send_network(outbox, unpacks) => return,
         };
         // A follower sends nothing else, so any other input means that the connection has ended.
         let Some(Ok(FromDialler::Subscribe(request))) = frame else {
@@ -136,7 +140,7 @@ impl FollowerService {
     }
 
     /// Streams the objects for the pods' network, and their changes, until the connection or the hub ends.
-    async fn send_network(&self, outbox: &Outbox<FromListener>) -> Option<()> {
+    async fn send_network(&self, outbox: &Outbox<FromListener>, unpacks: bool) -> Option<()> {
         let (reply, copy) = oneshot::channel();
         self.hub.send(Join::Network(reply)).await.ok()?;
         let (mut copy, mut sent, mut is_first) = (copy.await.ok()?, View::default(), true);
@@ -144,10 +148,16 @@ impl FollowerService {
             // Thousands of connections wake at once. They take turns, and a late one sends more changes in one message.
             self.workers.queue.wait().await;
             let view = copy.borrow_and_update().clone();
-            let changes = view.changes_since(&sent);
-            let changes = changes
-                .map(|(key, record)| (key.to_owned(), record.map(|record| record.value.clone())));
-            for part in split_into_parts(is_first, changes) {
+            let pack = if unpacks {
+                self.packs.get((!is_first).then_some(&sent), &view).await
+            } else {
+                None
+            };
+            let parts = match &pack {
+                Some(pack) => Box::new(pack.iter().cloned()) as Box<dyn Iterator<Item = _>>,
+                None => Box::new(parts(is_first, &sent, &view)),
+            };
+            for part in parts {
                 self.send_part(outbox, part.is_last, FromListener::StateUpdate(part))
                     .await?;
             }

@@ -27,9 +27,11 @@ const WRITER: Writer = Writer {
 };
 /// The key prefix of the ConfigMaps that store image names. The rest of the key is the hash of the image's name.
 pub(super) const IMAGE_KEY_PREFIX: &str = "configmaps/kube-system/kagero-image-";
-const IMAGE_LABEL: &str = "kagero.dev/pushed-image";
+pub(super) const IMAGE_LABEL: &str = "kagero.dev/pushed-image";
 /// Makes each push a change. Then the image counts as new, and the voters look for missing blobs at once.
 const REVISION_ANNOTATION: &str = "kagero.dev/pushed-after";
+/// The bytes of each of the image's blobs, in their order. Not every member has the blobs.
+const SIZES_ANNOTATION: &str = "kagero.dev/blob-sizes";
 /// The maximum number of image names in a cluster. Each blob lookup scans all names.
 const IMAGE_NAMES_MAX: usize = 2_000;
 /// The maximum number of attempts to store an image name. An attempt fails if another push writes the same name at the
@@ -109,8 +111,20 @@ impl ImageService {
         let (view, key) = (self.view().await?, image_key(&image.image));
         let name = key.rsplit('/').next();
         let owners = Vec::from_iter(retention::owner(&view, &image.image)?);
+        let (folder, digests) = (self.blobs.clone(), blobs_of(image));
+        let sizes = run_blocking(move || {
+            let size_of = |blob| {
+                folder
+                    .as_ref()
+                    .and_then(|it| it.size(blob))
+                    .unwrap_or(0)
+                    .to_string()
+            };
+            digests.iter().map(size_of).collect::<Vec<_>>().join(" ")
+        });
+        let sizes = sizes.await;
         let metadata = json!({"name": name, "labels": {IMAGE_LABEL: "true"}, "ownerReferences": owners,
-            "annotations": {REVISION_ANNOTATION: view.revision().to_string()}});
+            "annotations": {REVISION_ANNOTATION: view.revision().to_string(), SIZES_ANNOTATION: sizes}});
         let object =
             json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": image});
         let (name, verb) = if view.get(&key).is_some() {
@@ -216,6 +230,29 @@ pub(super) fn last_push(view: &View) -> Option<Revision> {
 
 pub(super) fn blobs_of(image: &PushedImage) -> Vec<Digest> {
     image.blobs.lines().flat_map(str::parse::<Digest>).collect()
+}
+
+/// The blobs of a ConfigMap's image with their sizes, if its name `is_wanted`. `folder` has the sizes that are not recorded.
+pub(super) fn sized_blobs(
+    record: &Record,
+    folder: &Blobs,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Vec<(Digest, u64)> {
+    let Some(image) = decode_image(record).filter(|image| is_wanted(&image.image)) else {
+        return Vec::new();
+    };
+    let object: serde_json::Value = serde_json::from_slice(&record.value).unwrap_or_default();
+    let recorded = object["metadata"]["annotations"][SIZES_ANNOTATION].as_str();
+    let mut recorded = recorded.unwrap_or_default().split(' ');
+    let with_size = |blob| {
+        let size = recorded
+            .next()
+            .and_then(|size| size.parse().ok())
+            .filter(|size| *size > 0);
+        let size = size.or_else(|| folder.size(&blob));
+        (blob, size.unwrap_or(0))
+    };
+    blobs_of(&image).into_iter().map(with_size).collect()
 }
 
 /// The image that a ConfigMap describes.

@@ -8,11 +8,12 @@
 
 pub mod backups;
 pub mod image_service;
+mod quota;
 mod receive;
 mod retention;
 mod upkeep;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -196,10 +197,21 @@ impl Registry {
         image: String,
         digest: Digest,
     ) -> Result<(), Status> {
+        let sizes = self.gather(&image, &digest).await?;
+        self.name_image(image, digest, sizes.into_keys().collect())
+            .await
+    }
+
+    /// Brings all blobs of an image to this node, and returns their sizes.
+    async fn gather(
+        self: &Rc<Self>,
+        image: &str,
+        digest: &Digest,
+    ) -> Result<BTreeMap<Digest, u64>, Status> {
         let (mut blobs, mut unread_manifests) =
             (BTreeSet::from([digest.clone()]), vec![digest.clone()]);
         while let Some(next) = unread_manifests.pop() {
-            let name = image.clone();
+            let name = image.to_owned();
             let parse = move |text: &[u8]| referenced_digests(&name, text);
             let references = self.parse_manifest(&next, parse).await?;
             let (manifests, other_blobs) = references.map_err(|error| invalid(&error))?;
@@ -215,11 +227,22 @@ impl Registry {
                 )));
             }
         }
-        for blob in &blobs {
-            if self.renew(blob).await.is_err() {
-                self.copy(blob).await?;
+        let mut sizes = BTreeMap::new();
+        for blob in blobs {
+            if self.renew(&blob).await.is_err() {
+                self.copy(&blob).await?;
             }
+            sizes.insert(blob.clone(), self.renew(&blob).await?);
         }
+        Ok(sizes)
+    }
+
+    async fn name_image(
+        &self,
+        image: String,
+        digest: Digest,
+        blobs: BTreeSet<Digest>,
+    ) -> Result<(), Status> {
         let lines: Vec<_> = blobs.iter().map(Digest::as_str).collect();
         tracing::info!(image, %digest, "an image is pushed");
         let pushed = PushedImage {

@@ -17,17 +17,28 @@ use serde::Deserialize;
 use tokio::io::{AsyncReadExt, DuplexStream, copy, sink};
 use tokio::time::timeout;
 
+use super::quota::{self, Room};
 use super::{Registry, invalid, retention};
 
 impl Registry {
     /// Receives the image `name`, and tells the client the result.
-    pub async fn receive(
+    pub async fn receive(self: Rc<Self>, namespace: String, name: String, client: DuplexStream) {
+        self.receive_within(None, namespace, name, client).await;
+    }
+
+    /// Like [`Self::receive`], if this node's blobs then have at most `bytes_max`.
+    #[doc(hidden)]
+    pub async fn receive_within(
         self: Rc<Self>,
+        bytes_max: Option<u64>,
         namespace: String,
         name: String,
         mut client: DuplexStream,
     ) {
-        let reply = match self.receive_image(&namespace, &name, &mut client).await {
+        let reply = match self
+            .receive_image(bytes_max, &namespace, &name, &mut client)
+            .await
+        {
             Ok(image) => Reply::Stored(image),
             Err(Status { code, message, .. }) => Reply::Failed { code, message },
         };
@@ -43,6 +54,7 @@ impl Registry {
 
     async fn receive_image(
         self: &Rc<Self>,
+        bytes_max: Option<u64>,
         namespace: &str,
         name: &str,
         client: &mut DuplexStream,
@@ -57,12 +69,19 @@ impl Registry {
             Ok::<_, Status>(architectures(&view))
         });
         let architectures = architectures.await?;
+        self.check_quota(&image, offer.sizes.clone()).await?;
         let mut missing = BTreeSet::new();
         for blob in offer.sizes.keys() {
             if self.renew(blob).await.is_err() && self.copy(blob).await.is_err() {
                 missing.insert(blob.clone());
             }
         }
+        let (blobs, bytes) = (
+            self.blobs.clone(),
+            quota::total(missing.iter().map(|blob| &offer.sizes[blob])),
+        );
+        let room = run_blocking(move || bytes_max.map(|max| Room::reserve(&blobs, bytes, max)));
+        let room = room.await.transpose()?;
         let wanted = Reply::Wanted {
             blobs: missing.clone(),
             architectures,
@@ -73,11 +92,25 @@ impl Registry {
         for blob in &missing {
             self.receive_blob(blob, offer.sizes[blob], client).await?;
         }
-        self.publish_image(image.clone(), offer.digest).await?;
+        drop(room);
+        // Other pushes may have ended meanwhile, and the offer need not name all blobs.
+        let sizes = self.gather(&image, &offer.digest).await?;
+        self.check_quota(&image, sizes.clone()).await?;
+        self.name_image(image.clone(), offer.digest, sizes.into_keys().collect())
+            .await?;
         if let Err(error) = self.service.remove_older_than(&image).await {
             tracing::warn!(image, %error, "cannot remove older images; the next push tries again");
         }
         Ok(image)
+    }
+
+    async fn check_quota(&self, image: &str, sizes: BTreeMap<Digest, u64>) -> Result<(), Status> {
+        let (view, blobs, image) = (
+            self.service.view().await?,
+            self.blobs.clone(),
+            image.to_owned(),
+        );
+        run_blocking(move || quota::check_namespace(&view, &blobs, &image, &sizes)).await
     }
 
     async fn receive_blob(

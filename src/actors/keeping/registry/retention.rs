@@ -59,11 +59,13 @@ pub(super) fn check_room(view: &View, image: &str) -> Result<(), Status> {
 }
 
 /// The images of the same repository that may go, with the revisions of their last pushes. May read the whole state.
+/// `image` counts as the newest, whether or not it is stored yet.
 pub(super) fn outdated(view: &View, image: &str) -> Vec<(Revision, String)> {
     let repository = image.split_inclusive(':').next().unwrap_or(image);
     let mut old = names(view, repository);
+    old.retain(|(_, name)| name != image);
     old.sort();
-    old.truncate(old.len().saturating_sub(NEWEST_KEPT));
+    old.truncate(old.len().saturating_sub(NEWEST_KEPT - 1));
     let finder = memmem::Finder::new(repository);
     for (key, record) in view.range("") {
         if old.is_empty() {

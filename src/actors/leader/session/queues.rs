@@ -2,6 +2,7 @@
 //!
 //! A new leader has thousands of nodes to dial. If all handshakes shared the processor, each would miss its deadline, and
 //! so would each retry. Then every node reports all its pods, and the controllers must not wait behind all these writes.
+//! A node whose pods have changed meanwhile has queues of its own, so new pods wait for neither.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,11 +18,23 @@ const TURN_TIME_MAX: Duration = Duration::from_millis(200);
 /// The number of sessions that write pods' reports at once.
 const WRITERS_MAX: usize = 128;
 
+/// The same for the first reports to a new leader, which hardly ever change anything.
+const REPEATERS_MAX: usize = 16;
+
+/// Why a session dials or writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Need {
+    /// The session is new, and none of its pods has changed.
+    CatchUp,
+    News,
+}
+
 /// Clones share the queues.
 #[derive(Clone)]
 pub(crate) struct Queues {
-    dials: Arc<Semaphore>,
-    writes: Arc<Semaphore>,
+    /// For each [`Need`].
+    dials: [Arc<Semaphore>; 2],
+    writes: [Arc<Semaphore>; 2],
 }
 
 /// The right to dial or to write once.
@@ -30,19 +43,21 @@ pub(super) struct Turn(OwnedSemaphorePermit);
 impl Default for Queues {
     fn default() -> Self {
         Self {
-            dials: Arc::new(Semaphore::new(DIALS_MAX)),
-            writes: Arc::new(Semaphore::new(WRITERS_MAX)),
+            dials: [DIALS_MAX; 2].map(Semaphore::new).map(Arc::new),
+            writes: [REPEATERS_MAX, WRITERS_MAX]
+                .map(Semaphore::new)
+                .map(Arc::new),
         }
     }
 }
 
 impl Queues {
-    pub(super) fn turn_to_dial(&self) -> impl Future<Output = Turn> + use<> {
-        Turn::at(self.dials.clone())
+    pub(super) fn turn_to_dial(&self, need: Need) -> impl Future<Output = Turn> + use<> {
+        Turn::at(self.dials[need as usize].clone())
     }
 
-    pub(super) fn turn_to_write(&self) -> impl Future<Output = Turn> + use<> {
-        Turn::at(self.writes.clone())
+    pub(super) fn turn_to_write(&self, need: Need) -> impl Future<Output = Turn> + use<> {
+        Turn::at(self.writes[need as usize].clone())
     }
 }
 

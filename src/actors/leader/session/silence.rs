@@ -55,7 +55,7 @@ impl NodeSession {
     fn excuse_own_delay(&mut self) {
         let now = Instant::now();
         let mut delay = now - std::mem::replace(&mut self.silence_checked_at, now);
-        if !self.is_in_dial_queue || self.dial_count > 0 {
+        if self.dial_waiter.is_none() || self.dial_count > 0 {
             delay = delay.saturating_sub(self.slowed(2 * CHECK_INTERVAL_MS));
         }
         self.last_heard = now.min(self.last_heard + delay);

@@ -44,6 +44,7 @@ pub(super) async fn facts(deps: &Dependencies, cache: Cache) -> Result<Facts, St
             .map(|quota| (quota.used_bytes, quota.quota_bytes)),
         store,
         fleet,
+        pod_security: deps.pod_security,
         ..Facts::default()
     })
 }

@@ -117,6 +117,7 @@ async fn ask(deps: &Dependencies, name: &str, node: &Node) -> Result<Vitals, Str
         if token.is_some() {
             // A worker's text does not go to the users of other namespaces. The members see the same Ingresses.
             (vitals.ingresses, vitals.orders_certificates) = (Vec::new(), false);
+            vitals.backup_failure = None;
         }
         Ok(vitals)
     };

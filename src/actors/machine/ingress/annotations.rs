@@ -14,6 +14,7 @@ use hyper::header::{self, HeaderValue};
 use kagero_ingress::{AddressRanges, Affinity, AuthOptions, CanaryRule, Cors, Protocol, Redirect};
 pub(super) use kagero_records::traffic::BasicAuthSettings;
 use kagero_records::traffic::basic_auth;
+use kagero_resource::cache::crossings::LOGIN_NAMESPACE;
 use kagero_resource::validate::ingress::is_unenforced_access_rule;
 use kagero_resource::validate::ingress::served::{BadValue, Dialect, NGINX, Values};
 use kagero_resource::validate::ingress::syntax::{
@@ -39,6 +40,8 @@ pub(super) struct AnnotationSettings {
     pub(super) denied_from: Option<AddressRanges>,
     pub(super) basic_auth: Option<BasicAuthSettings>,
     pub(super) external_auth: Option<ExternalAuthSettings>,
+    /// The value of [`LOGIN_NAMESPACE`].
+    pub(super) login_namespaces: Option<String>,
     /// The `Host` header to send to the backend. If `None`, the client's header is passed on.
     pub(super) host: Option<String>,
     /// Whether the Ingress's paths are regular expressions even without a rewrite.
@@ -119,6 +122,7 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         .and_then(parse_seconds)
         .expect("the table has a default");
     AnnotationSettings {
+        login_namespaces: annotations.and_then(|all| all.get(LOGIN_NAMESPACE).cloned()),
         protocol: values.text("backend-protocol").map(|name| match name {
             "HTTPS" => Protocol::Https,
             "GRPC" => Protocol::Grpc,

@@ -136,18 +136,18 @@ pub fn start_server(
     start_server_with(
         options,
         trusted_proxies,
-        (None, Suspects::default()),
+        (None, Suspects::default(), AddressRanges::default()),
         deps,
         open_files_max,
         memory_bytes,
     )
 }
 
-/// Like [`start_server`], with an access log, and the machines to avoid.
+/// Like [`start_server`], with an access log, the machines to avoid, and the ranges of pods and Services.
 pub fn start_server_with(
     options: IngressOptions,
     trusted_proxies: Option<AddressRanges>,
-    (access_log, suspects): (Option<AccessLog>, Suspects),
+    (access_log, suspects, inside): (Option<AccessLog>, Suspects, AddressRanges),
     deps: &Dependencies,
     open_files_max: Option<u64>,
     memory_bytes: u64,
@@ -175,14 +175,12 @@ pub fn start_server_with(
         observer: handle.observer(deps.metrics.clone()),
         access_log,
         suspects,
+        inside: inside.clone(),
     };
     let may_listen = trusted_proxies.is_some();
-    let mut server = IngressServer::new(
-        options,
-        settings,
-        Sources::new(trusted_proxies.unwrap_or_default()),
-        deps.clone(),
-    );
+    let mut sources = Sources::new(trusted_proxies.unwrap_or_default());
+    sources.inside = inside;
+    let mut server = IngressServer::new(options, settings, sources, deps.clone());
     server.may_listen = may_listen;
     server.sites = handle.sites.clone();
     server.troubles = handle.troubles.clone();

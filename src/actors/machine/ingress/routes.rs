@@ -2,21 +2,24 @@
 
 mod backends;
 mod canaries;
+mod crossings;
 mod problems;
 mod redirects;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
+pub(super) use crossings::UNGUARDED;
 use k8s_openapi::api::core::v1::ServiceSpec;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
-use kagero_agent::CLUSTER_DOMAIN;
 use kagero_ingress::{
     Affinity, ExternalAuth, LookAhead, PathMatch, Route, Rule, Site, is_redirect_target,
 };
 use kagero_resource::ObjectKey;
+use kagero_resource::cache::crossings::service_of_dns_name;
 use kagero_resource::cache::ingresses::class_of;
 use kagero_resource::limits::without_middle;
 use kagero_resource::validate::ingress::patterns::{is_pattern, split_look_ahead};
@@ -56,6 +59,8 @@ pub(super) trait ObjectLookup {
     fn slices(&self, key: &ObjectKey) -> Vec<Arc<Slice>>;
     /// The users that may access an Ingress, given its namespace and its settings for basic authentication.
     fn users(&self, namespace: &str, basic_auth: &BasicAuthSettings) -> UsersResult;
+    /// Whether an address is in the ranges of pods or of Services.
+    fn is_inside(&self, address: IpAddr) -> bool;
 }
 
 /// The Services that an Ingress uses: its backends, the Services that `ExternalName` backends point to, and the Service
@@ -90,16 +95,6 @@ pub(super) fn used_services(
     let external_name_targets: Vec<_> = external_name_targets.collect();
     service_keys.extend(external_name_targets);
     service_keys
-}
-
-/// The Service that a DNS name refers to in this cluster, such as `web.default.svc` or `web.default.svc.cluster.local`.
-fn service_of_dns_name(name: &str) -> Option<ObjectKey> {
-    let name = name.trim_end_matches('.');
-    let name = name
-        .strip_suffix(CLUSTER_DOMAIN)
-        .map_or(name, |name| name.trim_end_matches('.'));
-    let (service, namespace) = name.strip_suffix(".svc")?.split_once('.')?;
-    (!namespace.contains('.')).then(|| ObjectKey::new(namespace, service))
 }
 
 /// Sorts Ingresses with the oldest first, so that a new Ingress cannot take over the paths of an existing one.
@@ -171,6 +166,7 @@ impl<'a> RulesBuilder<'a> {
 
     /// All rules, and what is not served as its Ingress asks. That an annotation closes an Ingress is not among these.
     pub(super) fn finish(mut self) -> (Vec<Rule>, Vec<Problem>) {
+        crossings::check_logins(&self.drafts, &mut self.problems);
         // Among equally specific rules, the first one wins. So default backends go last, and get only the requests that
         // no other rule matches.
         self.drafts.sort_by_key(|draft| draft.is_default_backend);
@@ -290,7 +286,11 @@ impl<'a> RulesBuilder<'a> {
             let server = server.ok_or_else(|| {
                 format!("the address of an auth-… annotation cannot be used: {cause}")
             })?;
-            route.external_auth = Some(Arc::new(server.with_options(auth.options.clone())));
+            let named = settings.login_namespaces.as_deref();
+            let namespaces =
+                named.map(|named| crossings::login_namespaces(&route.namespace, named));
+            let server = server.with_options(auth.options.clone());
+            route.external_auth = Some(Arc::new(server.answered_by(namespaces)));
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ use kagero_cluster::replica::{Objects, StateUpdate};
 use kagero_ingress::{AddressRanges, CertificateError, Certificates, State, Table};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::addresses::{ADDRESS, LEASE_KEY_PREFIX, asks_for_address};
+use kagero_resource::cache::crossings::LOGIN_NAMESPACE;
 use kagero_resource::cache::ingress_hosts::{HOST_PLACES, HostOwners, SHARE_HOSTS_WITH};
 use kagero_resource::cache::ingresses::{class_of, is_served_by_kagero};
 use kagero_resource::limits::{CAUSE_BYTES_MAX, without_middle};
@@ -70,6 +71,8 @@ pub(super) struct Sources {
     /// The revision of the ACME challenge responses that the proxy has.
     challenges_revision: Revision,
     trusted_proxies: AddressRanges,
+    /// The ranges of pods and of Services.
+    pub(super) inside: AddressRanges,
     /// Those of the last build.
     sites: Arc<Sites>,
 }
@@ -79,8 +82,14 @@ pub(super) fn trim_ingress(ingress: &mut Ingress) {
     if let Some(annotations) = &mut ingress.metadata.annotations {
         annotations.retain(|name, value| {
             name.starts_with(NGINX_PREFIX)
-                || [CLASS_ANNOTATION, ADDRESS, HOST_PLACES, SHARE_HOSTS_WITH]
-                    .contains(&name.as_str())
+                || [
+                    CLASS_ANNOTATION,
+                    ADDRESS,
+                    HOST_PLACES,
+                    SHARE_HOSTS_WITH,
+                    LOGIN_NAMESPACE,
+                ]
+                .contains(&name.as_str())
                 || is_unenforced_access_rule(name, value, |_| None)
         });
     }
@@ -119,6 +128,7 @@ impl Sources {
             users: UserLists::default(),
             challenges_revision: 0,
             trusted_proxies,
+            inside: AddressRanges::default(),
             sites: Arc::default(),
         }
     }
@@ -367,5 +377,9 @@ impl routes::ObjectLookup for Sources {
 
     fn users(&self, namespace: &str, basic_auth: &annotations::BasicAuthSettings) -> UsersResult {
         self.users.get(namespace, basic_auth)
+    }
+
+    fn is_inside(&self, address: IpAddr) -> bool {
+        self.inside.contains(address)
     }
 }

@@ -306,6 +306,23 @@ async fn a_rule_on_the_service_or_a_private_class_closes_the_ingress() {
     }
 }
 
+/// A known weakness, which the manual lists.
+#[actix::test]
+async fn an_access_rule_in_a_controllers_configuration_is_not_seen() {
+    let mut node = TestNode::start(reserve_address());
+    let endpoint = start_backend("private").await;
+    let metadata = json!({"name": "ingress-nginx-controller", "namespace": "ingress-nginx"});
+    let data = json!({"whitelist-source-range": "192.0.2.0/24"});
+    node.set(
+        "configmaps/ingress-nginx/ingress-nginx-controller",
+        Some(&json!({"metadata": metadata, "data": data})),
+    );
+    node.add_ingress(endpoint);
+    node.wait_for_response("HTTP/1.1").await;
+    let response = get(node.http).await.unwrap();
+    assert!(response.contains("private"), "{response}");
+}
+
 #[actix::test]
 async fn a_server_that_stops_answers_the_request_in_flight() {
     let mut node = TestNode::start(reserve_address());

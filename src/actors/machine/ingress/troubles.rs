@@ -7,7 +7,7 @@ use std::rc::Rc;
 use kagero_records::vitals::{IngressEffect, IngressTrouble};
 use kagero_resource::ObjectKey;
 
-use super::routes::Problem;
+use super::routes::{Problem, UNGUARDED};
 
 /// Each kind of trouble is told for so many Ingresses. There may be thousands.
 const TROUBLES_MAX: usize = 200;
@@ -71,6 +71,7 @@ fn effect_of(reason: &str) -> IngressEffect {
     match reason {
         "IngressClosed" | "HostTaken" | "TooManyRules" => IngressEffect::Closed,
         "IngressPortTaken" => IngressEffect::NoPorts,
+        UNGUARDED => IngressEffect::Unguarded,
         "BadCertificate" => IngressEffect::BadCertificate,
         _ => IngressEffect::Ignored,
     }

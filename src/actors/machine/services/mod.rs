@@ -200,7 +200,7 @@ impl ServiceProxy {
         let mut changes = Changes::default();
         let mut warnings = Vec::new();
         let mut have_links_changed = false;
-        for key in keys {
+        for key in table::in_turns(keys) {
             let service_link = self
                 .services
                 .get(&key)

@@ -27,6 +27,8 @@ const MEMORY_DIVISOR: u64 = 8;
 /// The second half of that memory is a reserve, so that large Services cannot shut out all others. It is only for
 /// [`GUARANTEED_BINDINGS`] bindings of each Service, and for this many endpoints of each binding or DNS record.
 const RESERVE_ENDPOINTS_MAX: usize = 8;
+/// Beyond the reserve, a quarter as much again is for the namespaces that have less than this fraction of the limit.
+const SMALL_NAMESPACE_DIVISOR: usize = 64;
 /// The time between two calls of [`ServiceTable::tick`].
 pub(super) const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// One tick retries Services until their wanted routes add up to this many bytes: about 1,000 small Services, or a large
@@ -203,6 +205,8 @@ impl ServiceTable {
         let is_api = key.namespace == "default" && key.name == "kubernetes";
         let reserve_limit = if is_api {
             usize::MAX
+        } else if self.is_small(&key.namespace) {
+            (self.memory_bytes_max + self.memory_bytes_max / 4).max(limit)
         } else {
             self.memory_bytes_max.max(limit)
         };
@@ -254,6 +258,16 @@ impl ServiceTable {
         if dropped > 0 {
             self.short_of_memory.insert(key.clone(), wanted_bytes);
         }
+    }
+
+    fn is_small(&self, namespace: &str) -> bool {
+        let later = self.routes.range(ObjectKey::new(namespace, "")..);
+        let mut own = later.take_while(|(key, _)| key.namespace == namespace);
+        let left = own.try_fold(
+            self.memory_bytes_max / SMALL_NAMESPACE_DIVISOR,
+            |left, (_, routes)| left.checked_sub(memory_bytes(routes).max(BINDING_BYTES)),
+        );
+        left.is_some()
     }
 
     /// Whether [`Self::tick`] has anything to do.
@@ -314,6 +328,19 @@ impl ServiceTable {
             routes.sources(binding).cloned(),
         ))
     }
+}
+
+/// The order in which Services get their memory: the namespaces take turns. So after a restart, the one with the most
+/// Services loses routes, whatever its name is.
+pub(super) fn in_turns(keys: impl IntoIterator<Item = ObjectKey>) -> Vec<ObjectKey> {
+    let mut counts = BTreeMap::<String, usize>::new();
+    let with_turn = |key: ObjectKey| {
+        let count = counts.entry(key.namespace.clone()).or_default();
+        *count += 1;
+        (*count, key)
+    };
+    let turns: BTreeSet<_> = keys.into_iter().map(with_turn).collect();
+    turns.into_iter().map(|(_, key)| key).collect()
 }
 
 /// The bindings of a Service, in the order in which they get a limited resource.

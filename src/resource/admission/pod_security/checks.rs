@@ -12,7 +12,7 @@ use crate::cache::pods::METADATA_SERVICE_ANNOTATION;
 use crate::schema::json::items;
 use crate::version::KUBERNETES_MINOR;
 
-// Update the rules when Kagero moves to a later Kubernetes version: 1.34 forbids the field `host` in probes, 1.35
+// Update the rules when Kagero moves to a later Kubernetes version: 1.35
 // relaxes some rules for pods with `hostUsers: false`, and 1.37 allows more sysctls.
 const _: () = assert!(KUBERNETES_MINOR == 33, "later versions have more rules");
 

@@ -208,6 +208,23 @@ fn the_client_is_warned_if_policies_are_skipped_for_lack_of_steps() {
     );
 }
 
+/// A known weakness, which the manual lists.
+#[test]
+fn a_long_text_skips_a_policy_that_ignores_failures_without_a_warning() {
+    let mut cluster = Cluster::new();
+    let expression = "!object.metadata.annotations.a.matches(object.metadata.name)";
+    let spec = json!({"validations": [{"expression": expression}], "failurePolicy": "Ignore"});
+    cluster.create("validatingadmissionpolicies", policy("p", spec));
+    create_bindings(&mut cluster, 1, json!({"validationActions": ["Deny"]}));
+    let secret = |bytes: usize| {
+        let metadata = json!({"name": "s", "annotations": {"a": "s".repeat(bytes)}});
+        post("secrets", json!({ "metadata": metadata }))
+    };
+    let refused = cluster.send(&secret(1)).unwrap_err();
+    assert!(refused.message.contains("denied request"), "{refused}");
+    assert_eq!(cluster.send(&secret(20_000)).unwrap().warnings, [""; 0]);
+}
+
 #[test]
 fn a_controllers_create_is_admitted_even_if_the_policy_matches_only_certain_names() {
     let mut cluster = Cluster::new();

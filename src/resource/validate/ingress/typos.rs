@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use super::served::NGINX;
 use crate::cache::addresses::ADDRESS;
+use crate::cache::crossings::LOGIN_NAMESPACE;
 use crate::cache::ingress_hosts::SHARE_HOSTS_WITH;
 
 /// The annotations of ingress-nginx without which a site is open to everybody.
@@ -26,7 +27,7 @@ pub(super) fn intended_access_rule(key: &str) -> Option<&'static str> {
 
 /// The annotation of Kagero that `key` misspells.
 pub(super) fn intended_own_key(key: &str) -> Option<&'static str> {
-    let own = [ADDRESS, SHARE_HOSTS_WITH];
+    let own = [ADDRESS, SHARE_HOSTS_WITH, LOGIN_NAMESPACE];
     own.into_iter().find(|known| is_typo_of(key, known))
 }
 

@@ -81,7 +81,7 @@ impl Cluster {
             transaction,
         };
         let applied = self.store.apply(&command);
-        self.quota.update_event_count(&applied.events);
+        self.quota.on_changes(&applied.events);
         Ok(())
     }
 
@@ -298,6 +298,43 @@ fn a_clients_update_is_refused_but_not_its_deletion_while_the_leaders_memory_is_
     cluster.write(put(key, terminating_object(large))).unwrap();
     let key = key.to_owned();
     cluster.write(Operation::Delete { key }).unwrap();
+}
+
+#[test]
+fn the_namespace_that_has_filled_the_memory_stops_only_itself() {
+    let machine = Rc::new(FakeMachine::default());
+    let mut cluster = cluster();
+    cluster.quota = cluster
+        .quota
+        .with_shortage(Memory::new(machine.clone(), 1_000_000_000));
+    let dense = |number: usize| put(&format!("pods/greedy/{number}"), "{},".repeat(9_000));
+    for resident in [520_000_000, 600_000_000] {
+        machine.0.set(resident);
+        assert!(
+            (0..230)
+                .filter(|number| cluster.write(dense(*number)).is_ok())
+                .count()
+                <= 3
+        );
+        assert!(cluster.write(dense(230)).is_err());
+        cluster
+            .write(put(&format!("pods/shop/{resident}"), object(2_000)))
+            .unwrap();
+    }
+    assert!(
+        cluster
+            .write(put("pods/shop/large", object(40_000)))
+            .is_err()
+    );
+    assert!(cluster.fill("pods/shop/", 2_000) > 1_000);
+    cluster
+        .write(Operation::Delete {
+            key: "pods/shop/0".into(),
+        })
+        .unwrap();
+    cluster.write(put("pods/shop/next", object(2_000))).unwrap();
+    machine.0.set(710_000_000);
+    assert!(cluster.write(put("pods/bank/a", object(10))).is_err());
 }
 
 #[test]

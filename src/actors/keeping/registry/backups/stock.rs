@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout};
 use super::ImageBackups;
 use crate::archive::blob_object;
 use crate::backup::Reporter;
+use crate::backup::failures::{Failures, Saved};
 use crate::registry::image_service::{blobs_of, images, last_push};
 
 /// The pauses after failed saves.
@@ -44,7 +45,7 @@ fn short(blob: &Digest) -> u64 {
 
 impl ImageBackups {
     /// Runs until the node stops, and acts while it leads.
-    pub async fn run(self, reporter: Reporter) {
+    pub async fn run(self, reporter: Reporter, failures: Failures) {
         let mut states = self.registry.service.cluster_view.clone();
         let (mut stock, mut next_round) = (Stock::default(), Instant::now() + ROUND_INTERVAL);
         let (mut seen, mut retry_delay) = (None, None);
@@ -64,14 +65,17 @@ impl ImageBackups {
             }
             if !states.is_leading() {
                 (seen, retry_delay) = (None, None);
+                failures.end(Saved::Images);
                 continue;
             }
             seen = states.read(|state| last_push(&state.view)).flatten();
             let (saved, is_round) = (self.save().await, Instant::now() >= next_round);
-            if let Err(error) = &saved
-                && (retry_delay.is_none() || is_round)
-            {
-                reporter.warn(&format!("Cannot back up pushed images: {error}"));
+            match &saved {
+                Ok(()) => failures.end(Saved::Images),
+                Err(error) => {
+                    let text = format!("Cannot back up pushed images: {error}");
+                    failures.set(Saved::Images, text, &reporter);
+                }
             }
             retry_delay = saved
                 .is_err()

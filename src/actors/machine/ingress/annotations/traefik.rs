@@ -1,8 +1,9 @@
-//! Reads Traefik's annotations of a Service.
+//! Reads the annotations of a Service, which are mostly Traefik's.
 
 use std::collections::BTreeMap;
 
 use kagero_ingress::{Affinity, Protocol};
+use kagero_resource::cache::crossings::{NEEDS_SHARE, SHARE_WITH};
 use kagero_resource::validate::ingress::served::{BadValue, TRAEFIK_SERVICE};
 use serde::Deserialize;
 
@@ -16,6 +17,10 @@ pub(in crate::ingress) struct ServiceSettings {
     /// The cookie's name may be empty.
     pub(in crate::ingress) affinity: Option<Affinity>,
     pub(in crate::ingress) bad_values: Vec<BadValue>,
+    /// Whether it has [`NEEDS_SHARE`].
+    pub(in crate::ingress) needs_share: bool,
+    /// The value of [`SHARE_WITH`].
+    pub(in crate::ingress) guests: String,
 }
 
 #[derive(Deserialize)]
@@ -55,7 +60,10 @@ impl From<Metadata> for ServiceSettings {
             "h2c" => Protocol::Grpc,
             _ => Protocol::Http,
         });
+        let own = |name: &str| metadata.annotations.as_ref()?.get(name);
         Self {
+            needs_share: own(NEEDS_SHARE).is_some(),
+            guests: own(SHARE_WITH).cloned().unwrap_or_default(),
             protocol,
             affinity,
             bad_values: values.bad,

@@ -146,9 +146,11 @@ impl RulesBuilder<'_> {
                 }
                 _ => Protocol::Http,
             });
-        if is_external_name {
+        if let Some(alias) = service.as_deref().filter(|_| is_external_name) {
             let target = spec.external_name.as_deref().unwrap_or_default();
-            let found = self.endpoints_by_name(target, number);
+            let found = self
+                .check_alias(&origin.key, alias, target)
+                .and_then(|()| self.endpoints_by_name(target, number));
             route.endpoints = found.map_err(|reason| format!("{}: {reason}", route.name))?;
         } else if let Some(port) = port {
             route.endpoints = self.endpoints(&key, port);

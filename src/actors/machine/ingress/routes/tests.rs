@@ -27,6 +27,10 @@ impl ObjectLookup for FakeServices {
                 .ok_or_else(|| "no such Secret".to_owned())
         })
     }
+
+    fn is_inside(&self, _: IpAddr) -> bool {
+        false
+    }
 }
 
 /// A Service `web` whose port 80 is named `http`. `endpoints` are its addresses, each with its conditions.
@@ -234,6 +238,10 @@ fn an_external_name_service_may_point_outside_or_inside_the_cluster() {
         fn users(&self, namespace: &str, basic_auth: &BasicAuthSettings) -> UsersResult {
             self.1.users(namespace, basic_auth)
         }
+
+        fn is_inside(&self, address: IpAddr) -> bool {
+            address == IpAddr::from([10, 42, 0, 5])
+        }
     }
 
     // Returns the route's endpoints, its protocol, whether it refuses all requests, and the number of Services used.
@@ -255,6 +263,26 @@ fn an_external_name_service_may_point_outside_or_inside_the_cluster() {
     };
     let [http, https] = [Protocol::Http, Protocol::Https];
     let text = |text: &str| text.to_owned();
+    let (lookup, key) = (
+        AliasServices("", web_service(&[])),
+        ObjectKey::new("a", "i"),
+    );
+    let marked = json!({"metadata": {"annotations": {"kagero.dev/needs-share": "true"}}});
+    let marked: Service = serde_json::from_value(marked).unwrap();
+    for (target, is_allowed) in [
+        ("10.42.0.5", false),
+        ("192.168.1.7", true),
+        ("web.a.svc", true),
+        ("web.b.svc", false),
+    ] {
+        assert_eq!(
+            RulesBuilder::new(&lookup)
+                .check_alias(&key, &marked, target)
+                .is_ok(),
+            is_allowed,
+            "{target}"
+        );
+    }
     assert_eq!(
         route_of("example.com", 443),
         (text("example.com:443"), https, false, 1)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::networking::v1::Ingress;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::addresses::{ADDRESS, LEASE_KEY_PREFIX, RECORD};
+use kagero_resource::cache::crossings::{LOGIN_NAMESPACE, NEEDS_SHARE, SHARE_WITH};
 use kagero_resource::cache::ingress_hosts::{
     HOST_PLACES, HostOwners, SHARE_HOSTS_WITH, WWW_REDIRECT,
 };
@@ -205,4 +206,79 @@ async fn a_site_is_closed_while_the_path_of_its_login_is_refused() {
             .contains(SHARE_HOSTS_WITH)
     );
     assert!(get(node.http).await.unwrap().starts_with("HTTP/1.1 503"));
+}
+
+#[actix::test]
+async fn an_external_name_reaches_another_namespace_only_if_that_agrees_or_it_is_old() {
+    let mut node = TestNode::start(reserve_address());
+    node.add_ingress(start_backend("private").await);
+    node.set(INGRESS_KEY, None);
+    let spec = json!({"type": "ExternalName", "externalName": "web.default.svc.cluster.local"});
+    node.set(
+        "services/other/web",
+        Some(&json!({"metadata": {"name": "web"}, "spec": spec})),
+    );
+    let site = ingress(
+        "other",
+        &json!({}),
+        &json!({"rules": [rule("a", "/", "Prefix")]}),
+    );
+    node.set("ingresses.networking.k8s.io/other/web", Some(&site));
+    assert!(
+        node.wait_for_event("Unguarded")
+            .await
+            .contains("share-with=other")
+    );
+    node.wait_for_response("private").await;
+    let annotated = |name: &str, value: &str| json!({"metadata": {"annotations": {name: value}}});
+    node.merge("services/other/web", &annotated(NEEDS_SHARE, "true"));
+    for (guests, response) in [
+        ("blog", "503"),
+        ("blog, other", "private"),
+        ("", "503"),
+        ("*", "private"),
+    ] {
+        node.merge("services/default/web", &annotated(SHARE_WITH, guests));
+        node.wait_for_response(response).await;
+    }
+}
+
+#[actix::test]
+async fn only_a_named_namespace_answers_for_the_host_of_a_login() {
+    let mut node = TestNode::start(reserve_address());
+    node.add_ingress(start_backend("private").await);
+    let alias = json!({"type": "ExternalName", "externalName": "web.default.svc"});
+    node.set(
+        "services/sso/web",
+        Some(&json!({"metadata": {"name": "web"}, "spec": alias})),
+    );
+    // No name server is asked for this host, and it leads to no other machine.
+    let poser = ingress(
+        "sso",
+        &json!({}),
+        &json!({"rules": [rule("localhost", "/", "Prefix")]}),
+    );
+    node.set("ingresses.networking.k8s.io/sso/web", Some(&poser));
+    let login = json!({"nginx.ingress.kubernetes.io/auth-url": "http://localhost/auth"});
+    node.set(
+        INGRESS_KEY,
+        Some(&ingress(
+            "default",
+            &login,
+            &json!({"rules": [rule("a", "/", "Prefix")]}),
+        )),
+    );
+    while !node
+        .wait_for_event("Unguarded")
+        .await
+        .contains("login-namespace=sso")
+    {}
+    node.wait_for_response("private").await;
+    for (named, response) in [("", "502"), ("gone", "503"), ("sso", "private")] {
+        node.merge(
+            INGRESS_KEY,
+            &json!({"metadata": {"annotations": {LOGIN_NAMESPACE: named}}}),
+        );
+        node.wait_for_response(response).await;
+    }
 }

@@ -93,6 +93,29 @@ fn pods_are_blocked_if_their_namespace_has_too_many_selectors() {
     assert_eq!(allowed(SELECTORS_MAX + 1), [Some(0), Some(0), None]);
 }
 
+/// A known weakness, which the manual lists.
+#[test]
+fn all_namespaces_together_have_no_limit_on_selectors() {
+    let from = vec![json!({"podSelector": {}}); SELECTORS_MAX];
+    let spec =
+        json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{}, {"from": from}]});
+    let policy = Bytes::from(json!({ "spec": spec }).to_string());
+    let names: Vec<_> = (0..30).map(|number| format!("n{number}")).collect();
+    let policy_in = |name: &String| (ObjectKey::new(name, "p"), policy.clone());
+    let pod_in = |(name, octet): (&String, u8)| pod(name, "web", octet, 80);
+    let result = pod_policies(&Cluster {
+        process_memory_bytes: 8 << 30,
+        policies: names.iter().map(policy_in).collect(),
+        pods: names.iter().zip(0..30).map(pod_in).collect(),
+        namespaces: Vec::new(),
+        nodes: ["n1".to_owned()].into(),
+    });
+    for octet in 0..30 {
+        let rules = result[&address(octet)].ingress.as_ref().unwrap();
+        assert!(!rules.is_empty(), "the pod of n{octet} is blocked");
+    }
+}
+
 #[test]
 fn no_more_allow_rules_are_added_once_the_limit_is_exceeded() {
     let to_port = |port: u16| AllowRule {

@@ -216,3 +216,12 @@ async fn the_deletion_of_one_service_gives_routes_to_one_that_waits() {
     publisher.send_replace(view_of(&store));
     eventually("routes for s30", || has_port(30)).await;
 }
+
+#[test]
+fn one_namespace_cannot_take_the_routes_of_the_others() {
+    let (mut table, mut routes) = (full_table(), small());
+    table.limit_memory(&ObjectKey::new("shop", "web"), &mut routes);
+    assert_eq!(routes.bindings.len(), 1);
+    let keys = (0..100).map(key).chain([ObjectKey::new("shop", "web")]);
+    assert_eq!(crate::services::table::in_turns(keys)[1].namespace, "shop");
+}
