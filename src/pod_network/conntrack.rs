@@ -4,6 +4,9 @@
 //! kernel forwards its packets to the old server, even if the rules have changed. In kubernetes#139628 this lasted 13
 //! hours. So the UDP flows (tracked connections) to a removed server must be deleted. So must those that began while there
 //! was no server: the kernel remembers that they are not translated.
+//!
+//! A TCP connection that a dead machine never answers is remembered for two minutes. Its repeated first packets go to that
+//! machine, and so does each new connection that happens to get the same source port.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -28,13 +31,20 @@ const DELETE: u16 = 2;
 // Attributes of a flow. `ORIGINAL` and `REPLY` each hold a tuple: the addresses, protocol and ports of one direction.
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
+const STATUS: u16 = 3;
 const ID: u16 = 12;
 const FILTER: u16 = 25;
+const STATUS_MASK: u16 = 26;
+
+// Bits of `STATUS`.
+const SEEN_REPLY: u32 = 1 << 1;
+const DESTINATION_TRANSLATED: u32 = 1 << 5;
 
 // Attributes within a tuple.
 const TUPLE_ADDRESSES: u16 = 1;
 const TUPLE_PROTOCOL: u16 = 2;
 
+const TCP: u8 = 6;
 const UDP: u8 = 17;
 /// The size of `struct nfgenmsg`, which comes before the attributes of a message.
 const BODY_BYTES: usize = 4;
@@ -107,26 +117,66 @@ impl Conntrack {
         }))
     }
 
+    /// Deletes the TCP flows that were translated to a silent address and have had no answer, so that the current rules
+    /// apply to their next packet.
+    pub(crate) fn delete_unanswered_tcp_flows(
+        &mut self,
+        family: IpFamily,
+        is_silent: impl Fn(IpAddr) -> bool,
+    ) -> Result<(), NetlinkError> {
+        let mask = DESTINATION_TRANSLATED | SEEN_REPLY;
+        let flows = self.flows(family, TCP, Some((DESTINATION_TRANSLATED, mask)))?;
+        self.delete(
+            flows
+                .iter()
+                .filter(|flow| is_silent(flow.translated_destination.0)),
+        )
+    }
+
     /// All UDP flows of a family.
     fn udp_flows(&mut self, family: IpFamily) -> Result<Vec<Flow>, Errno> {
+        self.flows(family, UDP, None)
+    }
+
+    /// The flows of a protocol. `status` is the value that their status must have under a mask, and that mask.
+    fn flows(
+        &mut self,
+        family: IpFamily,
+        protocol: u8,
+        status: Option<(u32, u32)>,
+    ) -> Result<Vec<Flow>, Errno> {
         const PROTOCOL_NUMBER: u16 = 1;
         const ORIGINAL_FLAGS: u16 = 1;
         const REPLY_FLAGS: u16 = 2;
         const FILTER_BY_PROTOCOL: u32 = 1 << 3;
-        let protocol = Attributes::new().bytes(PROTOCOL_NUMBER, &[UDP]);
+        let protocol = Attributes::new().bytes(PROTOCOL_NUMBER, &[protocol]);
         let tuple = Attributes::new().nested(TUPLE_PROTOCOL, &protocol);
         let filter = Attributes::new()
             .number(ORIGINAL_FLAGS, 0)
             .number(REPLY_FLAGS, FILTER_BY_PROTOCOL);
-        let attributes = Attributes::new()
+        let mut attributes = Attributes::new()
             .nested(REPLY, &tuple)
             .nested(FILTER, &filter);
+        if let Some((value, mask)) = status {
+            attributes = attributes
+                .bytes(STATUS, &value.to_be_bytes())
+                .bytes(STATUS_MASK, &mask.to_be_bytes());
+        }
+        // Kernels before 5.15 ignore the status in a query.
+        let has_status = |flow: &ReceivedAttributes| {
+            status.is_none_or(|(value, mask)| {
+                let bits = flow.get(STATUS).and_then(|bits| bits.try_into().ok());
+                bits.is_some_and(|bits| u32::from_be_bytes(bits) & mask == value)
+            })
+        };
         let responses = self
             .socket
             .query(&message(family, GET, flags::DUMP, &attributes))?;
         Ok(responses
             .iter()
-            .filter_map(|response| read_flow(family, body_and_attributes(response, BODY_BYTES).1))
+            .map(|response| body_and_attributes(response, BODY_BYTES).1)
+            .filter(has_status)
+            .filter_map(|flow| read_flow(family, flow))
             .collect())
     }
 

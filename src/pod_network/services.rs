@@ -203,7 +203,7 @@ impl Services {
             self.generation.is_some(),
             "`replace` must be called before `update`"
         );
-        let mut changed_ports = BTreeMap::new();
+        let (mut changed_ports, mut has_left_silent) = (BTreeMap::new(), false);
         let (mut difference, mut committed) = (Difference::default(), Ok(()));
         let family = self.range.family();
         for (binding, backends) in changes {
@@ -214,6 +214,8 @@ impl Services {
             let previous = self.port_states.get(binding);
             let state = self.desired_state(*binding, backends, restrictions);
             if previous != state.as_ref() {
+                let mut slots = previous.iter().flat_map(|state| &state.slots);
+                has_left_silent |= slots.any(|it| self.is_avoided(it));
                 let address_kind = self.address_kind(*binding);
                 difference.record_change((*binding, address_kind), previous, state.as_ref());
                 changed_ports.insert(*binding, state);
@@ -239,6 +241,12 @@ impl Services {
             tracing::info!(%error, "updating the nftables table of Services failed; rewriting it");
             return self.load();
         }
+        if has_left_silent {
+            let is_silent = |address| self.avoided.iter().any(|it| it.contains(&address));
+            self.conntrack
+                .delete_unanswered_tcp_flows(family, is_silent)
+                .step("redirect unanswered connections")?;
+        }
         if has_udp_change {
             self.delete_stale_flows(|binding| bindings.contains(binding))
         } else {
@@ -246,8 +254,8 @@ impl Services {
         }
     }
 
-    /// Sends no new connections to these addresses, except for a binding that has no other endpoint. Existing connections
-    /// and UDP flows stay. It replaces the addresses of the last call.
+    /// Sends no new connections to these addresses, except for a binding that has no other endpoint. Connections that
+    /// await their first answer go to another endpoint. Open ones and UDP flows stay. It replaces the addresses of the last call.
     #[doc(hidden)]
     pub fn avoid(&mut self, addresses: Vec<RangeInclusive<IpAddr>>) -> Result<(), KernelError> {
         if self.avoided == addresses {

@@ -12,8 +12,9 @@ mod pace;
 mod tests;
 mod writing;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
@@ -49,6 +50,9 @@ const WORK_SHARE: Duration = Duration::from_millis(10);
 const SUBMITS_IN_FLIGHT_MAX: usize = 4;
 /// Shortest wait of the timer, so that the actor does not busy-loop while the clock does not advance.
 const TIMER_DELAY_MIN: Duration = Duration::from_millis(1);
+/// A new leader queues pods at once only until its cache has so many objects. The others get their first check later, a batch at a time.
+const QUEUED_AT_START_MAX: usize = 10_000;
+const LATER_BATCH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Queues the keys that the next pending change affects. Returns false if no change is pending.
 type MapStep =
@@ -95,6 +99,9 @@ struct LeaderState {
     churn: PodChurn,
     /// Changes whose affected keys have not been queued yet.
     pending_changes: PendingChanges,
+    /// The objects that await their first check, and when the next batch of them is queued.
+    unchecked: VecDeque<Arc<Vec<Change>>>,
+    next_unchecked: Duration,
     submits_in_flight: usize,
     /// The writes that wait for admission webhooks.
     admission_backlog: AdmissionBacklog,
@@ -108,6 +115,16 @@ struct LeaderState {
 }
 
 impl LeaderState {
+    fn queue_first_checks(&mut self, controllers: &[Box<dyn Controller>], objects: &[Change]) {
+        for (controller, queue) in controllers.iter().zip(&mut self.queues) {
+            let is_controlled_kind =
+                |change: &&Change| change.kind_prefix == controller.kind_prefix();
+            for change in objects.iter().filter(is_controlled_kind) {
+                queue.add_in_background(change.key.clone());
+            }
+        }
+    }
+
     /// Allows a key to be reconciled again. The cache must already contain the key's writes. After expensive work, the
     /// key is first paused for a while.
     fn release_key(&mut self, work: KeyWork, now: Duration) {
@@ -178,6 +195,12 @@ impl ControllerHost {
         self.run_mapping_steps(PendingChanges::map_next);
         self.run_mapping_steps(PendingChanges::queue_dependents);
         let now = self.clock.now();
+        if let Some(leading) = self.leading.as_mut().filter(|it| it.next_unchecked <= now)
+            && let Some(objects) = leading.unchecked.pop_front()
+        {
+            leading.queue_first_checks(&self.controllers, &objects);
+            leading.next_unchecked = now + LATER_BATCH_INTERVAL;
+        }
         self.sweep_events(now, ctx);
         self.resume_paused_keys(now);
         self.reconcile_due_keys(now, ctx);
@@ -309,6 +332,9 @@ impl ControllerHost {
         } else {
             leading.next_sweep
         };
+        if !leading.unchecked.is_empty() {
+            due = due.min(leading.next_unchecked);
+        }
         // While all submit slots are taken, the queues need no timer: `advance` runs afterwards.
         if leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX {
             let queues = leading.queues.iter().filter_map(|q| q.next_due(now));
@@ -397,6 +423,8 @@ impl Handler<CacheGrew> for ControllerHost {
             pacer: Pacer::default(),
             churn: PodChurn::default(),
             pending_changes: PendingChanges::default(),
+            unchecked: VecDeque::new(),
+            next_unchecked: now,
             submits_in_flight: 0,
             admission_backlog: AdmissionBacklog::default(),
             next_controller: 0,
@@ -407,12 +435,20 @@ impl Handler<CacheGrew> for ControllerHost {
         leading
             .event_ttl
             .observe(&message.events, self.clock.wall_time());
-        for (controller, queue) in self.controllers.iter().zip(&mut leading.queues) {
-            let is_controlled_kind =
-                |change: &&Change| change.kind_prefix == controller.kind_prefix();
-            for change in message.changes.iter().filter(is_controlled_kind) {
-                queue.add_in_background(change.key.clone());
-            }
+        // The first check of a pod only cleans up.
+        let has_only_pods = || {
+            message
+                .changes
+                .iter()
+                .all(|change| change.kind_prefix == "pods")
+        };
+        if message.cache.len() > QUEUED_AT_START_MAX
+            && !message.changes.is_empty()
+            && has_only_pods()
+        {
+            leading.unchecked.push_back(message.changes);
+        } else {
+            leading.queue_first_checks(&self.controllers, &message.changes);
         }
     }
 }

@@ -28,6 +28,10 @@ use repacking::Repacking;
 /// How many sweeps follow a change of pods quickly. Two release the pods, the third repacks their workloads, and at the
 /// last the allocator returns the memory.
 const QUICK_SWEEPS: u8 = 4;
+/// For each so many objects in the cache, a batch reads one more piece. Each clone that the readers get makes the next
+/// batch copy a part of every index.
+const OBJECTS_PER_FURTHER_PIECE: usize = 5_000;
+const FURTHER_PIECES_MAX: usize = 15;
 
 /// Sent to a reader while a new leader fills its cache. The reader should record these objects but not act on them
 /// yet, because related objects may still be missing. Sent at least once before [`CacheCompleted`].
@@ -195,7 +199,13 @@ impl Informer {
         else {
             return;
         };
-        let applied = filling.read_piece(&view);
+        let mut applied = filling.read_piece(&view);
+        for _ in 0..(filling.cache().len() / OBJECTS_PER_FURTHER_PIECE).min(FURTHER_PIECES_MAX) {
+            let more = filling.read_piece(&view);
+            applied.changes.extend(more.changes);
+            applied.events.extend(more.events);
+            applied.unreadable.extend(more.unreadable);
+        }
         self.announce_growth(&view, filling.cache(), applied);
         if let Some(cache) = filling.complete_cache() {
             for reader in &self.readers {

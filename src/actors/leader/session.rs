@@ -30,7 +30,7 @@ use kagero_raft::{ClusterId, PeerId, Term};
 use kagero_resource::{ObjectKey, Reply, Request, Status, limits};
 use listening::listen;
 use notifications::{NodeReplied, SessionReady};
-use queues::{Need, Queues, Turn};
+use queues::{Need, OPENING_TIME_MAX, Queues, Turn};
 use readiness::Readiness;
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -170,6 +170,8 @@ pub(super) struct NodeSession {
     dial_count: u64,
     /// The task that waits for a turn to dial.
     dial_waiter: Option<SpawnHandle>,
+    /// The task that holds that turn while the session opens.
+    opening: Option<SpawnHandle>,
     need: Need,
     readiness: Readiness,
     /// The status that was last written from the node's own description.
@@ -242,6 +244,7 @@ impl NodeSession {
             silence_checked_at: Instant::now(),
             dial_count: 0,
             dial_waiter: None,
+            opening: None,
             need: Need::CatchUp,
             last_status: None,
             last_description: NodeDescription::default(),
@@ -288,11 +291,14 @@ impl NodeSession {
         let (node, token) = (self.target.name.clone(), self.target.token.clone());
         let dialling = async move { dial_node(&*network, &address, &node, token.as_deref()).await };
         // A connection belongs to this thread and cannot be sent in a message, so the future calls a method instead.
-        ctx.spawn(
-            turn.spend_on(Box::pin(dialling))
-                .into_actor(self)
-                .map(|result, session, ctx| session.on_dialled(result, ctx)),
-        );
+        ctx.spawn(turn.spend_on(Box::pin(dialling)).into_actor(self).map(
+            |(result, turn), session, ctx| {
+                let turn = turn.filter(|_| result.is_ok());
+                session.opening =
+                    turn.map(|turn| ctx.run_later(OPENING_TIME_MAX, |_, _| drop(turn)));
+                session.on_dialled(result, ctx);
+            },
+        ));
     }
 
     fn on_dialled(
@@ -553,6 +559,8 @@ impl Handler<Assign> for NodeSession {
     fn handle(&mut self, assign: Assign, ctx: &mut Self::Context) {
         if !assign.full {
             self.hurry(ctx);
+        } else if let Some(opening) = self.opening.take() {
+            ctx.cancel_future(opening);
         }
         let (full, mut upsert, remove) = (assign.full, assign.upsert, assign.remove);
         self.target.needs_lease |= assign.poll;

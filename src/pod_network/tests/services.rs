@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
+use std::time::Duration;
 
 use super::lab::{Machine, ask_udp};
 use crate::netlink::nftables::{Nftables, Transaction};
@@ -116,6 +117,29 @@ fn new_connections_avoid_some_addresses_but_never_the_last_endpoint() {
         node.services.addresses_in_use().unwrap().is_empty(),
         "all are local"
     );
+}
+
+#[test]
+fn a_connection_that_a_silent_endpoint_has_not_answered_goes_to_another() {
+    let mut node = Node::new();
+    let web = binding_at(WEB, Protocol::Tcp);
+    node.pods[1].sh("nft 'add table ip off; add chain ip off in { type filter hook input priority 0; policy drop; }'");
+    node.set_endpoints(web, &[3], NOT_STICKY);
+    let Node {
+        machine, services, ..
+    } = &mut node;
+    let answer = std::thread::scope(|scope| {
+        let asking = scope.spawn(|| machine.ask_within(WEB, Duration::from_secs(20)));
+        while machine.sh("ss -Htn state syn-sent").is_empty() {
+            assert!(!asking.is_finished(), "the endpoint is not silent");
+        }
+        let third = [10, 42, 1, 3].into();
+        services.avoid(vec![third..=third]).unwrap();
+        let changes = BTreeMap::from([(web, backends(&[2, 3], NOT_STICKY))]);
+        services.update(&changes).unwrap();
+        asking.join().unwrap()
+    });
+    assert!(answer.unwrap().starts_with('2'));
 }
 
 #[test]

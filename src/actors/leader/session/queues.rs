@@ -11,8 +11,10 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// The number of dials that have a turn at once. Their handshakes take about a tenth of a dial's deadline.
-const DIALS_MAX: usize = 64;
+/// The number of sessions that open at once. Each step of a session with news waits for theirs.
+const DIALS_MAX: usize = 32;
+/// A session keeps its turn until the node has its pods, but no longer than this.
+pub(super) const OPENING_TIME_MAX: Duration = Duration::from_secs(1);
 /// A dial that takes longer goes on without its turn, so that dead machines hardly delay living ones.
 const TURN_TIME_MAX: Duration = Duration::from_millis(200);
 /// The number of sessions that write pods' reports at once.
@@ -67,13 +69,13 @@ impl Turn {
         Self(permit.expect("the semaphore is never closed"))
     }
 
-    pub(super) async fn spend_on<T>(self, dial: impl Future<Output = T>) -> T {
+    /// Also returns the turn, unless the dial was slow.
+    pub(super) async fn spend_on<T>(self, dial: impl Future<Output = T>) -> (T, Option<Self>) {
         let mut dial = pin!(dial);
-        let early = timeout(TURN_TIME_MAX, &mut dial).await;
-        drop(self.0);
-        match early {
-            Ok(result) => result,
-            Err(_) => dial.await,
+        if let Ok(result) = timeout(TURN_TIME_MAX, &mut dial).await {
+            return (result, Some(self));
         }
+        drop(self.0);
+        (dial.await, None)
     }
 }
