@@ -3,6 +3,7 @@
 //! The index is one flat set of pairs, and not a map from each value to a set of keys. Most values belong to only a few
 //! objects. A separate set for each value would waste memory, because each set allocates a tree node with 16 slots.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -12,20 +13,31 @@ use super::ObjectKey;
 
 /// Pairs of a value and an object's key. Cheap to clone, because clones share all unchanged parts.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Index(OrdSet<(Arc<str>, Arc<ObjectKey>)>);
+pub(super) struct Index(OrdSet<(Shared, Arc<ObjectKey>)>);
+
+/// A value. Its hash decides most comparisons, so that a lookup need not fetch the texts of the values that it passes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Shared(u64, Arc<str>);
+
+impl Shared {
+    fn of(text: &str) -> Self {
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(text);
+        Self(hash, text.into())
+    }
+}
 
 impl Index {
     /// Records that an object has this value.
     pub(super) fn insert(&mut self, value: &str, key: &Arc<ObjectKey>) {
         let existing = self.pairs_after(value, None).next();
         // All pairs with the same value share one allocation of the string.
-        let value = existing.map_or_else(|| Arc::from(value), |(value, _)| value.clone());
+        let value = existing.map_or_else(|| Shared::of(value), |(value, _)| value.clone());
         self.0.insert((value, key.clone()));
     }
 
     /// Records that an object no longer has this value.
     pub(super) fn remove(&mut self, value: &str, key: &Arc<ObjectKey>) {
-        self.0.remove(&(Arc::from(value), key.clone()));
+        self.0.remove(&(Shared::of(value), key.clone()));
     }
 
     /// Replaces an object's old value, if any, by its new one.
@@ -50,8 +62,8 @@ impl Index {
         &'a self,
         value: &str,
         last: Option<&ObjectKey>,
-    ) -> impl Iterator<Item = &'a (Arc<str>, Arc<ObjectKey>)> + use<'a> {
-        let value: Arc<str> = value.into();
+    ) -> impl Iterator<Item = &'a (Shared, Arc<ObjectKey>)> + use<'a> {
+        let value = Shared::of(value);
         // No object has an empty name, so the empty key sorts before all real keys.
         let last = last.cloned().unwrap_or_else(|| ObjectKey::new("", ""));
         let start = Bound::Excluded((value.clone(), Arc::new(last)));
