@@ -27,7 +27,7 @@ use self::session::Ended;
 
 const SUBCOMMAND: &str = "batch-runner";
 /// Where the pod's volume for the bundle and the cases' files is mounted.
-pub(crate) const WORK_DIR: &str = "/kagero-batch";
+pub const WORK_DIR: &str = "/kagero-batch";
 /// Relative to [`WORK_DIR`], because the path of a socket must be short.
 const SOCKET: &str = "socket";
 const RELAY_BYTES: usize = 64 << 10;
@@ -35,7 +35,7 @@ const RELAY_BYTES: usize = 64 << 10;
 const FAREWELL_TIME: Duration = Duration::from_millis(500);
 
 /// The command line of a step, in the built-in image or else in the user's.
-pub(crate) fn command_line(step: &str, has_image: bool) -> Vec<String> {
+pub fn command_line(step: &str, has_image: bool) -> Vec<String> {
     // Relative, because a pod of the process runtime has no root of its own.
     let mut line = if has_image {
         install::launcher().to_vec()

@@ -228,7 +228,13 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         Command::Image(arguments) => run_in_actix(arguments.execute()),
         Command::Recover(arguments) => run_if_usable(arguments.check(), arguments.execute()),
         Command::Backup(arguments) => run_in_actix(arguments.execute()),
-        Command::Compose(arguments) => run_in_actix(arguments.execute()),
+        Command::Compose(arguments) => run_in_actix(async {
+            let outcome = arguments.execute().await;
+            outcome.map_err(|error| match error.downcast_ref() {
+                Some(kagero_compose::ExitedWith(code)) => AlreadyReported(*code).into(),
+                None => error,
+            })
+        }),
         Command::Batch(arguments) => run_in_actix(async {
             arguments.execute().await.map_err(|error| match error {
                 BatchError::Failed(error) => error,

@@ -370,6 +370,17 @@ pub struct WatchStream {
 }
 
 impl WatchStream {
+    /// The next bytes of a stream that is no watch, such as a log; `None` at its end.
+    #[doc(hidden)]
+    pub async fn next_bytes(&mut self) -> Result<Option<Bytes>, ClientError> {
+        let frame = self.body.frame().await.transpose();
+        let frame = frame.map_err(|error| ClientError::Broken {
+            address: self.address.clone(),
+            error,
+        })?;
+        Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+    }
+
     /// The next event (`{"type", "object"}`); `None` when the server has ended the watch. If none arrives within
     /// `timeout`, returns [`ClientError::Timeout`], and the watch can still be used.
     pub async fn next(&mut self, timeout: Duration) -> Result<Option<Value>, ClientError> {
@@ -381,22 +392,14 @@ impl WatchStream {
             if self.buffer.len() > WATCH_LINE_BYTES_MAX {
                 return Err(ClientError::TooLong(WATCH_LINE_BYTES_MAX));
             }
-            let frame = timeout_at(deadline, self.body.frame()).await;
-            let frame = frame.map_err(|_| ClientError::Timeout {
+            let bytes = timeout_at(deadline, self.next_bytes()).await;
+            let bytes = bytes.map_err(|_| ClientError::Timeout {
                 address: self.address.clone(),
                 timeout,
             })?;
-            match frame {
+            match bytes? {
+                Some(bytes) => self.buffer.extend_from_slice(&bytes),
                 None => return Ok(None),
-                Some(Err(error)) => {
-                    let address = self.address.clone();
-                    return Err(ClientError::Broken { address, error });
-                }
-                Some(Ok(frame)) => {
-                    if let Ok(data) = frame.into_data() {
-                        self.buffer.extend_from_slice(&data);
-                    }
-                }
             }
         }
     }

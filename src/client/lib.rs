@@ -10,6 +10,7 @@ pub mod cluster_choice;
 pub mod cost;
 mod credentials;
 pub mod evict;
+pub mod exec;
 pub mod gate;
 pub mod kubeconfig;
 pub mod manifests;

@@ -1,36 +1,65 @@
-//! The table at the end of `up`: where each service is reached.
+//! Where each service is reached.
 
 use kagero_client::output::table;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::json::{items, number, service, text};
-use crate::translate::Workload;
+use crate::json::{containers, is_terminating, items, kind, name, number, service, text};
 
 /// A LoadBalancer may list every node.
 const HOSTS_SHOWN_MAX: usize = 3;
 
-pub fn summary(workloads: &[Workload], objects: &[Value]) -> String {
+/// `objects` and `pods` are those of the cluster.
+pub fn summary<'a>(
+    workloads: impl Iterator<Item = &'a Value>,
+    objects: &[Value],
+    pods: &[Value],
+) -> String {
     let mut rows = table(&["SERVICE", "RUNS AS", "ADDRESSES"]);
     for workload in workloads {
-        let own = objects
+        let is_own =
+            |object: &&Value| service(object) == service(workload) && !is_terminating(object);
+        let mut addresses = objects
             .iter()
-            .filter(|object| service(object) == workload.service);
+            .filter(is_own)
+            .flat_map(of_object)
+            .collect::<Vec<_>>();
+        addresses.extend(pods.iter().filter(is_own).flat_map(on_home));
         rows.add_row([
-            workload.service.clone(),
-            format!("{}/{}", workload.kind.to_lowercase(), workload.name),
-            own.flat_map(addresses).collect::<Vec<_>>().join(" "),
+            containers(workload)
+                .map(|it| text(&it["name"]))
+                .collect::<Vec<_>>()
+                .join(" "),
+            format!("{}/{}", kind(workload).to_lowercase(), name(workload)),
+            addresses.join(" "),
         ]);
     }
     rows.trim_fmt() + "\n"
 }
 
-/// `NODE` stands for a node's address.
-fn addresses(object: &Value) -> Vec<String> {
+/// The ports that a pod has at single addresses of its node.
+pub fn on_home(pod: &Value) -> Vec<String> {
+    let ports = containers(pod).flat_map(|container| items(&container["ports"]));
+    let shown =
+        ports.flat_map(|port| with_ports(text(&port["hostIP"]), &json!([port]), "hostPort"));
+    let node = text(&pod["spec"]["nodeName"]);
+    shown
+        .map(|address| format!("{address} (on {node})"))
+        .collect()
+}
+
+/// Those of a Service or an Ingress. `NODE` stands for a node's address.
+pub fn of_object(object: &Value) -> Vec<String> {
     let spec = &object["spec"];
-    let rules = items(&spec["rules"]);
-    let mut found: Vec<_> = rules
-        .map(|rule| format!("https://{}", text(&rule["host"])))
-        .collect();
+    let scheme = if spec["tls"].is_array() {
+        "https"
+    } else {
+        "http"
+    };
+    let mut found = Vec::new();
+    for rule in items(&spec["rules"]) {
+        let paths = items(&rule["http"]["paths"]).map(|it| text(&it["path"]).trim_end_matches('/'));
+        found.extend(paths.map(|path| format!("{scheme}://{}{path}", text(&rule["host"]))));
+    }
     for host in items(&object["status"]["loadBalancer"]["ingress"]).take(HOSTS_SHOWN_MAX) {
         let host = host["ip"].as_str().unwrap_or(text(&host["hostname"]));
         found.extend(with_ports(host, &spec["ports"], "port"));
@@ -57,8 +86,6 @@ fn with_ports(host: &str, ports: &Value, field: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -76,11 +103,11 @@ mod tests {
                 "NODE:30053/udp",
             ),
             (
-                json!({"spec": {"rules": [{"host": "a.test"}]}, "status": status}),
+                json!({"spec": {"rules": [{"host": "a.test", "http": {"paths": [{"path": "/"}]}}], "tls": []}, "status": status}),
                 "https://a.test",
             ),
         ] {
-            assert_eq!(addresses(&object).join(" "), expected);
+            assert_eq!(of_object(&object).join(" "), expected);
         }
     }
 }

@@ -6,10 +6,11 @@ use kagero_client::client::Patch;
 use kagero_client::output::print_stderr;
 use serde_json::{Value, json};
 
+use crate::file::File;
 use crate::json::{is_workload, key, service};
 use crate::namespace::Namespace;
 use crate::program::Compose;
-use crate::translate::{Project, REVISION_LABEL};
+use crate::translate::{LEFT_OUT, Project, REVISION_LABEL, object_name};
 
 /// The kinds and names of objects.
 pub type Keys = BTreeSet<(String, String)>;
@@ -17,6 +18,7 @@ pub type Keys = BTreeSet<(String, String)>;
 /// The dormant services that are in the cluster.
 pub fn services(
     compose: &Compose,
+    file: &File,
     project: &Project,
     contents: &[Value],
 ) -> anyhow::Result<BTreeSet<String>> {
@@ -32,7 +34,11 @@ pub fn services(
         .filter(|name| !name.is_empty() && !is_enabled(name));
     let mut services: BTreeSet<_> = others.map(str::to_owned).collect();
     if !services.is_empty() {
-        services = &services & &compose.all_services()?;
+        let mut all = compose.all_services()?;
+        all.retain(|key| {
+            file.config[LEFT_OUT][key].is_null() && file.config["services"][key].is_null()
+        });
+        services = &services & &all.iter().map(|key| object_name(key)).collect();
     }
     for name in &services {
         print_stderr(format_args!(

@@ -1,6 +1,6 @@
 //! `kagero compose down`: removes what `up` has applied, whatever the file says today.
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use kagero_apply::{Data, Reference};
 use kagero_client::client::ClientError;
 use kagero_client::cluster_choice::ClusterChoice;
@@ -9,23 +9,18 @@ use serde_json::Value;
 
 use crate::json::{is_terminating, items, key, kind, shown, text};
 use crate::namespace::{CLAIM, Namespace, Standing};
-use crate::program::Compose;
+use crate::state::{self, State};
 use crate::translate::bound_path;
 use crate::up::{print_changes, print_remarks};
-use crate::{Options, removal};
+use crate::{Options, helper, removal};
 
 pub async fn execute(
     options: &Options,
     with_volumes: bool,
     cluster: &ClusterChoice,
 ) -> anyhow::Result<()> {
-    let project = if let Some(name) = &options.project_name {
-        name.clone()
-    } else {
-        let config = Compose::find(options).and_then(|compose| compose.config());
-        text(&config.context("without -p NAME, the file must name the project")?["name"]).to_owned()
-    };
-    let namespace = Namespace::new(cluster.client().await?, &project)?;
+    let namespace = options.namespace(cluster).await?;
+    let project = &namespace.project;
     let (client, id) = (&namespace.client, namespace.set_id());
     let contents = namespace.contents().await?;
     let inventory = kagero_apply::inventory(client, &id).await?;
@@ -45,8 +40,9 @@ pub async fn execute(
     } else {
         Vec::new()
     };
-    let takes_namespace =
-        with_volumes && spared.is_empty() && namespace.standing().await? == Standing::Own;
+    let forgets =
+        with_volumes && !keeps_home(&namespace, &State::read(&contents)?) && spared.is_empty();
+    let takes_namespace = forgets && namespace.standing().await? == Standing::Own;
     if options.dry_run {
         for object in inventory
             .iter()
@@ -68,6 +64,7 @@ pub async fn execute(
     } else {
         Data::Keep
     };
+    helper::delete_all(&namespace).await?;
     let report = kagero_apply::remove_except(client, &id, data, &spared).await?;
     print_changes(&report);
     print_remarks(&report);
@@ -78,10 +75,26 @@ pub async fn execute(
         Ok([namespace.pods().await?, left].concat())
     })
     .await?;
+    if let Some(state) = state::find(&contents).filter(|_| forgets) {
+        client.delete(&namespace.path_of(state)).await?;
+    }
     if takes_namespace {
         delete_if_empty(&namespace).await?;
     }
     Ok(())
+}
+
+/// The next `up` must find the paths that the services have used.
+fn keeps_home(namespace: &Namespace, state: &State) -> bool {
+    let node = state.home.node.as_ref().filter(|_| state.has_paths);
+    if let Some(node) = node {
+        print_stderr(format_args!(
+            "the paths on the home {node} stay, and so does its record; to forget it: kubectl -n {} delete configmap {}",
+            namespace.name,
+            state::NAME
+        ));
+    }
+    node.is_some()
 }
 
 /// Names and returns the claims of bind mounts. Docker never deletes such data, and the claim may be its only copy.
@@ -153,6 +166,7 @@ fn is_incidental(object: &Value) -> bool {
             _
         ) | ("ServiceAccount", "default")
             | ("ConfigMap", "kube-root-ca.crt")
-    ) || kind(object) == "ReplicaSet"
-        && object["metadata"]["ownerReferences"][0]["kind"] == "Deployment"
+    ) || helper::is_helper(object)
+        || kind(object) == "ReplicaSet"
+            && object["metadata"]["ownerReferences"][0]["kind"] == "Deployment"
 }

@@ -2,6 +2,7 @@
 //!
 //! Each step can be interrupted and run again, and none overwrites what a service has written.
 
+pub mod streamed;
 #[cfg(test)]
 mod tests;
 
@@ -17,7 +18,7 @@ use anyhow::{Context, bail};
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2, syncfs};
 use rustix::io::Errno;
 
-use crate::init_words::{FROM_ARCHIVE, FROM_IMAGE};
+use crate::init_words::{FROM_ARCHIVE, FROM_IMAGE, SENT};
 use crate::translate::tree::{self, Content, Entry, Tree, digest};
 
 /// In a volume: what is still being written.
@@ -112,6 +113,8 @@ fn update(tree: &Tree, volume: &Path) -> io::Result<()> {
         read => serde_json::from_slice(&read?)?,
     };
     let before = record.clone();
+    // What is left of a folder that has moved in may be a part of its old data.
+    let has_moved_in = volume.join(SENT).try_exists()? && volume.join(tree::ROOT).try_exists()?;
     for name in before.keys().filter(|name| !tree.contains_key(*name)) {
         if volume.join(name).symlink_metadata().is_ok() {
             println!(
@@ -130,12 +133,18 @@ fn update(tree: &Tree, volume: &Path) -> io::Result<()> {
         }
         let replaceable = old.filter(|old| old.0 != FOLDER && new.0 != FOLDER);
         let is_ours = |found| found == new.0 || replaceable.is_some_and(|old| old.0 == found);
-        if has_real_parent(&path) && found(&path)?.is_none_or(is_ours) {
+        if has_moved_in {
+            if found(&path)? != Some(new.0) {
+                println!(
+                    "{name} is not sent, because its folder has moved in; `kagero compose cp` sends it"
+                );
+            }
+        } else if has_real_parent(&path) && found(&path)?.is_none_or(is_ours) {
             write(entry, &path, &volume.join(PARTIAL), old.is_some())?;
             record.insert(name.clone(), new);
         } else {
             println!(
-                "{name} is not updated, because a service has changed it or its type differs; delete it in the pod to get the new one"
+                "{name} is not updated, because a service has changed it or its type differs; `kagero compose cp` replaces it"
             );
         }
     }

@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::json::{entries, items, text};
 use crate::namespace::Namespace;
 use crate::program::Compose;
+use crate::translate::object_name;
 
 /// For each image that Compose builds, the services that run it. Not all of them need have `build`.
 pub fn built(config: &Value) -> BTreeMap<String, Vec<&str>> {
@@ -45,10 +46,20 @@ pub fn check_named(config: &Value) -> anyhow::Result<()> {
     }
 }
 
-pub async fn build(compose: &Compose<'_>, config: &Value, client: &Client) -> anyhow::Result<()> {
-    let Some((service, _)) = with_build(config).find(|(_, service)| service["platform"].is_null())
+/// `images` is a part of [`built`].
+pub async fn build(
+    compose: &Compose<'_>,
+    config: &Value,
+    images: &BTreeMap<String, Vec<&str>>,
+    client: &Client,
+) -> anyhow::Result<()> {
+    let mut keys = images.values().flatten().copied().collect::<Vec<_>>();
+    keys.retain(|key| config["services"][key]["build"].is_object());
+    let Some(service) = keys
+        .iter()
+        .find(|key| config["services"][key]["platform"].is_null())
     else {
-        return compose.build(None);
+        return compose.build(&keys, None);
     };
     let platform = match client.get("/api/v1/nodes").await {
         Err(error) if error.code() == Some(403) => {
@@ -59,23 +70,24 @@ pub async fn build(compose: &Compose<'_>, config: &Value, client: &Client) -> an
         }
         nodes => platform_of(&nodes.context("listing the nodes")?, service)?,
     };
-    compose.build(platform.as_deref())
+    compose.build(&keys, platform.as_deref())
 }
 
 /// Returns each service's image in the cluster. Its name changes exactly when its content does.
 pub async fn push(
-    config: &Value,
+    images: &BTreeMap<String, Vec<&str>>,
     namespace: &Namespace,
 ) -> anyhow::Result<BTreeMap<String, String>> {
     let mut pushed = BTreeMap::new();
-    for (image, services) in built(config) {
-        let package = push::from_engine(None, &image).await?;
-        let name = push::push(&namespace.client, &namespace.name, services[0], &package).await;
+    for (image, services) in images {
+        let package = push::from_engine(None, image).await?;
+        let first = object_name(services[0]);
+        let name = push::push(&namespace.client, &namespace.name, &first, &package).await;
         let name = name.with_context(|| format!("pushing {image}"))?;
         pushed.extend(
             services
-                .into_iter()
-                .map(|service| (service.to_owned(), name.clone())),
+                .iter()
+                .map(|service| ((*service).to_owned(), name.clone())),
         );
     }
     Ok(pushed)

@@ -1,4 +1,4 @@
-//! The programs of a service's init containers: `kagero compose-wait NAME…` and `kagero compose-fill …`.
+//! The programs that run in pods: `kagero compose-wait NAME…`, `compose-fill …` and `compose-files …`.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -8,9 +8,8 @@ use anyhow::{Context, anyhow};
 use kagero_client::output::print_stderr;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::init_words::WAIT_SUBCOMMAND;
+use crate::init_words::{FILES_SUBCOMMAND, FILL_SUBCOMMAND, WAIT_SUBCOMMAND};
 
-const FILL_SUBCOMMAND: &str = "compose-fill";
 /// The pod's own node answers the lookups.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -22,6 +21,7 @@ pub fn run_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
     let outcome = match subcommand.to_str()? {
         WAIT_SUBCOMMAND => wait(rest),
         FILL_SUBCOMMAND => crate::fill::run(rest),
+        FILES_SUBCOMMAND => crate::fill::streamed::run(rest),
         _ => return None,
     };
     let Err(error) = outcome else {

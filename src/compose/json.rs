@@ -3,7 +3,7 @@
 pub use kagero_apply::text;
 use serde_json::Value;
 
-use crate::translate::SERVICE_LABEL;
+use crate::translate::{SERVICE_LABEL, object_name};
 
 pub fn number(value: &Value) -> i64 {
     value.as_i64().unwrap_or_default()
@@ -41,6 +41,46 @@ pub fn service(object: &Value) -> &str {
 
 pub fn is_workload(object: &Value) -> bool {
     object["spec"]["template"].is_object()
+}
+
+/// The spec of a pod, or of a workload's pods.
+fn pod_spec(object: &Value) -> &Value {
+    let template = &object["spec"]["template"];
+    let pod = if template.is_object() {
+        template
+    } else {
+        object
+    };
+    &pod["spec"]
+}
+
+/// The containers of a pod or of a workload that run services.
+pub fn containers(object: &Value) -> impl Iterator<Item = &Value> {
+    let spec = pod_spec(object);
+    let awaited = items(&spec["initContainers"]).filter(|it| it["restartPolicy"] == "Always");
+    awaited.chain(items(&spec["containers"]))
+}
+
+pub fn has_node_path(object: &Value) -> bool {
+    items(&pod_spec(object)["volumes"]).any(|volume| volume["hostPath"].is_object())
+}
+
+/// Whether one of the services as the file names them has this container. An empty list stands for all.
+pub fn is_among(named: &[String], container: &Value) -> bool {
+    named.is_empty()
+        || named
+            .iter()
+            .any(|key| container["name"] == object_name(key))
+}
+
+/// Whether the pod or the workload runs one of these services. An empty list stands for all.
+pub fn runs_any(object: &Value, named: &[String]) -> bool {
+    containers(object).any(|container| is_among(named, container))
+}
+
+pub fn claims(object: &Value) -> impl Iterator<Item = &str> {
+    let volumes = items(&pod_spec(object)["volumes"]);
+    volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
 }
 
 pub fn is_terminating(object: &Value) -> bool {

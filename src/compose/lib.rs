@@ -1,39 +1,68 @@
 //! `kagero compose`: runs a Compose or stack file on a cluster.
 //!
-//! Compose's own `program` resolves the file and builds its `images`, and [`translate`] turns the result into objects.
-//! `up` applies them to the project's `namespace`, prunes all but the `dormant` services, and follows the `rollout`.
-//! `in_pod` has the programs of the init containers.
+//! Compose's own `program` resolves the `file` and builds its `images`, and [`translate`] turns the result into objects.
+//! A `plan` adds what the cluster knows: the `home`, the `level`, and the images after a `pull`. It is kept in the `state`.
+//! `up` makes the `transfer` of large folders, applies the objects to the project's `namespace`, prunes all but the
+//! `dormant` services, and follows the `rollout`. `in_pod` has the programs of the init containers and `helper` pods.
 
 mod addresses;
+mod archive;
+mod cp;
 mod dormant;
 mod down;
+mod exec;
+mod file;
 #[cfg(feature = "in-pod")]
 mod fill;
+mod helper;
+mod home;
 mod images;
 #[cfg(feature = "in-pod")]
 pub mod in_pod;
 mod init_words;
+mod instances;
 mod json;
+mod level;
+mod logs;
 mod namespace;
+mod plan;
+mod power;
 mod program;
+mod pull;
 mod readiness;
 mod removal;
 mod rollout;
+mod run;
+mod session;
+mod state;
+mod transfer;
 pub mod translate;
 mod up;
 
 use std::path::PathBuf;
 
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
+use futures::FutureExt;
 use kagero_client::cluster_choice::ClusterChoice;
+
+use crate::namespace::Namespace;
 
 /// The end of `--help`.
 pub const EXAMPLES: &str = "Examples:
   kagero compose up
   kagero compose -f compose.yaml -f production.yaml -p shop up
   kagero compose up --dry-run > objects.yaml
+  kagero compose pull && kagero compose up
+  kagero compose logs -f web
+  kagero compose exec db sh
   kagero compose down
   kagero compose -p shop down --volumes";
+
+/// The error of `exec` and `run` for a command that has ended with this code, and has said why.
+#[derive(Debug, thiserror::Error)]
+#[error("the command has exited with code {0}")]
+pub struct ExitedWith(pub u8);
 
 /// The arguments of `kagero compose`.
 #[derive(Args, Debug)]
@@ -50,20 +79,61 @@ pub struct ComposeArgs {
 #[derive(Debug, Subcommand)]
 enum ComposeCommand {
     /// Build the images, create or update the services, and wait until they are ready
-    Up {
-        #[command(flatten)]
-        options: Options,
-        #[command(flatten)]
-        arguments: up::UpArgs,
-    },
+    Up(With<up::UpArgs>),
     /// Remove the services, and keep their volumes
-    Down {
-        #[command(flatten)]
-        options: Options,
-        /// Also delete the named volumes, with their data. The data of bind mounts stays
-        #[arg(short, long)]
-        volumes: bool,
-    },
+    Down(With<DownArgs>),
+    /// Have the nodes pull the newest images, which the next `up` runs
+    Pull(With<pull::PullArgs>),
+    /// List the services' containers, their states and their addresses
+    Ps(With<instances::PsArgs>),
+    /// Print the services' logs
+    Logs(logs::LogsArgs),
+    /// Run a command in a service's container
+    Exec(With<exec::ExecArgs>),
+    /// Run a command in a new pod with a service's settings and volumes
+    Run(With<run::RunArgs>),
+    /// Copy files between this machine and a service's container, which needs `tar`
+    Cp(With<cp::CpArgs>),
+    /// Give services new pods, and wait until they are ready
+    Restart(With<power::PowerArgs>),
+    /// End the pods of services until `start` or `up`
+    Stop(With<power::PowerArgs>),
+    /// Start stopped services, and wait until they are ready
+    Start(With<power::PowerArgs>),
+}
+
+// A verb's own arguments, with the options that follow the verb. `logs` has none, since its `-f` is `--follow`.
+#[derive(Args, Debug)]
+struct With<T: Args> {
+    #[command(flatten)]
+    options: Options,
+    #[command(flatten)]
+    own: T,
+}
+
+#[derive(Args, Debug)]
+struct DownArgs {
+    /// Also delete the named and the anonymous volumes, with their data. The data of bind mounts stays
+    #[arg(short, long)]
+    volumes: bool,
+}
+
+impl ComposeCommand {
+    fn take_options(&mut self) -> Options {
+        std::mem::take(match self {
+            Self::Logs(_) => return Options::default(),
+            Self::Up(With { options, .. })
+            | Self::Down(With { options, .. })
+            | Self::Pull(With { options, .. })
+            | Self::Ps(With { options, .. })
+            | Self::Exec(With { options, .. })
+            | Self::Run(With { options, .. })
+            | Self::Cp(With { options, .. })
+            | Self::Restart(With { options, .. })
+            | Self::Stop(With { options, .. })
+            | Self::Start(With { options, .. }) => options,
+        })
+    }
 }
 
 // These flags may stand before and after the verb. They are not `global`, because clap would drop the first file of
@@ -105,24 +175,49 @@ impl Options {
             ..self
         }
     }
+
+    /// With `-p`, this needs neither the file nor Compose.
+    async fn namespace(&self, cluster: &ClusterChoice) -> anyhow::Result<Namespace> {
+        let project = if let Some(name) = &self.project_name {
+            name.clone()
+        } else {
+            let config = program::Compose::find(self).and_then(|compose| compose.config());
+            let config = config.context("without -p NAME, the file must name the project")?;
+            json::text(&config["name"]).to_owned()
+        };
+        Namespace::new(cluster.client().await?, &project)
+    }
 }
 
 impl ComposeArgs {
     /// Carries out the command.
-    pub async fn execute(self) -> anyhow::Result<()> {
-        match self.command {
-            ComposeCommand::Up { options, arguments } => {
-                up::execute(
-                    &self.options.followed_by(options),
-                    &arguments,
-                    &self.cluster,
-                )
-                .await
+    pub async fn execute(mut self) -> anyhow::Result<()> {
+        use ComposeCommand::{Cp, Down, Exec, Logs, Ps, Pull, Restart, Run, Start, Stop, Up};
+        let options = &self.options.followed_by(self.command.take_options());
+        let cluster = &self.cluster;
+        ensure!(
+            !options.dry_run || matches!(self.command, Up(_) | Down(_)),
+            "only `up` and `down` have --dry-run"
+        );
+        let namespace = async || options.namespace(cluster).await;
+        // Boxed, or each caller's future would hold those of all verbs.
+        let verb = match &self.command {
+            Up(it) => up::execute(options, &it.own, cluster).boxed_local(),
+            Down(it) => down::execute(options, it.own.volumes, cluster).boxed_local(),
+            Pull(it) => pull::execute(options, &it.own, cluster).boxed_local(),
+            Run(it) => run::execute(options, &it.own, cluster).boxed_local(),
+            Ps(it) => async { instances::ps(&namespace().await?, &it.own).await }.boxed_local(),
+            Logs(it) => async { logs::execute(&namespace().await?, it).await }.boxed_local(),
+            Exec(it) => async { exec::execute(&namespace().await?, &it.own).await }.boxed_local(),
+            Cp(it) => async { cp::execute(&namespace().await?, &it.own).await }.boxed_local(),
+            Stop(it) => async { power::stop(&namespace().await?, &it.own).await }.boxed_local(),
+            Start(it) | Restart(it) => {
+                let renews = matches!(self.command, Restart(_));
+                async move { power::start(&namespace().await?, &it.own, renews).await }
+                    .boxed_local()
             }
-            ComposeCommand::Down { options, volumes } => {
-                down::execute(&self.options.followed_by(options), volumes, &self.cluster).await
-            }
-        }
+        };
+        verb.await
     }
 }
 
@@ -135,10 +230,8 @@ mod tests {
     fn options(line: &str) -> Options {
         let command = ComposeArgs::augment_args(clap::Command::new("compose").no_binary_name(true));
         let matches = command.try_get_matches_from(line.split(' ')).unwrap();
-        let parsed = ComposeArgs::from_arg_matches(&matches).unwrap();
-        let (ComposeCommand::Up { options, .. } | ComposeCommand::Down { options, .. }) =
-            parsed.command;
-        parsed.options.followed_by(options)
+        let mut parsed = ComposeArgs::from_arg_matches(&matches).unwrap();
+        parsed.options.followed_by(parsed.command.take_options())
     }
 
     #[test]

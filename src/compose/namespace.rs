@@ -5,10 +5,11 @@ use anyhow::{Context, bail, ensure};
 use futures::future::try_join_all;
 use kagero_apply::SetId;
 use kagero_client::client::{Client, ClientError};
+use kagero_io::entropy::Entropy;
 use serde_json::Value;
 
-use crate::json::{is_terminating, items, key, name};
-use crate::translate;
+use crate::json::{containers, is_terminating, items, key, name, runs_any, text};
+use crate::translate::{self, Project, object_name};
 
 /// On each object of a project, and on a namespace that `up` has created.
 pub const PROJECT_LABEL: &str = "compose.kagero.dev/project";
@@ -46,6 +47,8 @@ pub struct Namespace {
     pub client: Client,
     pub name: String,
     pub project: String,
+    /// Tells this command's pods from those of others.
+    pub command_id: String,
 }
 
 impl Namespace {
@@ -54,6 +57,7 @@ impl Namespace {
             client,
             name: translate::namespace(project)?,
             project: project.to_owned(),
+            command_id: format!("{:x}", u64::from_le_bytes(Entropy::from_system().bytes())),
         })
     }
 
@@ -90,6 +94,50 @@ impl Namespace {
                 return Err(error).context(format!("reading the namespace {}", self.name));
             }
         })
+    }
+
+    pub async fn create_if_missing(&self, project: &Project) -> anyhow::Result<()> {
+        if self.standing().await? == Standing::Missing {
+            let created = self
+                .client
+                .post("/api/v1/namespaces", &project.objects[0])
+                .await;
+            created.with_context(|| format!("creating the namespace {}", self.name))?;
+        }
+        Ok(())
+    }
+
+    /// The workloads that run the named services, or else all of the project. Fails if there is none for a name.
+    pub async fn workloads(&self, named: &[String]) -> anyhow::Result<Vec<Value>> {
+        let listed = self.list_kinds(|kind| matches!(kind, "Deployment" | "DaemonSet" | "Job"));
+        let mut workloads = listed.await?;
+        workloads.retain(|workload| self.owns(workload));
+        let all = workloads
+            .iter()
+            .flat_map(containers)
+            .map(|it| text(&it["name"]));
+        let all = all.collect::<Vec<_>>();
+        ensure!(
+            !all.is_empty(),
+            "the cluster has no services of a project {}; run `up`, or name another with -p",
+            self.project
+        );
+        for key in named {
+            ensure!(
+                all.contains(&&*object_name(key)),
+                "the cluster has no service {key} of {}, only {}",
+                self.project,
+                all.join(", ")
+            );
+        }
+        workloads.retain(|it| runs_any(it, named));
+        Ok(workloads)
+    }
+
+    /// The Events of the type Warning.
+    pub async fn warnings(&self) -> Result<Vec<Value>, ClientError> {
+        let query = "events?fieldSelector=type%3DWarning";
+        self.list("Event", "api/v1", query).await
     }
 
     /// Everybody's objects of the kinds that a project consists of. Fails if another project is here: `a_b` and `a-b`

@@ -29,6 +29,8 @@ pub struct Compose<'a> {
     options: &'a Options,
     /// The content of `-f -`, which each call needs again.
     input: String,
+    /// Enabled besides those of the options.
+    profiles: Vec<String>,
 }
 
 impl<'a> Compose<'a> {
@@ -47,6 +49,7 @@ impl<'a> Compose<'a> {
             program,
             options,
             input,
+            profiles: Vec::new(),
         })
     }
 
@@ -61,6 +64,27 @@ impl<'a> Compose<'a> {
         command.args(["--profile", "*", "config", "--services"]);
         let names = self.run("config", command, &self.input)?;
         Ok(names.lines().map(str::to_owned).collect())
+    }
+
+    /// Enables a profile for each of these services that has some.
+    pub fn enable(&mut self, keys: &[String]) -> anyhow::Result<()> {
+        let mut command = self.command(&self.options.files);
+        command.args(["--profile", "*"]);
+        let all = self.resolve(command, &self.input)?;
+        for key in keys {
+            let service = &all["services"][key];
+            let known = entries(&all["services"])
+                .map(|(key, _)| key.as_str())
+                .collect::<Vec<_>>();
+            ensure!(
+                service.is_object(),
+                "the file has no service {key}, only {}",
+                known.join(", ")
+            );
+            self.profiles
+                .extend(service["profiles"][0].as_str().map(str::to_owned));
+        }
+        Ok(())
     }
 
     /// The variables that secrets and configs are made of. They may be in `.env`, and `config` has only their names.
@@ -82,10 +106,13 @@ impl<'a> Compose<'a> {
             .collect())
     }
 
-    /// Builds the images of the enabled services. `platform` is for those that name none.
-    pub fn build(&self, platform: Option<&str>) -> anyhow::Result<()> {
+    /// Builds the images of these services. `platform` is for those that name none.
+    pub fn build(&self, keys: &[&str], platform: Option<&str>) -> anyhow::Result<()> {
         let mut command = self.command(&self.options.files);
-        command.arg("build").stdout(io::stderr());
+        command
+            .args(["build", "--"])
+            .args(keys)
+            .stdout(io::stderr());
         command.envs(platform.map(|platform| ("DOCKER_DEFAULT_PLATFORM", platform)));
         self.run("build", command, &self.input).map(drop)
     }
@@ -125,7 +152,7 @@ impl<'a> Compose<'a> {
         if let Some(name) = &self.options.project_name {
             command.args(["--project-name", name]);
         }
-        for profile in &self.options.profiles {
+        for profile in self.options.profiles.iter().chain(&self.profiles) {
             command.args(["--profile", profile]);
         }
         command
@@ -211,6 +238,7 @@ mod tests {
             program: PROGRAMS[0],
             options: &options,
             input: String::new(),
+            profiles: Vec::new(),
         };
         assert_eq!(compose.folder().unwrap(), Path::new("/proc/self"));
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use kagero_resource::cache::ports::PORTS_ASSIGNED;
 use serde_json::Value;
 
-use crate::init_words::WAIT_SUBCOMMAND;
+use crate::init_words::{FILL_SUBCOMMAND, WAIT_SUBCOMMAND};
 use crate::json::{
     condition, is_terminating, is_workload, items, key, kind, name, number, service, text,
 };
@@ -35,6 +35,7 @@ impl fmt::Display for State {
     }
 }
 
+#[derive(Default)]
 pub struct Snapshot {
     pub objects: Vec<Value>,
     pub pods: Vec<Value>,
@@ -139,7 +140,7 @@ impl Snapshot {
             .max_by_key(|pod| text(&pod["metadata"]["creationTimestamp"]))
     }
 
-    fn of_pod(&self, pod: &Value) -> State {
+    pub fn of_pod(&self, pod: &Value) -> State {
         if let Some(message) = condition(pod, "PodScheduled", "False") {
             return State::Waiting(format!("waiting for a node: {message}"));
         }
@@ -171,8 +172,10 @@ impl Snapshot {
                 "waiting for {} (depends_on)",
                 self.awaited_by(init)
             )),
-            Some(_) => State::Waiting("filling its volumes".to_owned()),
-            None => self.waiting("waiting for its health check", pod),
+            Some(init) if init["command"][1] == FILL_SUBCOMMAND => {
+                State::Waiting("filling its volumes".to_owned())
+            }
+            _ => self.waiting("waiting for its health check", pod),
         }
     }
 
@@ -212,7 +215,7 @@ impl Snapshot {
 fn unready_container(pod: &Value) -> Option<&Value> {
     let status = &pod["status"];
     let init = items(&status["initContainerStatuses"])
-        .find(|container| container["state"]["terminated"]["exitCode"] != 0);
+        .find(|it| it["state"]["terminated"]["exitCode"] != 0 && it["ready"] != true);
     init.or_else(|| {
         items(&status["containerStatuses"]).find(|container| container["ready"] != true)
     })

@@ -137,8 +137,7 @@ impl<'a> Rollout<'a> {
         let (objects, pods, warnings) = futures::try_join!(
             self.namespace.list_kinds(is_wanted),
             self.namespace.pods(),
-            self.namespace
-                .list("Event", "api/v1", "events?fieldSelector=type%3DWarning"),
+            self.namespace.warnings(),
         )?;
         Ok(Snapshot {
             objects,
@@ -166,8 +165,16 @@ impl<'a> Rollout<'a> {
     }
 }
 
-/// Repeats a read while the cluster is busy or unreachable.
+/// [`through_outages`], for a command that has made its changes.
 pub async fn patiently<T>(read: impl AsyncFn() -> Result<T, ClientError>) -> anyhow::Result<T> {
+    let result = through_outages(read).await;
+    result.context("the changes are made, but their progress cannot be read")
+}
+
+/// Repeats a read while the cluster is busy or unreachable.
+pub async fn through_outages<T>(
+    read: impl AsyncFn() -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
     let began = Instant::now();
     loop {
         match read().await {
@@ -177,9 +184,7 @@ pub async fn patiently<T>(read: impl AsyncFn() -> Result<T, ClientError>) -> any
             {
                 sleep(POLL_INTERVAL).await;
             }
-            result => {
-                return result.context("the changes are made, but their progress cannot be read");
-            }
+            result => return result,
         }
     }
 }

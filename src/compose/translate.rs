@@ -5,8 +5,11 @@
 
 mod binds;
 mod container;
+mod devices;
 mod field;
 mod files;
+mod home;
+mod image;
 mod keys;
 mod machine;
 mod names;
@@ -17,26 +20,35 @@ mod placement;
 mod pod;
 mod ports;
 mod security;
+mod sites;
 #[cfg(test)]
 mod tests;
+mod traefik;
 pub(crate) mod tree;
 mod volumes;
 mod workload;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use kagero_resource::admission::POD_SECURITY_LABEL;
+use kagero_records::image_facts::ImageFacts;
 use kagero_resource::request::names::dns_label_error;
 use serde_json::Value;
 
-pub(crate) use binds::{bound_path, check_claims};
+pub(crate) use binds::{bound_path, check_claims, folders};
+pub(crate) use field::unescaped;
 use field::{Field, Notes};
+pub use home::Home;
+pub(crate) use image::name_of as image_of;
 pub use machine::{Machine, ThisMachine};
+pub(crate) use names::object_name;
 use output::Output;
+pub(crate) use output::push;
 use pod::Pod;
+pub(crate) use traefik::LEFT_OUT;
 pub use tree::{Content, Entry, Tree};
+pub(crate) use volumes::is_anonymous;
 pub use workload::REVISION_LABEL;
 use workload::Service;
 
@@ -51,6 +63,14 @@ pub struct Input<'a> {
     pub folder: &'a Path,
     /// The images that were built and pushed, by service.
     pub images: &'a BTreeMap<String, String>,
+    /// What the nodes have told about images, by the names that the services use.
+    pub facts: &'a BTreeMap<String, ImageFacts>,
+    /// The machine that the file describes.
+    pub home: &'a Home,
+    /// The names of the namespace's claims.
+    pub claims: &'a BTreeSet<String>,
+    /// Whether services get the parts of the home that they can run without, and that `baseline` forbids.
+    pub may_use_home: bool,
     /// The image of the init containers, which holds this program.
     pub helper_image: &'a str,
     /// Compose's variables, including those of `.env`.
@@ -64,18 +84,35 @@ pub struct Input<'a> {
 pub struct Project {
     /// In the order in which to apply them: the Namespace first, the workloads last.
     pub objects: Vec<Value>,
-    /// One for each service, after those that it depends on.
+    /// One for each service that has a network of its own, after those that it depends on.
     pub workloads: Vec<Workload>,
     /// Where the cluster differs from Docker.
     pub warnings: Vec<Remark>,
     /// What must exist in the namespace.
     pub external: Vec<External>,
+    /// The keys that the Pod Security level `baseline` forbids, each with what it allows.
+    pub privileged: Vec<Remark>,
+    /// What the objects lack, because it is too large for them.
+    pub transfers: Vec<Transfer>,
+    /// Whether a service runs on the home, or a bind mount is there.
+    pub has_home: bool,
+    /// Whether a service can run nowhere else.
+    pub is_tied: bool,
+}
+
+/// A file or a folder of the user's that must be streamed into its claim.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transfer {
+    /// Where it is on this machine.
+    pub path: PathBuf,
+    /// The claim's name.
+    pub claim: String,
 }
 
 /// The object that runs a service.
 #[derive(Clone, Debug)]
 pub struct Workload {
-    /// The name of the service.
+    /// The name of the service, as a DNS label.
     pub service: String,
     /// `Deployment`, `DaemonSet` or `Job`.
     pub kind: &'static str,
@@ -144,54 +181,57 @@ pub fn namespace(project_name: &str) -> Result<String, Refusals> {
 
 /// Translates a project, or returns all that is wrong with it.
 pub fn translate(input: &Input<'_>) -> Result<Project, Refusals> {
-    let (config, notes) = (field::unescaped(input.config), Notes::default());
+    let (mut config, notes) = (unescaped(input.config), Notes::default());
+    image::add_defaults(&mut config, input);
     let root = Field::root(&config, &notes);
     let namespace =
         namespace(root.get("name").text().unwrap_or_default()).unwrap_or_else(|refusals| {
             notes.refusals.borrow_mut().extend(refusals.0);
             String::new()
         });
-    let services = order::services(&root);
+    let services = order::services(input, &root);
     let binds = binds::Binds::read(input, &services);
     let mut output = Output::new(&namespace);
-    let mut order = order::Order::default();
     let mut published = ports::Published::default();
-    let mut workloads = Vec::new();
     names::translate(&services, &mut output);
-    for service in &services {
-        let mut pod = Pod::new(input, service);
-        container::translate(&service.field, &mut pod);
-        security::translate(service, &mut pod);
-        placement::translate(service, &mut pod);
-        volumes::translate(service, &binds, &mut pod, &mut output);
+    let mut pods = Vec::new();
+    for members in services.chunk_by(|one, other| one.pod_name == other.pod_name) {
+        let (mut pod, mut open_ports) = (Pod::new(input), BTreeSet::new());
+        for service in members {
+            pod.add_container(service);
+            container::translate(&service.field, &mut pod);
+            security::translate(service, &mut pod);
+            devices::translate(service, &mut pod);
+            placement::translate(service, &mut pod);
+            volumes::translate(service, &binds, &mut pod, &mut output);
+            files::translate(input, &service.field, &mut pod, &mut output);
+            open_ports.extend(published.translate(service, &mut pod, &mut output));
+            open_ports.extend(sites::translate(service, &mut published, &mut output));
+        }
         placement::keep_claims_together(&mut pod);
-        files::translate(input, &service.field, &mut pod, &mut output);
-        let open_ports = published.translate(service, &mut output);
-        networks::translate(service, &open_ports, &mut pod, &mut output);
-        workloads.push(order.add_workload(service, pod, &mut output));
+        networks::translate(&members[0], &open_ports, &mut pod, &mut output);
+        pods.push((members, pod));
     }
+    let is_tied = pods.iter().any(|(_, pod)| pod.needs_home);
+    let has_home = is_tied || pods.iter().any(|(_, pod)| pod.prefers_home);
+    home::place(input.home, &mut pods);
+    let mut order = order::Order::default();
+    let add = |(members, pod)| order.add_workload(members, pod, &mut output);
+    let workloads = pods.into_iter().map(add).collect();
     keys::judge_unread(&root);
     let refusals = notes.refusals.take();
     if !refusals.is_empty() {
         return Err(Refusals(refusals.into_iter().collect()));
     }
-    let privileged = Vec::from_iter(notes.privileged.take());
-    let mut warnings = Vec::from_iter(notes.warnings.take());
-    if !privileged.is_empty() {
-        let text = format!(
-            "the Pod Security level `baseline` forbids this; to allow it: kubectl create namespace {namespace}; \
-             kubectl label --overwrite namespace {namespace} {POD_SECURITY_LABEL}=privileged"
-        );
-        warnings.push(Remark {
-            path: privileged.join(", "),
-            text,
-        });
-    }
     let (objects, external) = output.finish();
     Ok(Project {
         objects,
         workloads,
-        warnings,
+        warnings: Vec::from_iter(notes.warnings.take()),
         external,
+        privileged: Vec::from_iter(notes.privileged.take()),
+        transfers: binds.transfers(),
+        has_home,
+        is_tied,
     })
 }

@@ -1,41 +1,45 @@
-//! `kagero compose up`: checks, builds, applies in the order of `depends_on`, and waits.
+//! `kagero compose up`: makes a plan, moves the user's files in, applies in the order of `depends_on`, and waits.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::time::Duration;
+use std::collections::BTreeSet;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::Context;
 use clap::Args;
 use kagero_apply::{Action, Object, Reference, Report, Set};
-use kagero_client::client::ClientError;
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::yaml;
-use kagero_resource::grounds::Ground;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::dormant::{self, Keys};
-use crate::json::{condition, is_workload, items, key, kind, name, service, shown, text};
-use crate::namespace::{Namespace, PROJECT_LABEL, Standing};
+use crate::file::{File, Given};
+use crate::init_words::{FILL_SUBCOMMAND, FROM_ARCHIVE};
+use crate::json::{
+    claims, condition, containers, has_node_path, is_terminating, items, key, kind, name, runs_any,
+    service, shown, text,
+};
+use crate::namespace::{CLAIM, Namespace};
+use crate::plan::{Plan, PlanArgs};
 use crate::program::Compose;
 use crate::rollout::Rollout;
-use crate::translate::{self, Project};
-use crate::{Options, addresses, images, removal};
+use crate::translate::{self, Project, REVISION_LABEL};
+use crate::{Options, addresses, helper, images, level, power, removal, transfer};
 
 #[derive(Args, Debug)]
 pub struct UpArgs {
+    /// Change only these services, and those that they depend on [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
     /// Has no effect: `up` always returns once the services are ready
     #[arg(short, long, alias = "wait", overrides_with = "detach")]
     detach: bool,
-    /// Has no effect: `up` always builds, with Docker's cache
+    /// Give the services new pods, even if nothing has changed
     #[arg(long)]
-    build: bool,
-    /// Build nothing; the nodes pull each service's `image`
-    #[arg(long, conflicts_with = "build")]
-    no_build: bool,
-    /// How long to wait for the services; 0 is without a limit
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
-    wait_timeout: u32,
+    force_recreate: bool,
+    /// Delete the data of the services' anonymous volumes, and of their images' VOLUMEs
+    #[arg(short = 'V', long)]
+    renew_anon_volumes: bool,
+    #[command(flatten)]
+    plan: PlanArgs,
 }
 
 pub async fn execute(
@@ -43,204 +47,217 @@ pub async fn execute(
     arguments: &UpArgs,
     cluster: &ClusterChoice,
 ) -> anyhow::Result<()> {
-    let compose = Compose::find(options)?;
-    let file = File::read(&compose)?;
-    let mut project = file.translate(&BTreeMap::new())?;
-    for warning in &project.warnings {
-        print_stderr(format_args!("warning: {warning}"));
-    }
-    let to_build = if arguments.no_build {
-        images::check_named(&file.config)?;
-        BTreeMap::new()
-    } else {
-        images::built(&file.config)
+    let (mut compose, named) = (Compose::find(options)?, &arguments.services);
+    let file = File::read(&mut compose, named, &arguments.plan.leave_out)?;
+    let mut given = Given {
+        may_use_home: arguments.plan.yes,
+        ..Given::default()
     };
+    given.state.home.node.clone_from(&arguments.plan.home);
+    let project = file.translate(&given)?;
+    if arguments.plan.no_build {
+        images::check_named(&file.config)?;
+    }
     if options.dry_run {
-        for image in to_build.keys() {
-            print_stderr(format_args!(
-                "warning: --dry-run neither builds nor pushes {image}"
-            ));
-        }
-        for object in &project.objects {
-            print(format_args!("---\n{}", yaml::to_text(object)));
-        }
+        anyhow::ensure!(
+            named.is_empty(),
+            "--dry-run prints all objects; name no service"
+        );
+        rehearse(&file, &project, &arguments.plan);
         return Ok(());
     }
-
     let namespace = Namespace::new(cluster.client().await?, text(&file.config["name"]))?;
-    let standing = namespace.standing().await?;
-    let contents = namespace.contents().await?;
-    check(&namespace, standing, &contents, &project).await?;
-    translate::check_claims(&file.folder, &file.variables, &contents, &project.objects)?;
-    let dormant = dormant::services(&compose, &project, &contents)?;
-    if !to_build.is_empty() {
-        images::build(&compose, &file.config, &namespace.client).await?;
-    }
-    if standing == Standing::Missing {
-        let created = namespace
-            .client
-            .post("/api/v1/namespaces", &project.objects[0])
-            .await;
-        created.with_context(|| format!("creating the namespace {}", namespace.name))?;
-    }
-    check_pod_security(&namespace, &project).await?;
-    if !to_build.is_empty() {
-        project = file.translate(&images::push(&file.config, &namespace).await?)?;
-    }
-    make_way(&namespace, &project, &dormant).await?;
-    dormant::unpin_dependencies(&namespace, &project, &dormant, &contents).await?;
-    let timeout =
-        (arguments.wait_timeout > 0).then(|| Duration::from_secs(arguments.wait_timeout.into()));
-    let objects = roll_out(&namespace, &project, &contents, &dormant, timeout).await?;
-    print(addresses::summary(&project.workloads, &objects));
-    print_stderr(format_args!(
-        "{} is up; see `kubectl -n {} get pods`",
-        namespace.project, namespace.name
-    ));
-    Ok(())
-}
-
-/// The file as Compose has resolved it.
-struct File {
-    config: Value,
-    folder: PathBuf,
-    variables: BTreeMap<String, String>,
-}
-
-impl File {
-    fn read(compose: &Compose) -> anyhow::Result<Self> {
-        let config = compose.config()?;
-        let mut variables = compose.variables(&config)?;
-        variables.extend(std::env::var("HOME").map(|home| ("HOME".to_owned(), home)));
-        Ok(Self {
-            config,
-            folder: compose.folder()?,
-            variables,
-        })
-    }
-
-    fn translate(&self, images: &BTreeMap<String, String>) -> anyhow::Result<Project> {
-        let mut project = translate::translate(&translate::Input {
-            config: &self.config,
-            folder: &self.folder,
-            images,
-            helper_image: "kagero.dev/self",
-            variables: &self.variables,
-            machine: &translate::ThisMachine,
-        })?;
-        for object in &mut project.objects {
-            object["metadata"]["labels"][PROJECT_LABEL] = self.config["name"].clone();
+    helper::cleaning_up(&namespace, async {
+        helper::delete_leftovers(&namespace)
+            .await
+            .or_else(|error| {
+                // The plan says better what the user may not do.
+                error
+                    .code()
+                    .filter(|code| *code == 403)
+                    .map(drop)
+                    .ok_or(error)
+            })?;
+        let mut plan = Plan::make(&namespace, &compose, &file, &arguments.plan, named).await?;
+        for warning in &plan.project.warnings {
+            print_stderr(format_args!("warning: {warning}"));
         }
-        Ok(project)
-    }
+        let filled = move_in(&namespace, &plan).await?;
+        if arguments.renew_anon_volumes {
+            delete_anonymous_volumes(&namespace, &plan).await?;
+            plan.contents = namespace.contents().await?;
+        }
+        let must_renew = |workload: &&Value| {
+            let is_forced = arguments.force_recreate && runs_any(workload, named);
+            is_forced || claims(workload).any(|claim| filled.contains(claim))
+        };
+        let renewed = plan.workloads().filter(must_renew).collect::<Vec<_>>();
+        let objects = roll_out(&namespace, &plan, &renewed).await?;
+        name_unsent_files(&namespace, &plan).await;
+        print(addresses::summary(
+            plan.workloads(),
+            &objects,
+            &namespace.pods().await?,
+        ));
+        print_stderr(format_args!(
+            "{} is up; see `kagero compose ps`",
+            namespace.project
+        ));
+        Ok(())
+    })
+    .await
 }
 
-/// Finds what the cluster would refuse, without a write.
-async fn check(
-    namespace: &Namespace,
-    standing: Standing,
-    contents: &[Value],
-    project: &Project,
-) -> anyhow::Result<()> {
-    ensure!(
-        standing != Standing::Terminating,
-        "the namespace {} is being deleted: try again when it is gone",
-        namespace.name
-    );
-    namespace.check_names(contents, &project.objects)?;
-    for translate::External { path, kind, name } in &project.external {
-        ensure!(
-            contents.iter().any(|object| key(object) == (*kind, name)),
-            "{path} is external: first create the {kind} {name} in the namespace {}",
-            namespace.name
+/// Prints the objects, and what they lack without a cluster.
+fn rehearse(file: &File, project: &Project, arguments: &PlanArgs) {
+    let mut warnings = project
+        .warnings
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>();
+    if !project.privileged.is_empty() {
+        warnings.push(level::needs(project));
+    }
+    if project.is_tied && arguments.home.is_none() {
+        warnings.push(
+            "without --home, --dry-run ties no service to the node that has its paths".to_owned(),
         );
     }
-    let is_included = |object: &Value| kind(object) != "Namespace" || standing == Standing::Missing;
-    kagero_apply::check(&namespace.client, &set(namespace, project, is_included)?).await?;
-    Ok(())
+    for image in images::built(&file.config)
+        .keys()
+        .filter(|_| !arguments.no_build)
+    {
+        warnings.push(format!("--dry-run neither builds nor pushes {image}"));
+    }
+    for transfer in &project.transfers {
+        let shown = transfer.path.display();
+        warnings.push(format!(
+            "the objects lack the files of {shown}, which only `up` can send"
+        ));
+    }
+    for warning in warnings {
+        print_stderr(format_args!("warning: {warning}"));
+    }
+    for object in &project.objects {
+        print(format_args!("---\n{}", yaml::to_text(object)));
+    }
 }
 
-/// The API accepts a workload whose pods it forbids, and that could stop the old pods.
-async fn check_pod_security(namespace: &Namespace, project: &Project) -> anyhow::Result<()> {
-    let path = namespace.path("api/v1", "pods?dryRun=All");
-    for workload in project.objects.iter().filter(|object| is_workload(object)) {
-        let spec = &workload["spec"]["template"]["spec"];
-        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name(workload)}, "spec": spec});
-        match namespace.client.ask(&path, Some(&pod)).await {
-            Err((ClientError::Refused { message, .. }, Some(Ground::PodSecurity))) => {
-                bail!("services.{}: {message}", service(workload));
-            }
-            // Other refusals, such as a full quota's, may concern only this extra pod. The rollout reports the rest.
-            Ok(_) | Err((ClientError::Refused { .. }, _)) => {}
-            Err((error, _)) => return Err(error.into()),
+/// Makes the plan's transfers. Returns the claims that have got files.
+pub async fn move_in(namespace: &Namespace, plan: &Plan) -> anyhow::Result<BTreeSet<String>> {
+    if plan.project.transfers.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let only_claims = set(namespace, &plan.project, |object| kind(object) == CLAIM)?;
+    print_changes(&kagero_apply::apply(&namespace.client, &only_claims.sparing(|_| true)).await?);
+    let workloads = plan.workloads().collect::<Vec<_>>();
+    let filled = transfer::all(namespace, &plan.project.transfers, &workloads).await?;
+    helper::delete_own(namespace).await?;
+    Ok(filled)
+}
+
+async fn delete_anonymous_volumes(namespace: &Namespace, plan: &Plan) -> anyhow::Result<()> {
+    for workload in plan.workloads() {
+        let is_own = |claim: &&Value| {
+            let mut containers = containers(workload);
+            containers.any(|it| translate::is_anonymous(claim, text(&it["name"])))
+        };
+        let claims = plan.contents.iter().filter(is_own).collect::<Vec<_>>();
+        let user = plan.live(workload).filter(|_| !claims.is_empty());
+        for object in user.into_iter().chain(claims) {
+            delete(namespace, object).await?;
         }
     }
     Ok(())
+}
+
+/// Repeats what the init containers say about the files that they have not updated.
+async fn name_unsent_files(namespace: &Namespace, plan: &Plan) {
+    let has_archive = |pod: &&Value| {
+        let mut words = items(&pod["spec"]["initContainers"]).flat_map(|it| items(&it["command"]));
+        !is_terminating(pod)
+            && !plan.untouched.contains(service(pod))
+            && words.any(|it| it == FROM_ARCHIVE)
+    };
+    let read = async {
+        for pod in namespace.pods().await?.iter().filter(has_archive) {
+            let query = format!("pods/{}/log?container={FILL_SUBCOMMAND}", name(pod));
+            for line in namespace
+                .client
+                .text(&namespace.path("api/v1", &query))
+                .await?
+                .lines()
+            {
+                print_stderr(format_args!("{}: {line}", service(pod)));
+            }
+        }
+        anyhow::Ok(())
+    };
+    if let Err(error) = read.await {
+        print_stderr(format_args!(
+            "warning: cannot tell which of your files were not updated: {error}"
+        ));
+    }
 }
 
 /// Deletes the workloads that cannot wait for the pruning, and awaits the end of their pods.
-async fn make_way(
-    namespace: &Namespace,
-    project: &Project,
-    dormant: &BTreeSet<String>,
-) -> anyhow::Result<()> {
+async fn make_way(namespace: &Namespace, plan: &Plan) -> anyhow::Result<()> {
     for old in namespace
         .list_kinds(|kind| matches!(kind, "Job" | "Deployment"))
         .await?
     {
-        let is_wanted = project
-            .objects
-            .iter()
-            .any(|object| key(object) == key(&old));
+        let is_wanted = plan.workloads().any(|object| key(object) == key(&old));
         if namespace.owns(&old)
-            && !dormant.contains(service(&old))
+            && !plan.untouched.contains(service(&old))
             && is_in_the_way(&old, is_wanted)
         {
-            let path = namespace.path_of(&old);
-            let deleted = namespace
-                .client
-                .delete(&format!("{path}?propagationPolicy=Foreground"))
-                .await;
-            deleted.with_context(|| format!("deleting the {}", shown(&old)))?;
-            print_stderr(format_args!(
-                "{} {}/{} deleted",
-                kind(&old),
-                namespace.name,
-                name(&old)
-            ));
-            removal::await_object(&namespace.client, &path).await?;
+            delete(namespace, &old).await?;
         }
     }
     Ok(())
+}
+
+async fn delete(namespace: &Namespace, object: &Value) -> anyhow::Result<()> {
+    let path = namespace.path_of(object);
+    let deleted = namespace
+        .client
+        .delete(&format!("{path}?propagationPolicy=Foreground"))
+        .await;
+    deleted.with_context(|| format!("deleting the {}", shown(object)))?;
+    let (kind, name) = key(object);
+    print_stderr(format_args!("{kind} {}/{name} deleted", namespace.name));
+    removal::await_object(&namespace.client, &path).await
 }
 
 /// A failed Job runs again only as a new object. An outdated Job, or a database under its old name, must not write
 /// beside its successor.
 fn is_in_the_way(workload: &Value, is_wanted: bool) -> bool {
-    let mut volumes = items(&workload["spec"]["template"]["spec"]["volumes"]);
-    let may_write = kind(workload) == "Job"
-        || volumes.any(|volume| volume["persistentVolumeClaim"].is_object());
+    let may_write =
+        kind(workload) == "Job" || claims(workload).next().is_some() || has_node_path(workload);
     condition(workload, "Failed", "True").is_some() || may_write && !is_wanted
 }
 
 /// Applies each service once the Jobs that it depends on are complete. Returns the objects when all are ready.
-async fn roll_out(
+/// The workloads in `renewed` get new pods even if they are unchanged.
+pub async fn roll_out(
     namespace: &Namespace,
-    project: &Project,
-    contents: &[Value],
-    dormant: &BTreeSet<String>,
-    timeout: Option<Duration>,
+    plan: &Plan,
+    renewed: &[&Value],
 ) -> anyhow::Result<Vec<Value>> {
-    let mut rollout = Rollout::new(namespace, timeout);
-    let mut complete = BTreeSet::new();
-    let awaited: BTreeSet<_> = project
-        .workloads
+    let (project, contents, dormant) = (&plan.project, &plan.contents, &plan.untouched);
+    make_way(namespace, plan).await?;
+    dormant::unpin_dependencies(namespace, project, dormant, contents).await?;
+    let mut rollout = Rollout::new(namespace, plan.timeout);
+    let (others, chosen): (Vec<_>, Vec<_>) =
+        (project.workloads.iter()).partition(|workload| dormant.contains(&workload.service));
+    let mut complete = others
         .iter()
-        .flat_map(|workload| &workload.after)
-        .collect();
+        .map(|workload| &workload.name)
+        .collect::<BTreeSet<_>>();
+    let awaited: BTreeSet<_> = chosen.iter().flat_map(|workload| &workload.after).collect();
+    let mut woken = BTreeSet::new();
     loop {
-        let (due, held): (Vec<_>, Vec<_>) = project
-            .workloads
+        let (due, held): (Vec<&&translate::Workload>, Vec<_>) = chosen
             .iter()
             .partition(|workload| workload.after.iter().all(|job| complete.contains(job)));
         let mut untouched = dormant.clone();
@@ -253,6 +270,12 @@ async fn roll_out(
             is_among(&spared, object) || matches!(&*object.kind, "ConfigMap" | "Secret")
         });
         print_changes(&kagero_apply::apply(&namespace.client, &stage).await?);
+        for workload in plan
+            .workloads()
+            .filter(|it| is_due(it) && woken.insert(name(it)))
+        {
+            wake(namespace, plan, workload, renewed.contains(&workload)).await?;
+        }
 
         let objects: Vec<_> = project
             .objects
@@ -280,11 +303,31 @@ async fn roll_out(
     }
 }
 
+/// Starts a workload that `stop` has stopped, and renews one whose pods would stay.
+async fn wake(
+    namespace: &Namespace,
+    plan: &Plan,
+    workload: &Value,
+    renews: bool,
+) -> anyhow::Result<()> {
+    let revision =
+        |it: &Value| it["spec"]["template"]["metadata"]["labels"][REVISION_LABEL].clone();
+    match plan.live(workload) {
+        Some(live) if power::is_stopped(live) => {
+            power::resume(namespace, live, workload["spec"]["replicas"].as_u64()).await
+        }
+        Some(live) if renews && kind(live) != "Job" && revision(live) == revision(workload) => {
+            power::renew(namespace, live).await
+        }
+        _ => Ok(()),
+    }
+}
+
 fn is_among(keys: &Keys, object: &Reference) -> bool {
     keys.contains(&(object.kind.clone(), object.name.clone()))
 }
 
-fn set(
+pub fn set(
     namespace: &Namespace,
     project: &Project,
     is_included: impl Fn(&Value) -> bool,

@@ -35,6 +35,7 @@ use kagero_agent::{
     ContainerRecord, ContainerSpec, Inventory, Limits, PodDiskUse, PodRef, PodUsage, SandboxSpec,
     Supply, Volume,
 };
+use kagero_records::image_facts::ImageFacts;
 use kagero_resource::image::ReferenceError;
 
 /// Runs containers. Every operation is idempotent. For example, removing a container that does not exist succeeds.
@@ -168,6 +169,12 @@ pub trait ContainerRuntime {
 
     /// The digest or id of an image, if the node has it.
     async fn find_image(&self, image: &str) -> Result<Option<String>, ListError>;
+
+    /// `None` if the node lacks the image, or the runtime ignores images.
+    #[doc(hidden)]
+    async fn describe_image(&self, _image: &str) -> Result<Option<ImageFacts>, ListError> {
+        Ok(None)
+    }
 
     /// Pulls an image. Returns its digest or id. `secrets` holds the content of the pod's `imagePullSecrets`, in
     /// Docker's format.

@@ -21,6 +21,7 @@ use kagero_env::runtime::{
     VolumeError,
 };
 use kagero_env::volumes::VolumeStore;
+use kagero_records::image_facts::ImageFacts;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -218,6 +219,11 @@ impl ContainerRuntime for LateRuntime {
 
     async fn find_image(&self, image: &str) -> Result<Option<String>, ListError> {
         self.opened(ListError::Unavailable)?.find_image(image).await
+    }
+
+    async fn describe_image(&self, image: &str) -> Result<Option<ImageFacts>, ListError> {
+        let runtime = self.opened(ListError::Unavailable)?;
+        runtime.describe_image(image).await
     }
 
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError> {

@@ -160,6 +160,27 @@ impl ImageStore {
         list().map_err(|error| self.store_error(error))
     }
 
+    /// An image's id, the digest that its registry has for this name, and its whole configuration.
+    #[doc(hidden)]
+    pub fn describe(
+        &self,
+        name: &str,
+    ) -> Result<Option<(ImageId, Option<Digest>, serde_json::Value)>, StoreError> {
+        let describe = || {
+            let catalog = self.catalog_files.read()?;
+            let Some((id, stored)) = self.lookup_complete(&catalog, name) else {
+                return Ok(None);
+            };
+            let reference = name.parse::<crate::Reference>().ok();
+            let target = reference.and_then(|name| catalog.names.get(&name.to_string()));
+            let target = target.filter(|_| stored.origin == Origin::Registry);
+            let configuration = self.catalog_files.read_configuration(&id)?;
+            let digest = target.map(|target| target.digest.clone());
+            Ok(Some((id, digest, serde_json::from_slice(&configuration)?)))
+        };
+        describe().map_err(|error| self.store_error(error))
+    }
+
     /// Waits until all images are on the disk. Before that, a pulled image counts as absent after the next boot.
     #[doc(hidden)]
     pub fn sync(&self) -> Result<(), StoreError> {

@@ -3,6 +3,8 @@
 pub mod backup_tasks;
 pub mod backups;
 pub mod claim_backups;
+pub mod dns_aliases;
+pub mod image_facts;
 pub mod last_words;
 pub mod ledger;
 pub mod machines;

@@ -17,7 +17,7 @@ use source::{Source, after_closing_brace};
 pub type Violations = Vec<String>;
 
 /// The rooms, in order. A room may import only the rooms that are on earlier lines of this list.
-const ROOMS: [&[&str]; 14] = [
+const ROOMS: [&[&str]; 15] = [
     &["raft", "backoff", "durable"],
     &["store", "outbound"],
     &["resource"],
@@ -25,9 +25,8 @@ const ROOMS: [&[&str]; 14] = [
     &["schedule", "control", "agent", "io", "apply", "problems"],
     &["protocol", "cloud"],
     &["env", "client"],
-    &[
-        "cluster", "host", "restic", "batch", "compose", "tenant", "ui",
-    ],
+    &["cluster", "host", "restic", "batch", "tenant", "ui"],
+    &["compose"],
     &["keeping"],
     &["api", "machine"],
     &["leader", "http"],

@@ -1,8 +1,10 @@
-//! Bind mounts. The user's files are copied to the cluster, and a folder that a service may write to becomes a claim.
-//! A path of the system means that path on the node.
+//! Bind mounts. Each is a path on the project's home.
+//!
+//! A path of the system is that path there. So is a path of the user's, if the home has the user's folders. Otherwise a
+//! claim stands for it, which starts with a copy. What nobody writes to needs no claim, if an object can hold it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
@@ -12,77 +14,164 @@ use super::files::Files;
 use super::output::{dns_label, short_hash};
 use super::pod::Target;
 use super::tree::ROOT;
-use super::{Content, Field, Input, Output, Pod, Service, Tree, volumes};
+use super::workload::Kind;
+use super::{Content, Field, Input, Output, Pod, Service, Transfer, Tree, home, volumes};
 
 /// Paths of the system that say where the user is, not what a node has.
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 
+/// What is at a path of this machine.
+enum Local {
+    Small(Tree),
+    /// No object can hold it.
+    Large,
+    Unreadable(io::Error),
+}
+
+impl Local {
+    fn of(read: io::Result<Tree>) -> Self {
+        use ErrorKind::{FileTooLarge, PermissionDenied, Unsupported};
+        match read {
+            Ok(tree) if Files::fit(&tree) => Self::Small(tree),
+            // A folder that is already in its claim need not be readable.
+            Err(error)
+                if !matches!(error.kind(), FileTooLarge | Unsupported | PermissionDenied) =>
+            {
+                Self::Unreadable(error)
+            }
+            _ => Self::Large,
+        }
+    }
+}
+
 pub struct Binds<'a> {
-    /// The user's folders, each with the name by which a file refers to it.
+    input: &'a Input<'a>,
     folders: Vec<(&'static str, &'a Path)>,
-    /// What is at each mounted path of the user's.
-    local: BTreeMap<&'a Path, io::Result<Tree>>,
+    /// The mounted paths that are copied from this machine.
+    local: BTreeMap<&'a Path, Local>,
     /// Those of them that are in claims. Only the outermost has one, which those inside it share.
     data: BTreeSet<&'a Path>,
 }
 
 impl<'a> Binds<'a> {
-    pub fn read(input: &Input<'a>, services: &[Service<'a>]) -> Self {
-        let folders = folders(input.folder, input.variables);
-        let mut own: Vec<_> = folders.iter().map(|(_, folder)| *folder).collect();
-        own.extend(TIME_ZONE_FILES.map(Path::new));
-        let (mut local, mut written) = (BTreeMap::new(), Vec::new());
-        for mount in services.iter().flat_map(mounts) {
-            let path = source(&mount);
-            if own.iter().any(|own| path.starts_with(own)) {
-                local
-                    .entry(path)
-                    .or_insert_with(|| input.machine.read(path));
-                written.extend((!Target::of(&mount).is_read_only).then_some(path));
+    pub fn read(input: &'a Input<'a>, services: &[Service<'a>]) -> Self {
+        let mut binds = Self {
+            input,
+            folders: folders(input.folder, input.variables),
+            local: BTreeMap::new(),
+            data: BTreeSet::new(),
+        };
+        let (mut claimed, mut written) = (Vec::new(), Vec::new());
+        for service in services {
+            for mount in mounts(service) {
+                let (path, target) = (source(&mount), Target::of(&mount));
+                if binds.path_on_node(service, &target).is_some() {
+                    continue;
+                }
+                let has_claim = input.claims.contains(&binds.claim_name(path));
+                let local = binds.local.entry(path);
+                let local = local.or_insert_with(|| Local::of(input.machine.read(path)));
+                let is_written = !target.is_read_only && !is_time_zone(path);
+                if has_claim
+                    || matches!(local, Local::Large)
+                    || is_written && !service.spreads() && is_file_with_content(local)
+                {
+                    claimed.push(path);
+                } else if is_written {
+                    written.push(path);
+                }
             }
         }
-        let data = local.iter().filter(|(path, tree)| {
-            tree.as_ref().is_ok_and(may_hold_data)
-                && written.iter().any(|written| path.starts_with(written))
+        let is_in = |path: &Path, outer: &[&Path]| outer.iter().any(|it| path.starts_with(it));
+        let data = binds.local.iter().filter(|(path, local)| {
+            !matches!(local, Local::Unreadable(_))
+                && (is_in(path, &claimed) || is_in(path, &written) && !is_file_with_content(local))
         });
-        let data = data.map(|(path, _)| *path).collect();
-        Self {
-            folders,
-            local,
-            data,
-        }
+        binds.data = data.map(|(path, _)| *path).collect();
+        binds
     }
 
-    pub fn mount(&self, target: &Target<'_>, pod: &mut Pod<'_>, output: &mut Output) {
+    /// `None` if the mount gets a copy of this machine's files.
+    fn path_on_node(&self, service: &Service<'_>, target: &Target<'_>) -> Option<PathBuf> {
+        let path = source(&target.origin);
+        let mut folders = self.folders.iter();
+        let Some((name, inner)) =
+            folders.find_map(|(name, folder)| Some((*name, path.strip_prefix(folder).ok()?)))
+        else {
+            return (!is_time_zone(path)).then(|| path.to_owned());
+        };
+        let own = &self.input.home.folders;
+        let goes_elsewhere =
+            service.kind == Kind::DaemonSet || service.chooses_nodes() && target.is_read_only;
+        (!own.is_empty() && !goes_elsewhere).then(|| {
+            let there = own.get(name).map(|folder| folder.join(inner));
+            there.as_deref().unwrap_or(path).components().collect()
+        })
+    }
+
+    pub fn mount(
+        &self,
+        service: &Service<'_>,
+        target: &Target<'_>,
+        pod: &mut Pod<'_>,
+        output: &mut Output,
+    ) {
         let (mount, path) = (&target.origin, source(&target.origin));
         let must_exist = mount.get("bind").get("create_host_path").flag() == Some(false);
         let shown = path.display();
-        match self.local.get(path) {
-            _ if path.ends_with("docker.sock") || target.path.ends_with("/docker.sock") => mount.refuse(
-                "a cluster has no Docker socket; remove the service: the label `kagero.dev/host` replaces a proxy, and \
-                 `kagero ui` shows what runs",
-            ),
-            None => on_node(target, must_exist, pod),
-            Some(Err(error)) => mount.refuse(format!("cannot copy {shown}: {error}; {}", Files::REMEDY)),
-            Some(Ok(tree)) if tree.is_empty() && TIME_ZONE_FILES.map(Path::new).contains(&path) => {
+        if path.ends_with("docker.sock") || target.path.ends_with("/docker.sock") {
+            return mount.refuse(format!(
+                "a cluster has no Docker socket. If the service runs without it, add `--leave-out {shown}`; otherwise \
+                 `--leave-out {}`. The cluster itself serves Traefik's labels, and `kagero ui` shows what runs",
+                service.key
+            ));
+        }
+        if let Some(there) = self.path_on_node(service, target) {
+            let is_users = self.folders.iter().any(|(_, own)| path.starts_with(own));
+            pod.needs_home |= is_users;
+            return on_node(service, target, &there, must_exist, pod);
+        }
+        match &self.local[path] {
+            Local::Unreadable(error) => {
+                mount.refuse(format!("cannot copy {shown}: {error}; correct the path"));
+            }
+            Local::Small(tree) if tree.is_empty() && is_time_zone(path) => {
                 mount.warn(format!("{shown} does not exist here, so the image's stays"));
             }
-            Some(Ok(tree)) if tree.is_empty() && (must_exist || !self.data.contains(path)) => {
-                mount.refuse(format!("{shown} does not exist; create it, or correct the path"));
+            Local::Small(tree) if tree.is_empty() && must_exist => {
+                mount.refuse(format!(
+                    "{shown} does not exist; create it, or correct the path"
+                ));
             }
-            Some(Ok(tree)) if self.data.contains(path) => {
-                let name = self.claim_name(self.outermost(path).0);
-                let start = if tree.is_empty() { "does not exist, and starts empty in" } else { "is copied to" };
-                mount.warn(format!("{shown} {start} the claim {name} on one node; what services write, or you delete here, stays there"));
-                self.mount_data(path, tree, target, pod, output);
-            }
-            Some(Ok(tree)) => {
-                if !target.is_read_only {
-                    mount.warn("the file's copy is read-only; add `:ro`, or mount its folder if the service writes to it");
+            Local::Small(tree) if !self.data.contains(path) => self.copy(tree, target, pod, output),
+            local => {
+                let name = self.claim_name(self.outermost(path));
+                let start = match local {
+                    Local::Small(tree) if tree.is_empty() => "does not exist, and starts empty in",
+                    _ => "is copied to",
+                };
+                if !self.input.claims.contains(&name) {
+                    mount.warn(format!("{shown} {start} the claim {name}; what services write, or you delete here, stays there"));
                 }
-                Files::mounted(&self.relative(path), tree).mount(target, pod, output);
+                self.mount_data(path, target, pod, output);
             }
         }
+    }
+
+    fn copy(&self, tree: &Tree, target: &Target<'_>, pod: &mut Pod<'_>, output: &mut Output) {
+        let (mount, path) = (&target.origin, source(&target.origin));
+        if tree.is_empty() {
+            mount.warn(format!(
+                "{} does not exist, so the service gets an empty folder",
+                path.display()
+            ));
+            let volume = pod.volume(json!({"emptyDir": {}}));
+            return pod.mount(target, &volume, None);
+        }
+        if !target.is_read_only && !is_time_zone(path) {
+            mount.warn("the file's copy is read-only, because the service may run on several nodes; add `:ro`");
+        }
+        Files::mounted(&self.relative(path), tree).mount(target, pod, output);
     }
 
     /// A service that mounts the copy of a folder must see what others write to the claims of folders inside it.
@@ -95,54 +184,59 @@ impl<'a> Binds<'a> {
         for mount in mounts(service).filter(|mount| self.local.contains_key(source(mount))) {
             let outer = Target::of(&mount);
             for path in self.data.iter().filter(|path| **path != source(&mount)) {
-                let (Ok(inner), Ok(tree)) = (path.strip_prefix(source(&mount)), &self.local[path])
-                else {
+                let Ok(inner) = path.strip_prefix(source(&mount)) else {
                     continue;
                 };
                 let place = Path::new(&outer.path).join(inner);
                 let target = Target::new(&mount, &place.to_string_lossy(), outer.is_read_only);
-                if self.outermost(path).0 == *path && !pod.has_mount_at(&target.path) {
-                    self.mount_data(path, tree, &target, pod, output);
+                if self.outermost(path) == *path && !pod.has_mount_at(&target.path) {
+                    self.mount_data(path, &target, pod, output);
                 }
             }
         }
     }
 
-    fn mount_data(
-        &self,
-        path: &Path,
-        tree: &Tree,
-        target: &Target<'_>,
-        pod: &mut Pod<'_>,
-        output: &mut Output,
-    ) {
-        let (outer, whole) = self.outermost(path);
+    fn mount_data(&self, path: &Path, target: &Target<'_>, pod: &mut Pod<'_>, output: &mut Output) {
+        let outer = self.outermost(path);
         let inner = path.iter().skip(outer.iter().count());
         let sub_path: PathBuf = Path::new(ROOT).iter().chain(inner).collect();
         let sub_path = sub_path.display().to_string();
-        if whole.get(&sub_path) != tree.get(ROOT) {
-            target.origin.refuse(format!(
-                "is part of the claim for {}, whose copy follows no link and lacks .git; mount the real path, or remove the mount",
-                outer.display()
-            ));
-        }
         let (relative, metadata) = (
             self.relative(outer),
             json!({"name": self.claim_name(outer)}),
         );
         let volume = pod.volume(volumes::claim(&target.origin, &relative, metadata, output));
-        if !whole.is_empty() {
-            Files::mounted(&relative, whole).unpack_into(&volume, &target.origin, pod, output);
+        if let Local::Small(whole) = &self.local[outer] {
+            let part = whole.get(&sub_path);
+            if !matches!(&self.local[path], Local::Small(tree) if tree.get(ROOT) == part) {
+                target.origin.refuse(format!(
+                    "is part of the claim for {}, whose copy follows no link and lacks .git; mount the real path, or remove the mount",
+                    outer.display()
+                ));
+            }
+            if !whole.is_empty() {
+                Files::mounted(&relative, whole).unpack_into(&volume, &target.origin, pod, output);
+            }
         }
+        pod.prefers_home = true;
         pod.mount(target, &volume, Some(sub_path.as_str()));
     }
 
-    /// The path whose claim holds this path of `data`, and its files. A folder sorts before what is in it.
-    fn outermost(&self, path: &Path) -> (&'a Path, &Tree) {
+    pub fn transfers(&self) -> Vec<Transfer> {
+        let is_streamed = |path: &&&Path| {
+            self.outermost(path) == **path && matches!(self.local[**path], Local::Large)
+        };
+        let transfer = |path: &&Path| Transfer {
+            path: path.to_path_buf(),
+            claim: self.claim_name(path),
+        };
+        self.data.iter().filter(is_streamed).map(transfer).collect()
+    }
+
+    /// The path whose claim holds this path of `data`. A folder sorts before what is in it.
+    fn outermost(&self, path: &Path) -> &'a Path {
         let outer = self.data.iter().find(|outer| path.starts_with(outer));
-        let outer = outer.expect("a path starts with itself");
-        let tree = self.local[outer].as_ref();
-        (*outer, tree.expect("only what was read is data"))
+        outer.expect("a path starts with itself")
     }
 
     fn claim_name(&self, path: &Path) -> String {
@@ -192,7 +286,7 @@ pub fn check_claims(
             ensure!(
                 wanted.contains_key(&name) || !(new.starts_with(&old) || old.starts_with(new)),
                 "{} would get a claim without the data of {}, which is in the claim {name}: keep the latter as the \
-                 outermost writable mount, or save the data with `kubectl cp`, run `down` and delete that claim",
+                 outermost writable mount, or save the data with `kagero compose cp`, run `down` and delete that claim",
                 new.display(),
                 old.display()
             );
@@ -201,7 +295,8 @@ pub fn check_claims(
     Ok(())
 }
 
-fn folders<'a>(
+/// The user's folders, each with the name by which a file refers to it.
+pub fn folders<'a>(
     project: &'a Path,
     variables: &'a BTreeMap<String, String>,
 ) -> Vec<(&'static str, &'a Path)> {
@@ -222,25 +317,34 @@ fn source<'a>(mount: &Field<'a>) -> &'a Path {
     Path::new(mount.get("source").text().unwrap_or_default())
 }
 
-/// A file with content is configuration. An empty one, such as `acme.json`, was made for the service to fill.
-fn may_hold_data(tree: &Tree) -> bool {
-    !matches!(tree.get(ROOT).map(|root| &root.content), Some(Content::File(bytes)) if !bytes.is_empty())
+fn is_time_zone(path: &Path) -> bool {
+    TIME_ZONE_FILES.map(Path::new).contains(&path)
 }
 
-fn on_node(target: &Target<'_>, must_exist: bool, pod: &mut Pod<'_>) {
-    let (mount, path) = (&target.origin, source(&target.origin));
-    mount.needs_privilege();
-    mount.warn(format!(
-        "is {} of whichever node runs the pod; for data, use a named volume",
-        path.display()
-    ));
+/// Such a file is configuration. An empty one, such as `acme.json`, was made for the service to fill.
+fn is_file_with_content(local: &Local) -> bool {
+    let Local::Small(tree) = local else {
+        return false;
+    };
+    matches!(tree.get(ROOT).map(|root| &root.content), Some(Content::File(bytes)) if !bytes.is_empty())
+}
+
+fn on_node(
+    service: &Service<'_>,
+    target: &Target<'_>,
+    path: &Path,
+    must_exist: bool,
+    pod: &mut Pod<'_>,
+) {
+    let mount = &target.origin;
     if must_exist {
         mount
             .get("bind")
             .get("create_host_path")
             .warn("has no effect on a path of the node");
     }
-    let volume = pod.volume(json!({"hostPath": {"path": path}}));
+    let source = home::node_path(service, mount, path, None, pod);
+    let volume = pod.volume(source);
     let modes = ["private", "rprivate", "slave", "rslave"];
     let follows = mount
         .get("bind")

@@ -47,14 +47,18 @@ pub fn translate(service: &Field<'_>, pod: &mut Pod<'_>) {
     container["stdin"] = service.get("stdin_open").flag().into();
     container["tty"] = service.get("tty").flag().into();
     // The pod's own first process then reaps orphans.
-    let has_init = service.get("init").is_true() && !service.get("pid").is_set();
-    pod.spec["shareProcessNamespace"] = has_init.then_some(true).into();
+    if service.get("init").is_true() && !service.get("pid").is_set() {
+        pod.spec["shareProcessNamespace"] = true.into();
+    }
     let grace = service.get("stop_grace_period").seconds();
-    pod.spec["terminationGracePeriodSeconds"] = grace.unwrap_or(GRACE_SECONDS).into();
+    let longest = &mut pod.spec["terminationGracePeriodSeconds"];
+    *longest = Some(i64::from(grace.unwrap_or(GRACE_SECONDS)))
+        .max(longest.as_i64())
+        .into();
     annotate(&mut pod.metadata, &service.get("labels"));
     annotate(&mut pod.metadata, &service.get("annotations"));
     hostname(&service.get("hostname"), &mut pod.spec);
-    resolver(service, &mut pod.spec);
+    resolver(service, pod);
 }
 
 fn command(service: &Field<'_>, container: &mut Value) {
@@ -79,8 +83,7 @@ pub fn health_command<'a>(check: &Field<'a>) -> Option<Vec<&'a str>> {
         _ if is_disabled => {}
         ["NONE", ..] => {}
         [] if !check.is_set() => {}
-        [] => check
-            .warn("has no effect without `test`, because nodes do not run an image's HEALTHCHECK"),
+        [] => check.warn("has no effect without a `test`, here or in the image"),
         ["CMD", words @ ..] if !words.is_empty() => return Some(words.to_vec()),
         ["CMD-SHELL", words @ ..] if !words.is_empty() => {
             return Some([&["/bin/sh", "-c"], words].concat());
@@ -157,20 +160,34 @@ fn hostname(field: &Field<'_>, spec: &mut Value) {
     spec["hostname"] = label.into();
 }
 
-fn resolver(service: &Field<'_>, spec: &mut Value) {
+fn resolver(service: &Field<'_>, pod: &mut Pod<'_>) {
+    let (spec, home) = (&mut pod.spec, pod.input.home);
     let domain = |name: &str| {
         Some(name.to_ascii_lowercase()).filter(|name| dns_subdomain_error(name).is_none())
     };
     for item in service.get("extra_hosts").items() {
         let alias = item.typed(
-            "NAME=ADDRESS, with an IP address that all nodes reach",
+            "NAME=ADDRESS, with `host-gateway` or an IP address that all nodes reach",
             |value| {
                 let (name, address) = value.as_str()?.split_once(['=', ':'])?;
-                let address: IpAddr = address.trim_matches(['[', ']']).parse().ok()?;
-                Some(json!({"ip": address, "hostnames": [domain(name)?]}))
+                let address = match address.trim_matches(['[', ']']) {
+                    "host-gateway" => None,
+                    address => Some(address.parse::<IpAddr>().ok()?),
+                };
+                Some((domain(name)?, address))
             },
         );
-        push(&mut spec["hostAliases"], alias.into());
+        let Some((name, address)) = alias else {
+            continue;
+        };
+        pod.needs_home |= address.is_none();
+        match address.or(home.address) {
+            Some(ip) => push(
+                &mut spec["hostAliases"],
+                json!({"ip": ip, "hostnames": [name]}),
+            ),
+            None => item.warn("is left out, because the home's address is not known"),
+        }
     }
     for item in service.get("dns_search").items() {
         let search = item.typed("a domain", |value| {

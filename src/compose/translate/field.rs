@@ -14,7 +14,7 @@ pub struct Notes {
     read: RefCell<BTreeSet<String>>,
     pub warnings: RefCell<BTreeSet<Remark>>,
     pub refusals: RefCell<BTreeSet<Remark>>,
-    pub privileged: RefCell<BTreeSet<String>>,
+    pub privileged: RefCell<BTreeSet<Remark>>,
 }
 
 /// A value of the project, which may be absent. A value of the wrong type is refused, and then reads as absent.
@@ -39,6 +39,11 @@ impl<'a> Field<'a> {
     /// A key at the top of the file.
     pub fn top(&self, key: &str) -> Self {
         Self::root(self.root, self.notes).get(key)
+    }
+
+    /// The same, for a caller that only looks.
+    pub fn top_unread(&self, key: &str) -> &'a Value {
+        &self.root[key]
     }
 
     /// The value of a key, for which the caller answers from here on.
@@ -169,8 +174,9 @@ impl<'a> Field<'a> {
     }
 
     /// Notes that the Pod Security level `baseline` forbids what this key asks for.
-    pub fn needs_privilege(&self) {
-        self.notes.privileged.borrow_mut().insert(self.path.clone());
+    pub fn needs_privilege(&self, what: impl Into<String>) {
+        let remark = self.remark(what.into());
+        self.notes.privileged.borrow_mut().insert(remark);
     }
 
     fn remark(&self, text: String) -> Remark {

@@ -112,7 +112,7 @@ pub struct Files<'a> {
 }
 
 impl<'a> Files<'a> {
-    pub const REMEDY: &'static str = "move a folder of data aside to start empty, put the files into the image, or use a named volume and fill it with `kubectl cp`";
+    const REMEDY: &'static str = "use a bind mount instead";
 
     /// The source of a bind mount. Any file may hold a password, whatever its mode, as `.env` does.
     pub fn mounted(name: &'a str, tree: &'a Tree) -> Self {
@@ -122,6 +122,11 @@ impl<'a> Files<'a> {
             is_secret: true,
             needs_owners: tree.values().any(|entry| entry.mode & 0o004 == 0),
         }
+    }
+
+    /// Whether an object can hold these files, however they are mounted.
+    pub fn fit(tree: &Tree) -> bool {
+        tree::pack(tree).is_ok_and(|archive| archive.len() <= OBJECT_BYTES_MAX)
     }
 
     /// Mounts a read-only copy. The `subPath` hides the links and the `..data` of a ConfigMap's volume.

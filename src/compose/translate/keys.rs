@@ -14,7 +14,7 @@ enum Verdict {
 }
 
 const NO_DEVICES: Verdict = Refused(
-    "the cluster hands out no devices; remove the key, or use `privileged: true` and a placement constraint",
+    "the cluster has no drivers that hand out devices; name the device's file in `devices`",
 );
 const NO_FIXED_ADDRESS: Verdict =
     Refused("each new pod gets a new address; remove the key, and reach the service by its name");
@@ -48,7 +48,7 @@ const VERDICTS: &[(&str, &str, Verdict)] = &[
     (
         "services",
         "logging",
-        Ignored("the node keeps and rotates the log, and `kubectl logs` shows it"),
+        Ignored("the node keeps and rotates the log, and `kagero compose logs` shows it"),
     ),
     (
         "services",
@@ -74,7 +74,7 @@ const VERDICTS: &[(&str, &str, Verdict)] = &[
     (
         "services",
         "pull_refresh_after",
-        Ignored("a node keeps its image, unless `pull_policy` is `always`"),
+        Ignored("`kagero compose pull` looks for newer images"),
     ),
     (
         "services",
@@ -96,11 +96,11 @@ const VERDICTS: &[(&str, &str, Verdict)] = &[
         "credential_spec isolation",
         Refused("this is for Windows, and the nodes run Linux; remove the key"),
     ),
-    ("services", "device_cgroup_rules devices gpus", NO_DEVICES),
+    ("services", "device_cgroup_rules gpus", NO_DEVICES),
     (
         "services",
         "external_links",
-        Refused("join an `external` network instead, and use the name SERVICE.PROJECT"),
+        Refused("join an `external` network instead, and use the service's name"),
     ),
     ("services", "mac_address", NO_FIXED_ADDRESS),
     ("services", "models provider", NO_MODELS),
@@ -148,7 +148,7 @@ const VERDICTS: &[(&str, &str, Verdict)] = &[
     ),
     (
         "services.networks",
-        "ipv4_address ipv6_address link_local_ips mac_address",
+        "link_local_ips mac_address",
         NO_FIXED_ADDRESS,
     ),
     (
@@ -170,9 +170,11 @@ const VERDICTS: &[(&str, &str, Verdict)] = &[
     ("services.volumes", "consistency", Settled),
     (
         "services.volumes.bind",
-        "propagation recursive selinux",
+        "propagation recursive",
         Ignored("the node chooses the options of this mount"),
     ),
+    // Containers have no SELinux labels of their own, so there is nothing to relabel for.
+    ("services.volumes.bind", "selinux create_host_path", Settled),
     (
         "services.volumes.tmpfs",
         "mode",

@@ -1,5 +1,6 @@
 //! Reads the user's files, which is all the I/O that a translation needs.
 
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
@@ -11,7 +12,8 @@ const HEADER_BYTES: u64 = 512;
 
 /// The machine that has the project's files.
 pub trait Machine {
-    /// Reads a file, or a folder with all that is in it.
+    /// Reads a file, or a folder with all that is in it. The error's kind is `FileTooLarge` or `Unsupported` if a
+    /// [`Tree`] cannot hold it.
     fn read(&self, path: &Path) -> io::Result<Tree>;
 }
 
@@ -26,15 +28,16 @@ impl Machine for ThisMachine {
         }
         let mut pending = vec![(ROOT.to_owned(), path.canonicalize()?)];
         while let Some((name, path)) = pending.pop() {
-            let fault = |what: &str| io::Error::other(format!("{} {what}", path.display()));
-            let unreadable = |error: io::Error| fault(&format!("is not readable ({error})"));
+            let error =
+                |kind, what: &str| io::Error::new(kind, format!("{} {what}", path.display()));
+            let fault = |what: &str| error(ErrorKind::Unsupported, what);
+            let unreadable =
+                |cause: io::Error| error(cause.kind(), &format!("is not readable ({cause})"));
             let file = path.symlink_metadata().map_err(unreadable)?;
             bytes += HEADER_BYTES + file.len();
             if bytes > TREE_BYTES_MAX {
-                return Err(io::Error::other(format!(
-                    "it has more than {} MiB",
-                    TREE_BYTES_MAX >> 20
-                )));
+                let text = format!("it has more than {} MiB", TREE_BYTES_MAX >> 20);
+                return Err(io::Error::new(ErrorKind::FileTooLarge, text));
             }
             let content = if file.is_dir() {
                 for entry in fs::read_dir(&path).map_err(unreadable)? {

@@ -1,49 +1,61 @@
-//! The names under which services find each other. Each becomes a Service.
+//! The names under which services find each other. Each becomes a Service, or an alias of one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use kagero_records::dns_aliases::{self, ALIASES, ALIASES_MAX, NETWORK_ALIASES};
 use kagero_resource::request::names::dns_1035_label_error;
 use serde_json::{Value, json};
 
-use super::output::{NAME_BYTES_MAX, dns_label};
-use super::{Field, Output, Service, ports};
+use super::output::{NAME_BYTES_MAX, dns_label, selecting, short_hash};
+use super::{Field, Output, Service, networks, ports};
 
-const RULE: &str = "a name in a cluster starts with a letter, and has only lower-case letters, digits and inner hyphens";
+const RULE: &str = "a name in DNS has only letters, digits, `-`, `_` and inner dots";
+
+/// The name of a service's objects and of its container.
+pub fn object_name(key: &str) -> String {
+    if key.len() <= NAME_BYTES_MAX && dns_1035_label_error(key).is_none() {
+        return key.to_owned();
+    }
+    let mut name = dns_label(key);
+    if name.starts_with(|first: char| first.is_ascii_digit()) {
+        name.insert_str(0, "s-");
+    }
+    if name.len() > NAME_BYTES_MAX {
+        let hash = short_hash(key);
+        name = format!("{}-{hash}", &name[..NAME_BYTES_MAX - 1 - hash.len()]);
+    }
+    name
+}
 
 pub fn translate(services: &[Service<'_>], output: &mut Output) {
     let mut owners = BTreeMap::new();
-    let mut add = |origin: &Field<'_>, name: &str, service: &Service<'_>| {
+    let mut names = BTreeMap::<&str, BTreeMap<String, Field<'_>>>::new();
+    let mut add = |origin, name: &str, key| {
         let name = name.to_ascii_lowercase();
-        if dns_1035_label_error(&name).is_some() {
+        if !dns_aliases::is_name(&name) {
             return Err(RULE.to_owned());
         }
-        let owner = owners
-            .entry(name.clone())
-            .or_insert_with(|| service.name.to_owned());
-        if owner != service.name {
-            return Err(format!(
-                "{name:?} names the service {owner} in the whole project"
-            ));
+        match *owners.entry(name.clone()).or_insert(key) {
+            owner if owner == key => drop(names.entry(key).or_default().insert(name, origin)),
+            owner => {
+                return Err(format!(
+                    "{name:?} names the service {owner} in the whole project"
+                ));
+            }
         }
-        output.add_service(origin, &name, service.name, spec(service));
         Ok(())
     };
     for service in services {
-        let name = service.name;
-        if name.len() > NAME_BYTES_MAX
-            || dns_1035_label_error(name).is_some()
-            || add(&service.field, name, service).is_err()
-        {
-            // Its keys are still judged, so they must be read.
-            spec(service);
-            service.field.refuse(format!(
-                "{RULE}, at most {NAME_BYTES_MAX}; rename the service and its uses, for example to {:?}",
-                dns_label(name.trim_start_matches(|letter: char| !letter.is_ascii_alphabetic()))
-            ));
+        for name in [service.key, &service.name] {
+            if let Err(reason) = add(service.field.clone(), name, service.key) {
+                service
+                    .field
+                    .refuse(format!("{reason}; rename the service"));
+            }
         }
     }
     for (field, alias, service) in aliases(services) {
-        if let Err(reason) = add(&field, alias, service) {
+        if let Err(reason) = add(field.clone(), alias, service.key) {
             field.refuse(format!("{reason}; choose another alias"));
         }
     }
@@ -51,15 +63,59 @@ pub fn translate(services: &[Service<'_>], output: &mut Output) {
     for service in services {
         for field in ["container_name", "hostname"].map(|key| service.field.get(key)) {
             if let Some(name) = field.text()
-                && let Err(reason) = add(&field, name, service)
+                && let Err(reason) = add(field.clone(), name, service.key)
             {
                 field.warn(format!(
                     "other services must use {:?} to reach this one: {reason}",
-                    service.name
+                    service.key
                 ));
             }
         }
     }
+    for service in services {
+        let names = names.remove(service.key).unwrap_or_default();
+        add_services(service, &names, output);
+    }
+}
+
+fn add_services(service: &Service<'_>, names: &BTreeMap<String, Field<'_>>, output: &mut Output) {
+    let object = selecting(service, spec(service));
+    let (fit, unfit): (Vec<_>, Vec<_>) = names
+        .iter()
+        .partition(|(name, _)| dns_1035_label_error(name).is_none());
+    let unfit: BTreeSet<_> = unfit.into_iter().map(|(name, _)| name.clone()).collect();
+    let shared = shared_names(service);
+    for (name, origin) in fit {
+        let mut object = object.clone();
+        for (key, list) in [(ALIASES, &unfit), (NETWORK_ALIASES, &shared)] {
+            if list.len() > ALIASES_MAX {
+                origin.refuse(format!("has over {ALIASES_MAX} names; remove some aliases"));
+            }
+            if *name == service.name && !list.is_empty() {
+                object["metadata"]["annotations"][key] =
+                    Vec::from_iter(list.clone()).join(" ").into();
+            }
+        }
+        output.add(origin, "Service", name, object);
+    }
+}
+
+/// What other projects call the service, each as `NAME.NETWORK`.
+fn shared_names(service: &Service<'_>) -> BTreeSet<String> {
+    let field = &service.field;
+    let project = field.top("name").text().unwrap_or_default();
+    let container = format!("{project}-{}-1", service.key);
+    let container = field.get("container_name").text().unwrap_or(&container);
+    let mut shared = BTreeSet::new();
+    for (key, network) in networks::shared(field) {
+        let mut names = field.get("networks").get(key).get("aliases").texts();
+        names.extend([service.key, container]);
+        names.extend(field.get("hostname").text());
+        names.retain(|name| dns_aliases::is_name(name) && !name.contains('.'));
+        let full_name = |name: &&str| format!("{}.{network}", name.to_ascii_lowercase());
+        shared.extend(names.iter().map(full_name));
+    }
+    shared
 }
 
 /// The further names from `networks` and `links`, each with its key and the service that it names.
@@ -75,7 +131,7 @@ fn aliases<'a>(services: &'a [Service<'a>]) -> Vec<(Field<'a>, &'a str, &'a Serv
             let Some((name, alias)) = link.text().and_then(|text| text.split_once(':')) else {
                 continue;
             };
-            match services.iter().find(|other| other.name == name) {
+            match services.iter().find(|other| other.key == name) {
                 Some(other) => aliases.push((link, alias, other)),
                 None => link.refuse("names no service; remove the link"),
             }
@@ -90,7 +146,7 @@ fn spec(service: &Service<'_>) -> Value {
         service.field.get("expose"),
         service.field.get("deploy").get("endpoint_mode"),
     );
-    let ports = ports::inner(&service.field);
+    let ports = ports::inner(service);
     let has_address = mode
         .one_of(&["vip", "dnsrr"])
         .map_or(expose.is_set(), |mode| mode == "vip");
@@ -101,6 +157,8 @@ fn spec(service: &Service<'_>) -> Value {
         mode.refuse("a virtual address forwards only known ports; list them in `expose`");
     }
     let origin = if mode.is_set() { mode } else { expose };
-    origin.warn("the service's name forwards only the ports in `expose` and `ports`");
+    origin.warn(
+        "the service's name forwards only the ports in `expose`, in `ports` and in the image",
+    );
     json!({"ports": ports, "publishNotReadyAddresses": service.serves_while_unhealthy()})
 }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use kagero_records::dns_aliases::NETWORKS_LABEL;
 use kagero_resource::request::names::label_value_error;
 use serde_json::{Value, json};
 
-use super::output::{push, short_hash};
+use super::output::{dns_label, push, short_hash};
 use super::ports::Port;
 use super::{Field, Output, Pod, Service};
 
@@ -20,8 +21,11 @@ pub fn translate(
         .iter()
         .map(|(key, network)| join(key, network, pod))
         .collect();
+    for (_, membership) in field.get("networks").entries() {
+        fixed_addresses(&membership);
+    }
     if let Some(origin) = host_network(field) {
-        origin.needs_privilege();
+        origin.needs_privilege("the machine's network");
         pod.spec["hostNetwork"] = true.into();
         return;
     }
@@ -50,7 +54,7 @@ pub fn translate(
     output.add(
         field,
         "NetworkPolicy",
-        service.name,
+        &service.name,
         json!({"metadata": service.metadata(), "spec": spec}),
     );
 }
@@ -65,9 +69,65 @@ fn has_gateway(service: &Field<'_>) -> bool {
 }
 
 fn mode<'a>(service: &Field<'a>) -> Option<&'a str> {
+    if lender(service).is_some() {
+        return None;
+    }
     service
         .get("network_mode")
         .one_of(&["bridge", "default", "host", "none"])
+}
+
+/// The key of the service whose network this one uses.
+pub fn lender<'a>(service: &Field<'a>) -> Option<&'a str> {
+    let (kind, name) = service.get("network_mode").text()?.split_once(':')?;
+    let mut services = service.top("services").entries().into_iter();
+    let found = services.find(|(key, other)| match kind {
+        "service" => *key == name,
+        "container" => other.value["container_name"] == name,
+        _ => false,
+    });
+    found.map(|(key, _)| key)
+}
+
+/// The keys of the service's networks that other projects can join, each with its name as a DNS label.
+pub fn shared<'a>(service: &Field<'a>) -> Vec<(&'a str, String)> {
+    let networks = joined(service).into_iter();
+    let shared = networks.filter_map(|(key, network)| Some((key, shared_name(key, &network)?)));
+    shared.map(|(key, name)| (key, dns_label(name))).collect()
+}
+
+fn own_name(key: &str, network: &Field<'_>) -> String {
+    format!("{}_{key}", network.top("name").text().unwrap_or_default())
+}
+
+fn shared_name<'a>(key: &'a str, network: &Field<'a>) -> Option<&'a str> {
+    let name = network.get("name").text();
+    if network.get("external").is_true() {
+        return name.or(Some(key));
+    }
+    name.filter(|name| *name != own_name(key, network))
+}
+
+/// Most files fix an address that nothing uses.
+fn fixed_addresses(membership: &Field<'_>) {
+    let users = ["services", "configs"].map(|key| membership.top_unread(key).to_string());
+    for field in ["ipv4_address", "ipv6_address"].map(|key| membership.get(key)) {
+        let Some(address) = field.text() else {
+            continue;
+        };
+        let is_whole = |(start, _): &(usize, &str), text: &str| {
+            !text[start + address.len()..].starts_with(|next: char| next.is_ascii_hexdigit())
+        };
+        let uses = |text: &String| {
+            let found = text.match_indices(address);
+            found.filter(|found| is_whole(found, text)).count()
+        };
+        if users.iter().map(uses).sum::<usize>() > 1 {
+            field.refuse("each new pod gets a new address, and the file uses this one; use the service's name there");
+        } else {
+            field.warn("has no effect: each new pod gets a new address. Whatever uses this one must use the service's name");
+        }
+    }
 }
 
 fn is_on_bridge(service: &Field<'_>) -> bool {
@@ -95,13 +155,14 @@ fn joined<'a>(service: &Field<'a>) -> Vec<(&'a str, Field<'a>)> {
 fn join(key: &str, network: &Field<'_>, pod: &mut Pod<'_>) -> Value {
     network.get("driver").one_of(&["bridge", "overlay"]);
     network.get("internal").flag();
-    let own_name = format!("{}_{key}", network.top("name").text().unwrap_or_default());
-    let name = network.get("name").text().unwrap_or(&own_name);
+    let Some(name) = shared_name(key, network) else {
+        return member_of(&own_name(key, network), pod);
+    };
+    network.warn("is open to each project of the cluster that gives a network this `name`");
+    let domain = format!("{}.{NETWORKS_LABEL}.cluster.local", dns_label(name));
+    push(&mut pod.spec["dnsConfig"]["searches"], domain.into());
     let mut peer = member_of(name, pod);
-    if network.get("external").is_true() || name != own_name {
-        network.warn("is open to each project that gives a network this `name`; their services are called SERVICE.PROJECT");
-        peer["namespaceSelector"] = json!({});
-    }
+    peer["namespaceSelector"] = json!({});
     peer
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::field::is_blank;
 use super::tree::digest;
-use super::{External, Field, SERVICE_LABEL};
+use super::{External, Field, SERVICE_LABEL, Service};
 
 /// The kinds and their API versions, in the order in which they are applied.
 const KINDS: [(&str, &str); 9] = [
@@ -60,14 +60,14 @@ impl Output {
     }
 
     /// Adds a Service for the pods of `service`.
-    pub fn add_service(&mut self, origin: &Field<'_>, name: &str, service: &str, mut spec: Value) {
-        spec["selector"][SERVICE_LABEL] = service.into();
-        self.add(
-            origin,
-            "Service",
-            name,
-            json!({"metadata": {"labels": {SERVICE_LABEL: service}}, "spec": spec}),
-        );
+    pub fn add_service(
+        &mut self,
+        origin: &Field<'_>,
+        name: &str,
+        service: &Service<'_>,
+        spec: Value,
+    ) {
+        self.add(origin, "Service", name, selecting(service, spec));
     }
 
     pub fn add_external(&mut self, origin: &Field<'_>, kind: &'static str, name: &str) {
@@ -87,6 +87,12 @@ impl Output {
         );
         (objects, self.external.into_iter().collect())
     }
+}
+
+/// A Service for the pods of `service`, without a name.
+pub fn selecting(service: &Service<'_>, mut spec: Value) -> Value {
+    spec["selector"][SERVICE_LABEL] = json!(service.pod_name);
+    json!({"metadata": service.metadata(), "spec": spec})
 }
 
 fn rank(kind: &str) -> usize {
@@ -136,9 +142,10 @@ pub fn dns_label(text: &str) -> String {
 /// Docker's labels take any text, so they become annotations.
 pub fn annotate(metadata: &mut Value, labels: &Field<'_>) {
     for (key, value) in labels.entries() {
-        if key.starts_with("traefik.") {
-            labels.warn("no Traefik reads labels in a cluster; the label `kagero.dev/host` gives the service a site");
-        } else if qualified_name_error(key).is_some() {
+        if key.starts_with(super::traefik::PREFIX) {
+            continue;
+        }
+        if qualified_name_error(key).is_some() {
             value.warn("is left out, because an annotation cannot have this name");
         } else {
             metadata["annotations"][key] = value.text().unwrap_or_default().into();

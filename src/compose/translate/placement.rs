@@ -9,7 +9,8 @@ use super::{Field, Pod, Service};
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 const ARCHITECTURE_LABEL: &str = "kubernetes.io/arch";
 const CLAIM_LABEL: &str = "compose.kagero.dev/has-claim";
-const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+pub const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+pub const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
 pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
     let spec = &mut pod.spec;
@@ -21,7 +22,9 @@ pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
                 let mut parts = value.as_str()?.split('/');
                 (parts.next() == Some("linux")).then(|| parts.next().map(architecture))
             });
-    spec["nodeSelector"][ARCHITECTURE_LABEL] = platform.flatten().into();
+    if let Some(architecture) = platform.flatten() {
+        spec["nodeSelector"][ARCHITECTURE_LABEL] = architecture.into();
+    }
     let placement = service.field.get("deploy").get("placement");
     let constraints = placement.get("constraints").items();
     let expressions: Vec<_> = constraints.iter().filter_map(constraint).collect();
@@ -55,7 +58,7 @@ pub fn keep_claims_together(pod: &mut Pod<'_>) {
     if pod.has_claim() {
         pod.metadata["labels"][CLAIM_LABEL] = "true".into();
         let term = json!({"topologyKey": HOSTNAME_LABEL, "labelSelector": {"matchLabels": {CLAIM_LABEL: "true"}}});
-        pod.spec["affinity"]["podAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"] =
+        pod.spec["affinity"]["podAffinity"][PREFERRED] =
             json!([{"weight": 100, "podAffinityTerm": term}]);
     }
 }

@@ -3,44 +3,58 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use kagero_resource::image;
 use serde_json::{Value, json};
 
 use super::output::{push, remove_blanks};
-use super::{Field, Input, SERVICE_LABEL, Service};
+use super::{Field, Input, SERVICE_LABEL, Service, image};
+use crate::init_words::{FILL_SUBCOMMAND, WAIT_SUBCOMMAND};
 
 /// A null or an empty list in these values stands for an absent field.
 pub struct Pod<'a> {
     pub metadata: Value,
     pub spec: Value,
+    /// That of the service which is being translated.
     pub container: Value,
+    pub input: &'a Input<'a>,
+    /// Whether it uses something that only the home has.
+    pub needs_home: bool,
+    /// Whether it has the claim of a bind mount.
+    pub prefers_home: bool,
+    /// So many of the first containers must be healthy, one after the other, before the others start.
+    pub awaited_count: usize,
+    earlier_containers: Vec<Value>,
     /// The names that must resolve before the service starts.
     pub waits: BTreeSet<String>,
     volumes: Vec<Value>,
     fill_arguments: Vec<String>,
     fill_volumes: BTreeSet<String>,
-    helper_image: &'a str,
 }
 
 impl<'a> Pod<'a> {
-    pub fn new(input: &Input<'a>, service: &Service<'_>) -> Self {
-        let (named, policy) = (
-            image_name(service),
-            pull_policy(&service.field.get("pull_policy")),
-        );
-        let pushed = input.images.get(service.name);
-        let (image, policy) = pushed.map_or((&named, policy), |image| (image, "IfNotPresent"));
+    pub fn new(input: &'a Input<'a>) -> Self {
         Self {
-            metadata: json!({"labels": {SERVICE_LABEL: service.name}}),
+            metadata: Value::Null,
             // A variable such as `DB_PORT=tcp://…` would be taken for a setting.
             spec: json!({"enableServiceLinks": false, "automountServiceAccountToken": false}),
-            container: json!({"name": service.name, "image": image, "imagePullPolicy": policy}),
+            container: Value::Null,
+            input,
+            needs_home: false,
+            prefers_home: false,
+            awaited_count: 0,
+            earlier_containers: Vec::new(),
             waits: BTreeSet::new(),
             volumes: Vec::new(),
             fill_arguments: Vec::new(),
             fill_volumes: BTreeSet::new(),
-            helper_image: input.helper_image,
         }
+    }
+
+    pub fn add_container(&mut self, service: &Service<'_>) {
+        let earlier = std::mem::replace(&mut self.container, json!({"name": service.name}));
+        self.earlier_containers
+            .extend(Some(earlier).filter(Value::is_object));
+        self.metadata["labels"][SERVICE_LABEL] = json!(service.pod_name);
+        image::translate(service, self);
     }
 
     /// The name of a volume with this source. Only an `emptyDir` is new each time.
@@ -56,9 +70,12 @@ impl<'a> Pod<'a> {
     }
 
     pub fn has_claim(&self) -> bool {
-        self.volumes
-            .iter()
-            .any(|volume| volume["persistentVolumeClaim"].is_object())
+        self.claims().next().is_some()
+    }
+
+    pub fn claims(&self) -> impl Iterator<Item = &str> {
+        let volumes = self.volumes.iter();
+        volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
     }
 
     pub fn has_mount_at(&self, target: &str) -> bool {
@@ -98,18 +115,18 @@ impl<'a> Pod<'a> {
             .concat();
             json!({
                 // A node that lacks the built-in image must not look for that name on the internet.
-                "name": subcommand, "image": self.helper_image, "imagePullPolicy": "Never", "command": command,
+                "name": subcommand, "image": self.input.helper_image, "imagePullPolicy": "Never", "command": command,
                 "terminationMessagePolicy": "FallbackToLogsOnError",
             })
         };
         if !self.waits.is_empty() {
             push(
                 &mut self.spec["initContainers"],
-                helper("compose-wait", Vec::from_iter(self.waits)),
+                helper(WAIT_SUBCOMMAND, Vec::from_iter(self.waits)),
             );
         }
         if !self.fill_arguments.is_empty() {
-            let mut container = helper("compose-fill", self.fill_arguments);
+            let mut container = helper(FILL_SUBCOMMAND, self.fill_arguments);
             let mount = |name| json!({"name": name, "mountPath": format!("/{name}")});
             container["volumeMounts"] = self.fill_volumes.iter().map(mount).collect();
             // Only root can give files their owners.
@@ -120,7 +137,13 @@ impl<'a> Pod<'a> {
             volume["name"] = volume_name(index).into();
             push(&mut self.spec["volumes"], volume);
         }
-        self.spec["containers"] = json!([self.container]);
+        let mut containers = self.earlier_containers;
+        containers.push(self.container);
+        for mut awaited in containers.drain(..self.awaited_count) {
+            awaited["restartPolicy"] = "Always".into();
+            push(&mut self.spec["initContainers"], awaited);
+        }
+        self.spec["containers"] = containers.into();
         let mut template = json!({"metadata": self.metadata, "spec": self.spec});
         remove_blanks(&mut template);
         template
@@ -161,36 +184,4 @@ pub fn literal(text: &str) -> String {
 
 fn volume_name(index: usize) -> String {
     format!("volume-{index}")
-}
-
-/// The service's image, or the name under which Compose builds it.
-fn image_name(service: &Service<'_>) -> String {
-    let field = service.field.get("image");
-    let Some(name) = field.text() else {
-        return format!(
-            "{}-{}",
-            field.top("name").text().unwrap_or_default(),
-            service.name
-        );
-    };
-    if let Err(error) = image::parse(name) {
-        field.refuse(format!(
-            "{name:?} is no name of an image ({error}); check it and its variables"
-        ));
-    }
-    name.to_owned()
-}
-
-fn pull_policy(field: &Field<'_>) -> &'static str {
-    match field.text() {
-        None | Some("missing" | "if_not_present" | "build") => "IfNotPresent",
-        Some("never") => "Never",
-        Some("always") => "Always",
-        Some(_) => {
-            field.warn(
-                "a node has no schedule for pulls, and looks for a newer image at each start",
-            );
-            "Always"
-        }
-    }
 }

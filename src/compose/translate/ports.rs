@@ -1,4 +1,4 @@
-//! The ways in from outside: published ports, and the site of the label `kagero.dev/host`.
+//! Published ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -6,16 +6,14 @@ use std::num::NonZeroU16;
 use std::ops::RangeInclusive;
 
 use kagero_resource::limits::ITEMS_MAX;
-use kagero_resource::request::names::dns_subdomain_error;
 use serde_json::{Value, json};
 
-use super::{Field, Output, Service, networks};
+use super::output::push;
+use super::{Field, Output, Pod, Service, networks};
 
-const HOST_LABEL: &str = "kagero.dev/host";
 /// SSH, the API, and the traffic between nodes.
 const NODE_PORTS: [u16; 4] = [22, 6443, 7443, 7444];
-const INGRESS_PORTS: [u16; 2] = [80, 443];
-const TCP: &str = "TCP";
+pub const TCP: &str = "TCP";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Port {
@@ -24,7 +22,7 @@ pub struct Port {
 }
 
 impl Port {
-    fn forwarded_to(self, target: Self) -> Value {
+    pub fn forwarded_to(self, target: Self) -> Value {
         let name = format!("{}-{}", self.protocol.to_ascii_lowercase(), self.number);
         json!({"name": name, "protocol": self.protocol, "port": self.number, "targetPort": target.number})
     }
@@ -36,6 +34,8 @@ enum Way {
     AllNodes,
     OwnNodes,
     AnyPort,
+    /// At this address of the home. It needs no Service.
+    Home(IpAddr),
 }
 
 /// The nodes' ports that the project uses, each with a description of its user.
@@ -44,15 +44,21 @@ pub struct Published(BTreeMap<Port, String>);
 
 impl Published {
     /// Adds the objects, and returns the container's ports that any client may reach.
-    pub fn translate(&mut self, service: &Service<'_>, output: &mut Output) -> BTreeSet<Port> {
+    pub fn translate(
+        &mut self,
+        service: &Service<'_>,
+        pod: &mut Pod<'_>,
+        output: &mut Output,
+    ) -> BTreeSet<Port> {
         let field = service.field.get("ports");
         let mut ways = BTreeMap::<Way, BTreeMap<Port, Port>>::new();
         for item in field.items() {
-            if let Some((way, outer, target)) = self.publish(service, &item, &output.namespace) {
+            let published = self.publish(service, &item, pod.input.may_use_home, &output.namespace);
+            if let Some((way, outer, target)) = published {
                 ways.entry(way).or_default().insert(outer, target);
             }
         }
-        let mut open = BTreeSet::from_iter(self.site(service, output));
+        let mut open = BTreeSet::new();
         for (way, ports) in ways {
             let (suffix, mut spec) = match way {
                 Way::AllNodes => (
@@ -64,18 +70,19 @@ impl Published {
                     json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "externalTrafficPolicy": "Local"}),
                 ),
                 Way::AnyPort => ("random", json!({"type": "NodePort"})),
+                Way::Home(address) => {
+                    // A pod always admits its own node.
+                    open.extend(ports.values().filter(|_| !address.is_loopback()));
+                    on_home(&field, address, &ports, pod);
+                    continue;
+                }
             };
             spec["ports"] = ports
                 .iter()
                 .map(|(outer, target)| outer.forwarded_to(*target))
                 .collect();
             spec["publishNotReadyAddresses"] = service.serves_while_unhealthy().into();
-            output.add_service(
-                &field,
-                &format!("{}-{suffix}", service.name),
-                service.name,
-                spec,
-            );
+            output.add_service(&field, &format!("{}-{suffix}", service.name), service, spec);
             open.extend(ports.into_values());
         }
         open
@@ -86,6 +93,7 @@ impl Published {
         &mut self,
         service: &Service<'_>,
         item: &Field<'_>,
+        may_use_home: bool,
         namespace: &str,
     ) -> Option<(Way, Port, Port)> {
         let mode = item.get("mode").one_of(&["ingress", "host"]);
@@ -98,23 +106,27 @@ impl Published {
                 range(value.to_string().trim_matches('"'))
             });
         let target = target(item)?;
-        match address.map(|address| address.to_canonical()) {
-            Some(address) if address.is_loopback() => {
+        if !networks::can_publish(&service.field) {
+            item.warn("is not published, as in Docker: that needs a network that is not `internal`, `host` or `none`");
+            return None;
+        }
+        let address = address.map(|address| address.to_canonical());
+        if let Some(address) = address.filter(|address| !address.is_unspecified()) {
+            let number = published.map_or(0, |ports| *ports.start());
+            let is_possible = number > 0 && service.is_single() && !service.chooses_nodes();
+            if is_possible && (may_use_home || !address.is_loopback()) {
+                item.needs_privilege(format!("port {number} at the home's address {address}"));
+                return Some((Way::Home(address), Port { number, ..target }, target));
+            }
+            if address.is_loopback() {
                 item.warn(format!(
-                    "a loopback port is not published; to reach it: kubectl port-forward -n {namespace} {}/{} {}:{}",
-                    service.kind.name().to_ascii_lowercase(), service.name, published.map_or(0, |ports| *ports.start()), target.number
+                    "a loopback port is published only with a number, for a single pod, and at the level `privileged`; to reach it: kubectl port-forward -n {namespace} {}/{} {number}:{}",
+                    service.kind.name().to_ascii_lowercase(), service.name, target.number
                 ));
-                return None;
+            } else {
+                item.refuse(format!("only a single pod on the home can have a port at {address}, and only with a number; remove the address"));
             }
-            Some(address) if !address.is_unspecified() => {
-                item.refuse(format!("would be open at all addresses of all nodes, not only at {address}; remove the address or the port"));
-                return None;
-            }
-            _ if !networks::can_publish(&service.field) => {
-                item.warn("is not published, as in Docker: that needs a network that is not `internal`, `host` or `none`");
-                return None;
-            }
-            _ => {}
+            return None;
         }
         let Some(numbers) = published.filter(|ports| *ports.start() > 0) else {
             return Some((Way::AnyPort, target, target));
@@ -133,7 +145,7 @@ impl Published {
     }
 
     /// Takes the first of these ports that nothing else uses.
-    fn take(
+    pub fn take(
         &mut self,
         origin: &Field<'_>,
         numbers: RangeInclusive<u16>,
@@ -161,76 +173,40 @@ impl Published {
         }
         free
     }
+}
 
-    /// Adds the service's Ingress, and returns the port behind it.
-    fn site(&mut self, service: &Service<'_>, output: &mut Output) -> Option<Port> {
-        let labels = [
-            service.field.get("labels"),
-            service.field.get("deploy").get("labels"),
-        ];
-        let label = labels
-            .iter()
-            .map(|labels| labels.get(HOST_LABEL))
-            .find(Field::is_set)?;
-        let known = known_ports(&service.field);
-        let (host, number) = label.typed(
-            "HOST:PORT with the container's port, such as shop.example.com:8080",
-            |value| {
-                let text = value.as_str()?.trim();
-                let (host, number) = match text.split_once(':') {
-                    Some((host, port)) => (host, port.parse::<NonZeroU16>().ok()?.get()),
-                    None => (text, known.first().filter(|_| known.len() == 1)?.number),
-                };
-                let host = host.to_ascii_lowercase();
-                (dns_subdomain_error(&host).is_none() && host.parse::<IpAddr>().is_err())
-                    .then_some((host, number))
-            },
-        )?;
-        for port in INGRESS_PORTS {
-            self.take(
-                &label,
-                port..=port,
-                TCP,
-                &format!("the sites of `{HOST_LABEL}`"),
-            );
+fn on_home(origin: &Field<'_>, address: IpAddr, ports: &BTreeMap<Port, Port>, pod: &mut Pod<'_>) {
+    pod.needs_home = true;
+    for (outer, target) in ports {
+        let list = &mut pod.container["ports"];
+        let mut taken = list.as_array().into_iter().flatten();
+        if taken.any(|it| it["containerPort"] == target.number && it["protocol"] == target.protocol)
+        {
+            origin.warn(format!(
+                "port {} is not published at {address}, because a container's port can have only one such address",
+                outer.number
+            ));
+            continue;
         }
-        let (name, port) = (
-            format!("{}-site", service.name),
-            Port {
-                number,
-                protocol: TCP,
-            },
-        );
-        output.add_service(
-            &label,
-            &name,
-            service.name,
-            json!({"ports": [port.forwarded_to(port)]}),
-        );
-        let path = json!({"path": "/", "pathType": "Prefix", "backend": {"service": {"name": name, "port": {"number": number}}}});
-        let spec = json!({
-            "rules": [{"host": host, "http": {"paths": [path]}}],
-            "tls": [{"hosts": [host], "secretName": format!("{host}-tls")}],
-        });
-        output.add(
-            &label,
-            "Ingress",
-            &host,
-            json!({"metadata": service.metadata(), "spec": spec}),
-        );
-        Some(port)
+        let port = json!({"containerPort": target.number, "protocol": target.protocol, "hostPort": outer.number, "hostIP": address});
+        push(list, port);
     }
 }
 
 /// The ports of a Service that forwards each known port of the container to itself.
-pub fn inner(service: &Field<'_>) -> Vec<Value> {
-    known_ports(service)
-        .into_iter()
-        .map(|port| port.forwarded_to(port))
-        .collect()
+pub fn inner(service: &Service<'_>) -> Vec<Value> {
+    let mut ports = known_ports(&service.field);
+    let protocol = TCP;
+    let of_image = service
+        .image_ports
+        .iter()
+        .take(ITEMS_MAX.saturating_sub(ports.len()));
+    ports.extend(of_image.map(|&number| Port { number, protocol }));
+    let forwarded = ports.into_iter().map(|port| port.forwarded_to(port));
+    forwarded.collect()
 }
 
-fn known_ports(service: &Field<'_>) -> BTreeSet<Port> {
+pub fn known_ports(service: &Field<'_>) -> BTreeSet<Port> {
     let mut ports: BTreeSet<_> = service
         .get("ports")
         .items()

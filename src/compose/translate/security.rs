@@ -7,13 +7,15 @@ use serde_json::{Value, json};
 use super::output::push;
 use super::{Field, Pod, Service};
 
+pub const ALL_RIGHTS: &str = "all rights and devices of the machine";
+
 pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
     let field = &service.field;
     user(service, pod);
     let context = &mut pod.container["securityContext"];
     context["readOnlyRootFilesystem"] = field.get("read_only").flag().into();
     if field.get("privileged").is_true() {
-        field.get("privileged").needs_privilege();
+        field.get("privileged").needs_privilege(ALL_RIGHTS);
         context["privileged"] = true.into();
     }
     context["capabilities"] = capabilities(field);
@@ -22,6 +24,12 @@ pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
     }
     let context = &mut pod.spec["securityContext"];
     for group in field.get("group_add").items() {
+        let name = group.value.as_str();
+        if name.is_some_and(|name| name.parse::<u32>().is_err()) {
+            group
+                .warn("has no effect, because a node adds groups only by number; write the number");
+            continue;
+        }
         push(
             &mut context["supplementalGroups"],
             group.number::<u32>().into(),
@@ -29,7 +37,8 @@ pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
     }
     for (name, value) in field.get("sysctls").entries() {
         let sysctl = json!({"name": name, "value": value.text()});
-        check_level(&value, &json!({"securityContext": {"sysctls": [sysctl]}}));
+        let spec = json!({"securityContext": {"sysctls": [sysctl]}});
+        check_level(&value, &spec, "this setting of the kernel");
         push(&mut context["sysctls"], sysctl);
     }
     let namespaces = [
@@ -38,7 +47,9 @@ pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
     ];
     for (key, setting, words) in namespaces {
         if field.get(key).one_of(words) == Some("host") {
-            field.get(key).needs_privilege();
+            field
+                .get(key)
+                .needs_privilege(format!("the machine's {key} namespace"));
             pod.spec[setting] = true.into();
         }
     }
@@ -86,6 +97,7 @@ fn capabilities(service: &Field<'_>) -> Value {
     check_level(
         &service.get("cap_add"),
         &json!({"containers": [{"securityContext": {"capabilities": capabilities}}]}),
+        &format!("the capabilities {}", add.join(", ")),
     );
     capabilities
 }
@@ -94,12 +106,12 @@ fn security_option(option: &Field<'_>, context: &mut Value) {
     let text = option.text().unwrap_or_default();
     match text.split_once([':', '=']).unwrap_or((text, "true")) {
         ("no-new-privileges", "true") if context["privileged"] == true => {
-            option.refuse("contradicts `privileged`; remove one of them");
+            option.warn("has no effect beside `privileged`");
         }
         ("no-new-privileges", "true") => context["allowPrivilegeEscalation"] = false.into(),
         ("no-new-privileges", "false") | ("label", "disable") | ("apparmor", "docker-default") => {}
         (module @ ("seccomp" | "apparmor"), "unconfined") => {
-            option.needs_privilege();
+            option.needs_privilege(format!("no {module} profile"));
             let profile = if module == "seccomp" {
                 "seccompProfile"
             } else {
@@ -112,8 +124,8 @@ fn security_option(option: &Field<'_>, context: &mut Value) {
 }
 
 /// Asks Pod Security about the part of a pod's spec that `origin` becomes.
-fn check_level(origin: &Field<'_>, spec: &Value) {
+fn check_level(origin: &Field<'_>, spec: &Value, what: &str) {
     if required_level(spec, &Value::Null) == PodSecurity::Privileged {
-        origin.needs_privilege();
+        origin.needs_privilege(what);
     }
 }

@@ -42,6 +42,10 @@ fn attempt(mut config: Value, files: &[(&str, &str)]) -> Result<Project, Refusal
         config: &config,
         folder: Path::new("/srv/shop"),
         images: &BTreeMap::new(),
+        facts: &BTreeMap::new(),
+        home: &Home::default(),
+        claims: &BTreeSet::new(),
+        may_use_home: false,
         helper_image: "self",
         variables: &[("PASSWORD", "a$$b"), ("HOME", "/home/me")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()))

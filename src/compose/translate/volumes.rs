@@ -1,11 +1,14 @@
 //! A service's mounts: named and anonymous volumes, tmpfs and images. Bind mounts go to `binds`.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 
 use super::binds::Binds;
-use super::output::{annotate, dns_label, quantity};
+use super::output::{annotate, dns_label, quantity, short_hash};
 use super::pod::Target;
-use super::{Field, Output, Pod, Service};
+use super::workload::Kind;
+use super::{Field, Output, Pod, Service, home};
 use crate::init_words;
 
 const CLAIM: &str = "PersistentVolumeClaim";
@@ -13,13 +16,17 @@ const CLAIM: &str = "PersistentVolumeClaim";
 const CLAIM_SIZE: &str = "10Gi";
 /// Names what a claim stands for, so that two volumes with similar names never become one.
 pub const SOURCE_ANNOTATION: &str = "compose.kagero.dev/source";
+/// The source of an anonymous volume is this, the service, a colon and the path. No volume's name has a colon.
+const ANONYMOUS: &str = "anonymous:";
 
 pub fn translate(service: &Service<'_>, binds: &Binds<'_>, pod: &mut Pod<'_>, output: &mut Output) {
     for mount in service.field.get("volumes").items() {
         let target = Target::of(&mount);
+        // Compose puts the options `z` and `Z` there for each type of mount.
+        mount.get("bind");
         match mount.get("type").text() {
-            Some("volume") => volume(&target, pod, output),
-            Some("bind") => binds.mount(&target, pod, output),
+            Some("volume") => volume(service, &target, pod, output),
+            Some("bind") => binds.mount(service, &target, pod, output),
             Some("tmpfs") => in_memory(&target, mount.get("tmpfs").get("size").number(), pod),
             Some("image") => {
                 let volume =
@@ -47,13 +54,25 @@ pub fn translate(service: &Service<'_>, binds: &Binds<'_>, pod: &mut Pod<'_>, ou
     binds.mount_inner_folders(service, pod, output);
 }
 
-fn volume(target: &Target<'_>, pod: &mut Pod<'_>, output: &mut Output) {
+fn volume(service: &Service<'_>, target: &Target<'_>, pod: &mut Pod<'_>, output: &mut Output) {
     let mount = &target.origin;
     let source = if let Some(key) = mount.get("source").text() {
-        named(key, &mount.top("volumes").get(key), output)
-    } else {
-        mount.warn("an anonymous volume ends with its pod; to keep its data, give it a name");
+        let definition = mount.top("volumes").get(key);
+        match bound_folder(&definition) {
+            Some(path) => home::node_path(service, mount, Path::new(path), Some("Directory"), pod),
+            None => named(key, &definition, output),
+        }
+    } else if service.spreads() || service.kind == Kind::Job {
+        // Each of its containers has its own.
         json!({"emptyDir": {}})
+    } else {
+        let source = format!("{ANONYMOUS}{}:{}", service.name, target.path);
+        let name = dns_label(&format!(
+            "{}-anonymous-{}",
+            service.name,
+            short_hash(&source)
+        ));
+        claim(mount, &source, json!({"name": name}), output)
     };
     let volume = pod.volume(source);
     let options = mount.get("volume");
@@ -64,6 +83,24 @@ fn volume(target: &Target<'_>, pod: &mut Pod<'_>, output: &mut Output) {
         pod.fill(init_words::FROM_IMAGE, &image, &target.path, &volume);
     }
     pod.mount(target, &volume, sub_path);
+}
+
+/// Whether the claim stands for an anonymous volume of this service.
+pub fn is_anonymous(claim: &Value, service: &str) -> bool {
+    let source = claim["metadata"]["annotations"][SOURCE_ANNOTATION].as_str();
+    source.is_some_and(|source| source.starts_with(&format!("{ANONYMOUS}{service}:")))
+}
+
+/// The folder of a volume with the options `o: bind` and `device: FOLDER`.
+fn bound_folder<'a>(definition: &Field<'a>) -> Option<&'a str> {
+    let options = definition.peek("driver_opts").value;
+    let is_bind = matches!(options["o"].as_str(), Some("bind" | "bind,rw" | "rw,bind"));
+    let folder = options["device"].as_str();
+    let folder = folder.filter(|folder| is_bind && folder.starts_with('/'))?;
+    definition.get("driver").one_of(&["local"]);
+    definition.get("name");
+    definition.get("driver_opts").entries();
+    Some(folder)
 }
 
 fn named(key: &str, definition: &Field<'_>, output: &mut Output) -> Value {

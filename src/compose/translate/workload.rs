@@ -1,8 +1,10 @@
 //! The object that runs a service: its kind, replicas, restarts and updates.
 
+use kagero_records::image_facts::ImageFacts;
 use serde_json::{Value, json};
 
 use super::container::health_command;
+use super::names::object_name;
 use super::order::{COMPLETED, condition};
 use super::output::{annotate, short_hash};
 use super::{Field, Output, Pod, SERVICE_LABEL};
@@ -30,8 +32,20 @@ impl Kind {
 }
 
 /// A service of the file, with what several of its objects depend on.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Service<'a> {
-    pub name: &'a str,
+    /// As the file has it.
+    pub key: &'a str,
+    /// The same as a DNS label.
+    pub name: String,
+    /// The `name` of the service whose network, and so whose pod, it has. Usually its own.
+    pub pod_name: String,
+    /// Whether a node has told what its image says.
+    pub is_described: bool,
+    /// The TCP ports that its image exposes.
+    pub image_ports: Vec<u16>,
+    /// Whether its pod may be unready while its program runs.
+    pub may_be_unready: bool,
     pub field: Field<'a>,
     pub kind: Kind,
     pub replicas: u16,
@@ -41,7 +55,13 @@ pub struct Service<'a> {
 }
 
 impl<'a> Service<'a> {
-    pub fn new(name: &'a str, field: Field<'a>) -> Self {
+    /// `shared` is the key of the service that its pod is named after, if it is not alone in that pod.
+    pub fn new(
+        key: &'a str,
+        field: Field<'a>,
+        shared: Option<&str>,
+        facts: Option<&ImageFacts>,
+    ) -> Self {
         let deploy = field.get("deploy");
         let (short, long) = (
             field.get("restart"),
@@ -52,12 +72,13 @@ impl<'a> Service<'a> {
         let services = field.top("services").entries();
         let uses = services
             .iter()
-            .map(|(_, other)| other.get("depends_on").get(name));
+            .map(|(_, other)| other.get("depends_on").get(key));
         let conditions: Vec<_> = uses
             .filter(Field::is_set)
             .map(|used| condition(&used))
             .collect();
         let serves = has_health_check
+            || shared.is_some()
             || !conditions.is_empty()
             || field.get("ports").is_set()
             || field.get("expose").is_set();
@@ -80,8 +101,16 @@ impl<'a> Service<'a> {
             .get("update_config")
             .get("order")
             .one_of(&["stop-first", "start-first"]);
+        let exposed = facts.iter().flat_map(|facts| &facts.ports);
         Self {
-            name,
+            key,
+            name: object_name(key),
+            pod_name: object_name(shared.unwrap_or(key)),
+            is_described: facts.is_some(),
+            image_ports: exposed
+                .filter_map(|port| port.trim_end_matches("/tcp").parse().ok())
+                .collect(),
+            may_be_unready: has_health_check || shared.is_some(),
             field,
             kind,
             replicas,
@@ -96,17 +125,27 @@ impl<'a> Service<'a> {
         self.replicas <= 1 && self.kind != Kind::DaemonSet && !self.starts_first
     }
 
+    /// Whether the file says on which nodes it runs.
+    pub fn chooses_nodes(&self) -> bool {
+        self.kind == Kind::DaemonSet || self.field.get("deploy").peek("placement").is_set()
+    }
+
+    /// Whether its pods are meant to run on several nodes, or to move between them.
+    pub fn spreads(&self) -> bool {
+        self.replicas > 1 || self.chooses_nodes()
+    }
+
     /// `publishNotReadyAddresses` for a Service that forwards connections.
     pub fn serves_while_unhealthy(&self) -> Option<bool> {
-        (self.is_single() && self.has_health_check).then_some(true)
+        (self.is_single() && self.may_be_unready).then_some(true)
     }
 
     pub fn metadata(&self) -> Value {
-        json!({"labels": {SERVICE_LABEL: self.name}})
+        json!({"labels": {SERVICE_LABEL: self.pod_name}})
     }
 
     pub fn selector(&self) -> Value {
-        json!({"matchLabels": {SERVICE_LABEL: self.name}})
+        json!({"matchLabels": {SERVICE_LABEL: self.pod_name}})
     }
 
     /// Adds the object, and returns its name and the revision of its pods.
@@ -123,7 +162,7 @@ impl<'a> Service<'a> {
                 spec,
             )
         } else {
-            (self.name.to_owned(), self.server(template, has_claim))
+            (self.name.clone(), self.server(template, has_claim))
         };
         let mut metadata = self.metadata();
         annotate(&mut metadata, &self.field.get("deploy").get("labels"));

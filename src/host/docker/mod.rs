@@ -10,6 +10,7 @@ mod creations;
 mod errors;
 mod events;
 mod exec;
+mod facts;
 mod freeze;
 mod helper;
 mod image;
@@ -59,6 +60,7 @@ use kagero_env::runtime::{
     VolumeError, credentials_of,
 };
 use kagero_env::volumes::{VolumeStore, run_blocking};
+use kagero_records::image_facts::ImageFacts;
 use kagero_resource::image as image_reference;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
@@ -562,6 +564,13 @@ impl ContainerRuntime for DockerRuntime {
             }) => Ok(None),
             Err(error) => Err(ListError::Unavailable(errors::text(&error))),
         }
+    }
+
+    async fn describe_image(&self, image: &str) -> Result<Option<ImageFacts>, ListError> {
+        let described = facts::describe(&self.docker, image).await;
+        described
+            .map(Some)
+            .map_err(|error| ListError::Unavailable(errors::text(&error)))
     }
 
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError> {

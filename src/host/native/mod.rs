@@ -48,6 +48,7 @@ use kagero_env::runtime::{
 };
 use kagero_env::volumes::{CLOSED_MODE, VolumeStore, run_blocking, run_blocking_with_permit};
 use kagero_images::{Credentials, ImageError, ImageStore};
+use kagero_records::image_facts::ImageFacts;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tracing::warn;
 
@@ -599,6 +600,17 @@ impl ContainerRuntime for NativeRuntime {
         let found = run_blocking_with_permit(&PERMITS, move || inner.images.find(&image)).await;
         let found = found.map_err(|error| ListError::Unavailable(error.to_string()))?;
         Ok(found.map(|image| image.id.to_string()))
+    }
+
+    async fn describe_image(&self, image: &str) -> Result<Option<ImageFacts>, ListError> {
+        static PERMITS: Semaphore = Semaphore::const_new(LOOKUP_THREADS_MAX);
+        let (inner, image) = (Arc::clone(&self.inner), image.to_owned());
+        let found = run_blocking_with_permit(&PERMITS, move || inner.images.describe(&image)).await;
+        let found = found.map_err(|error| ListError::Unavailable(error.to_string()))?;
+        Ok(found.map(|(id, digest, configuration)| {
+            let digest = digest.map(|digest| digest.to_string());
+            ImageFacts::of(id.to_string(), digest, &configuration["config"])
+        }))
     }
 
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError> {

@@ -104,6 +104,10 @@ pub enum NameUpdate {
     Node(String, Vec<IpAddr>),
     /// All of the operator's own names.
     Own(Option<Arc<dyn OwnNames>>),
+    /// A Service's further names, in lower case and without the zone, and when it was created. Of several Services with
+    /// one such name, the oldest has it.
+    #[doc(hidden)]
+    Aliases(ServiceName, i64, Vec<String>),
 }
 
 /// Pairs of an address and a host name (without the zone), for reverse lookups.
@@ -122,6 +126,9 @@ pub struct DnsRecords {
     nodes: BTreeMap<String, Vec<IpAddr>>,
     reverse_nodes: ReverseIndex,
     own_names: Option<Arc<dyn OwnNames>>,
+    aliases: BTreeMap<ServiceName, (i64, Vec<String>)>,
+    /// Each of `aliases` with the Service's age and name.
+    reverse_aliases: BTreeSet<(String, i64, ServiceName)>,
 }
 
 impl DnsRecords {
@@ -141,6 +148,8 @@ impl DnsRecords {
             nodes: BTreeMap::new(),
             reverse_nodes: BTreeSet::new(),
             own_names: None,
+            aliases: BTreeMap::new(),
+            reverse_aliases: BTreeSet::new(),
         })
     }
 
@@ -184,6 +193,18 @@ impl DnsRecords {
                 }
             }
             NameUpdate::Own(own_names) => self.own_names = own_names,
+            NameUpdate::Aliases(name, created, hosts) => {
+                let (old_created, old_hosts) = self.aliases.remove(&name).unwrap_or_default();
+                for host in old_hosts {
+                    self.reverse_aliases
+                        .remove(&(host, old_created, name.clone()));
+                }
+                if !hosts.is_empty() {
+                    let entry = |host: &String| (host.clone(), created, name.clone());
+                    self.reverse_aliases.extend(hosts.iter().map(entry));
+                    self.aliases.insert(name, (created, hosts));
+                }
+            }
         }
     }
 

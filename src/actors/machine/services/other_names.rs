@@ -1,7 +1,7 @@
-//! [`OtherNames`] follows what DNS answers besides the Services' own records: the pods behind cluster IPs, the nodes,
-//! and the operator's own names. This module does no I/O.
+//! [`OtherNames`] follows what DNS answers besides the Services' own records: the pods behind cluster IPs, aliases,
+//! the nodes, and the operator's own names. This module does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -27,6 +27,7 @@ pub(super) struct OtherNames {
     updates: Vec<NameUpdate>,
     counts: BTreeMap<ObjectKey, EndpointCounts>,
     free_endpoints: usize,
+    with_aliases: BTreeSet<ObjectKey>,
     corefile_revision: Option<Revision>,
 }
 
@@ -42,6 +43,7 @@ impl OtherNames {
             updates: Vec::new(),
             counts: BTreeMap::new(),
             free_endpoints: (process_memory_bytes / PROCESS_BYTES_PER_ENDPOINT) as usize,
+            with_aliases: BTreeSet::new(),
             corefile_revision: None,
         }
     }
@@ -76,6 +78,17 @@ impl OtherNames {
         (unnamed > 0 && before.unnamed == 0).then(|| {
             format!("Service {key} has too many endpoints, alone or together with the other Services: {unnamed} have no DNS name of their own on this node")
         })
+    }
+
+    pub(super) fn set_aliases(&mut self, key: &ObjectKey, (created, hosts): (i64, Vec<String>)) {
+        let had_aliases = self.with_aliases.remove(key);
+        if !hosts.is_empty() {
+            self.with_aliases.insert(key.clone());
+        } else if !had_aliases {
+            return;
+        }
+        let name = ServiceName::new(&key.namespace, &key.name);
+        self.updates.push(NameUpdate::Aliases(name, created, hosts));
     }
 
     /// Takes in a changed or deleted Node.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kagero_agent::bounds::MESSAGE_BYTES_MAX;
-use kagero_agent::{Check, Data, Failure, Operation, Outcome, PullPolicy, Verdict};
+use kagero_agent::{Check, ContainerSpec, Data, Failure, Operation, Outcome, PullPolicy, Verdict};
 use kagero_env::clock::Clock;
 use kagero_env::cloud::{Cloud, registries};
 use kagero_env::lanes::OnLane;
@@ -14,6 +14,7 @@ use kagero_env::probe::Prober;
 use kagero_env::runtime::{ContainerRuntime, ListError, PullError, StartError};
 use kagero_keeping::folders::catalog::check_before_start;
 use kagero_protocol::push::NAME_PREFIX;
+use kagero_records::image_facts::DESCRIBE_COMMAND;
 use kagero_resource::limits::without_middle;
 
 use super::agent::pushed_images::PullPort;
@@ -130,13 +131,7 @@ async fn perform(
             secrets,
             ..
         } => ensure_image(runtime, cloud, pull_port, &image, policy, &secrets).await,
-        Operation::StartContainer(spec) => match runtime.start_container(&spec).await {
-            Ok(container) => Outcome::ContainerStarted {
-                id: container.id,
-                started_at: container.started_at,
-            },
-            Err(error) => failed_outcome(failure_of_start(&error), &error),
-        },
+        Operation::StartContainer(spec) => start_container(runtime, &spec).await,
         Operation::StopContainer { id, grace, hook } => {
             let grace = match hook {
                 Some(hook) => run_pre_stop(runtime, prober, &id, &hook, grace).await,
@@ -157,6 +152,25 @@ async fn perform(
         }
         Operation::RemoveContainer { id } => outcome_of(runtime.remove_container(&id).await),
         Operation::RemovePod { uid } => outcome_of(runtime.remove_pod(&uid).await),
+    }
+}
+
+async fn start_container(runtime: &dyn ContainerRuntime, spec: &ContainerSpec) -> Outcome {
+    if spec.command == [DESCRIBE_COMMAND] {
+        match runtime.describe_image(&spec.image).await {
+            Ok(Some(facts)) => {
+                return failed_outcome(Failure::Start, &facts.encode(MESSAGE_BYTES_MAX / 2));
+            }
+            Ok(None) => {}
+            Err(error) => return failed_outcome(Failure::Other, &error),
+        }
+    }
+    match runtime.start_container(spec).await {
+        Ok(container) => Outcome::ContainerStarted {
+            id: container.id,
+            started_at: container.started_at,
+        },
+        Err(error) => failed_outcome(failure_of_start(&error), &error),
     }
 }
 

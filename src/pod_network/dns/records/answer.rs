@@ -164,7 +164,8 @@ impl DnsRecords {
         let labels: Vec<_> = labels.iter().map(String::as_str).collect();
         if self.zone.zone_of(&name) {
             let relative_labels = &labels[..labels.len() - usize::from(self.zone.num_labels())];
-            return Lookup::Known(self.find_in_zone(relative_labels, kind));
+            let found = self.find_in_zone(relative_labels, kind);
+            return Lookup::Known(found.or_else(|| self.find_alias(relative_labels, kind)));
         }
         let found = match labels[..] {
             // Only a single label: a worker chooses its own name, and must not capture that of a site.

@@ -46,6 +46,26 @@ fn example_records() -> DnsRecords {
     records
 }
 
+#[test]
+fn the_oldest_service_has_an_alias_and_no_alias_hides_a_service() {
+    let mut records = example_records();
+    let mut set = |service, created, hosts: &[&str]| {
+        let hosts = hosts.iter().map(ToString::to_string).collect();
+        let name = ServiceName::new("default", service);
+        records.update(NameUpdate::Aliases(name, created, hosts));
+        ["my_web", "web"].map(|name| {
+            let name = format!("{name}.default.svc.cluster.local.");
+            resolve(&records, &name, RecordType::A)
+        })
+    };
+    let both = ["my_web.default.svc", "web.default.svc"];
+    let [of_db, of_web] = set("db", 2, &both);
+    assert!(of_db.contains("10.42.1.2") && of_web == "10.43.0.20");
+    assert_eq!(set("web", 1, &both[..1])[0], of_web);
+    assert_eq!(set("web", 1, &[])[0], of_db);
+    assert!(!set("db", 2, &[])[0].contains("10."));
+}
+
 /// Returns the answer as `dig +short` would print it. If the answer is empty, returns the response code. If the query
 /// leads outside the cluster, returns the number of aliases followed and the name to resolve upstream.
 fn resolve(records: &DnsRecords, name: &str, kind: RecordType) -> String {

@@ -77,6 +77,13 @@ impl DnsRecords {
         }
     }
 
+    /// Like [`find_in_zone`](Self::find_in_zone), among the Services' further names.
+    pub(super) fn find_alias(&self, labels: &[&str], kind: RecordType) -> Option<Found> {
+        let first = (labels.join("."), i64::MIN, ServiceName::new("", ""));
+        let (host, _, service) = self.reverse_aliases.range(&first..).next()?;
+        (*host == first.0).then(|| self.find_service(service, &[], kind))?
+    }
+
     /// The addresses at which pods reach this server as a Service.
     pub(super) fn own_addresses(&self) -> &[IpAddr] {
         match self.services.get(&own_service()) {

@@ -1,0 +1,152 @@
+//! [`Helper`]: a pod that a command needs for a while.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use kagero_client::client::ClientError;
+use kagero_client::output::print_stderr;
+use serde_json::{Value, json};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep};
+
+use crate::json::{name, text};
+use crate::namespace::Namespace;
+use crate::readiness::{Snapshot, State};
+use crate::rollout::through_outages;
+
+/// The built-in image, which holds this program.
+pub const IMAGE: &str = "kagero.dev/self";
+/// The id of the command that has made the pod.
+const COMMAND_LABEL: &str = "compose.kagero.dev/command";
+const ROLE_LABEL: &str = "compose.kagero.dev/helper";
+/// The role of the pods of `run`.
+pub const ONE_OFF: &str = "run";
+/// For a pod that pulls nothing.
+pub const START_TIME_MAX: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
+/// A shorter wait needs no explanation.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+pub struct Helper<'a> {
+    namespace: &'a Namespace,
+    pub path: String,
+}
+
+/// A container of the built-in image.
+pub fn container(arguments: &[&str]) -> Value {
+    let command = [&["./kagero"], arguments].concat();
+    json!({"name": "helper", "image": IMAGE, "imagePullPolicy": "Never", "command": command})
+}
+
+impl<'a> Helper<'a> {
+    /// Call it only inside [`cleaning_up`].
+    pub async fn create(
+        namespace: &'a Namespace,
+        role: &str,
+        mut pod: Value,
+    ) -> Result<Self, ClientError> {
+        (pod["apiVersion"], pod["kind"]) = ("v1".into(), "Pod".into());
+        let metadata = &mut pod["metadata"];
+        metadata["generateName"] = format!("compose-{role}-").into();
+        metadata["labels"][ROLE_LABEL] = role.into();
+        metadata["labels"][COMMAND_LABEL] = json!(namespace.command_id);
+        let spec = &mut pod["spec"];
+        spec["restartPolicy"] = "Never".into();
+        spec["automountServiceAccountToken"] = false.into();
+        spec["terminationGracePeriodSeconds"] = 1.into();
+        let pods = namespace.path("api/v1", "pods");
+        let created = namespace.client.post(&pods, &pod).await?;
+        let path = format!("{pods}/{}", name(&created));
+        Ok(Self { namespace, path })
+    }
+
+    /// Returns the pod once its first container is in this state: `running` or `terminated`.
+    pub async fn await_state(
+        &self,
+        wanted: &str,
+        subject: &str,
+        timeout: Option<Duration>,
+    ) -> anyhow::Result<Value> {
+        let (began, mut said) = (Instant::now(), BTreeSet::new());
+        loop {
+            let pod = through_outages(async || self.namespace.client.get(&self.path).await).await;
+            let pod = pod.with_context(|| format!("{subject}: reading its pod"))?;
+            if pod["status"]["containerStatuses"][0]["state"][wanted].is_object() {
+                return Ok(pod);
+            }
+            let is_slow = began.elapsed() > SILENCE_MAX;
+            let mut snapshot = Snapshot::default();
+            if is_slow {
+                snapshot.warnings =
+                    through_outages(async || self.namespace.warnings().await).await?;
+            }
+            let state = snapshot.of_pod(&pod);
+            let has_ended = matches!(text(&pod["status"]["phase"]), "Failed" | "Succeeded");
+            if has_ended || matches!(state, State::Stuck(_)) {
+                bail!("{subject}: {state}");
+            }
+            if timeout.is_some_and(|timeout| began.elapsed() > timeout) {
+                bail!("{subject}: the time is over, and it is still {state}");
+            }
+            if is_slow && said.insert(state.to_string()) {
+                print_stderr(format_args!("{subject}: {state}"));
+            }
+            sleep(POLL_INTERVAL * if is_slow { 4 } else { 1 }).await;
+        }
+    }
+}
+
+/// Deletes the pods that `work` has made, also after Ctrl-C.
+pub async fn cleaning_up<T>(
+    namespace: &Namespace,
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let outcome = tokio::select! {
+        outcome = Box::pin(work) => outcome,
+        _ = interrupt.recv() => Err(anyhow!("interrupted")),
+        _ = terminate.recv() => Err(anyhow!("terminated")),
+    };
+    if let Err(error) = delete_own(namespace).await {
+        print_stderr(format_args!(
+            "warning: pods named compose-… may be left until `down`: {error}"
+        ));
+    }
+    outcome
+}
+
+pub async fn delete_own(namespace: &Namespace) -> Result<(), ClientError> {
+    let selector = format!("{COMMAND_LABEL}%3D{}", namespace.command_id);
+    delete(namespace, &selector).await
+}
+
+/// Deletes what killed commands have left. A pod of `run` may still be in use.
+pub async fn delete_leftovers(namespace: &Namespace) -> Result<(), ClientError> {
+    delete(
+        namespace,
+        &format!("{ROLE_LABEL},{ROLE_LABEL}!%3D{ONE_OFF}"),
+    )
+    .await
+}
+
+pub async fn delete_all(namespace: &Namespace) -> Result<(), ClientError> {
+    delete(namespace, ROLE_LABEL).await
+}
+
+pub fn is_helper(object: &Value) -> bool {
+    object["metadata"]["labels"][ROLE_LABEL].is_string()
+}
+
+async fn delete(namespace: &Namespace, selector: &str) -> Result<(), ClientError> {
+    let query = format!("pods?labelSelector={selector}");
+    for pod in namespace.list("Pod", "api/v1", &query).await? {
+        let path = namespace.path("api/v1", &format!("pods/{}", name(&pod)));
+        match namespace.client.delete(&path).await {
+            Err(error) if error.code() != Some(404) => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,194 @@
+//! `kagero compose logs`
+
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind, Write};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use jiff::{SignedDuration, Timestamp};
+use kagero_client::output::print_stderr;
+use tokio::time::interval;
+
+use crate::instances::Instance;
+use crate::json::{name, text};
+use crate::namespace::Namespace;
+use crate::rollout::through_outages;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A longer line is printed in parts.
+const LINE_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Args, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
+pub struct LogsArgs {
+    /// The services [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Go on until Ctrl-C, also with the containers that start later
+    #[arg(short, long)]
+    follow: bool,
+    /// Begin with so many last lines of each container
+    #[arg(short = 'n', long, value_name = "LINES", default_value = "all", value_parser = tail)]
+    tail: String,
+    /// Begin at a time such as 2027-01-02T13:00:00Z, or so long ago, such as 30m
+    #[arg(long, value_name = "TIME", value_parser = since)]
+    since: Option<String>,
+    /// Print each line's time
+    #[arg(short, long)]
+    timestamps: bool,
+    /// Leave out the service's name before each line
+    #[arg(long)]
+    no_log_prefix: bool,
+    /// Has no effect: there are no colours
+    #[arg(long)]
+    no_color: bool,
+}
+
+/// Returns the part of the query.
+fn tail(lines: &str) -> Result<String, &'static str> {
+    match lines.parse::<u32>() {
+        Ok(count) => Ok(format!("&tailLines={count}")),
+        Err(_) if lines == "all" => Ok(String::new()),
+        Err(_) => Err("give a number, or `all`"),
+    }
+}
+
+/// Returns the part of the query.
+fn since(time: &str) -> Result<String, &'static str> {
+    match (time.parse::<Timestamp>(), time.parse::<SignedDuration>()) {
+        (Ok(time), _) => Ok(format!("&sinceTime={time}")),
+        (_, Ok(age)) if age.as_secs() > 0 => Ok(format!("&sinceSeconds={}", age.as_secs())),
+        _ => Err("give a time such as 2027-01-02T13:00:00Z, or a duration such as 30m"),
+    }
+}
+
+pub async fn execute(namespace: &Namespace, arguments: &LogsArgs) -> anyhow::Result<()> {
+    match show(namespace, arguments).await {
+        // A reader such as `head` may stop early.
+        Err(error) if is_closed(&error) => Ok(()),
+        shown => shown,
+    }
+}
+
+fn is_closed(error: &anyhow::Error) -> bool {
+    let error = error.downcast_ref::<io::Error>();
+    error.is_some_and(|error| error.kind() == ErrorKind::BrokenPipe)
+}
+
+async fn show(namespace: &Namespace, arguments: &LogsArgs) -> anyhow::Result<()> {
+    namespace.workloads(&arguments.services).await?;
+    let (mut seen, mut streams) = (BTreeSet::new(), FuturesUnordered::new());
+    let (mut ticks, mut failures) = (interval(POLL_INTERVAL), 0);
+    let mut start = format!(
+        "{}{}",
+        arguments.tail,
+        arguments.since.as_deref().unwrap_or("")
+    );
+    let mut note = |copied: anyhow::Result<()>| match copied {
+        Err(error) if !is_closed(&error) => {
+            print_stderr(format_args!("warning: {error:#}"));
+            failures += 1;
+            Ok(())
+        }
+        other => other,
+    };
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => {}
+            Some(copied) = streams.next() => {
+                note(copied)?;
+                continue;
+            }
+        }
+        let pods = through_outages(async || namespace.pods().await).await?;
+        let all = Instance::of(&pods, &arguments.services);
+        let width = all
+            .iter()
+            .map(|it| label(it, &all).len())
+            .max()
+            .unwrap_or(0);
+        for instance in &all {
+            let status = &instance.status;
+            let has_run = !status["state"]["waiting"].is_object()
+                || status["lastState"]["terminated"].is_object();
+            let id = (
+                text(&instance.pod["metadata"]["uid"]),
+                instance.service(),
+                &status["restartCount"],
+            );
+            if !status["state"].is_object() || !has_run || !seen.insert(format!("{id:?}")) {
+                continue;
+            }
+            let path = format!(
+                "{}/log?container={}&follow={}&timestamps={}{start}",
+                instance.pod_path(namespace),
+                instance.service(),
+                arguments.follow,
+                arguments.timestamps
+            );
+            let stream = copy(
+                namespace,
+                path,
+                format!("{:width$}", label(instance, &all)),
+                arguments,
+            );
+            if arguments.follow {
+                streams.push(stream);
+            } else {
+                note(stream.await)?;
+            }
+        }
+        if !arguments.follow {
+            break;
+        }
+        start.clear();
+    }
+    ensure!(failures == 0, "{failures} of the logs are not whole");
+    Ok(())
+}
+
+/// The service's name, with the end of the pod's if there are several.
+fn label(instance: &Instance, all: &[Instance]) -> String {
+    let service = instance.service();
+    match name(&instance.pod).rsplit_once('-') {
+        Some((_, end)) if all.iter().filter(|it| it.service() == service).count() > 1 => {
+            format!("{service}-{end}")
+        }
+        _ => service.to_owned(),
+    }
+}
+
+async fn copy(
+    namespace: &Namespace,
+    path: String,
+    label: String,
+    arguments: &LogsArgs,
+) -> anyhow::Result<()> {
+    let subject = || format!("the log of {}", label.trim_end());
+    let prefix = if arguments.no_log_prefix {
+        String::new()
+    } else {
+        format!("{label} | ")
+    };
+    let write = |line: &[u8]| {
+        let end: &[u8] = if line.ends_with(b"\n") { b"" } else { b"\n" };
+        io::stdout().write_all(&[prefix.as_bytes(), line, end].concat())
+    };
+    let mut stream = namespace.client.watch(&path).await.with_context(subject)?;
+    let mut line = Vec::new();
+    while let Some(bytes) = stream.next_bytes().await.with_context(subject)? {
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            line.extend_from_slice(part);
+            if line.ends_with(b"\n") || line.len() > LINE_BYTES_MAX {
+                write(&std::mem::take(&mut line))?;
+            }
+        }
+    }
+    if !line.is_empty() {
+        write(&line)?;
+    }
+    Ok(())
+}

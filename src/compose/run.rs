@@ -1,0 +1,188 @@
+//! `kagero compose run`: a command in a pod of its own, with a service's settings.
+//!
+//! The pod idles, and the command is an `exec`. Unlike a log or an `attach`, that loses no byte of the output.
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use kagero_batch::runner::{WORK_DIR, command_line};
+use kagero_client::cluster_choice::ClusterChoice;
+use kagero_records::image_facts::ImageFacts;
+use serde_json::{Value, json};
+
+use crate::exec::Process;
+use crate::file::{File, Given};
+use crate::helper::{self, Helper};
+use crate::json::{items, kind, service, text};
+use crate::namespace::Namespace;
+use crate::plan::{Plan, PlanArgs};
+use crate::program::Compose;
+use crate::translate::{self, object_name};
+use crate::{Options, up};
+
+/// What only the service itself has.
+const OWN_KEYS: [&str; 13] = [
+    "build",
+    "container_name",
+    "entrypoint",
+    "command",
+    "expose",
+    "healthcheck",
+    "hostname",
+    "labels",
+    "ports",
+    "post_start",
+    "pre_stop",
+    "restart",
+    "scale",
+];
+
+#[derive(Args, Debug)]
+pub struct RunArgs {
+    #[command(flatten)]
+    process: Process,
+    /// Replace the entry point; words are split at spaces
+    #[arg(long, value_name = "COMMAND")]
+    entrypoint: Option<String>,
+    /// Has no effect: the pod is always removed
+    #[arg(long)]
+    rm: bool,
+    #[command(flatten)]
+    plan: PlanArgs,
+    /// The service, and then what replaces its command
+    #[arg(value_names = ["SERVICE", "COMMAND"], required = true, num_args = 1.., trailing_var_arg = true)]
+    words: Vec<String>,
+}
+
+pub async fn execute(
+    options: &Options,
+    arguments: &RunArgs,
+    cluster: &ClusterChoice,
+) -> anyhow::Result<()> {
+    let (named, words) = arguments.words.split_at(1);
+    let mut compose = Compose::find(options)?;
+    let mut file = File::read(&mut compose, named, &arguments.plan.leave_out)?;
+    let (key, twin) = (&named[0], format!("{}-run", named[0]));
+    ensure!(
+        file.config["services"][&twin].is_null(),
+        "`run` needs the name {twin}; rename that service"
+    );
+    file.config["services"][&twin] = twin_of(&file.config, key, arguments);
+    file.translate(&Given::default())?;
+    let namespace = Namespace::new(cluster.client().await?, text(&file.config["name"]))?;
+    helper::cleaning_up(&namespace, async {
+        let named = [twin.clone()];
+        let mut plan = Plan::make(&namespace, &compose, &file, &arguments.plan, &named).await?;
+        let name = object_name(&twin);
+        let image = plan.given.pushed.get(&twin).cloned();
+        let image = image.unwrap_or_else(|| translate::image_of(&file.config, &twin));
+        let original = translate::unescaped(&file.config["services"][key]);
+        let command = command(
+            &original,
+            plan.given.state.images.get(&image),
+            arguments,
+            words,
+        )?;
+        up::move_in(&namespace, &plan).await?;
+        let mut objects = plan.project.objects.iter();
+        let job = objects.position(|it| kind(it) == "Job" && service(it) == name);
+        let job = plan.project.objects.remove(job.expect("the twin is a Job"));
+        up::roll_out(&namespace, &plan, &[]).await?;
+        let mut pod = idling(job["spec"]["template"].clone());
+        if let Some(node) = plan.given.state.home.strays.get(&object_name(key)) {
+            (pod["spec"]["nodeName"], pod["spec"]["affinity"]) = (json!(node), Value::Null);
+        }
+        let helper = Helper::create(&namespace, helper::ONE_OFF, pod).await;
+        let helper = helper.context("starting the pod")?;
+        helper.await_state("running", key, plan.timeout).await?;
+        arguments
+            .process
+            .run(&namespace, (&helper.path, &name), &command)
+            .await
+    })
+    .await
+}
+
+/// A service that runs once, with the settings of another.
+fn twin_of(config: &Value, key: &str, arguments: &RunArgs) -> Value {
+    let (original, process) = (&config["services"][key], &arguments.process);
+    let mut twin = original.clone();
+    for key in OWN_KEYS {
+        twin[key] = Value::Null;
+    }
+    for membership in twin["networks"]
+        .as_object_mut()
+        .into_iter()
+        .flat_map(|it| it.values_mut())
+    {
+        *membership = Value::Null;
+    }
+    if arguments.plan.no_deps {
+        twin["depends_on"] = Value::Null;
+    }
+    let deploy = &original["deploy"];
+    twin["deploy"] = json!({"mode": "replicated-job", "resources": deploy["resources"], "placement": deploy["placement"]});
+    twin["image"] = translate::image_of(config, key).into();
+    // Compose doubles each `$` that it prints.
+    let escaped = |text: &str| text.replace('$', "$$").into();
+    for (name, value) in process.variables() {
+        twin["environment"][name] = escaped(&value);
+    }
+    for (key, value) in [("user", &process.user), ("working_dir", &process.workdir)] {
+        if let Some(value) = value {
+            twin[key] = escaped(value);
+        }
+    }
+    twin
+}
+
+/// The entry point and the command, by Docker's rules.
+fn command(
+    service: &Value,
+    facts: Option<&ImageFacts>,
+    arguments: &RunArgs,
+    words: &[String],
+) -> anyhow::Result<Vec<String>> {
+    let of_service = |key| {
+        let words = items(&service[key]).map(|word| text(word).to_owned());
+        service[key].is_array().then(|| words.collect::<Vec<_>>())
+    };
+    let flag = arguments.entrypoint.as_deref();
+    let flag = flag.map(|line| line.split_whitespace().map(str::to_owned).collect());
+    let words = words.strip_prefix(&["--".to_owned()]).unwrap_or(words);
+    let given = (!words.is_empty() || flag.is_some()).then(|| words.to_vec());
+    let command = given.or_else(|| of_service("command"));
+    let mut all = match (
+        flag.or_else(|| of_service("entrypoint")),
+        facts.and_then(|it| it.command.clone()),
+    ) {
+        (Some(entrypoint), _) => [entrypoint, command.unwrap_or_default()].concat(),
+        (None, Some((entrypoint, default))) => [entrypoint, command.unwrap_or(default)].concat(),
+        (None, None) => bail!("the image's entry point is not known; name one with --entrypoint"),
+    };
+    if all.first().is_some_and(String::is_empty) {
+        all.remove(0);
+    }
+    ensure!(
+        !all.is_empty(),
+        "neither the service nor its image has a command; name one"
+    );
+    Ok(all)
+}
+
+/// Makes the pod's container run this program's batch runner, which does nothing until it gets cases.
+fn idling(mut pod: Value) -> Value {
+    let mount = json!({"name": "idler", "mountPath": WORK_DIR});
+    let mut install = helper::container(&[]);
+    (install["command"], install["volumeMounts"]) =
+        (json!(command_line("install", false)), json!([mount]));
+    let spec = &mut pod["spec"];
+    translate::push(&mut spec["initContainers"], install);
+    translate::push(
+        &mut spec["volumes"],
+        json!({"name": "idler", "emptyDir": {}}),
+    );
+    let container = &mut spec["containers"][0];
+    container["command"] = json!(command_line("serve", true));
+    translate::push(&mut container["volumeMounts"], mount);
+    pod
+}
