@@ -1,9 +1,12 @@
 //! Where each service is reached.
 
-use kagero_client::output::table;
+use anyhow::bail;
+use kagero_client::output::{print_stderr, table};
+use kagero_resource::cache::ingress_hosts::{HOST_PLACES, HostOwners};
 use serde_json::{Value, json};
 
 use crate::json::{containers, is_terminating, items, kind, name, number, service, text};
+use crate::namespace::Namespace;
 
 /// A LoadBalancer may list every node.
 const HOSTS_SHOWN_MAX: usize = 3;
@@ -34,6 +37,34 @@ pub fn summary<'a>(
         ]);
     }
     rows.trim_fmt() + "\n"
+}
+
+/// Fails if another namespace has the host of one of these Ingresses.
+pub async fn check_hosts(namespace: &Namespace, objects: &[Value]) -> anyhow::Result<()> {
+    for ingress in objects
+        .iter()
+        .filter(|it| it["metadata"]["annotations"][HOST_PLACES].is_string())
+    {
+        let host = text(&ingress["spec"]["rules"][0]["host"]);
+        let mut all = match namespace
+            .client
+            .get("/apis/networking.k8s.io/v1/ingresses")
+            .await
+        {
+            Err(error) if error.code() == Some(403) => {
+                print_stderr(format_args!(
+                    "warning: another namespace had the host {host} first; `kagero status` says whether your site is served"
+                ));
+                continue;
+            }
+            all => all?,
+        };
+        let all: Vec<_> = serde_json::from_value(all["items"].take())?;
+        if let Some(refusal) = HostOwners::new(all.iter()).refusal(&namespace.name, host) {
+            bail!("{} runs, but without its site: {refusal}", service(ingress));
+        }
+    }
+    Ok(())
 }
 
 /// The ports that a pod has at single addresses of its node.

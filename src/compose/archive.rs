@@ -1,10 +1,11 @@
 //! Packs a file or a folder of any size into a stream.
 
+use std::collections::BTreeSet;
 use std::fs::{self, Metadata};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{BufWriter, ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -55,12 +56,21 @@ fn survey(path: &Path) -> anyhow::Result<(u64, u64)> {
     Ok((bytes, sum))
 }
 
-/// Writes `path` as `name`, and shows the progress. `last` is the name and the content of a file that follows only if
-/// nothing has changed meanwhile.
+/// Which entries an archive has.
+#[derive(Clone, Copy)]
+pub enum Entries<'a> {
+    All,
+    /// All, and then a file with this name and content, unless anything has changed meanwhile.
+    Marked(&'a str, &'a str),
+    /// Those with these names.
+    Only(&'a BTreeSet<PathBuf>),
+}
+
+/// Writes `path` as `name`, and shows the progress.
 pub fn pack(
     path: &Path,
     name: &Path,
-    last: Option<(&str, &str)>,
+    entries: Entries<'_>,
     to: &mut dyn Write,
 ) -> anyhow::Result<()> {
     let before = survey(path)?;
@@ -73,6 +83,9 @@ pub fn pack(
     // Not every container's `tar` reads sparse files.
     archive.sparse(false);
     walk(path, name, &mut |path, name, file| {
+        if matches!(entries, Entries::Only(names) if !names.contains(name)) {
+            return Ok(());
+        }
         if !is_packed(file) {
             let shown = path.display();
             bar.suspend(|| {
@@ -90,7 +103,7 @@ pub fn pack(
         "{} has changed while it was sent; stop what writes there, such as the project's Docker containers, and try again",
         path.display()
     );
-    if let Some((name, content)) = last {
+    if let Entries::Marked(name, content) = entries {
         let mut header = Header::new_gnu();
         header.set_size(content.len() as u64);
         header.set_mode(0o644);

@@ -125,7 +125,7 @@ async fn upload(
         split(destination)
     };
     let (path, name) = (PathBuf::from(source), PathBuf::from(name));
-    let pack = move |to: &mut dyn Write| archive::pack(&path, &name, None, to);
+    let pack = move |to: &mut dyn Write| archive::pack(&path, &name, archive::Entries::All, to);
     let flags = if keeps_owners { "-xf" } else { "-xof" };
     let arguments = [flags, "-", "-C", &folder.to_string_lossy()];
     container

@@ -32,7 +32,7 @@ pub struct Given {
     pub state: State,
     /// The images that were pushed, by service.
     pub pushed: BTreeMap<String, String>,
-    pub claims: BTreeSet<String>,
+    pub claims: BTreeMap<String, String>,
     pub may_use_home: bool,
 }
 

@@ -1,6 +1,7 @@
 //! Chooses a project's home, and finds out whether this machine is it.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -11,10 +12,10 @@ use serde_json::{Value, json};
 use crate::file::File;
 use crate::helper::{self, Helper, START_TIME_MAX};
 use crate::init_words::{FILES_SUBCOMMAND, IDENTIFY};
-use crate::json::{has_node_path, is_terminating, items, kind, name, service, text};
+use crate::json::{claims, has_node_path, is_terminating, items, kind, name, service, text};
 use crate::namespace::{CLAIM, Namespace};
 use crate::state::State;
-use crate::translate::{self, Home};
+use crate::translate::{self, Home, Project};
 
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -36,7 +37,9 @@ pub async fn settle(
     let boot_id = std::fs::read_to_string(BOOT_ID).ok();
     let is_here = |node: &&Value| {
         let info = &node["status"]["nodeInfo"];
+        // The nodes of `kagero dev` make their boot ids up.
         (boot_id.as_deref()).is_some_and(|id| info["bootID"] == id.trim())
+            || address_of(node).is_some_and(is_own_address)
     };
     let home = &mut state.home;
     match (home.node.clone(), asked) {
@@ -60,13 +63,22 @@ pub async fn settle(
     }
     let node = home.node.as_deref().and_then(find);
     if let Some(node) = node {
-        let mut addresses = items(&node["status"]["addresses"]);
-        let address = addresses.find(|address| address["type"] == "InternalIP");
-        home.address = address.and_then(|address| text(&address["address"]).parse().ok());
+        home.address = address_of(node);
     } else if home.address.is_none() {
         ask_scheduler(namespace, home).await?;
     }
     Ok(node.as_ref().is_some_and(is_here))
+}
+
+fn address_of(node: &Value) -> Option<IpAddr> {
+    let mut addresses = items(&node["status"]["addresses"]);
+    let address = addresses.find(|address| address["type"] == "InternalIP")?;
+    text(&address["address"]).parse().ok()
+}
+
+#[expect(clippy::disallowed_types, reason = "the socket sends nothing")]
+fn is_own_address(address: IpAddr) -> bool {
+    std::net::UdpSocket::bind((address, 0)).is_ok()
 }
 
 fn move_to(home: &mut Home, node: &str) {
@@ -96,19 +108,58 @@ fn adopt(home: &mut Home, pods: &[Value], contents: &[Value]) {
         claims.filter_map(|it| it["metadata"]["annotations"][SELECTED_NODE].as_str());
     let node = placed.values().copied().next().or_else(|| of_claims.next());
     for (service, other) in placed.into_iter().filter(|(_, it)| Some(*it) != node) {
-        print_stderr(format_args!(
-            "warning: {service} stays on {other}, which has its data, although the home is another node"
-        ));
-        home.strays.insert(service.to_owned(), other.to_owned());
+        stray(home, service, other);
     }
     home.node = node.map(str::to_owned);
+}
+
+/// A service that comes to need the home cannot go there if its volume is on another node. It stays, unless it needs a path.
+pub fn keep_with_volumes(home: &mut Home, project: &Project, pods: &[Value]) -> anyhow::Result<()> {
+    for workload in &project.objects {
+        let affinity = &workload["spec"]["template"]["spec"]["affinity"]["nodeAffinity"];
+        let terms =
+            &affinity["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"];
+        let Some(wanted) = terms[0]["matchFields"][0]["values"][0].as_str() else {
+            continue;
+        };
+        let has_claim = |pod: &&Value| claims(pod).any(|it| claims(workload).any(|own| own == it));
+        let mut nodes = pods
+            .iter()
+            .filter(has_claim)
+            .filter_map(|pod| pod["spec"]["nodeName"].as_str());
+        if let Some(other) = nodes.find(|node| *node != wanted) {
+            let service = service(workload);
+            ensure!(
+                !has_node_path(workload),
+                "{service} needs a path of {wanted}, but its volume is on {other}. Move the volume, or remove that mount"
+            );
+            stray(home, service, other);
+        }
+    }
+    Ok(())
+}
+
+fn stray(home: &mut Home, service: &str, node: &str) {
+    print_stderr(format_args!(
+        "warning: {service} stays on {node}, which has its data, although the home is another node"
+    ));
+    home.strays.insert(service.to_owned(), node.to_owned());
 }
 
 /// Learns the home's address from a pod there. Without a home, the scheduler chooses it.
 async fn ask_scheduler(namespace: &Namespace, home: &mut Home) -> anyhow::Result<()> {
     let spec = json!({"nodeName": home.node, "containers": [helper::container(&["version"])]});
     let helper = Helper::create(namespace, "home", json!({"spec": spec})).await;
-    let helper = helper.context("starting a pod to choose the project's home")?;
+    let helper = match helper {
+        // A project whose quota has no room for this pod may well do without a home.
+        Err(error) if error.code() == Some(403) => {
+            print_stderr(format_args!(
+                "warning: no pod can look for the project's home: {error}"
+            ));
+            return Ok(());
+        }
+        helper => helper.context("starting a pod to choose the project's home")?,
+    };
     let pod = helper.await_state("terminated", "the home", Some(START_TIME_MAX));
     let pod = pod.await?;
     home.node = Some(text(&pod["spec"]["nodeName"]).to_owned());

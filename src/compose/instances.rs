@@ -46,7 +46,7 @@ impl Instance {
         let count = all.len();
         match all.into_iter().nth(usize::from(index) - 1) {
             Some(instance) => Ok(instance),
-            None if count == 0 => bail!("{key} does not run; `kagero compose ps` says why"),
+            None if count == 0 => bail!("{key} does not run; `kagero compose ps --all` says why"),
             None => bail!("--index {index}: only {count} of {key} run"),
         }
     }

@@ -72,7 +72,9 @@ impl Plan {
         let claims = contents.iter().filter(|object| kind(object) == CLAIM);
         let given = Given {
             state: State::read(&contents)?,
-            claims: claims.map(|claim| name(claim).to_owned()).collect(),
+            claims: claims
+                .map(|it| (name(it).to_owned(), translate::claim_source(it).to_owned()))
+                .collect(),
             may_use_home: true,
             ..Given::default()
         };
@@ -105,6 +107,12 @@ impl Plan {
         )?;
         plan.given.pushed = images::push(&built, namespace).await?;
         plan.pull(namespace, file, arguments.pull, &keys).await?;
+        let (project, home) = (file.translate(&plan.given)?, &mut plan.given.state.home);
+        ensure!(
+            !project.is_tied || home.node.is_some(),
+            "the project needs a home; name its node with --home"
+        );
+        home::keep_with_volumes(home, &project, &namespace.pods().await?)?;
         plan.project = file.translate(&plan.given)?;
         plan.given.state.has_paths |=
             plan.project.is_tied && plan.project.objects.iter().any(has_node_path);
@@ -218,6 +226,11 @@ impl Plan {
             .any(|it| translate::bound_path(it).is_some());
         if is_here && (!has_claims || !recorded.is_empty()) {
             state.home.folders = home::own_folders(file);
+        } else if is_here {
+            print_stderr(
+                "warning: the bind mounts are in claims, and not your own folders. To change that, fetch their files with \
+                 `kagero compose cp`, run `down`, delete the claims bind-…, and run `up --yes`",
+            );
         } else if let Some(folder) = recorded.get(".") {
             print_stderr(format_args!(
                 "warning: the bind mounts are those of {} on the home, and nothing is sent from this machine",
@@ -247,7 +260,7 @@ impl Plan {
         if !is_admitted {
             level::require(namespace, &self.project).await?;
             print_stderr(
-                "the project can run without the level `privileged`, which `--yes` asks for",
+                "going on without the level `privileged`, which `--yes` asks for. Bind mounts that get claims keep them",
             );
         }
         Ok(())

@@ -144,6 +144,15 @@ impl Pull<'_> {
                         print_stderr(format_args!("{image} is unchanged"));
                     }
                 }
+                // The service would keep the old image.
+                Ok(Err(reason))
+                    if *policy == Policy::Always
+                        && (self.policy.is_some() || given.state.images.contains_key(image)) =>
+                {
+                    failures.push(format!(
+                        "{image}: its newest digest is not known, because {reason}"
+                    ));
+                }
                 Ok(Err(reason)) => print_stderr(format_args!(
                     "warning: the digest and the VOLUMEs of {image} are not known, because {reason}"
                 )),

@@ -121,6 +121,9 @@ fn twin_of(config: &Value, key: &str, arguments: &RunArgs) -> Value {
     }
     let deploy = &original["deploy"];
     twin["deploy"] = json!({"mode": "replicated-job", "resources": deploy["resources"], "placement": deploy["placement"]});
+    let counts = [&deploy["replicas"], &original["scale"]].map(Value::as_u64);
+    twin[translate::SPREADS] =
+        (deploy["mode"] == "global" || counts.into_iter().max() > Some(Some(1))).into();
     twin["image"] = translate::image_of(config, key).into();
     // Compose doubles each `$` that it prints.
     let escaped = |text: &str| text.replace('$', "$$").into();

@@ -1,6 +1,6 @@
-//! Streams the user's large files and folders into their claims, once.
+//! Streams the user's large files and folders into their claims.
 //!
-//! Later changes are only named. To merge some files of a database into a newer state of it would ruin both.
+//! Where a service may write, later changes are only named. To merge some files of a database into a newer state of it would ruin both.
 
 use std::collections::BTreeSet;
 use std::io::{BufWriter, Write};
@@ -12,9 +12,9 @@ use kagero_client::output::print_stderr;
 use kagero_io::clock::{Clock, SystemClock};
 use serde_json::{Value, json};
 
-use crate::archive;
+use crate::archive::{self, Entries};
 use crate::helper::{self, Helper, START_TIME_MAX};
-use crate::init_words::{COMPARE, FILES_SUBCOMMAND, FILLED_AT, RECEIVE, SENT};
+use crate::init_words::{COMPARE, FILES_SUBCOMMAND, FILLED_AT, OVERWRITE, RECEIVE, SENT};
 use crate::json::{claims, service};
 use crate::namespace::Namespace;
 use crate::session::{self, Input};
@@ -95,17 +95,28 @@ async fn send(
     if filled_at.is_empty() {
         print_stderr(format_args!("sending {shown} to the claim {claim}"));
         let now = SystemClock::new().wall_time().as_second().to_string();
-        let pack =
-            move |to: &mut dyn Write| archive::pack(&path, Path::new(ROOT), Some((SENT, &now)), to);
+        let pack = move |to: &mut dyn Write| {
+            archive::pack(&path, Path::new(ROOT), Entries::Marked(SENT, &now), to)
+        };
         step(RECEIVE, Some(Box::new(pack))).await?;
         print_stderr(format_args!("{shown} has arrived"));
         return Ok(true);
     }
     let since = filled_at.trim().parse()?;
-    let changes = move |to: &mut dyn Write| list_changes(&path, since, to);
+    let root = path.clone();
+    let changes = move |to: &mut dyn Write| list_changes(&root, since, to);
     let differing = step(COMPARE, Some(Box::new(changes))).await?;
-    for line in differing.lines() {
-        let name: PathBuf = serde_json::from_str(line)?;
+    let differing = differing.lines().map(serde_json::from_str);
+    let differing: BTreeSet<PathBuf> = differing.collect::<Result<_, _>>()?;
+    if !differing.is_empty() && !transfer.is_written {
+        print_stderr(format_args!("sending the changes of {shown}"));
+        let pack = move |to: &mut dyn Write| {
+            archive::pack(&path, Path::new(ROOT), Entries::Only(&differing), to)
+        };
+        step(OVERWRITE, Some(Box::new(pack))).await?;
+        return Ok(true);
+    }
+    for name in &differing {
         let local = transfer.path.iter().chain(name.iter().skip(1));
         print_stderr(format_args!(
             "not sent: {:?}",

@@ -48,8 +48,9 @@ pub(crate) use output::push;
 use pod::Pod;
 pub(crate) use traefik::LEFT_OUT;
 pub use tree::{Content, Entry, Tree};
-pub(crate) use volumes::is_anonymous;
+pub(crate) use volumes::{anonymous_path, claim_source};
 pub use workload::REVISION_LABEL;
+pub(crate) use workload::SPREADS;
 use workload::Service;
 
 /// The label with the service's name, on each object that belongs to one service.
@@ -67,8 +68,8 @@ pub struct Input<'a> {
     pub facts: &'a BTreeMap<String, ImageFacts>,
     /// The machine that the file describes.
     pub home: &'a Home,
-    /// The names of the namespace's claims.
-    pub claims: &'a BTreeSet<String>,
+    /// What each claim of the namespace stands for, by its name.
+    pub claims: &'a BTreeMap<String, String>,
     /// Whether services get the parts of the home that they can run without, and that `baseline` forbids.
     pub may_use_home: bool,
     /// The image of the init containers, which holds this program.
@@ -107,6 +108,8 @@ pub struct Transfer {
     pub path: PathBuf,
     /// The claim's name.
     pub claim: String,
+    /// Whether a service may write to it.
+    pub is_written: bool,
 }
 
 /// The object that runs a service.
@@ -213,7 +216,7 @@ pub fn translate(input: &Input<'_>) -> Result<Project, Refusals> {
         pods.push((members, pod));
     }
     let is_tied = pods.iter().any(|(_, pod)| pod.needs_home);
-    let has_home = is_tied || pods.iter().any(|(_, pod)| pod.prefers_home);
+    let has_home = is_tied || pods.iter().any(|(_, pod)| pod.has_bind_claim);
     home::place(input.home, &mut pods);
     let mut order = order::Order::default();
     let add = |(members, pod)| order.add_workload(members, pod, &mut output);

@@ -14,13 +14,14 @@ use crate::dormant::{self, Keys};
 use crate::file::{File, Given};
 use crate::init_words::{FILL_SUBCOMMAND, FROM_ARCHIVE};
 use crate::json::{
-    claims, condition, containers, has_node_path, is_terminating, items, key, kind, name, runs_any,
-    service, shown, text,
+    claims, condition, containers, has_node_path, is_among, is_terminating, items, key, kind, name,
+    runs_any, service, shown, text,
 };
 use crate::namespace::{CLAIM, Namespace};
 use crate::plan::{Plan, PlanArgs};
 use crate::program::Compose;
 use crate::rollout::Rollout;
+use crate::translate::tree::ROOT;
 use crate::translate::{self, Project, REVISION_LABEL};
 use crate::{Options, addresses, helper, images, level, power, removal, transfer};
 
@@ -84,7 +85,7 @@ pub async fn execute(
         }
         let filled = move_in(&namespace, &plan).await?;
         if arguments.renew_anon_volumes {
-            delete_anonymous_volumes(&namespace, &plan).await?;
+            delete_anonymous_volumes(&namespace, &plan, named).await?;
             plan.contents = namespace.contents().await?;
         }
         let must_renew = |workload: &&Value| {
@@ -94,6 +95,7 @@ pub async fn execute(
         let renewed = plan.workloads().filter(must_renew).collect::<Vec<_>>();
         let objects = roll_out(&namespace, &plan, &renewed).await?;
         name_unsent_files(&namespace, &plan).await;
+        addresses::check_hosts(&namespace, &objects).await?;
         print(addresses::summary(
             plan.workloads(),
             &objects,
@@ -156,11 +158,17 @@ pub async fn move_in(namespace: &Namespace, plan: &Plan) -> anyhow::Result<BTree
     Ok(filled)
 }
 
-async fn delete_anonymous_volumes(namespace: &Namespace, plan: &Plan) -> anyhow::Result<()> {
+/// Those of the named services only, and not of their dependencies.
+async fn delete_anonymous_volumes(
+    namespace: &Namespace,
+    plan: &Plan,
+    named: &[String],
+) -> anyhow::Result<()> {
     for workload in plan.workloads() {
         let is_own = |claim: &&Value| {
-            let mut containers = containers(workload);
-            containers.any(|it| translate::is_anonymous(claim, text(&it["name"])))
+            let source = translate::claim_source(claim);
+            let mut containers = containers(workload).filter(|it| is_among(named, it));
+            containers.any(|it| translate::anonymous_path(source, text(&it["name"])).is_some())
         };
         let claims = plan.contents.iter().filter(is_own).collect::<Vec<_>>();
         let user = plan.live(workload).filter(|_| !claims.is_empty());
@@ -188,7 +196,8 @@ async fn name_unsent_files(namespace: &Namespace, plan: &Plan) {
                 .await?
                 .lines()
             {
-                print_stderr(format_args!("{}: {line}", service(pod)));
+                let line = line.replacen(&format!("{ROOT}/"), "", 1);
+                print_stderr(format_args!("{}: in a bind mount, {line}", service(pod)));
             }
         }
         anyhow::Ok(())
@@ -267,7 +276,7 @@ pub async fn roll_out(
         let spared = dormant::objects_of(&untouched, contents);
         // Until the new pods are ready, an old one may have to start again with its old files.
         let stage = set(namespace, project, is_due)?.sparing(move |object| {
-            is_among(&spared, object) || matches!(&*object.kind, "ConfigMap" | "Secret")
+            is_listed(&spared, object) || matches!(&*object.kind, "ConfigMap" | "Secret")
         });
         print_changes(&kagero_apply::apply(&namespace.client, &stage).await?);
         for workload in plan
@@ -286,7 +295,7 @@ pub async fn roll_out(
             let ready = rollout.await_all(&objects).await?;
             let spared = dormant::objects_of(dormant, contents);
             let last =
-                set(namespace, project, is_due)?.sparing(move |object| is_among(&spared, object));
+                set(namespace, project, is_due)?.sparing(move |object| is_listed(&spared, object));
             let report = kagero_apply::apply(&namespace.client, &last).await?;
             print_changes(&report);
             print_remarks(&report);
@@ -323,7 +332,7 @@ async fn wake(
     }
 }
 
-fn is_among(keys: &Keys, object: &Reference) -> bool {
+fn is_listed(keys: &Keys, object: &Reference) -> bool {
     keys.contains(&(object.kind.clone(), object.name.clone()))
 }
 

@@ -93,7 +93,7 @@ fn the_file_is_judged_without_a_cluster() {
     project.expect("up", 1, "`docker-compose` is version 1.29.2");
     project.install_compose("[ $1 = version ] || { echo 'yaml: line 3' >&2; exit 15; }");
     project.expect("up", 1, "yaml: line 3");
-    project.define(json!({"web": {"image": "a", "devices": [{"source": "/dev/null"}]}}));
+    project.define(json!({"web": {"image": "a", "devices": [{"source": "nvidia.com/gpu=all"}]}}));
     project.expect("up", 1, "services.web.devices");
     project.define(json!({"web": {"build": {"context": "."}}}));
     project.expect("up --no-build", 1, "services.web.image");
@@ -115,6 +115,12 @@ fn what_is_not_the_projects_stays_as_it_is() {
     privileged["privileged"] = true.into();
     project.define(json!({"web": privileged}));
     project.expect("up", 1, "violates PodSecurity");
+    project.expect("exec web /kagero none", 2, "unrecognized subcommand");
+    project.expect(
+        "logs wob",
+        1,
+        "no service wob of my_shop, only debug, old, web",
+    );
     project.define(json!({"theirs": idle()}));
     project.expect("up", 1, "my-shop/theirs exists, and is not this project's");
     project.expect("-p my-shop down", 1, "holds the project my_shop");
@@ -146,6 +152,10 @@ fn what_is_not_the_projects_stays_as_it_is() {
 fn down_never_deletes_the_data_of_a_bind_mount() {
     let (dev, project) = start();
     let mut web = idle();
+    // At this level, a claim stands for the folder.
+    kubectl(&dev, "create namespace my-shop");
+    let labels = "pod-security.kubernetes.io/enforce=baseline compose.kagero.dev/project=my_shop";
+    kubectl(&dev, &format!("label namespace my-shop {labels}"));
     web["volumes"] = json!([
         {"type": "bind", "source": project.folder.path().join("library"), "target": "/library"},
         {"type": "volume", "source": "bind-zones", "target": "/zones", "volume": {"nocopy": true}},

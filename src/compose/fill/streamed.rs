@@ -12,7 +12,7 @@ use serde_json::json;
 use tar::Archive;
 
 use super::{PARTIAL, RECORD, remove};
-use crate::init_words::{COMPARE, FILLED_AT, IDENTIFY, RECEIVE, SENT};
+use crate::init_words::{COMPARE, FILLED_AT, IDENTIFY, OVERWRITE, RECEIVE, SENT};
 use crate::translate::tree::ROOT;
 
 const BUFFER_BYTES: usize = 256 << 10;
@@ -33,6 +33,10 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<()> {
             }
         }
         Some(RECEIVE) => receive(path, io::stdin())?,
+        Some(OVERWRITE) => {
+            unpack(io::stdin(), path)?;
+            syncfs(File::open(path)?)?;
+        }
         Some(COMPARE) => {
             for line in io::stdin().lock().lines() {
                 let (name, size, second): (String, u64, i64) = serde_json::from_str(&line?)?;
@@ -67,36 +71,37 @@ pub(super) fn filled_at(volume: &Path) -> anyhow::Result<Option<i64>> {
     Ok(files.symlink_metadata().is_ok().then_some(second))
 }
 
+fn unpack(archive: impl Read, folder: &Path) -> anyhow::Result<()> {
+    let mut archive = Archive::new(BufReader::with_capacity(BUFFER_BYTES, archive));
+    archive.set_preserve_permissions(true);
+    archive.set_preserve_ownerships(true);
+    archive.unpack(folder).context("unpacking")
+}
+
 pub(super) fn receive(volume: &Path, archive: impl Read) -> anyhow::Result<()> {
     let lock = File::open(volume)?;
     lock.lock()?;
     let (partial, files) = (volume.join(PARTIAL), volume.join(ROOT));
     remove(&partial)?;
-    let mut archive = Archive::new(BufReader::with_capacity(BUFFER_BYTES, archive));
-    archive.set_preserve_permissions(true);
-    archive.set_preserve_ownerships(true);
-    let received = archive
-        .unpack(&partial)
-        .context("unpacking")
-        .and_then(|()| {
-            let mark = fs::read_to_string(partial.join(SENT));
-            ensure!(
-                mark.is_ok_and(|it| !it.is_empty()),
-                "the transfer has ended early"
-            );
-            syncfs(&lock)?;
-            ensure!(
-                filled_at(volume)?.is_none(),
-                "a service has begun to write to the volume"
-            );
-            match files.symlink_metadata() {
-                Ok(file) if file.is_dir() => fs::remove_dir(&files)?,
-                _ => remove(&files)?,
-            }
-            // Without the files, the mark counts for nothing.
-            kagero_durable::rename(&partial.join(SENT), &volume.join(SENT))?;
-            Ok(kagero_durable::rename(&partial.join(ROOT), &files)?)
-        });
+    let received = unpack(archive, &partial).and_then(|()| {
+        let mark = fs::read_to_string(partial.join(SENT));
+        ensure!(
+            mark.is_ok_and(|it| !it.is_empty()),
+            "the transfer has ended early"
+        );
+        syncfs(&lock)?;
+        ensure!(
+            filled_at(volume)?.is_none(),
+            "a service has begun to write to the volume"
+        );
+        match files.symlink_metadata() {
+            Ok(file) if file.is_dir() => fs::remove_dir(&files)?,
+            _ => remove(&files)?,
+        }
+        // Without the files, the mark counts for nothing.
+        kagero_durable::rename(&partial.join(SENT), &volume.join(SENT))?;
+        Ok(kagero_durable::rename(&partial.join(ROOT), &files)?)
+    });
     remove(&partial)?;
     received
 }

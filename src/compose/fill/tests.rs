@@ -145,3 +145,26 @@ fn nothing_is_written_through_a_link() {
     copy(folder(&[("a/b", "1")]).path(), &volume);
     assert_eq!(listing(elsewhere.path()), "");
 }
+
+#[test]
+fn a_streamed_folder_arrives_whole_or_not_at_all() {
+    let (own, volume) = (folder(&[("a", "1"), ("b/c", "2")]), tempdir().unwrap());
+    let mut archive = Vec::new();
+    let (root, last) = (
+        Path::new(tree::ROOT),
+        crate::archive::Entries::Marked(SENT, "7"),
+    );
+    crate::archive::pack(own.path(), root, last, &mut archive).unwrap();
+    // The last three blocks are the mark's content, and the archive's end.
+    for length in (0..=archive.len() - 3 * 512).step_by(256) {
+        assert!(streamed::receive(volume.path(), &archive[..length]).is_err());
+        assert_eq!(fs::read_dir(&volume).unwrap().count(), 0);
+    }
+    streamed::receive(volume.path(), &archive[..]).unwrap();
+    assert_eq!(streamed::filled_at(volume.path()).unwrap(), Some(7));
+    fs::remove_file(volume.path().join("files/a")).unwrap();
+    assert!(streamed::receive(volume.path(), &archive[..]).is_err());
+    let small = ThisMachine.read(own.path()).unwrap();
+    update(&small, volume.path()).unwrap();
+    assert_eq!(listing(&volume.path().join("files")), "b/c=2");
+}

@@ -51,6 +51,8 @@ pub struct Binds<'a> {
     local: BTreeMap<&'a Path, Local>,
     /// Those of them that are in claims. Only the outermost has one, which those inside it share.
     data: BTreeSet<&'a Path>,
+    /// Those of `local` that a service may write to.
+    written: Vec<&'a Path>,
 }
 
 impl<'a> Binds<'a> {
@@ -60,6 +62,7 @@ impl<'a> Binds<'a> {
             folders: folders(input.folder, input.variables),
             local: BTreeMap::new(),
             data: BTreeSet::new(),
+            written: Vec::new(),
         };
         let (mut claimed, mut written) = (Vec::new(), Vec::new());
         for service in services {
@@ -68,7 +71,7 @@ impl<'a> Binds<'a> {
                 if binds.path_on_node(service, &target).is_some() {
                     continue;
                 }
-                let has_claim = input.claims.contains(&binds.claim_name(path));
+                let has_claim = input.claims.contains_key(&binds.claim_name(path));
                 let local = binds.local.entry(path);
                 let local = local.or_insert_with(|| Local::of(input.machine.read(path)));
                 let is_written = !target.is_read_only && !is_time_zone(path);
@@ -77,7 +80,8 @@ impl<'a> Binds<'a> {
                     || is_written && !service.spreads() && is_file_with_content(local)
                 {
                     claimed.push(path);
-                } else if is_written {
+                }
+                if is_written {
                     written.push(path);
                 }
             }
@@ -88,25 +92,36 @@ impl<'a> Binds<'a> {
                 && (is_in(path, &claimed) || is_in(path, &written) && !is_file_with_content(local))
         });
         binds.data = data.map(|(path, _)| *path).collect();
+        binds.written = written;
         binds
     }
 
     /// `None` if the mount gets a copy of this machine's files.
     fn path_on_node(&self, service: &Service<'_>, target: &Target<'_>) -> Option<PathBuf> {
         let path = source(&target.origin);
-        let mut folders = self.folders.iter();
-        let Some((name, inner)) =
-            folders.find_map(|(name, folder)| Some((*name, path.strip_prefix(folder).ok()?)))
-        else {
+        let home = self.input.home;
+        let on_home = |(name, folder): &(&str, &Path)| {
+            let inner = path.strip_prefix(folder).ok()?;
+            let there = home.folders.get(*name).map(|folder| folder.join(inner));
+            Some(there.as_deref().unwrap_or(path).components().collect())
+        };
+        let readings: Vec<PathBuf> = self.folders.iter().filter_map(on_home).collect();
+        let Some(there) = readings.first() else {
             return (!is_time_zone(path)).then(|| path.to_owned());
         };
-        let own = &self.input.home.folders;
-        let goes_elsewhere =
-            service.kind == Kind::DaemonSet || service.chooses_nodes() && target.is_read_only;
-        (!own.is_empty() && !goes_elsewhere).then(|| {
-            let there = own.get(name).map(|folder| folder.join(inner));
-            there.as_deref().unwrap_or(path).components().collect()
-        })
+        let goes_elsewhere = service.kind == Kind::DaemonSet
+            || service.chooses_nodes() && target.is_read_only
+            || home.strays.contains_key(&service.pod_name);
+        if home.folders.is_empty() || goes_elsewhere {
+            return None;
+        }
+        // Compose does not tell `../a` from `~/a`.
+        if !path.starts_with(self.input.folder) && readings.iter().any(|other| other != there) {
+            target.origin.refuse(
+                "may mean two different folders of the home; run the command there, or write the home's whole path",
+            );
+        }
+        Some(there.clone())
     }
 
     pub fn mount(
@@ -150,7 +165,7 @@ impl<'a> Binds<'a> {
                     Local::Small(tree) if tree.is_empty() => "does not exist, and starts empty in",
                     _ => "is copied to",
                 };
-                if !self.input.claims.contains(&name) {
+                if !self.input.claims.contains_key(&name) {
                     mount.warn(format!("{shown} {start} the claim {name}; what services write, or you delete here, stays there"));
                 }
                 self.mount_data(path, target, pod, output);
@@ -218,7 +233,7 @@ impl<'a> Binds<'a> {
                 Files::mounted(&relative, whole).unpack_into(&volume, &target.origin, pod, output);
             }
         }
-        pod.prefers_home = true;
+        pod.has_bind_claim = true;
         pod.mount(target, &volume, Some(sub_path.as_str()));
     }
 
@@ -229,6 +244,7 @@ impl<'a> Binds<'a> {
         let transfer = |path: &&Path| Transfer {
             path: path.to_path_buf(),
             claim: self.claim_name(path),
+            is_written: self.written.iter().any(|it| it.starts_with(path)),
         };
         self.data.iter().filter(is_streamed).map(transfer).collect()
     }

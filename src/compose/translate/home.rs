@@ -59,13 +59,14 @@ pub fn place(home: &Home, pods: &mut [(&[Service<'_>], Pod<'_>)]) {
     for (members, pod) in pods {
         let node = home.strays.get(&members[0].name).unwrap_or(node);
         let fields = json!([{"key": "metadata.name", "operator": "In", "values": [node]}]);
+        let has_claim = pod.has_claim();
         let affinity = &mut pod.spec["affinity"]["nodeAffinity"];
         if pod.needs_home {
             let terms = &affinity[REQUIRED]["nodeSelectorTerms"];
             let mut term = terms[0].clone();
             term["matchFields"] = fields;
             affinity[REQUIRED] = json!({"nodeSelectorTerms": [term]});
-        } else if pod.prefers_home {
+        } else if has_claim {
             // The claim holds the pod afterwards, and takes it along if it is restored elsewhere.
             affinity[PREFERRED] = json!([{"weight": 100, "preference": {"matchFields": fields}}]);
         }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::order::HEALTHY;
 use super::output::push;
-use super::{Input, Pod, Service};
+use super::{Input, Pod, Service, anonymous_path, object_name};
 use crate::json::{entries, items, text};
 
 /// The service's image, or the name under which Compose builds it.
@@ -64,11 +64,13 @@ pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
 pub fn add_defaults(config: &mut Value, input: &Input<'_>) {
     let before = config.clone();
     for (key, _) in entries(&before["services"]) {
-        let Some(facts) = facts(input, &before, key) else {
-            continue;
-        };
+        let (facts, name) = (facts(input, &before, key), object_name(key));
+        // While nothing is known about a new image, the service keeps the volumes of the last one.
+        let earlier = input.claims.values().filter(|_| facts.is_none());
+        let earlier = earlier.filter_map(|source| anonymous_path(source, &name));
+        let declared = facts.iter().flat_map(|facts| &facts.volumes);
         let service = &mut config["services"][key];
-        for path in &facts.volumes {
+        for path in declared.map(String::as_str).chain(earlier) {
             let path = Path::new("/").join(path);
             if !is_covered(service, &path) {
                 let mount = json!({"type": "volume", "target": path});
@@ -77,7 +79,7 @@ pub fn add_defaults(config: &mut Value, input: &Input<'_>) {
         }
         let mut others = entries(&before["services"]);
         let is_awaited = others.any(|(_, other)| other["depends_on"][key]["condition"] == HEALTHY);
-        if is_awaited || service["healthcheck"].is_object() {
+        if let Some(facts) = facts.filter(|_| is_awaited || service["healthcheck"].is_object()) {
             add_health_check(&mut service["healthcheck"], &facts.health_check);
         }
     }

@@ -19,7 +19,7 @@ pub struct Pod<'a> {
     /// Whether it uses something that only the home has.
     pub needs_home: bool,
     /// Whether it has the claim of a bind mount.
-    pub prefers_home: bool,
+    pub has_bind_claim: bool,
     /// So many of the first containers must be healthy, one after the other, before the others start.
     pub awaited_count: usize,
     earlier_containers: Vec<Value>,
@@ -39,7 +39,7 @@ impl<'a> Pod<'a> {
             container: Value::Null,
             input,
             needs_home: false,
-            prefers_home: false,
+            has_bind_claim: false,
             awaited_count: 0,
             earlier_containers: Vec::new(),
             waits: BTreeSet::new(),

@@ -113,18 +113,21 @@ impl Published {
         let address = address.map(|address| address.to_canonical());
         if let Some(address) = address.filter(|address| !address.is_unspecified()) {
             let number = published.map_or(0, |ports| *ports.start());
-            let is_possible = number > 0 && service.is_single() && !service.chooses_nodes();
+            let is_possible = number > 0
+                && !NODE_PORTS.contains(&number)
+                && service.is_single()
+                && !service.chooses_nodes();
             if is_possible && (may_use_home || !address.is_loopback()) {
                 item.needs_privilege(format!("port {number} at the home's address {address}"));
                 return Some((Way::Home(address), Port { number, ..target }, target));
             }
             if address.is_loopback() {
                 item.warn(format!(
-                    "a loopback port is published only with a number, for a single pod, and at the level `privileged`; to reach it: kubectl port-forward -n {namespace} {}/{} {number}:{}",
+                    "a loopback port is published only with a number that the nodes do not use, for a single pod, and at the level `privileged`; to reach it: kubectl port-forward -n {namespace} {}/{} {number}:{}",
                     service.kind.name().to_ascii_lowercase(), service.name, target.number
                 ));
             } else {
-                item.refuse(format!("only a single pod on the home can have a port at {address}, and only with a number; remove the address"));
+                item.refuse(format!("only a single pod on the home can have a port at {address}, and only with a number that the nodes do not use; remove the address, or change the port"));
             }
             return None;
         }

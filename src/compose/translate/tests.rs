@@ -1,10 +1,13 @@
 //! Translates projects in the form that Compose prints. `tests/judges/compose` gives real files to real servers.
 
+mod at_home;
+
 use std::io;
 
 use serde_json::json;
 
 use super::*;
+use crate::file::Given;
 
 /// Files with their text, by absolute path.
 struct Disk<'a>(&'a [(&'a str, &'a str)]);
@@ -20,6 +23,9 @@ impl Machine for Disk<'_> {
         let mut tree = Tree::new();
         for (name, text) in self.0 {
             if let Some(inner) = name.strip_prefix(path.to_str().unwrap()) {
+                if *text == "large" {
+                    return Err(io::ErrorKind::FileTooLarge.into());
+                }
                 tree.insert("files".to_owned(), entry(Content::Folder));
                 tree.insert(
                     format!("files{inner}"),
@@ -31,7 +37,15 @@ impl Machine for Disk<'_> {
     }
 }
 
-fn attempt(mut config: Value, files: &[(&str, &str)]) -> Result<Project, Refusals> {
+fn attempt(config: Value, files: &[(&str, &str)]) -> Result<Project, Refusals> {
+    attempt_with(config, files, &Given::default())
+}
+
+fn attempt_with(
+    mut config: Value,
+    files: &[(&str, &str)],
+    given: &Given,
+) -> Result<Project, Refusals> {
     config["name"] = "my_shop".into();
     for service in config["services"].as_object_mut().unwrap().values_mut() {
         if service["networks"].is_null() && service["network_mode"].is_null() {
@@ -42,10 +56,10 @@ fn attempt(mut config: Value, files: &[(&str, &str)]) -> Result<Project, Refusal
         config: &config,
         folder: Path::new("/srv/shop"),
         images: &BTreeMap::new(),
-        facts: &BTreeMap::new(),
-        home: &Home::default(),
-        claims: &BTreeSet::new(),
-        may_use_home: false,
+        facts: &given.state.images,
+        home: &given.state.home,
+        claims: &given.claims,
+        may_use_home: given.may_use_home,
         helper_image: "self",
         variables: &[("PASSWORD", "a$$b"), ("HOME", "/home/me")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -93,14 +107,15 @@ fn all_refusals_come_at_once_with_their_paths() {
     let volume =
         |name: &str| json!({"type": "volume", "source": name, "target": format!("/{name}")});
     let services = json!({
-        "a": {"depends_on": {"b": {"condition": "service_started"}}, "devices": [{"source": "/dev/dri"}], "ports": [port("22")]},
-        "b": {"depends_on": {"a": {"condition": "service_healthy"}}, "networks": {"n": {"ipv4_address": "10.0.0.2", "aliases": ["a"]}}},
+        "a": {"depends_on": {"b": {"condition": "service_started"}}, "devices": [{"source": "nvidia.com/gpu=all"}], "ports": [port("22")]},
+        "b": {"depends_on": {"a": {"condition": "service_healthy"}}, "networks": {"n": {"ipv4_address": "10.0.0.2", "aliases": ["a"]}}, "command": ["10.0.0.2"]},
         "c": {"ports": [port("80"), {"target": 1, "host_ip": "192.0.2.1"}], "image": "x:", "volumes": [volume("v_1"), volume("v-1")]},
-        "d": {"ports": [port("80")], "volumes": [bind("/var/run/docker.sock", "/s", true), bind("/srv/shop/typo", "/t", true)]},
+        "d": {"ports": [port("80")], "volumes": [bind("/var/run/docker.sock", "/s", true), {"type": "bind", "source": "/srv/shop/typo", "target": "/t", "bind": {"create_host_path": false}}]},
         "my_db": {"deploy": {"novel": 1}, "expose": ["1"], "secrets": [{"source": "s"}], "x-mine": 1},
+        "my-db": {},
     });
     let config = json!({"services": services, "secrets": {"s": {"environment": "UNSET"}, "unused": {"driver": "x"}}});
-    let expected = "secrets.s services.a.depends_on.b services.a.devices services.a.ports[0] services.b.depends_on.a \
+    let expected = "secrets.s services.a.depends_on.b services.a.devices[0] services.a.ports[0] services.b.depends_on.a \
         services.b.networks.n.aliases[0] services.b.networks.n.ipv4_address services.c.image services.c.ports[1] \
         services.d.ports[0] services.d.volumes[0] services.d.volumes[1] services.my_db services.my_db.deploy.novel volumes.v-1";
     assert_eq!(
@@ -111,7 +126,7 @@ fn all_refusals_come_at_once_with_their_paths() {
 }
 
 #[test]
-fn a_loopback_port_is_never_published() {
+fn a_loopback_port_is_never_published_to_all() {
     for address in ["127.0.0.1", "127.8.0.1", "::1", "::ffff:127.0.0.1"] {
         let project = project(
             json!({"db": {"ports": [{"host_ip": address, "target": 5432, "published": "5432"}]}}),
@@ -147,7 +162,12 @@ fn each_name_of_a_service_resolves_even_while_it_is_unhealthy() {
     for name in ["db", "main", "host", "sql", "linked"] {
         assert_eq!(project.spec("Service", name), &expected);
     }
-    assert_eq!(paths(&project.warnings), ["services.web.container_name"]);
+    let web = project.all("Service").pop().unwrap();
+    assert_eq!(
+        web["metadata"]["annotations"]["kagero.dev/aliases"],
+        "my_web"
+    );
+    assert!(project.warnings.is_empty());
 }
 
 #[test]
@@ -367,7 +387,7 @@ fn privileges_are_named_but_not_granted() {
         "b": {"cap_add": ["NET_ADMIN"], "network_mode": "host", "volumes": [bind("/proc", "/p", true)]},
     }));
     assert_eq!(
-        project.warnings.last().unwrap().path,
+        paths(&project.privileged).join(", "),
         "services.b.cap_add, services.b.network_mode, services.b.volumes[0]"
     );
     assert_eq!(project.objects[0]["metadata"], json!({"name": "my-shop"}));

@@ -32,8 +32,11 @@ pub fn has_labels(labels: &Field<'_>) -> bool {
 
 pub fn routes(service: &Service<'_>, origin: &Field<'_>) -> Vec<Route> {
     let labels = labels_of(service.field.value);
-    let is_off = |value: &&str| value.eq_ignore_ascii_case("false");
-    if labels.get("enable").is_some_and(is_off) {
+    let switch = labels.get("enable").map(|value| value.to_lowercase());
+    if switch.as_deref() != Some("true") {
+        if switch.is_none() && !names(&labels, "http.routers.").is_empty() {
+            origin.warn("Traefik's labels give the service no site, because they lack `traefik.enable=true`");
+        }
         return Vec::new();
     }
     if (labels.keys()).any(|key| key.starts_with("tcp.") || key.starts_with("udp.")) {
@@ -74,12 +77,30 @@ fn all_services<'a>(field: &Field<'a>) -> impl Iterator<Item = &'a Value> {
 }
 
 fn check_project(origin: &Field<'_>) -> Result<(), String> {
-    let ports = entries(origin.top_unread("services")).flat_map(|(_, it)| items(&it["ports"]));
-    let mut ports = ports.map(|port| port["published"].to_string().trim_matches('"').parse());
-    if ports.any(|port| port.is_ok_and(|port| INGRESS_PORTS.contains(&port))) {
+    let is_for_sites = |port: &&Value| {
+        let number = port["published"].to_string().trim_matches('"').parse();
+        number.is_ok_and(|number| INGRESS_PORTS.contains(&number))
+    };
+    let mut ports = entries(origin.top_unread("services")).flat_map(|(_, it)| items(&it["ports"]));
+    if ports.any(|port| is_for_sites(&port)) {
         return Err("the project publishes port 80 or 443 itself".to_owned());
     }
     for service in all_services(origin) {
+        let is_private = |address: &str| !["", "0.0.0.0", "::", "[::]"].contains(&address);
+        let published = items(&service["ports"]).filter(is_for_sites);
+        let words = items(&service["command"]).map(|word| text(word).to_lowercase());
+        let mut entry_points = words.filter(|word| word.starts_with("--entrypoints."));
+        let has_address = |word: String| {
+            let address = word
+                .split_once(".address=")
+                .and_then(|(_, it)| it.rsplit_once(':'));
+            address.is_some_and(|(host, _)| is_private(host))
+        };
+        if published.map(|port| text(&port["host_ip"])).any(is_private)
+            || entry_points.any(has_address)
+        {
+            return Err("Traefik listens only at a certain address".to_owned());
+        }
         let settings = format!("{}{}", service["command"], service["environment"]);
         let settings = settings.to_lowercase().replace('_', ".");
         if settings.contains(".http.middlewares") || settings.contains(".http.tls.options") {

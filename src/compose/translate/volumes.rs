@@ -62,7 +62,7 @@ fn volume(service: &Service<'_>, target: &Target<'_>, pod: &mut Pod<'_>, output:
             Some(path) => home::node_path(service, mount, Path::new(path), Some("Directory"), pod),
             None => named(key, &definition, output),
         }
-    } else if service.spreads() || service.kind == Kind::Job {
+    } else if service.spreads() || !service.is_single() || service.kind == Kind::Job {
         // Each of its containers has its own.
         json!({"emptyDir": {}})
     } else {
@@ -85,10 +85,14 @@ fn volume(service: &Service<'_>, target: &Target<'_>, pod: &mut Pod<'_>, output:
     pod.mount(target, &volume, sub_path);
 }
 
-/// Whether the claim stands for an anonymous volume of this service.
-pub fn is_anonymous(claim: &Value, service: &str) -> bool {
-    let source = claim["metadata"]["annotations"][SOURCE_ANNOTATION].as_str();
-    source.is_some_and(|source| source.starts_with(&format!("{ANONYMOUS}{service}:")))
+/// What a claim stands for, or "".
+pub fn claim_source(claim: &Value) -> &str {
+    crate::json::text(&claim["metadata"]["annotations"][SOURCE_ANNOTATION])
+}
+
+/// The path, if a claim with this source is an anonymous volume of the service.
+pub fn anonymous_path<'a>(source: &'a str, service: &str) -> Option<&'a str> {
+    source.strip_prefix(&format!("{ANONYMOUS}{service}:"))
 }
 
 /// The folder of a volume with the options `o: bind` and `device: FOLDER`.

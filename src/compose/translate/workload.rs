@@ -11,6 +11,8 @@ use super::{Field, Output, Pod, SERVICE_LABEL};
 
 /// The label with the hash of the pod's template.
 pub const REVISION_LABEL: &str = "compose.kagero.dev/revision";
+/// A key for the twin of `run`, which must mount files as the service does.
+pub const SPREADS: &str = "x-kagero-spreads";
 /// The API's default `progressDeadlineSeconds`, which must exceed `minReadySeconds`.
 const PROGRESS_SECONDS: i32 = 600;
 
@@ -132,7 +134,7 @@ impl<'a> Service<'a> {
 
     /// Whether its pods are meant to run on several nodes, or to move between them.
     pub fn spreads(&self) -> bool {
-        self.replicas > 1 || self.chooses_nodes()
+        self.replicas > 1 || self.chooses_nodes() || self.field.value[SPREADS] == true
     }
 
     /// `publishNotReadyAddresses` for a Service that forwards connections.

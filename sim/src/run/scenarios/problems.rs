@@ -73,6 +73,10 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         (world.storm_phase() == StormPhase::Over).then_some(())
     })
     .await;
+    // A few requests to the store fail by chance, and two failed copies in a row are rightly a problem.
+    for name in world.machines() {
+        world.bucket().set_failures(name, 0);
+    }
     wait_for_all_members(&world).await;
     if list(&world)
         .await?
