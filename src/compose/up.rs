@@ -8,6 +8,7 @@ use kagero_apply::{Action, Object, Reference, Report, Set};
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::yaml;
+use kagero_resource::admission::POD_SECURITY_LABEL;
 use serde_json::Value;
 
 use crate::dormant::{self, Keys};
@@ -118,7 +119,10 @@ fn rehearse(file: &File, project: &Project, arguments: &PlanArgs) {
         .map(ToString::to_string)
         .collect::<Vec<_>>();
     if !project.privileged.is_empty() {
-        warnings.push(level::needs(project));
+        let (needs, namespace) = (level::needs(project), name(&project.objects[0]));
+        warnings.push(format!(
+            "{needs}\nTo allow it: kubectl label --overwrite namespace {namespace} {POD_SECURITY_LABEL}=privileged"
+        ));
     }
     if project.is_tied && arguments.home.is_none() {
         warnings.push(

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use kagero_records::image_facts::DESCRIBE_COMMAND;
+use kagero_records::image_facts::ImageFacts;
 use kagero_resource::Request;
 use kagero_store::{self as store, Record};
 use rand::RngCore;
@@ -122,15 +122,10 @@ fn transition_events(before: Option<&Pod>, pod: &Pod) -> Vec<EventContent> {
     let previous = before.into_iter().flat_map(Pod::containers);
     // Use a map for fast lookups, because a client may write a status with any number of containers.
     let previous: BTreeMap<&str, _> = previous.map(|c| (c.name.as_str(), c)).collect();
-    // Such a container answers with its failure.
-    let first = pod.spec.as_ref().and_then(|spec| spec.containers.first());
-    let is_question = first
-        .and_then(|it| it.command.as_ref())
-        .is_some_and(|it| it == &[DESCRIBE_COMMAND]);
     for container in pod.containers() {
         let previous = previous.get(container.name.as_str()).copied();
         contents.extend(started_event(previous, container));
-        contents.extend(failed_start_event(previous, container).filter(|_| !is_question));
+        contents.extend(failed_start_event(previous, container));
         contents.extend(waiting_event(previous, container, &pod.metadata));
         if is_newly_terminating && is_running(container) {
             let message = format!("Stopping container {}", container.name);
@@ -181,6 +176,10 @@ fn failed_start_event(
         return None;
     }
     let why = terminated.message.as_deref().unwrap_or_default();
+    // That is the answer which the pod has asked for.
+    if serde_json::from_str::<ImageFacts>(why).is_ok() {
+        return None;
+    }
     let message = format!("Error: failed to start container {}: {why}", container.name);
     Some((Level::Warning, "Failed", message))
 }

@@ -1,4 +1,4 @@
-"""visits.py RATE NAME=ADDRESS:PORT…: sends each target so many requests a second, whether or not earlier ones are answered.
+"""visits.py RATE NAME=ADDRESS:PORT…: sends each target so many requests a second, however slow the answers are.
 
 Each request has a connection of its own, and is not repeated. At SIGTERM, it prints all results by name, as JSON.
 """
