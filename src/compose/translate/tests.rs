@@ -107,7 +107,7 @@ fn all_refusals_come_at_once_with_their_paths() {
     let volume =
         |name: &str| json!({"type": "volume", "source": name, "target": format!("/{name}")});
     let services = json!({
-        "a": {"depends_on": {"b": {"condition": "service_started"}}, "devices": [{"source": "nvidia.com/gpu=all"}], "ports": [port("22")]},
+        "a": {"image": "a:1", "depends_on": {"b": {"condition": "service_started"}}, "devices": [{"source": "nvidia.com/gpu=all"}], "ports": [port("22")]},
         "b": {"depends_on": {"a": {"condition": "service_healthy"}}, "networks": {"n": {"ipv4_address": "10.0.0.2", "aliases": ["a"]}}, "command": ["10.0.0.2"]},
         "c": {"ports": [port("80"), {"target": 1, "host_ip": "192.0.2.1"}], "image": "x:", "volumes": [volume("v_1"), volume("v-1")]},
         "d": {"ports": [port("80")], "volumes": [bind("/var/run/docker.sock", "/s", true), {"type": "bind", "source": "/srv/shop/typo", "target": "/t", "bind": {"create_host_path": false}}]},
@@ -118,10 +118,11 @@ fn all_refusals_come_at_once_with_their_paths() {
     let expected = "secrets.s services.a.depends_on.b services.a.devices[0] services.a.ports[0] services.b.depends_on.a \
         services.b.networks.n.aliases[0] services.b.networks.n.ipv4_address services.c.image services.c.ports[1] \
         services.d.ports[0] services.d.volumes[0] services.d.volumes[1] services.my_db services.my_db.deploy.novel volumes.v-1";
-    assert_eq!(
-        paths(&attempt(config, &[]).unwrap_err().0).join(" "),
-        expected
-    );
+    let mut given = Given::default();
+    let without_check = ImageFacts::of("sha256:1".into(), None, &json!({}));
+    given.state.images.insert("a:1".to_owned(), without_check);
+    let refusals = attempt_with(config, &[], &given).unwrap_err().0;
+    assert_eq!(paths(&refusals).join(" "), expected);
     assert!(namespace("kube-system").is_err());
 }
 

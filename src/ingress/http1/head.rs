@@ -106,14 +106,15 @@ pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<Head<Request<
     }))
 }
 
-/// Old clients send a query in Latin-1, and the parser takes only UTF-8. `None` if the first line has only that.
+/// Old clients send a query in Latin-1, and the parser takes only UTF-8. `None` if the target has only that.
 fn with_escaped_first_line(input: &[u8]) -> Option<BytesMut> {
     let start = input.len() - input.trim_ascii_start().len();
     let end = memchr::memchr(b'\n', &input[start..]).map_or(input.len(), |end| start + end);
     let (line, rest) = input.split_at(end);
-    str::from_utf8(line).err()?;
-    let mut escaped = BytesMut::with_capacity(input.len());
-    for byte in line {
+    let (method, target) = line.split_at(memchr::memchr(b' ', line)?);
+    str::from_utf8(target).err()?;
+    let mut escaped = BytesMut::from(method);
+    for byte in target {
         match byte {
             0x80.. => escaped.extend_from_slice(format!("%{byte:02X}").as_bytes()),
             _ => escaped.extend_from_slice(&[*byte]),
@@ -149,6 +150,10 @@ pub(super) fn parse_response(
     let mut keeps_alive = keeps_alive(version(parsed.version), headers);
     input.advance(length);
 
+    // Readers disagree on where such a body ends.
+    if tokens(headers, &header::TRANSFER_ENCODING).any(|coding| !coding.is_ascii()) {
+        return Err(HeadError::Invalid("Transfer-Encoding"));
+    }
     let last_coding = tokens(headers, &header::TRANSFER_ENCODING).last();
     let mut framing = match last_coding.map(is_chunked) {
         None => content_length(headers)?.map_or(Framing::UntilClose, Framing::Length),

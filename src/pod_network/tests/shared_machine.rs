@@ -70,6 +70,7 @@ const TABLE: &str = r#"table ip kagero-a {
 	chain input {
 		type filter hook input priority filter; policy accept;
 		iifname "kg*" ip daddr 127.0.0.0/8 ct state ! established,related drop
+		ip daddr 10.42.1.1 tcp dport 9 accept
 		ip daddr 10.42.1.1 iifname != "kg*" iifname != "lo" ct state ! established,related drop
 		iifname "kg0" ip daddr 10.42.1.1 th dport 10253 drop
 		iifname "kg1" ip daddr 10.42.1.1 th dport 10253 drop
