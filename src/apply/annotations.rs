@@ -29,6 +29,12 @@ const KEEPERS: [(&str, &str); 3] = [
     ("kustomize.toolkit.fluxcd.io/prune", "disabled"),
 ];
 
+/// The annotations under which no tool applies an object.
+const NOT_FOR_CLUSTER: [(&str, &str); 2] = [
+    ("config.kubernetes.io/local-config", "true"),
+    ("kustomize.toolkit.fluxcd.io/ssa", "Ignore"),
+];
+
 /// What becomes of an object that another tool would create at a certain moment, with the warning that says so.
 pub(crate) enum Hook {
     Applied(String),
@@ -37,6 +43,12 @@ pub(crate) enum Hook {
 
 impl Hook {
     pub(crate) fn of(object: &Value) -> Option<Self> {
+        let is_set = |(name, value): &&(&str, &str)| lists(annotation(object, name), value);
+        if let Some((name, value)) = NOT_FOR_CLUSTER.iter().find(is_set) {
+            return Some(Self::Skipped(format!(
+                "skipped, because of `{name}: {value}`"
+            )));
+        }
         let mut hook = None;
         for (name, applied) in HOOKS {
             let moments = annotation(object, name);
@@ -58,6 +70,13 @@ pub(crate) fn forbids_pruning(object: &Value) -> bool {
     KEEPERS
         .iter()
         .any(|(name, value)| lists(annotation(object, name), value))
+}
+
+pub(crate) fn is_only_created(object: &Value) -> bool {
+    lists(
+        annotation(object, "kustomize.toolkit.fluxcd.io/ssa"),
+        "IfNotPresent",
+    )
 }
 
 fn annotation<'a>(object: &'a Value, name: &str) -> &'a str {

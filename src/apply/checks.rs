@@ -13,7 +13,7 @@ use crate::api::{
 use crate::kinds::{DEFINITION, Kinds, Stage, is_custom_group};
 use crate::rehearsal::{self, prerequisites};
 use crate::report::{Action, Error, Identity, Problem, Reference};
-use crate::set::{Set, SetId, duplicates};
+use crate::set::{Object, Set, SetId, duplicates};
 use crate::target::Target;
 
 /// A set of which the API refuses nothing.
@@ -21,50 +21,135 @@ pub(crate) struct Checked<'a> {
     pub(crate) steps: Vec<(Target<'a>, Action)>,
     /// The objects that wait for something, which the steps may bring about.
     pub(crate) waiting: Vec<Problem>,
+    /// The objects that are right in themselves, but that the cluster's own stand against.
+    pub(crate) conflicts: Vec<Problem>,
+}
+
+/// What does not count as a mistake.
+#[derive(Clone, Copy)]
+pub(crate) enum Rules {
+    /// For a whole set, which says whether an unknown kind may yet appear.
+    Whole {
+        may_kinds_appear: bool,
+        was_complete: bool,
+    },
+    /// For a part, in which a conflict fails only its object.
+    Part { was_complete: bool },
+}
+
+impl Rules {
+    /// `was_complete` says whether any earlier pass has applied all of its objects.
+    pub(crate) fn of_whole(set: &Set, was_complete: bool) -> Self {
+        // In a cluster that is being rebuilt, an operator of the set may yet define a kind. Later, it is a typing error.
+        let is_workload = |object: &Object| object.reference.stage() == Stage::Workloads;
+        Self::Whole {
+            may_kinds_appear: !was_complete && set.objects().iter().any(is_workload),
+            was_complete,
+        }
+    }
+
+    pub(crate) fn of_part(was_complete: bool) -> Self {
+        Self::Part { was_complete }
+    }
+
+    /// Why an unknown custom kind is refused; `None` if its objects wait.
+    fn refusal_of_kind(self, id: &SetId) -> Option<String> {
+        const REMEDY: &str =
+            "add its CustomResourceDefinition, or first install the operator that creates it";
+        match self {
+            Self::Whole {
+                may_kinds_appear: true,
+                ..
+            }
+            | Self::Part {
+                was_complete: false,
+            } => None,
+            Self::Whole {
+                was_complete: true, ..
+            } => Some(format!(
+                "{REMEDY}. If the operator comes with it, as after a restore, let it wait: {}",
+                waiting_command(id)
+            )),
+            Self::Whole { .. } => Some(REMEDY.to_owned()),
+            Self::Part { .. } => Some(format!("{REMEDY}, from a folder of its own")),
+        }
+    }
 }
 
 enum Verdict {
     Take(Action),
     Wait(String),
+    /// The cluster's object is being deleted.
+    Leaving,
+    Conflict(String),
 }
+
+const LEAVING: &str = "it is being deleted, and can be created again when it is gone";
 
 struct Checker<'a> {
     api: &'a dyn Api,
     kinds: Kinds<'a>,
     /// The possible prerequisites that the pass changes, as they will be.
     coming: BTreeMap<Identity, (Action, Operation)>,
+    /// Whether the pass changes a ConfigMap or a Secret.
+    has_new_settings: bool,
 }
 
-/// Checks all objects. `was_complete` says whether any earlier pass has applied all of its objects.
+/// Checks all objects.
 pub(crate) async fn check_all<'a>(
     api: &dyn Api,
     set: &'a Set,
-    was_complete: bool,
+    rules: Rules,
 ) -> Result<Checked<'a>, Error> {
     let mut kinds = Kinds::new(api);
-    let (targets, mut waiting) = resolve(&mut kinds, set, was_complete).await?;
+    let (targets, mut waiting) = resolve(&mut kinds, set, rules).await?;
     let mut checker = Checker {
         api,
         kinds,
         coming: BTreeMap::new(),
+        has_new_settings: false,
     };
     let (mut steps, mut refusals) = (Vec::new(), Vec::<Problem>::new());
+    let (mut conflicts, is_part) = (Vec::<Problem>::new(), matches!(rules, Rules::Part { .. }));
     for mut target in targets {
         // One cause, one problem.
         let is_refused = |object: &Reference| {
             refusals
                 .iter()
+                .chain(conflicts.iter().filter(|it| it.is_temporary))
                 .any(|problem| problem.object.as_ref() == Some(object))
         };
         if prerequisites(&target).iter().any(is_refused) {
             continue;
         }
         match checker.check(&mut target).await {
-            Ok(Verdict::Take(action)) => steps.push((target, action)),
+            Ok(Verdict::Take(action)) => {
+                let is_settings =
+                    matches!(target.reference.built_in_kind(), "ConfigMap" | "Secret");
+                checker.has_new_settings |= is_settings && action == Action::Updated;
+                steps.push((target, action));
+            }
             Ok(Verdict::Wait(why)) => {
                 waiting.push(Problem::new(target.origin, Some(&target.reference), why).temporary());
             }
+            Ok(Verdict::Conflict(why)) => {
+                conflicts.push(Problem::new(target.origin, Some(&target.reference), why))
+            }
+            Ok(Verdict::Leaving) => {
+                let list = match target.reference.stage() {
+                    _ if is_part => &mut conflicts,
+                    // The objects in it cannot be checked.
+                    Stage::Namespaces | Stage::Definitions => &mut refusals,
+                    _ => &mut waiting,
+                };
+                list.push(
+                    Problem::new(target.origin, Some(&target.reference), LEAVING).temporary(),
+                );
+            }
             Err(status) if is_webhook_down(&status) => waiting.push(target.problem(&status)),
+            Err(status) if is_part && checker.is_conflict(&target, &status).await => {
+                conflicts.push(target.problem(&status));
+            }
             Err(status) => {
                 refusals.push(target.problem(&status));
                 if is_outage(&status) {
@@ -74,7 +159,11 @@ pub(crate) async fn check_all<'a>(
         }
     }
     if refusals.is_empty() {
-        Ok(Checked { steps, waiting })
+        Ok(Checked {
+            steps,
+            waiting,
+            conflicts,
+        })
     } else {
         Err(Error::Refused(refusals))
     }
@@ -84,14 +173,8 @@ pub(crate) async fn check_all<'a>(
 async fn resolve<'a>(
     kinds: &mut Kinds<'_>,
     set: &'a Set,
-    was_complete: bool,
+    rules: Rules,
 ) -> Result<(Vec<Target<'a>>, Vec<Problem>), Error> {
-    // In a cluster that is being rebuilt, an operator of the set may yet define a kind. Later, it is a typing error.
-    let may_kinds_appear = !was_complete
-        && set
-            .objects()
-            .iter()
-            .any(|object| object.reference.stage() == Stage::Workloads);
     let (mut targets, mut waiting, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
     for object in set.objects() {
         let reference = &object.reference;
@@ -116,19 +199,10 @@ async fn resolve<'a>(
             refusals.push(unserved(&format!("use the version {}", other.name.version)));
         } else if !is_custom_group(reference.group()) {
             refusals.push(unserved("`kubectl api-resources` lists the kinds"));
-        } else if may_kinds_appear {
-            waiting.push(unserved("it waits for its CustomResourceDefinition").temporary());
+        } else if let Some(remedy) = rules.refusal_of_kind(&set.id) {
+            refusals.push(unserved(&remedy));
         } else {
-            let remedy =
-                "add its CustomResourceDefinition, or first install the operator that creates it";
-            refusals.push(if was_complete {
-                unserved(&format!(
-                    "{remedy}. If the operator comes with it, as after a restore, let it wait: {}",
-                    waiting_command(&set.id)
-                ))
-            } else {
-                unserved(remedy)
-            });
+            waiting.push(unserved("it waits for its CustomResourceDefinition").temporary());
         }
     }
     // Only here is it known which custom kinds have no namespace.
@@ -156,16 +230,15 @@ impl Checker<'_> {
         let live = self.read(target).await?;
         if let Some(live) = &live {
             if !live["metadata"]["deletionTimestamp"].is_null() {
-                let why = "it is being deleted, and can be created again when it is gone";
-                return match target.reference.stage() {
-                    // The objects in it cannot be checked.
-                    Stage::Namespaces | Stage::Definitions => {
-                        Err(Status::new(409, "Conflict", why))
-                    }
-                    _ => Ok(Verdict::Wait(why.to_owned())),
-                };
+                return Ok(Verdict::Leaving);
             }
             target.on_found(live);
+            if target.is_only_created {
+                return Ok(Verdict::Take(Action::Unchanged));
+            }
+            if let Err(why) = target.keep_random(live, self.has_new_settings) {
+                return Ok(Verdict::Conflict(why));
+            }
         }
         let tried = self.api.write(target.trial()).await;
         let action = match (&live, &tried) {
@@ -193,6 +266,12 @@ impl Checker<'_> {
         }
         self.foresee(target, action, result.object);
         Ok(verdict)
+    }
+
+    /// Whether a cluster without other objects would accept what this one has refused.
+    async fn is_conflict(&mut self, target: &Target<'_>, refusal: &Status) -> bool {
+        let is_passing = is_outage(refusal) || refusal.code == 404;
+        !is_passing && self.rehearse_alone(target).await.is_ok()
     }
 
     async fn read(&self, target: &Target<'_>) -> Result<Option<Value>, Status> {
@@ -243,6 +322,14 @@ impl Checker<'_> {
     }
 
     async fn rehearse(&mut self, target: &Target<'_>) -> Result<Written, Status> {
+        let rehearsed = self.rehearse_alone(target).await?;
+        if target.reference.built_in_kind() == "Service" && target.live_uid.is_none() {
+            self.require_free_ports(target).await?;
+        }
+        Ok(rehearsed)
+    }
+
+    async fn rehearse_alone(&mut self, target: &Target<'_>) -> Result<Written, Status> {
         let mut objects = Vec::new();
         for object in prerequisites(target) {
             if let Some((_, put)) = self.coming.get(&object.identity()) {
@@ -256,11 +343,7 @@ impl Checker<'_> {
                 Err(status) => return Err(status),
             }
         }
-        let rehearsed = rehearsal::rehearse(target, &objects)?;
-        if target.reference.built_in_kind() == "Service" && target.live_uid.is_none() {
-            self.require_free_ports(target).await?;
-        }
-        Ok(rehearsed)
+        rehearsal::rehearse(target, &objects)
     }
 
     /// Node ports and addresses belong to the whole cluster, so a dry run in any namespace shows whether they are free.

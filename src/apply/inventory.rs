@@ -31,6 +31,9 @@ pub(crate) struct Entry {
     pub(crate) object: Reference,
     /// `None` from just before the object's creation until the end of that pass.
     pub(crate) uid: Option<String>,
+    /// The part of the set that answers for it, or "".
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) part: String,
 }
 
 #[derive(Default)]
@@ -82,10 +85,27 @@ impl<'a> Inventory<'a> {
             self.pages.push(Page::default());
             self.pages.len() - 1
         });
-        let object = object.clone();
+        let (object, part) = (object.clone(), self.part_of(object).to_owned());
         self.pages[index]
             .entries
-            .insert(identity, Entry { object, uid });
+            .insert(identity, Entry { object, uid, part });
+    }
+
+    /// "" also for an object without an entry.
+    pub(crate) fn part_of(&self, object: &Reference) -> &str {
+        let identity = object.identity();
+        let entry = self.pages.iter().find_map(|it| it.entries.get(&identity));
+        entry.map_or("", |entry| &entry.part)
+    }
+
+    /// Does nothing for an object without an entry.
+    pub(crate) fn assign(&mut self, object: &Reference, part: &str) {
+        let identity = object.identity();
+        for page in &mut self.pages {
+            if let Some(entry) = page.entries.get_mut(&identity) {
+                part.clone_into(&mut entry.part);
+            }
+        }
     }
 
     pub(crate) fn forget(&mut self, object: &Reference) {

@@ -10,6 +10,8 @@
 //! A pass keeps no state outside the cluster, so it may be cancelled anywhere and repeated. It does not wait for pods:
 //! the caller repeats it while [`Error::is_temporary`].
 //!
+//! A set in [`parts`] goes through the first three stages part by part.
+//!
 //! The objects of a plain `--manifests` folder make no set: [`merge`] writes each on its own.
 
 mod annotations;
@@ -19,8 +21,11 @@ mod in_process;
 mod inventory;
 mod kinds;
 pub mod manifests;
+mod mentions;
+pub mod parts;
 mod pass;
 mod prune;
+mod random;
 mod rehearsal;
 mod report;
 pub mod sealed;

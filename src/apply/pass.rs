@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kagero_resource::Status;
 
 use crate::api::{Api, delete, dry_run, is_outage, is_temporary, uid};
-use crate::checks::{Checked, check_all};
+use crate::checks::{Checked, Rules, check_all};
 use crate::inventory::Inventory;
 use crate::prune::{Data, Fate, fates};
 use crate::report::{Action, Error, Identity, Problem, Reference, Report};
@@ -22,41 +22,8 @@ pub async fn check(api: &dyn Api, set: &Set) -> Result<Report, Error> {
 /// Makes the cluster match the set. Writes nothing if it already does, or if the API refuses any object.
 pub async fn apply(api: &dyn Api, set: &Set) -> Result<Report, Error> {
     let mut pass = Pass::begin(api, &set.id).await?;
-    let (Checked { mut steps, waiting }, _) = pass.check(set).await?;
-    for (target, action) in &steps {
-        let uid = target
-            .live_uid
-            .clone()
-            .filter(|_| *action != Action::Replaced);
-        pass.inventory.record(&target.reference, uid);
-    }
-    // Only the inventory's own Namespace is written before the inventory.
-    let home = steps.iter().position(|(target, action)| {
-        *action == Action::Created && set.id.lives_in(&target.reference)
-    });
-    if let Some((target, action)) = home.map(|index| steps.remove(index)) {
-        pass.take(&target, action)
-            .await
-            .map_err(|status| Error::Incomplete(vec![target.problem(&status)]))?;
-    }
-    if let Err(problem) = pass.inventory.save(api).await {
-        return Err(if home.is_some() {
-            Error::Incomplete(vec![problem])
-        } else {
-            Error::refused(problem)
-        });
-    }
-    for (target, action) in steps {
-        if let Err(status) = pass.take(&target, action).await {
-            let mut problem = target.problem(&status);
-            // Its Namespace or its definition is among the objects that have failed or wait.
-            problem.is_temporary |= status.code == 404;
-            pass.problems.push(problem);
-            if is_outage(&status) {
-                break;
-            }
-        }
-    }
+    let (Checked { steps, waiting, .. }, _) = pass.check(set).await?;
+    pass.carry_out(steps, "").await?;
     pass.problems.extend(waiting);
     if pass.problems.is_empty() {
         pass.inventory.was_complete = true;
@@ -93,22 +60,28 @@ pub async fn inventory(api: &dyn Api, id: &SetId) -> Result<Vec<Reference>, Erro
         .collect())
 }
 
-struct Pass<'a> {
-    api: &'a dyn Api,
+pub(crate) struct Pass<'a> {
+    pub(crate) api: &'a dyn Api,
     id: &'a SetId,
-    inventory: Inventory<'a>,
-    staying: BTreeSet<Identity>,
-    report: Report,
-    problems: Vec<Problem>,
+    pub(crate) inventory: Inventory<'a>,
+    pub(crate) staying: BTreeSet<Identity>,
+    /// Objects that are written, but do not join the set.
+    pub(crate) unrecorded: BTreeSet<Identity>,
+    /// Whether only the report is made.
+    pub(crate) is_dry_run: bool,
+    pub(crate) report: Report,
+    pub(crate) problems: Vec<Problem>,
 }
 
 impl<'a> Pass<'a> {
-    async fn begin(api: &'a dyn Api, id: &'a SetId) -> Result<Self, Error> {
+    pub(crate) async fn begin(api: &'a dyn Api, id: &'a SetId) -> Result<Self, Error> {
         Ok(Self {
             api,
             id,
             inventory: Inventory::load(api, id).await.map_err(Error::refused)?,
             staying: BTreeSet::new(),
+            unrecorded: BTreeSet::new(),
+            is_dry_run: false,
             report: Report::default(),
             problems: Vec::new(),
         })
@@ -116,7 +89,8 @@ impl<'a> Pass<'a> {
 
     /// Tries all writes and deletions. Returns the steps, and the report that they should lead to.
     async fn check(&mut self, set: &'a Set) -> Result<(Checked<'a>, Report), Error> {
-        let checked = Box::pin(check_all(self.api, set, self.inventory.was_complete)).await?;
+        let rules = Rules::of_whole(set, self.inventory.was_complete);
+        let checked = Box::pin(check_all(self.api, set, rules)).await?;
         let spared = self
             .inventory
             .entries()
@@ -159,11 +133,69 @@ impl<'a> Pass<'a> {
         Ok((checked, forecast))
     }
 
+    /// Records the steps, and takes them. New entries belong to `part`.
+    pub(crate) async fn carry_out(
+        &mut self,
+        mut steps: Vec<(Target<'_>, Action)>,
+        part: &str,
+    ) -> Result<(), Error> {
+        for (target, action) in &steps {
+            let uid = target.live_uid.clone();
+            self.record(
+                &target.reference,
+                uid.filter(|_| *action != Action::Replaced),
+            );
+            if self.inventory.part_of(&target.reference).is_empty() {
+                self.inventory.assign(&target.reference, part);
+            }
+        }
+        // Only the inventory's own Namespace is written before the inventory.
+        let home = steps.iter().position(|(target, action)| {
+            *action == Action::Created && self.id.lives_in(&target.reference)
+        });
+        if let Some((target, action)) = home.map(|index| steps.remove(index)) {
+            self.take(&target, action)
+                .await
+                .map_err(|status| Error::Incomplete(vec![target.problem(&status)]))?;
+        }
+        if let Err(problem) = self.save().await {
+            return Err(if home.is_some() {
+                Error::Incomplete(vec![problem])
+            } else {
+                Error::refused(problem)
+            });
+        }
+        for (target, action) in steps {
+            if let Err(status) = self.take(&target, action).await {
+                let mut problem = target.problem(&status);
+                // Its Namespace or its definition is among the objects that have failed or wait.
+                problem.is_temporary |= status.code == 404;
+                self.problems.push(problem);
+                if is_outage(&status) {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, object: &Reference, uid: Option<String>) {
+        if !self.unrecorded.contains(&object.identity()) {
+            self.inventory.record(object, uid);
+        }
+    }
+
+    pub(crate) async fn save(&mut self) -> Result<(), Problem> {
+        if self.is_dry_run {
+            return Ok(());
+        }
+        self.inventory.save(self.api).await
+    }
+
     async fn take(&mut self, target: &Target<'_>, action: Action) -> Result<(), Status> {
-        if action != Action::Unchanged {
+        if action != Action::Unchanged && !self.is_dry_run {
             let written = Box::pin(write(self.api, target, action)).await?;
-            self.inventory
-                .record(&target.reference, Some(uid(&written.object).to_owned()));
+            self.record(&target.reference, Some(uid(&written.object).to_owned()));
             for warning in target.warnings.iter().chain(&written.warnings) {
                 self.report.warnings.push(Problem::new(
                     target.origin,
@@ -178,17 +210,20 @@ impl<'a> Pass<'a> {
 
     /// Decides anew, because the writes may have changed owners and served versions. Stops at the first error, so that
     /// the inventory outlives all that it lists.
-    async fn prune(&mut self, data: Data) {
+    pub(crate) async fn prune(&mut self, data: Data) {
         let fates = match fates(self.api, self.id, &self.inventory, &self.staying, data).await {
             Ok(fates) => fates,
             Err(problem) => return self.problems.push(problem),
         };
         for (object, fate) in fates {
             match fate {
-                Fate::Delete(request) => match delete(self.api, *request).await {
-                    Ok(()) => self.report.add(&object, Action::Deleted),
-                    Err(status) => return self.problems.push(Problem::of("", &object, &status)),
-                },
+                Fate::Delete(mut request) => {
+                    request.options.dry_run = self.is_dry_run;
+                    if let Err(status) = delete(self.api, *request).await {
+                        return self.problems.push(Problem::of("", &object, &status));
+                    }
+                    self.report.add(&object, Action::Deleted);
+                }
                 Fate::Keep => {
                     self.report.add(&object, Action::Kept);
                     continue;

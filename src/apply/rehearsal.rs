@@ -94,11 +94,7 @@ pub(crate) fn rehearse(
         entropy: &mut StdRng::seed_from_u64(0),
         pod_security: PodSecurity::Privileged,
     };
-    let request = if target.live_uid.is_some() {
-        target.creation()
-    } else {
-        target.application()
-    };
+    let request = target.first_application();
     let planned = plan(&store.view(), &dry_run(request), &mut inputs)?;
     Written::of(planned.reply.finish(revision))
 }

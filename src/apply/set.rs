@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::annotations::Hook;
 use crate::api::{items, take, text};
 use crate::inventory::is_page;
+use crate::kinds::DEFINITION;
 use crate::report::{Error, Problem, Reference};
 
 /// Names the set that wrote an object last. No other set deletes the object.
@@ -24,6 +25,8 @@ pub struct Object {
     origin: String,
     pub(crate) reference: Reference,
     value: Value,
+    /// What a second run of its chart has made of it, if that differs.
+    pub(crate) other_run: Option<Box<Value>>,
 }
 
 /// Names a set, and the ConfigMap with its inventory.
@@ -35,7 +38,7 @@ pub struct SetId {
     pub name: String,
 }
 
-/// Objects that are applied together. Invariant: there is at least one, and they are in the order of their stages.
+/// Objects that are applied together. Invariant: they are in the order of their stages.
 #[derive(Clone)]
 pub struct Set {
     pub(crate) id: SetId,
@@ -66,6 +69,7 @@ impl Object {
             origin,
             reference,
             value,
+            other_run: None,
         })
     }
 
@@ -81,6 +85,37 @@ impl Object {
 
     pub(crate) fn problem(&self, message: impl Into<String>) -> Problem {
         Problem::new(&self.origin, Some(&self.reference), message)
+    }
+
+    /// Gives it the namespace that its kind needs.
+    pub(crate) fn place(&mut self, default_namespace: &str) {
+        let reference = &mut self.reference;
+        if reference.built_in().is_some_and(|kind| !kind.namespaced) {
+            reference.namespace.clear();
+        } else if reference.namespace.is_empty() {
+            default_namespace.clone_into(&mut reference.namespace);
+        }
+    }
+
+    /// Whether both lead to the same object. Generators write empty fields that people leave out.
+    pub(crate) fn equals(&self, other: &Self) -> bool {
+        let essence = |object: &Self| {
+            let mut value = object.value.clone();
+            take(&mut value["metadata"], "namespace");
+            if let Value::Object(fields) = &mut value {
+                fields.retain(|_, it| it.as_object().is_none_or(|map| !map.is_empty()));
+            }
+            value
+        };
+        std::ptr::eq(self, other) || self.value == other.value || essence(self) == essence(other)
+    }
+
+    /// Whether this is the CustomResourceDefinition of `other`.
+    pub(crate) fn defines(&self, other: &Self) -> bool {
+        let spec = &self.value["spec"];
+        self.reference.kind == DEFINITION
+            && spec["group"] == other.reference.group()
+            && spec["names"]["kind"] == other.reference.kind
     }
 
     /// The node ports that a Service asks for.
@@ -119,13 +154,20 @@ impl Set {
         default_namespace: &str,
         mut objects: Vec<Object>,
     ) -> Result<Self, Error> {
-        for Object { reference, .. } in &mut objects {
-            if reference.built_in().is_some_and(|kind| !kind.namespaced) {
-                reference.namespace.clear();
-            } else if reference.namespace.is_empty() {
-                default_namespace.clone_into(&mut reference.namespace);
-            }
+        for object in &mut objects {
+            object.place(default_namespace);
         }
+        let mut set = Self::of_any(id, objects)?;
+        if set.objects.is_empty() {
+            let problem = Problem::new("", None, "there is no object; expected at least one");
+            set.skipped.push(problem);
+            return Err(Error::Refused(set.skipped));
+        }
+        Ok(set)
+    }
+
+    /// Like [`Self::new`], for a part: its objects have their namespaces, and there may be none.
+    pub(crate) fn of_any(id: SetId, mut objects: Vec<Object>) -> Result<Self, Error> {
         let mut skipped = Vec::new();
         objects.retain(|object| {
             let Some(Hook::Skipped(why)) = Hook::of(&object.value) else {
@@ -134,14 +176,6 @@ impl Set {
             skipped.push(object.problem(why));
             false
         });
-        if objects.is_empty() {
-            skipped.push(Problem::new(
-                "",
-                None,
-                "there is no object; expected at least one",
-            ));
-            return Err(Error::Refused(skipped));
-        }
         // A Service with a random node port must not take the port that another one asks for.
         objects.sort_by_cached_key(|object| {
             (

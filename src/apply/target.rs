@@ -7,11 +7,12 @@ use kagero_resource::kinds::registry::{self, KindInfo};
 use kagero_resource::{PatchType, Request, ResourceName, Status, Verb};
 use serde_json::{Value, json};
 
-use crate::annotations::Hook;
+use crate::annotations::{Hook, is_only_created};
 use crate::api::{self, Resource, items, take, text};
+use crate::kinds::Stage;
 use crate::report::{Problem, Reference};
 use crate::set::{ADOPTED_ANNOTATION, Object, SET_ANNOTATION, Set};
-use crate::write;
+use crate::{random, write};
 
 pub(crate) struct Target<'a> {
     set: &'a Set,
@@ -24,6 +25,10 @@ pub(crate) struct Target<'a> {
     /// The name and the live value of a strategy whose `rollingUpdate` has to go.
     ended_strategy: Option<(&'static str, Value)>,
     pub(crate) warnings: Vec<String>,
+    /// Whether an existing object is left as it is.
+    pub(crate) is_only_created: bool,
+    /// See [`Object::other_run`].
+    other_run: Option<&'a Value>,
 }
 
 impl<'a> Target<'a> {
@@ -53,7 +58,12 @@ impl<'a> Target<'a> {
             }
             _ => {}
         }
+        if reference.stage() == Stage::Workloads {
+            drop_repeated_variables(&mut value, &mut warnings);
+        }
         Self {
+            is_only_created: is_only_created(&value),
+            other_run: object.other_run.as_deref(),
             set,
             origin: object.origin(),
             reference,
@@ -82,6 +92,25 @@ impl<'a> Target<'a> {
         if is_adopted(live) || (is_irreplaceable && !self.set.id.has_written(live)) {
             self.value["metadata"]["annotations"][ADOPTED_ANNOTATION] = "true".into();
         }
+    }
+
+    /// Takes the values that a chart draws at random from `live`. A checksum of such values is how a chart restarts its pods,
+    /// so it is new if `has_new_settings`.
+    pub(crate) fn keep_random(
+        &mut self,
+        live: &Value,
+        has_new_settings: bool,
+    ) -> Result<(), String> {
+        let Some(other) = self.other_run else {
+            return Ok(());
+        };
+        let mut live = live.clone();
+        if has_new_settings && let Some(metadata) = live.pointer_mut("/spec/template/metadata") {
+            take(metadata, "annotations");
+        }
+        random::keep(&mut self.value, other, &live).map_err(|field| {
+            format!("the chart draws a part of {field} at random, and the rest has changed; set that part in its values, or delete the object to draw it anew")
+        })
     }
 
     /// Whether `live` has content that the set could not bring back.
@@ -130,6 +159,15 @@ impl<'a> Target<'a> {
 
     /// The write that makes the cluster's object match. Old versions such as `autoscaling/v1` have no server-side apply.
     pub(crate) fn application(&self) -> Request {
+        self.application_to(self.live_uid.is_some())
+    }
+
+    /// Like [`Self::application`], in a cluster that lacks the object.
+    pub(crate) fn first_application(&self) -> Request {
+        self.application_to(false)
+    }
+
+    fn application_to(&self, exists: bool) -> Request {
         let ResourceName {
             group,
             version,
@@ -138,7 +176,7 @@ impl<'a> Target<'a> {
         let patch_type =
             match registry::find(group, version, plural).and_then(KindInfo::translation) {
                 None => PatchType::Apply,
-                Some(_) if self.live_uid.is_some() => PatchType::Merge,
+                Some(_) if exists => PatchType::Merge,
                 Some(_) => return self.creation(),
             };
         self.request(Verb::Patch(patch_type, self.value.clone()))
@@ -244,9 +282,38 @@ pub(crate) fn is_adopted(live: &Value) -> bool {
     live["metadata"]["annotations"][ADOPTED_ANNOTATION] == "true"
 }
 
+/// The last of two variables with one name counts, but server-side apply refuses them. The first stays if a value refers
+/// to it.
+fn drop_repeated_variables(value: &mut Value, warnings: &mut Vec<String>) {
+    if let Some(Value::Array(variables)) = value.get_mut("env") {
+        for index in (0..variables.len()).rev() {
+            let (name, later) = (text(&variables[index]["name"]), &variables[index + 1..]);
+            let Some(repeat) = later.iter().position(|other| other["name"] == name) else {
+                continue;
+            };
+            let refers = |other: &Value| text(&other["value"]).contains(&format!("$({name})"));
+            if !later[..=repeat].iter().any(refers) {
+                warnings.push(format!(
+                    "the variable {name} is listed twice; the last one counts"
+                ));
+                variables.remove(index);
+            }
+        }
+    }
+    match value {
+        Value::Array(items) => items
+            .iter_mut()
+            .for_each(|it| drop_repeated_variables(it, warnings)),
+        Value::Object(fields) => fields
+            .values_mut()
+            .for_each(|it| drop_repeated_variables(it, warnings)),
+        _ => {}
+    }
+}
+
 /// Moves `stringData` into `data`. The API would too, but then nobody owns the keys, and a dropped key stays. Malformed
 /// fields are left for the API to refuse.
-fn encode_string_data(secret: &mut Value) {
+pub(crate) fn encode_string_data(secret: &mut Value) {
     let is_well_formed = (secret["data"].is_null() || secret["data"].is_object())
         && secret["stringData"]
             .as_object()

@@ -6,12 +6,15 @@ use std::time::Duration;
 use anyhow::{anyhow, ensure};
 use clap::Args;
 use kagero_apply::manifests::Manifest;
+use kagero_apply::manifests::record::Mode;
+use kagero_apply::manifests::rendering::{HELM_IMAGE, Images, KUSTOMIZE_IMAGE};
 use kagero_client::manifests::{self, Location};
 use kagero_client::secret_source::SecretSource;
-use kagero_leader::manifests::follow::Repository;
+use kagero_leader::manifests::follow::{Choices, Repository};
 
 /// How a repository is followed.
 #[derive(Args, Debug)]
+#[expect(clippy::struct_field_names, reason = "they are the flags' names")]
 pub struct FollowArgs {
     /// File or vault with the token for a private repository in --manifests
     #[arg(long, env = "KAGERO_MANIFESTS_TOKEN", value_name = "FILE")]
@@ -19,9 +22,28 @@ pub struct FollowArgs {
     /// How often the leader fetches the URL of --manifests: 1s to 24h
     #[arg(long, env = "KAGERO_MANIFESTS_INTERVAL", value_name = "TIME", default_value = "60s", value_parser = super::run::parse_time)]
     pub manifests_interval: Duration,
+    /// What succeeds or fails together in a repository: `folders` or `whole` [default: the cluster's last; for a new one,
+    /// folders]
+    #[arg(long, env = "KAGERO_MANIFESTS_MODE", value_name = "MODE")]
+    manifests_mode: Option<Mode>,
+    /// Image with kustomize, sh and tar, for a repository's Kustomizations
+    #[arg(long, env = "KAGERO_MANIFESTS_KUSTOMIZE_IMAGE", value_name = "IMAGE", default_value = KUSTOMIZE_IMAGE)]
+    manifests_kustomize_image: String,
+    /// Image with helm, sh and tar, for a repository's charts
+    #[arg(long, env = "KAGERO_MANIFESTS_HELM_IMAGE", value_name = "IMAGE", default_value = HELM_IMAGE)]
+    manifests_helm_image: String,
 }
 
 impl FollowArgs {
+    pub(super) fn choices(&self) -> Choices {
+        let images = Images {
+            kustomize: self.manifests_kustomize_image.clone(),
+            helm: self.manifests_helm_image.clone(),
+        };
+        let mode = self.manifests_mode;
+        Choices { mode, images }
+    }
+
     /// What `--manifests` gives: the objects to apply once, or the repository to follow. No server is asked.
     pub(super) fn open(
         &self,
@@ -54,6 +76,10 @@ impl FollowArgs {
                 "--manifests-interval={}s",
                 self.manifests_interval.as_secs()
             ));
+            let Choices { mode, images } = self.choices();
+            flags.extend(mode.map(|mode| format!("--manifests-mode={}", mode.name())));
+            flags.push(format!("--manifests-kustomize-image={}", images.kustomize));
+            flags.push(format!("--manifests-helm-image={}", images.helm));
         }
         if let Some(token) = &self.manifests_token {
             flags.push(format!("--manifests-token={}", token.open()?));

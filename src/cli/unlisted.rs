@@ -1,4 +1,4 @@
-//! `kagero gate`, `kagero notify` and `kagero status --check` on the command line. They are no variants of
+//! `kagero diff`, `kagero gate`, `kagero notify` and `kagero status --check` on the command line. They are no variants of
 //! [`Command`](super::Command), which released code may match without an arm `_`.
 
 use std::ffi::OsString;
@@ -6,17 +6,22 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches};
 use kagero_client::gate::{self, GateArgs};
+use kagero_client::manifests::diff::{self, DiffArgs};
 use kagero_client::notify::{self, NotifyArgs};
 use kagero_client::status::{CHECK, StatusArgs};
 
 use super::{AlreadyReported, Cli, EXIT_FAILED, run_in_actix};
 
+const DIFF: &str = "diff";
 const GATE: &str = "gate";
 const NOTIFY: &str = "notify";
 const STATUS: &str = "status";
 
-pub(super) fn commands() -> [Command; 2] {
+pub(super) fn commands() -> [Command; 3] {
     [
+        DiffArgs::augment_args(Command::new(DIFF))
+            .about("Show what the cluster would create, change and prune if it followed a folder")
+            .after_help(diff::EXAMPLES),
         GateArgs::augment_args(Command::new(GATE))
             .about("Ask whether the cluster can spare a node now")
             .after_help(gate::EXAMPLES),
@@ -30,6 +35,7 @@ pub(super) fn commands() -> [Command; 2] {
 pub(super) fn run_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
     let name = arguments.get(1)?.to_str()?;
     let run: fn(&ArgMatches) -> Result<ExitCode, clap::Error> = match name {
+        DIFF => run_diff,
         GATE => run_gate,
         NOTIFY => run_notify,
         STATUS => run_check,
@@ -44,6 +50,12 @@ pub(super) fn run_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
         run(matches)
             .unwrap_or_else(|error| super::report_usage(&error.format(&mut Cli::command()))),
     )
+}
+
+fn run_diff(matches: &ArgMatches) -> Result<ExitCode, clap::Error> {
+    let mut diff = DiffArgs::from_arg_matches(matches)?;
+    diff.cluster.decide(matches)?;
+    Ok(run_in_actix(diff.execute()))
 }
 
 fn run_gate(matches: &ArgMatches) -> Result<ExitCode, clap::Error> {

@@ -1,5 +1,6 @@
 //! Reads what `--manifests` names. `kagero_leader::manifests` applies it.
 
+pub mod diff;
 mod files;
 mod location;
 mod once;

@@ -78,14 +78,20 @@ pub(super) fn start_manifests(
     options: &Options,
     wiring: &Wiring,
     store: &Addr<StoreService>,
-    repository: Option<follow::Repository>,
+    following: Option<(follow::Repository, follow::Choices)>,
 ) -> LeaderListener {
-    let follower = repository.map(|repository| follow::Follower {
-        repository,
-        reader: store.clone().recipient(),
-        admission: wiring.start_outbound(&env.into(), store).1,
-        workers: env.workers.clone(),
+    let parts = following.map(|(repository, choices)| {
+        let (pods, admission) = wiring.start_outbound(&env.into(), store);
+        let follower = follow::Follower {
+            repository,
+            reader: store.clone().recipient(),
+            admission,
+            workers: env.workers.clone(),
+        };
+        let pods = pods.recipient();
+        (follower, follow::Tools { choices, pods })
     });
+    let (follower, tools) = parts.unzip();
     let manifests = Manifests::new(manifests::Dependencies {
         manifests: options.manifests.clone(),
         peer: wiring.peer.clone(),
@@ -94,7 +100,7 @@ pub(super) fn start_manifests(
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     });
-    LeaderListener::of(&manifests.with_follower(follower).start())
+    LeaderListener::of(&manifests.with_follower(follower).with_tools(tools).start())
 }
 
 /// Starts the actor that warns when the cluster's state reaches its size quota.

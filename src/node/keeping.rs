@@ -43,6 +43,8 @@ pub struct Keeping {
     pub keeps_last_words: bool,
     /// Gets a line for each request to an Ingress.
     pub access_log: Option<AccessLog>,
+    /// How the repository of [`Setup`](super::Setup) is applied.
+    pub following: kagero_leader::manifests::follow::Choices,
 }
 
 impl Keeping {

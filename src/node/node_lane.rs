@@ -25,7 +25,7 @@ use kagero_keeping::membership::joiner::{Joiner, JoinerConfig};
 use kagero_keeping::membership::voters::Membership;
 use kagero_keeping::recovery::{Dependencies, RecoveryCoordinator, unaided};
 use kagero_leader::machines::MachineKeeper;
-use kagero_leader::manifests::follow::Repository;
+use kagero_leader::manifests::follow::{Choices, Repository};
 use kagero_machine::worker::agent::{LeaseStore, NodeAgent, TokenIssuer};
 use kagero_machine::worker::node_report::Reporter;
 use kagero_machine::worker::session::LeaderSession;
@@ -147,7 +147,10 @@ impl NodeActors {
         setup: &mut Setup,
         keeping: &Keeping,
     ) -> Result<Self, StartError> {
-        let repository = setup.repository.take();
+        let following = setup
+            .repository
+            .take()
+            .map(|it| (it, keeping.following.clone()));
         let (id, contact) = (wiring.id, &wiring.contact);
         let (peer, rpc_client) = (wiring.peer.clone(), wiring.rpc_client.clone());
         let (view_sender, cluster_view) = watch::channel(None);
@@ -160,7 +163,7 @@ impl NodeActors {
             submit,
             membership,
             save_now,
-        } = Duties::start(env, options, &wiring, archive_owner.clone(), repository)?;
+        } = Duties::start(env, options, &wiring, archive_owner.clone(), following)?;
         let writers = (&submit, store_service.clone().recipient());
         let inputs = (wiring.machine_metrics.clone(), cluster_view.clone());
         let machines = background::machine_keeper(env, options, writers, inputs).start();
@@ -273,7 +276,7 @@ impl Duties {
         options: &Options,
         wiring: &Wiring,
         archive_owner: Option<ArchiveOwner>,
-        repository: Option<Repository>,
+        following: Option<(Repository, Choices)>,
     ) -> Result<Self, StartError> {
         let (store, mailbox) = Mailbox::<StoreService>::open();
         let (submit, peer, rpc_client) = (
@@ -292,7 +295,7 @@ impl Duties {
         .start();
         let mut listeners = vec![
             LeaderListener::of(&membership),
-            background::start_manifests(env, options, wiring, &store, repository),
+            background::start_manifests(env, options, wiring, &store, following),
             background::start_quota_alarm(env, &submit, wiring.raft_metrics.quota_metrics()),
         ];
         let reporting = (

@@ -34,6 +34,8 @@ pub struct Facts {
     pub store: Option<Result<bool, String>>,
     /// Why the cluster does not have the repository's newest commit.
     pub manifests_failure: Option<String>,
+    /// The repository's folders that fail, each with the cause.
+    pub failing_folders: BTreeMap<String, String>,
     /// Whether somebody has paused the repository.
     pub are_manifests_paused: bool,
     /// The cloud's machines.

@@ -40,7 +40,7 @@ pub struct Object {
     /// "" outside namespaces.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub namespace: String,
-    /// "" for the cluster.
+    /// "" for the cluster, or the path of a folder in its repository.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
 }

@@ -29,7 +29,7 @@ use kagero_resource::{Status, Verb};
 use kagero_store::View;
 use serde_json::{Value, json};
 
-use self::follow::Follower;
+use self::follow::{Follower, Tools};
 
 /// The text in the marker ConfigMap if the leader had no manifests.
 const NO_MANIFESTS_NOTE: &str = "the first leader of this epoch was given no manifests";
@@ -55,6 +55,7 @@ pub struct Dependencies {
 pub struct Manifests {
     deps: Dependencies,
     follower: Option<Follower>,
+    tools: Option<Tools>,
     task: Option<SpawnHandle>,
 }
 
@@ -67,6 +68,7 @@ impl Manifests {
         Self {
             deps,
             follower: None,
+            tools: None,
             task: None,
         }
     }
@@ -75,6 +77,13 @@ impl Manifests {
     #[must_use]
     pub fn with_follower(self, follower: Option<Follower>) -> Self {
         Self { follower, ..self }
+    }
+
+    /// Lets the follower apply folders on their own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_tools(self, tools: Option<Tools>) -> Self {
+        Self { tools, ..self }
     }
 }
 
@@ -89,11 +98,12 @@ impl Handler<BecameLeader> for Manifests {
         // The marker is written even if this leader has no manifests. Otherwise a later leader could apply its own
         // manifests to a cluster that is already in use.
         let (deps, follower) = (self.deps.clone(), self.follower.clone());
+        let tools = self.tools.clone();
         let applying = async move {
             let record = Record::find(&view);
             deps.clone().apply_all(view).await;
             match (follower, record) {
-                (Some(follower), _) => Box::pin(follower.run(deps)).await,
+                (Some(follower), _) => Box::pin(follower.run(deps, tools)).await,
                 (None, Some(record)) => deps.report_unfollowed(record).await,
                 (None, None) => {}
             }

@@ -4,10 +4,12 @@ use kagero_resource::schema::document::yaml::{self, Scalars};
 use kagero_resource::schema::{self, Leaf, Shape, Type};
 use serde_json::Value;
 
+use crate::api::text;
+
 /// What a file holds.
 #[derive(Default)]
 pub struct File {
-    /// Each object, with the number of its document. A `List` is replaced by its items.
+    /// Each object, with the number of its document. A list is replaced by its items.
     pub objects: Vec<(usize, Value)>,
     /// A message for each repeated key. The last value counts.
     pub duplicate_keys: Vec<String>,
@@ -27,11 +29,9 @@ pub fn parse(text: &str, bytes_left: &mut usize) -> Result<File, String> {
         let as_text = as_text.map_err(|error| format!("document {number}: {error}"))?;
         let mut value = document.value;
         keep_texts(&mut value, &as_text.value);
-        if value["kind"] == "List"
-            && let Some(items) = value["items"].as_array_mut()
-        {
+        if is_list(&value) {
             file.objects
-                .extend(items.drain(..).map(|item| (number, item)));
+                .extend(items_of(value).map(|item| (number, item)));
         } else if !value.is_null() {
             file.objects.push((number, value));
         }
@@ -39,12 +39,30 @@ pub fn parse(text: &str, bytes_left: &mut usize) -> Result<File, String> {
     Ok(file)
 }
 
+/// Whether it is a `List`, a `ConfigMapList` or the like.
+fn is_list(value: &Value) -> bool {
+    text(&value["kind"]).ends_with("List") && value["items"].is_array()
+}
+
+/// The API leaves out the version and the kind of a typed list's items.
+fn items_of(mut list: Value) -> impl Iterator<Item = Value> {
+    let kind = text(&list["kind"]).trim_end_matches("List").to_owned();
+    let items = list["items"].as_array_mut().map(std::mem::take);
+    items.into_iter().flatten().map(move |mut item| {
+        if item.is_object() && item["kind"].is_null() && !kind.is_empty() {
+            item["apiVersion"] = list["apiVersion"].clone();
+            item["kind"] = kind.clone().into();
+        }
+        item
+    })
+}
+
 /// Gives each field that needs text the text that was written, such as `1.10` or `no`. kubectl would send a number or a
 /// boolean and show the API's refusal, but nobody watches when a cluster forms. `as_text` is the same document, with
 /// text for each value.
 fn keep_texts(object: &mut Value, as_text: &Value) {
     let name = |key| as_text[key].as_str().unwrap_or_default();
-    if name("kind") == "List" {
+    if is_list(object) {
         let items = object["items"].as_array_mut().into_iter().flatten();
         items
             .enumerate()

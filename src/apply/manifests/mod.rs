@@ -1,8 +1,16 @@
 //! What `--manifests` names: a [`source`] gives a [`tree`] of files, and a [`record`] says what became of them. A plain
 //! folder is a list of [`Manifest`]s.
+//!
+//! A tree is applied as one set, or as [`folders`]. Those may need a [`rendering`] by a tool in one of the [`jobs`].
 
+pub mod checkout;
 pub mod file;
+pub mod folders;
+mod helm_chart;
+pub mod jobs;
+mod layout;
 pub mod record;
+pub mod rendering;
 pub mod source;
 pub mod tree;
 

@@ -7,6 +7,7 @@ use kagero_store::View;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::rendering::Images;
 use super::{MARKER_NAMESPACE, Manifest, marker_key};
 
 /// The ConfigMap's path in the API.
@@ -39,10 +40,82 @@ pub struct Record {
     pub problem: String,
     /// Whether the ConfigMap has [`PAUSED`].
     pub paused: bool,
+    /// In [`Mode::Folders`], what became of each.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub folders: Vec<Folder>,
+    /// Objects that have left the repository, but that a failing folder may need.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub withheld: Vec<String>,
+    /// Whether `problem` only sums up those of the folders.
+    #[serde(rename = "onlyFoldersFail", skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
+    pub do_only_folders_fail: bool,
+    /// The leader's settings, for `kagero diff`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub images: Option<Images>,
+    /// It has a key of its own in the ConfigMap, which a leader of 0.1.0 leaves there.
+    #[serde(skip_deserializing)]
+    #[doc(hidden)]
+    pub mode: Mode,
     /// A hash of the path of each manifest, and of each folder above one.
     #[serde(skip)]
     #[doc(hidden)]
     pub path_hashes: String,
+}
+
+/// What succeeds or fails together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Mode {
+    /// The whole commit. A record that names no mode has this one.
+    #[default]
+    Whole,
+    /// Each application's folder.
+    Folders,
+}
+
+impl Mode {
+    /// As in the setting.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Whole => "whole",
+            Self::Folders => "folders",
+        }
+    }
+}
+
+impl std::str::FromStr for Mode {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let mut all = [Self::Whole, Self::Folders].into_iter();
+        all.find(|mode| mode.name() == text)
+            .ok_or("expected `folders` or `whole`")
+    }
+}
+
+/// One application's folder.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Folder {
+    /// Relative to the followed folder, which is `.`.
+    pub path: String,
+    /// The last commit in which all of it was applied.
+    pub commit: String,
+    /// When that last changed an object; "" if it was never applied in full.
+    pub time: String,
+    /// The number of its objects.
+    pub objects: usize,
+    /// Why the cluster does not have its newest version; "" if it has, or if that is being rendered.
+    pub problem: String,
+    /// Whether a tool is at work on it.
+    pub rendering: bool,
+    /// Whether it may have replaced folders that are gone, and has failed ever since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub heir: bool,
 }
 
 impl Record {
@@ -53,6 +126,7 @@ impl Record {
         Self {
             paused: paused.is_some_and(|value| value != "false"),
             path_hashes: text("paths").to_owned(),
+            mode: text("mode").parse().unwrap_or_default(),
             ..serde_json::from_str(text("status")).unwrap_or_default()
         }
     }
@@ -73,9 +147,17 @@ impl Record {
             "apiVersion": "v1",
             "kind": "ConfigMap",
             "metadata": { "name": NAME, "namespace": MARKER_NAMESPACE },
-            "data": { "status": status.to_string(), "paths": self.path_hashes },
+            "data": { "status": status.to_string(), "paths": self.path_hashes, "mode": self.mode },
         });
         Manifest::new(String::new(), object).expect("a ConfigMap is served")
+    }
+
+    /// Whether the cluster has all of the last commit that the leader has seen.
+    #[doc(hidden)]
+    pub fn is_complete(&self) -> bool {
+        self.problem.is_empty()
+            && !self.time.is_empty()
+            && !self.folders.iter().any(|it| it.rendering)
     }
 
     /// For example `commit 51897ac, 42 objects`.

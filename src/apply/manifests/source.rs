@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+use super::checkout::Checkout;
 use super::tree::Tree;
 
 /// Where the files come from.
@@ -14,6 +15,11 @@ pub trait Source {
     fn name(&self) -> String;
     /// Gets the newest files, within a limit of time and of size.
     async fn fetch(&self) -> Result<Arc<Tree>, FetchError>;
+    /// Like [`Self::fetch`], with the other files that Kustomize and Helm need.
+    #[doc(hidden)]
+    async fn fetch_checkout(&self) -> Result<Arc<Checkout>, FetchError> {
+        Ok(Arc::new(Checkout::of(self.fetch().await?)))
+    }
 }
 
 /// Why a [`Source`] has no files.

@@ -9,10 +9,12 @@ use serde_json::Value;
 use super::{MARKER_NAMESPACE, NAMESPACE_DEFAULT, file};
 use crate::{Object, Set, SetId, sealed};
 
-const INVENTORY: &str = "kagero-manifests-inventory";
 /// The memory for the parsed objects of a commit. Whatever is pushed, a small leader must survive it.
-const PARSED_BYTES_MAX: usize = 64 << 20;
-const LEAVE_OUT: &str = "If the file is not meant for the cluster, end the URL with #FOLDER, or mark the file export-ignore in .gitattributes";
+pub(super) const PARSED_BYTES_MAX: usize = 64 << 20;
+pub(super) const LEAVE_OUT: &str = "If the file is not meant for the cluster, end the URL with #FOLDER, or mark the file export-ignore in .gitattributes";
+
+pub(super) const NO_OBJECT: &str =
+    "no *.yaml, *.yml or *.json file has an object: check the branch and the folder";
 
 /// The files that may be manifests. Paths are relative to the followed folder.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -54,28 +56,13 @@ impl Tree {
             manifests.push(path.clone());
             for (number, value) in values {
                 let origin = format!("{path}, document {number}");
-                let value = opened(value, secret).map_err(|error| format!("{origin}: {error}"))?;
-                if !value["metadata"]["ownerReferences"][0].is_null() {
-                    return Err(format!(
-                        "{origin}: remove metadata.ownerReferences, or commit only the owner. In a rebuilt cluster the owner has another UID, so the object would be deleted"
-                    ));
-                }
-                objects.push(
-                    Object::new(origin, value).map_err(|error| format!("{error}. {LEAVE_OUT}"))?,
-                );
+                objects.push(object_of(origin, value, secret)?);
             }
         }
         if objects.is_empty() {
-            return Err(
-                "no *.yaml, *.yml or *.json file has an object: check the branch and the folder"
-                    .into(),
-            );
+            return Err(NO_OBJECT.into());
         }
-        let set = Set::new(
-            SetId::new(MARKER_NAMESPACE, INVENTORY),
-            NAMESPACE_DEFAULT,
-            objects,
-        );
+        let set = Set::new(set_id(), NAMESPACE_DEFAULT, objects);
         let mut set = set.map_err(|error| error.to_string())?;
         if let Some(secret) = secret {
             set = set.with_account_uids(secret);
@@ -86,6 +73,38 @@ impl Tree {
             skipped,
         })
     }
+}
+
+impl Contents {
+    /// The set for a client, which may not choose UIDs.
+    #[doc(hidden)]
+    pub fn into_preview(mut self) -> Set {
+        self.set.secret = None;
+        self.set
+    }
+}
+
+pub(super) fn set_id() -> SetId {
+    SetId::new(MARKER_NAMESPACE, "kagero-manifests-inventory")
+}
+
+pub(super) fn object_of(
+    origin: String,
+    value: Value,
+    secret: Option<&ClusterSecret>,
+) -> Result<Object, String> {
+    let value = opened(value, secret).map_err(|error| format!("{origin}: {error}"))?;
+    if !value["metadata"]["ownerReferences"][0].is_null() {
+        return Err(format!(
+            "{origin}: remove metadata.ownerReferences, or commit only the owner. In a rebuilt cluster the owner has another UID, so the object would be deleted"
+        ));
+    }
+    if value["sops"].is_object() {
+        return Err(format!(
+            "{origin}: Kagero has no key of SOPS; decrypt it, and commit what `kagero seal` makes of it"
+        ));
+    }
+    Object::new(origin, value).map_err(|error| format!("{error}. {LEAVE_OUT}"))
 }
 
 /// The Secret in a sealed one, or any other object as it is.
@@ -105,13 +124,13 @@ fn refuse_templates(path: &str) -> Result<(), String> {
         _ => return Ok(()),
     };
     Err(format!(
-        "{path}: Kagero does not run {tool}. Commit its output to another folder, and end the URL with #FOLDER"
+        "{path}: {tool} needs the setting `manifests-mode: folders`, and for a tenant a URL. Or commit its output to another folder, and follow only that"
     ))
 }
 
 /// The documents of a file with their numbers; `None` for an empty file, and for another tool's,
 /// which has no `apiVersion` and no `kind`.
-fn values_of(
+pub(super) fn values_of(
     path: &str,
     bytes: &[u8],
     bytes_left: &mut usize,

@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 
 use anyhow::Context;
+use kagero_apply::manifests::folders::{self, Folders, Obstacle};
+use kagero_apply::manifests::record::Mode;
 use kagero_apply::manifests::tree;
 use kagero_client::addresses::ip;
 use kagero_env::cloud::detect::Provider;
@@ -78,9 +80,29 @@ impl Preview {
         let Some(repository) = repository else {
             return Ok(());
         };
-        let tree = repository.source.fetch().await.context("--manifests")?;
-        let contents = tree.parse(secret.as_ref()).map_err(anyhow::Error::msg);
-        contents.map(drop).context("--manifests")
+        let checkout = repository
+            .source
+            .fetch_checkout()
+            .await
+            .context("--manifests")?;
+        let result = if options.following.choices().mode == Some(Mode::Whole) {
+            checkout.tree.parse(secret.as_ref()).map(drop)
+        } else {
+            let context = folders::Context {
+                secret,
+                ..folders::Context::default()
+            };
+            Folders::read(&checkout, &context).and_then(|folders| {
+                folders
+                    .obstacles
+                    .into_values()
+                    .try_for_each(|obstacle| match obstacle {
+                        Obstacle::Broken(why) => Err(why),
+                        Obstacle::Unrendered => Ok(()),
+                    })
+            })
+        };
+        result.map_err(anyhow::Error::msg).context("--manifests")
     }
 
     pub fn is_worker(&self) -> bool {

@@ -213,6 +213,7 @@ impl RunArgs {
             renewal_failure: Rc::clone(&renewal_failure),
         });
         keeping.access_log = access_log;
+        keeping.following = self.following.choices();
         if let Some(store) = input.restore_from {
             keeping.restore_from = Some(self.prepare_restore_from(store, &env, &identity).await?);
         }

@@ -1,4 +1,4 @@
-//! Reads a [`Tree`] from an archive or from a folder with its subfolders. Both block. Nothing is written to a disk.
+//! Reads a [`Tree`] or a [`Checkout`] from an archive or from a folder with its subfolders. Both block. Nothing is written to a disk.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -7,6 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use flate2::read::GzDecoder;
+use kagero_apply::manifests::checkout::Checkout;
 use kagero_apply::manifests::tree::Tree;
 
 use super::TOTAL_BYTES_MAX;
@@ -15,6 +16,7 @@ use super::location::normal_path;
 /// Limits on all that a repository holds, manifests or not. They bound the time and the memory of one reading.
 const UNPACKED_BYTES_MAX: u64 = 128 << 20;
 const ENTRIES_MAX: usize = 50_000;
+const INPUT_BYTES_MAX: u64 = 32 << 20;
 const PATH_BYTES_MAX: usize = 1_024;
 pub(super) const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 pub(super) const MAKE_SMALLER: &str =
@@ -130,6 +132,96 @@ pub(super) fn read_archive(archive: &[u8], folder: &str) -> anyhow::Result<Tree>
         commit,
         ..collector.tree
     })
+}
+
+/// Like [`read_folder`], with what the tools need. That may lie above `root`, so the machine counts as the repository.
+pub(super) fn check_out_folder(root: &Path) -> anyhow::Result<Checkout> {
+    let (tree, mut bytes_left) = (read_folder(root)?, INPUT_BYTES_MAX);
+    let folder = normal_path(&root.canonicalize()?.to_string_lossy());
+    let on_disk = |path: &str| Path::new("/").join(path);
+    Checkout::gather(tree, folder, |needs, checkout| {
+        let (mut paths, mut folders) = (
+            Vec::from_iter(needs.paths.clone()),
+            Vec::from_iter(needs.folders.clone()),
+        );
+        while let Some(folder) = folders.pop() {
+            if !on_disk(&folder).is_dir() {
+                continue;
+            }
+            let entries =
+                fs::read_dir(on_disk(&folder)).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+            let entries = match entries {
+                Ok(entries) if paths.len() < ENTRIES_MAX => entries,
+                other => {
+                    let why = other.map_or_else(
+                        |error| error.to_string(),
+                        |_| format!("more than {ENTRIES_MAX} files"),
+                    );
+                    checkout.failures.insert(folder, why);
+                    continue;
+                }
+            };
+            for name in entries
+                .iter()
+                .map(|it| it.file_name().to_string_lossy().into_owned())
+            {
+                if name != ".git" && !name.starts_with("..") {
+                    paths.push(format!("{folder}/{name}"));
+                    folders.push(format!("{folder}/{name}"));
+                }
+            }
+        }
+        for path in paths.iter().filter(|path| on_disk(path).is_file()) {
+            add_input(checkout, path, File::open(on_disk(path)), &mut bytes_left);
+        }
+        Ok(())
+    })
+}
+
+/// Like [`read_archive`], with what the tools need from anywhere in the archive.
+pub(super) fn check_out_archive(archive: &[u8], folder: &str) -> anyhow::Result<Checkout> {
+    let (tree, mut bytes_left) = (read_archive(archive, folder)?, INPUT_BYTES_MAX);
+    Checkout::gather(tree, folder.to_owned(), |needs, checkout| {
+        let prefix = find_folder(archive, folder)?;
+        let top = prefix
+            .strip_suffix(&format!("{folder}/"))
+            .filter(|_| !folder.is_empty());
+        let top = top.unwrap_or(&prefix);
+        let visitor: &mut Visitor<'_> = &mut |path, entry| match path.strip_prefix(top) {
+            Some(path) if entry.header().entry_type().is_file() && needs.include(path) => {
+                add_input(checkout, path, Ok(entry), &mut bytes_left);
+                Ok(())
+            }
+            _ => Ok(()),
+        };
+        visit(archive, visitor).map(drop)
+    })
+}
+
+/// A failure concerns only the folders that need the file.
+fn add_input(
+    checkout: &mut Checkout,
+    path: &str,
+    file: io::Result<impl Read>,
+    bytes_left: &mut u64,
+) {
+    if checkout.inputs.contains_key(path) {
+        return;
+    }
+    let mut content = Vec::new();
+    let why = match file.and_then(|file| file.take(*bytes_left + 1).read_to_end(&mut content)) {
+        Ok(length) if length as u64 <= *bytes_left => {
+            *bytes_left -= length as u64;
+            checkout.inputs.insert(path.to_owned(), content.into());
+            return;
+        }
+        Ok(_) => format!(
+            "with it, Kustomize and Helm need more than {} MiB; move it away",
+            INPUT_BYTES_MAX >> 20
+        ),
+        Err(error) => error.to_string(),
+    };
+    checkout.failures.insert(path.to_owned(), why);
 }
 
 /// What the paths in `folder` begin with. Forges put all files into one top folder, but `git archive` alone does not.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use kagero_apply::manifests::checkout::Checkout;
 use kagero_apply::manifests::source::{FetchError, Source};
 use kagero_apply::manifests::tree::Tree;
 use kagero_io::clock::{Clock, SystemClock};
@@ -34,7 +35,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 pub(super) struct Folder {
     pub path: PathBuf,
     /// The last files on which two reads agreed.
-    pub settled: RefCell<Option<Arc<Tree>>>,
+    pub settled: RefCell<Option<Arc<Checkout>>>,
 }
 
 #[async_trait(?Send)]
@@ -44,16 +45,20 @@ impl Source for Folder {
     }
 
     async fn fetch(&self) -> Result<Arc<Tree>, FetchError> {
+        Ok(self.fetch_checkout().await?.tree.clone())
+    }
+
+    async fn fetch_checkout(&self) -> Result<Arc<Checkout>, FetchError> {
         in_time(self.read_settled()).await
     }
 }
 
 impl Folder {
-    async fn read_settled(&self) -> Result<Arc<Tree>, FetchError> {
+    async fn read_settled(&self) -> Result<Arc<Checkout>, FetchError> {
         let mut previous = self.settled.borrow().clone();
         loop {
             let path = self.path.clone();
-            let tree = read_aside(move || files::read_folder(&path)).await?;
+            let tree = read_aside(move || files::check_out_folder(&path)).await?;
             if let Some(same) = previous.filter(|previous| *previous == tree) {
                 self.settled.replace(Some(same.clone()));
                 return Ok(same);
@@ -68,7 +73,7 @@ pub(super) struct Forge {
     pub url: Url,
     pub token: Option<Token>,
     /// The last archive, with its ETag. Dates are not used: they go back when a branch is reset.
-    pub cached: RefCell<Option<(HeaderValue, Arc<Tree>)>>,
+    pub cached: RefCell<Option<(HeaderValue, Arc<Checkout>)>>,
 }
 
 #[async_trait(?Send)]
@@ -78,12 +83,16 @@ impl Source for Forge {
     }
 
     async fn fetch(&self) -> Result<Arc<Tree>, FetchError> {
+        Ok(self.fetch_checkout().await?.tree.clone())
+    }
+
+    async fn fetch_checkout(&self) -> Result<Arc<Checkout>, FetchError> {
         in_time(self.download()).await
     }
 }
 
 impl Forge {
-    async fn download(&self) -> Result<Arc<Tree>, FetchError> {
+    async fn download(&self) -> Result<Arc<Checkout>, FetchError> {
         let (etag, cached) = self.cached.borrow().clone().unzip();
         let mut response = self.get(etag).await?;
         match (response.status(), cached) {
@@ -114,7 +123,7 @@ impl Forge {
             .into());
         }
         let folder = folder_of(&self.url);
-        let tree = read_aside(move || files::read_archive(&archive, &folder)).await?;
+        let tree = read_aside(move || files::check_out_archive(&archive, &folder)).await?;
         self.cached.replace(
             response
                 .headers()
@@ -214,8 +223,8 @@ fn cause(error: reqwest::Error) -> String {
     reason = "only real nodes read files and archives"
 )]
 async fn read_aside(
-    read: impl FnOnce() -> anyhow::Result<Tree> + Send + 'static,
-) -> Result<Arc<Tree>, FetchError> {
+    read: impl FnOnce() -> anyhow::Result<Checkout> + Send + 'static,
+) -> Result<Arc<Checkout>, FetchError> {
     let tree = tokio::task::spawn_blocking(read)
         .await
         .map_err(|error| error.to_string())?;
@@ -223,8 +232,8 @@ async fn read_aside(
 }
 
 async fn in_time(
-    fetch: impl Future<Output = Result<Arc<Tree>, FetchError>>,
-) -> Result<Arc<Tree>, FetchError> {
+    fetch: impl Future<Output = Result<Arc<Checkout>, FetchError>>,
+) -> Result<Arc<Checkout>, FetchError> {
     let result = timeout(FETCH_TIMEOUT, fetch).await;
     result.map_err(|_| format!("no whole answer within {} s", FETCH_TIMEOUT.as_secs()))?
 }

@@ -1,6 +1,6 @@
 //! The lines of `kagero status` about the repository that the cluster follows.
 
-use kagero_apply::manifests::record::{PATH, PAUSED, Record};
+use kagero_apply::manifests::record::{Folder, PATH, PAUSED, Record, version_name};
 
 use crate::client::{Client, ClientError};
 
@@ -15,7 +15,20 @@ pub(super) async fn fetch(client: &Client) -> Result<Option<Record>, ClientError
 
 /// The last applied version, which may be from an earlier source, and what is followed.
 pub fn describe(record: &Record) -> String {
-    let mut text = if record.time.is_empty() {
+    let is_fine = |it: &&Folder| it.problem.is_empty() && !it.rendering;
+    let fine = record.folders.iter().filter(is_fine);
+    let mut text = if fine.clone().count() < record.folders.len() {
+        let (count, total) = (fine.clone().count(), record.folders.len());
+        let newest = fine
+            .clone()
+            .next()
+            .map(|it| format!(" at {}", version_name(&it.commit)));
+        format!(
+            "manifests: {count} of {total} folders applied{}; follows {}\n",
+            newest.unwrap_or_default(),
+            record.source
+        )
+    } else if record.time.is_empty() {
         format!("manifests: nothing yet from {}\n", record.source)
     } else {
         format!(
@@ -32,23 +45,40 @@ pub fn describe(record: &Record) -> String {
             "-`\n",
         ]);
     }
-    for (label, detail) in [
-        ("FAILING", &record.problem),
+    let mut lines = Vec::new();
+    if !record.do_only_folders_fail {
+        lines.push(("FAILING".to_owned(), record.problem.clone()));
+    }
+    for folder in &record.folders {
+        let has = match &*folder.commit {
+            "" => String::new(),
+            commit => format!(" (last applied in full: {})", version_name(commit)),
+        };
+        lines.push((
+            format!("FAILING {}{has}", folder.path),
+            folder.problem.clone(),
+        ));
+    }
+    let rendering = record.folders.iter().filter(|it| it.rendering);
+    let rendering: Vec<_> = rendering.map(|it| &*it.path).collect();
+    let lists = [
+        ("being rendered", &rendering.join(", ")),
+        (
+            "removed there, but not pruned yet",
+            &record.withheld.join("; "),
+        ),
         (
             "removed there, but kept for their data",
             &record.kept.join(", "),
         ),
         ("skipped", &record.skipped.join(", ")),
         ("warnings", &record.warnings.join("; ")),
-    ] {
+    ];
+    lines.extend(lists.map(|(label, detail)| (label.to_owned(), detail.clone())));
+    for (label, detail) in lines {
         if !detail.is_empty() {
-            text.extend([
-                "  ",
-                label,
-                ": ",
-                &detail.replace(char::is_control, " "),
-                "\n",
-            ]);
+            text += &format!("  {label}: {detail}").replace(char::is_control, " ");
+            text.push('\n');
         }
     }
     text + "\n"

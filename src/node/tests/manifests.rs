@@ -1,5 +1,7 @@
 //! A cluster follows a repository; a folder holds custom resources.
 
+mod folders;
+
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -54,11 +56,18 @@ impl Source for Forge {
 impl Forge {
     /// Commits these files as `0.yaml`, `1.yaml` and so on.
     fn push(&self, texts: &[&str]) {
-        self.commits.set(self.commits.get() + 1);
-        let files = texts
+        let paths: Vec<_> = (0..texts.len()).map(|it| format!("{it}.yaml")).collect();
+        let files: Vec<_> = paths
             .iter()
-            .enumerate()
-            .map(|(index, &text)| (format!("{index}.yaml"), text.into()));
+            .map(String::as_str)
+            .zip(texts.iter().copied())
+            .collect();
+        self.push_files(&files);
+    }
+
+    fn push_files(&self, files: &[(&str, &str)]) {
+        self.commits.set(self.commits.get() + 1);
+        let files = files.iter().map(|&(path, text)| (path.into(), text.into()));
         let tree = Tree {
             commit: self.commits.get().to_string(),
             files: files.collect(),
@@ -128,6 +137,12 @@ async fn the_record_names_each_hook_once() {
 #[actix::test]
 async fn a_commit_is_applied_in_full_or_not_at_all() {
     let (_host, client, forge) = start(&TestNet::default()).await;
+    // As in a record of 0.1.0.
+    let without_mode = json!({"data": {"mode": null}});
+    client
+        .patch(PATH, Patch::Merge, &without_mode)
+        .await
+        .unwrap();
     forge.push(&[MAP, WEB, GADGET]);
     let record = settled(&client).await;
     assert_eq!((&*record.problem, record.objects), ("", 5));
@@ -149,6 +164,10 @@ async fn a_commit_is_applied_in_full_or_not_at_all() {
         );
         assert_eq!(value(&client).await, "one");
     }
+
+    forge.push_files(&[("0.yaml", &changed), ("other/a.yaml", "metadata: [")]);
+    assert_eq!(settled(&client).await.commit, "1");
+    assert_eq!(value(&client).await, "one");
 
     forge.push(&[&changed]);
     let record = settled(&client).await;

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
-use kagero_records::problems::Object;
+use kagero_records::problems::{CLUSTER_KIND, Object};
 use kagero_resource::cache::nodes::{is_ready, join_token};
 
 use crate::facts::Facts;
@@ -25,7 +25,12 @@ pub(super) fn check(findings: &mut Findings<'_>) {
         backups,
         manifests(facts),
     ];
-    for finding in found.into_iter().flatten().chain(receivers(facts)) {
+    for finding in found
+        .into_iter()
+        .flatten()
+        .chain(folders(facts))
+        .chain(receivers(facts))
+    {
         findings.add(None, finding);
     }
     for (_, service) in facts.cache.list::<APIService>() {
@@ -125,6 +130,17 @@ fn manifests(facts: &Facts) -> Option<Finding> {
     .cause(facts.manifests_failure.as_ref()?)
     .remedy("mend the repository or the way to it; the leader fetches it again by itself");
     Some(finding)
+}
+
+fn folders(facts: &Facts) -> impl Iterator<Item = Finding> {
+    let failing = facts.failing_folders.iter();
+    failing.filter(|_| !facts.are_manifests_paused).map(|(path, cause)| {
+        let summary = format!("The repository's folder {path} is not applied");
+        Finding::new(Object::new(CLUSTER_KIND, "", path), Reason::ManifestsFailing, summary)
+            .cause(cause)
+            .remedy("mend the folder, or give the cluster what it lacks; `kagero diff FOLDER` tries the repository before a push")
+            .patience(minutes(1))
+    })
 }
 
 fn receivers(facts: &Facts) -> impl Iterator<Item = Finding> {

@@ -1,7 +1,11 @@
-//! [`Follower`] keeps the cluster like a repository: the leader fetches it, and applies each new commit as one set.
+//! [`Follower`] keeps the cluster like a repository: the leader fetches it, and applies each new commit, as one set or
+//! folder by folder.
 //!
 //! The repository is a setting of the node, so it outlives all state. Epochs do not matter: after a restore or a
 //! recovery the newest commit is applied, as by any new leader.
+
+mod folders;
+mod renderer;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -12,7 +16,10 @@ use std::time::Duration;
 use actix::Recipient;
 use async_trait::async_trait;
 use kagero_api::admission::Admission;
-use kagero_apply::manifests::record::{Record, path_hash, path_hashes, version_name};
+use kagero_apply::manifests::checkout::Checkout;
+use kagero_apply::manifests::jobs::Jobs;
+use kagero_apply::manifests::record::{Mode, Record, path_hash, path_hashes, version_name};
+use kagero_apply::manifests::rendering::Images;
 pub use kagero_apply::manifests::source::{FetchError, Source};
 use kagero_apply::manifests::tree::Tree;
 use kagero_apply::manifests::{MARKER_NAMESPACE, NAMESPACE_DEFAULT};
@@ -21,12 +28,15 @@ use kagero_backoff::Backoff;
 use kagero_control::Level;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_protocol::messages::{Consistency, GetView};
+use kagero_protocol::streams::OpenStream;
 use kagero_resource::limits::without_middle;
 use kagero_resource::request::{MANIFESTS_USER, time};
 use kagero_resource::{Reply, Request, Status};
 use kagero_store::{Revision, View};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
+use self::folders::Pass;
+use self::renderer::{Pods, Renderer};
 use super::Dependencies;
 
 /// How often an unchanged commit is applied again, to undo changes by hand.
@@ -61,65 +71,151 @@ pub struct Follower {
     pub workers: WorkerThreads,
 }
 
+/// The settings that [`Repository`], a released type, has no field for.
+#[derive(Clone, Debug, Default)]
+pub struct Choices {
+    /// With `None`, a cluster keeps its mode, and a new one has [`Mode::Folders`].
+    pub mode: Option<Mode>,
+    /// Of Kustomize and Helm.
+    pub images: Images,
+}
+
+/// What a [`Follower`] needs to apply folders on their own.
+#[derive(Clone)]
+pub struct Tools {
+    /// The node's settings.
+    pub choices: Choices,
+    /// Runs commands in pods.
+    pub pods: Recipient<OpenStream>,
+}
+
 /// Why the cluster does not have the newest commit.
 enum Failure {
     NotApplied(String),
     AppliedInPart(String),
 }
 
+impl Failure {
+    fn refusal(commit: &str, reason: &str) -> Self {
+        Self::NotApplied(format!("{} is not applied: {reason}", version_name(commit)))
+    }
+
+    /// The record, and whether a part is applied.
+    fn record(self, before: &Record) -> (Record, bool) {
+        let is_partial = matches!(self, Self::AppliedInPart(_));
+        let (Self::NotApplied(problem) | Self::AppliedInPart(problem)) = self;
+        let record = Record {
+            problem: without_middle(problem, TEXT_BYTES_MAX),
+            do_only_folders_fail: false,
+            ..before.clone()
+        };
+        (record, is_partial)
+    }
+}
+
 impl Follower {
-    /// Runs until it is cancelled.
-    pub(super) async fn run(self, mut deps: Dependencies) {
-        let Repository { source, interval } = &self.repository;
-        let mut applied: Option<(Arc<Tree>, Instant)> = None;
-        let mut retry_delay = RETRY_DELAY_MIN;
-        loop {
-            let fetched = source.fetch().await;
-            let pause_min = fetched
-                .as_ref()
-                .err()
-                .map(|error| error.retry_after)
-                .unwrap_or_default();
-            let before = self.read_record().await;
-            let is_fresh = |tree: &Arc<Tree>| {
-                let applied = applied
-                    .as_ref()
-                    .filter(|_| before.problem.is_empty() && !before.time.is_empty());
-                applied.is_some_and(|(old, at)| old == tree && at.elapsed() < REPAIR_INTERVAL)
+    /// Runs until it is cancelled. Without `tools`, each commit is applied as a whole.
+    pub(super) async fn run(self, deps: Dependencies, tools: Option<Tools>) {
+        let renderer = Renderer::default();
+        let Some(Tools { choices, pods }) = &tools else {
+            let whole = Choices {
+                mode: Some(Mode::Whole),
+                ..Choices::default()
             };
-            let result = match fetched {
+            return self.follow(deps, &whole, &renderer).await;
+        };
+        let (api, shell) = (self.api(), Pods(pods));
+        let jobs = Jobs {
+            api: &api,
+            shell: &shell,
+            images: &choices.images,
+        };
+        futures::future::join(self.follow(deps, choices, &renderer), renderer.run(jobs)).await;
+    }
+
+    async fn follow(&self, mut deps: Dependencies, choices: &Choices, renderer: &Renderer) {
+        let Repository { source, interval } = &self.repository;
+        let mut applied: Option<(Arc<Checkout>, Instant)> = None;
+        let mut retry_delay = RETRY_DELAY_MIN;
+        let mut fetched = source.fetch_checkout().await;
+        loop {
+            let stored = self.read_record().await;
+            let mode = choices.mode.or(stored.as_ref().map(|it| it.mode));
+            let (mode, before) = (mode.unwrap_or(Mode::Folders), stored.unwrap_or_default());
+            let is_retry = applied.as_ref().is_some_and(|(old, at)| {
+                fetched.as_ref().is_ok_and(|new| old == new) && at.elapsed() < REPAIR_INTERVAL
+            });
+            let result = match &fetched {
                 _ if before.paused => {
                     applied = None;
-                    Ok(before.clone())
+                    Ok((before.clone(), false))
                 }
-                Ok(tree) if is_fresh(&tree) => Ok(before.clone()),
-                Ok(tree) => {
-                    applied = Some((tree.clone(), Instant::now()));
-                    self.apply(tree, &before, &deps).await
+                Ok(_) if is_retry && before.is_complete() => Ok((before.clone(), false)),
+                Ok(checkout) => {
+                    let result = match mode {
+                        Mode::Whole => self
+                            .apply(checkout.tree.clone(), &before, &deps)
+                            .await
+                            .map(|it| (it, false)),
+                        Mode::Folders => {
+                            let pass = Pass {
+                                follower: self,
+                                deps: &deps,
+                                renderer,
+                                before: &before,
+                                is_retry,
+                            };
+                            let result = Box::pin(pass.run(checkout.clone())).await;
+                            result
+                                .map_err(|reason| Failure::refusal(&checkout.tree.commit, &reason))
+                        }
+                    };
+                    if result.is_err() {
+                        applied = None;
+                    } else if !is_retry {
+                        applied = Some((checkout.clone(), Instant::now()));
+                        retry_delay = RETRY_DELAY_MIN;
+                    }
+                    result
                 }
                 Err(error) => Err(Failure::NotApplied(format!("cannot fetch: {error}"))),
             };
+            let (mut record, is_partial) = result.unwrap_or_else(|failure| failure.record(&before));
             let mut pause = *interval;
-            if result.is_ok() {
+            if record.problem.is_empty() || record.paused {
                 retry_delay = RETRY_DELAY_MIN;
             } else {
                 pause = pause.min(retry_delay);
                 retry_delay = Backoff::new(RETRY_DELAY_MIN, *interval).after(pause);
             }
-            let is_partial = matches!(result, Err(Failure::AppliedInPart(_)));
-            let mut record = match result {
-                Ok(record) => record,
-                Err(Failure::NotApplied(problem) | Failure::AppliedInPart(problem)) => Record {
-                    problem: without_middle(problem, TEXT_BYTES_MAX),
-                    ..before.clone()
-                },
-            };
-            record.source = source.name();
+            (record.source, record.mode) = (source.name(), mode);
+            record.images = Some(choices.images.clone()).filter(|it| *it != Images::default());
+            if mode == Mode::Whole {
+                (record.folders, record.withheld) = Default::default();
+            }
             if record != before && !deps.save(&record, is_partial).await {
                 applied = None;
             }
-            sleep(pause.max(pause_min)).await;
+            match &fetched {
+                Ok(_)
+                    if timeout(pause, renderer.has_results.notified())
+                        .await
+                        .is_ok() =>
+                {
+                    continue;
+                }
+                Ok(_) => {}
+                Err(error) => sleep(pause.max(error.retry_after)).await,
+            }
+            fetched = source.fetch_checkout().await;
         }
+    }
+
+    fn api(&self) -> InProcess<Administrator<'_>> {
+        InProcess(Administrator {
+            follower: self,
+            revision: Cell::new(0),
+        })
     }
 
     async fn view(&self, consistency: Consistency) -> Result<View, Status> {
@@ -127,13 +223,13 @@ impl Follower {
     }
 
     /// Waits until a new cluster has its first namespaces.
-    async fn read_record(&self) -> Record {
+    async fn read_record(&self) -> Option<Record> {
         let keys = [MARKER_NAMESPACE, NAMESPACE_DEFAULT].map(|name| format!("namespaces//{name}"));
         loop {
             if let Ok(view) = self.view(Consistency::AtLeast(0)).await
                 && keys.iter().all(|key| view.get(key).is_some())
             {
-                return Record::find(&view).unwrap_or_default();
+                return Record::find(&view);
             }
             sleep(NAMESPACES_POLL_INTERVAL).await;
         }
@@ -147,8 +243,7 @@ impl Follower {
     ) -> Result<Record, Failure> {
         let (commit, secret) = (tree.commit.clone(), deps.network.secret());
         let version = version_name(&commit);
-        let refused =
-            |reason: String| Failure::NotApplied(format!("{version} is not applied: {reason}"));
+        let refused = |reason: String| Failure::refusal(&commit, &reason);
         let parsed = self
             .workers
             .for_flow(MANIFESTS_USER)
@@ -168,11 +263,7 @@ impl Follower {
                 "{path} held objects, but would be skipped. Repair it, or delete it to prune its objects"
             )));
         }
-        let api = InProcess(Administrator {
-            follower: self,
-            revision: Cell::new(0),
-        });
-        let report = kagero_apply::apply(&api, &contents.set)
+        let report = kagero_apply::apply(&self.api(), &contents.set)
             .await
             .map_err(|error| {
                 let reasons = listed(error.problems()).join("; ");
@@ -204,6 +295,7 @@ impl Follower {
             skipped: listed(&skipped),
             kept: listed(&kept),
             problem: String::new(),
+            do_only_folders_fail: false,
             path_hashes: path_hashes(&contents.manifests),
             ..before.clone()
         };
@@ -238,24 +330,29 @@ impl Dependencies {
             or, to stop for good, `kubectl -n kube-system delete configmap kagero-manifests`";
         if record.problem != PROBLEM {
             PROBLEM.clone_into(&mut record.problem);
+            record.do_only_folders_fail = false;
             self.save(&record, false).await;
         }
     }
 
     /// Stores a changed record, with an Event. Returns whether that has worked.
     async fn save(&mut self, record: &Record, is_partial: bool) -> bool {
-        let (level, reason, message) = if record.problem.is_empty() {
+        let manifest = record.to_manifest(is_partial);
+        if let Err(status) = self.apply(&manifest).await {
+            tracing::warn!(%status, "cannot record the state of the manifests");
+            return false;
+        }
+        let (level, reason, message) = if record.folders.iter().any(|it| it.rendering)
+            && (record.problem.is_empty() || record.do_only_folders_fail)
+        {
+            return true;
+        } else if record.problem.is_empty() {
             tracing::info!(skipped = ?record.skipped, kept = ?record.kept, "--manifests: {}", record.summary());
             (Level::Normal, "ManifestsApplied", record.summary())
         } else {
             tracing::warn!("--manifests: {}", record.problem);
             (Level::Warning, "ManifestsFailed", record.problem.clone())
         };
-        let manifest = record.to_manifest(is_partial);
-        if let Err(status) = self.apply(&manifest).await {
-            tracing::warn!(%status, "cannot record the state of the manifests");
-            return false;
-        }
         self.write_event(&manifest, level, reason, &message);
         true
     }

@@ -71,7 +71,13 @@ pub(super) fn add_from_state(facts: &mut Facts) {
     facts.claims = overview::claims(&facts.view, facts.now);
     if let Some(record) = Record::find(&facts.view) {
         facts.are_manifests_paused = record.paused;
-        facts.manifests_failure = Some(record.problem).filter(|problem| !problem.is_empty());
+        let is_general = !record.problem.is_empty() && !record.do_only_folders_fail;
+        facts.manifests_failure = is_general.then_some(record.problem);
+        let failing = record
+            .folders
+            .into_iter()
+            .filter(|it| !it.problem.is_empty());
+        facts.failing_folders = failing.map(|it| (it.path, it.problem)).collect();
     }
     let contacts = facts
         .cache

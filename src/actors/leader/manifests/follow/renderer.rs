@@ -1,0 +1,147 @@
+//! [`Renderer`] runs Kustomize and Helm beside the follower, so that a slow tool holds up no other folder.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::Recipient;
+use async_trait::async_trait;
+use bytes::Bytes;
+use kagero_api::ports::open_stream_message;
+use kagero_apply::manifests::jobs::{CONTAINER, Jobs, Output, Shell};
+use kagero_apply::manifests::rendering::{Rendering, Results};
+use kagero_backoff::Backoff;
+use kagero_env::exec::{Exec, ExecOutput};
+use kagero_protocol::errors::stopping;
+use kagero_protocol::streams::{OpenStream, StreamTarget};
+use serde_json::Value;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// A failure may be the network's. But each try starts a pod, and a mistake in a file stays.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(3_600));
+const INPUT_PIECE_BYTES: usize = 16 << 10;
+
+/// The tools' output is only in this leader's memory.
+#[derive(Default)]
+pub(super) struct Renderer {
+    state: RefCell<State>,
+    has_work: Notify,
+    /// Tells that there are new results.
+    pub(super) has_results: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    wanted: BTreeSet<Arc<Rendering>>,
+    results: Results,
+    /// For each failed one: when it runs again, and the pause before that.
+    retries: BTreeMap<Arc<Rendering>, (Instant, Duration)>,
+}
+
+impl Renderer {
+    pub(super) fn results(&self) -> Results {
+        self.state.borrow().results.clone()
+    }
+
+    /// Forgets all others, and runs those that are due.
+    pub(super) fn want(&self, wanted: BTreeSet<Arc<Rendering>>) {
+        let mut state = self.state.borrow_mut();
+        state.results.retain(|it, _| wanted.contains(it));
+        state.retries.retain(|it, _| wanted.contains(it));
+        state.wanted = wanted;
+        self.has_work.notify_one();
+    }
+
+    /// Runs until it is cancelled.
+    pub(super) async fn run(&self, jobs: Jobs<'_>) {
+        loop {
+            let due = self.state.borrow().due();
+            if due.is_empty() {
+                self.has_work.notified().await;
+                continue;
+            }
+            let results = jobs.render(due).await;
+            self.state.borrow_mut().add(results);
+            self.has_results.notify_one();
+        }
+    }
+}
+
+impl State {
+    /// Those of one tool.
+    fn due(&self) -> BTreeSet<Arc<Rendering>> {
+        let is_due = |rendering: &&Arc<Rendering>| match self.retries.get(*rendering) {
+            Some((time, _)) => *time <= Instant::now(),
+            None => !self.results.contains_key(*rendering),
+        };
+        let mut due = self.wanted.iter().filter(is_due).peekable();
+        let tool = due.peek().map(|it| it.tool);
+        due.filter(|it| Some(it.tool) == tool).cloned().collect()
+    }
+
+    fn add(&mut self, results: Results) {
+        for (rendering, result) in results {
+            let earlier = self.retries.remove(&rendering);
+            if result.is_err() {
+                let pause = earlier.map_or(RETRY.first(), |(_, pause)| RETRY.after(pause));
+                self.retries
+                    .insert(rendering.clone(), (Instant::now() + pause, pause));
+            }
+            self.results.insert(rendering, result);
+        }
+    }
+}
+
+/// Reaches pods through their nodes.
+pub(super) struct Pods<'a>(pub &'a Recipient<OpenStream>);
+
+#[async_trait(?Send)]
+impl Shell for Pods<'_> {
+    async fn run(
+        &self,
+        pod: &Value,
+        command: Vec<String>,
+        input: Vec<u8>,
+        output: &mut Output,
+    ) -> Result<i32, String> {
+        let target = StreamTarget::Exec {
+            container: CONTAINER.to_owned(),
+            command,
+            stdin: true,
+            terminal: false,
+        };
+        let opening = async {
+            let opened = self.0.send(open_stream_message(pod, target)?).await;
+            opened.unwrap_or_else(|_| Err(stopping()))
+        };
+        let Exec {
+            stdin,
+            output: mut events,
+            ..
+        } = opening.await.map_err(|status| status.message)?;
+        let sending = async move {
+            let stdin = stdin?;
+            for piece in input.chunks(INPUT_PIECE_BYTES) {
+                // If the command ends early, its exit code tells why.
+                stdin.send(Bytes::copy_from_slice(piece)).await.ok()?;
+            }
+            Some(())
+        };
+        let receiving = async move {
+            loop {
+                match events
+                    .recv()
+                    .await
+                    .ok_or("the connection to its pod has ended")?
+                {
+                    ExecOutput::Stdout(piece) => output.add(true, &piece)?,
+                    ExecOutput::Stderr(piece) => output.add(false, &piece)?,
+                    ExecOutput::Ended(code) => return code.map_err(|error| error.to_string()),
+                }
+            }
+        };
+        futures::future::join(sending, receiving).await.1
+    }
+}

@@ -1,0 +1,445 @@
+//! [`Folders`]: a checkout as applications, each with its objects or with the reason why they are not known.
+
+mod charts;
+mod foreign;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use kagero_resource::kinds::registry;
+use kagero_resource::schema::document::yaml;
+use kagero_resource::{ResourceName, Status};
+use kagero_trust::ClusterSecret;
+use serde_json::{Value, json};
+
+use self::foreign::{is_foreign, is_foreign_text};
+use super::checkout::{CHART, Checkout, Files, Inputs, is_within, join};
+use super::layout::{self, Layout};
+use super::record::{Record, path_hash};
+use super::rendering::{self, Rendering, Results};
+use super::tree::{self, LEAVE_OUT, NO_OBJECT, PARSED_BYTES_MAX};
+use super::{NAMESPACE_DEFAULT, file, helm_chart};
+use crate::annotations::Hook;
+use crate::mentions::Mentions;
+use crate::parts::{Part, Parts};
+use crate::{Api, Object, items, sealed, text};
+
+/// Other programs that apply a repository: the group and the kind with which they are told to.
+const DEPLOYERS: [(&str, &str, &str); 3] = [
+    ("kustomize.toolkit.fluxcd.io", "Kustomization", "Flux"),
+    ("argoproj.io", "Application", "Argo CD"),
+    ("argoproj.io", "ApplicationSet", "Argo CD"),
+];
+
+/// Shorter words would garble each message.
+const HIDDEN_BYTES_MIN: usize = 4;
+
+/// What reading depends on, beside the files.
+#[derive(Clone, Default)]
+pub struct Context {
+    /// Opens sealed Secrets.
+    pub secret: Option<ClusterSecret>,
+    /// Whether a sealed Secret counts by its name alone if there is no secret.
+    pub is_preview: bool,
+    /// What became of the last commit.
+    pub before: Record,
+    /// See [`api_versions`].
+    pub api_versions: Vec<String>,
+    /// The tools' output so far.
+    pub results: Results,
+}
+
+/// Why a folder's objects are not known.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// A tool has yet to run.
+    Unrendered,
+    /// The cause and the remedy.
+    Broken(String),
+}
+
+/// The applications of a checkout.
+pub struct Folders {
+    /// One part for each.
+    pub set: Parts,
+    /// Those that cannot be applied now.
+    pub obstacles: BTreeMap<String, Obstacle>,
+    /// The renderings that they need, ended or not.
+    pub renderings: BTreeSet<Arc<Rendering>>,
+    /// The paths that hold objects, or should.
+    pub manifests: Vec<String>,
+    /// What is passed over.
+    pub skipped: Vec<String>,
+    /// About the repository as a whole.
+    pub warnings: Vec<String>,
+}
+
+type Content = Result<Vec<Object>, Obstacle>;
+
+struct Reader<'a> {
+    checkout: &'a Checkout,
+    context: &'a Context,
+    bytes_left: usize,
+    renderings: BTreeSet<Arc<Rendering>>,
+    manifests: Vec<String>,
+    skipped: Vec<String>,
+    /// The skipped files that cannot be parsed.
+    doubts: Vec<(String, Mentions)>,
+    /// The words of opened Secrets, which a tool may quote.
+    hidden: BTreeSet<String>,
+}
+
+impl From<String> for Obstacle {
+    fn from(message: String) -> Self {
+        Self::Broken(message)
+    }
+}
+
+/// What a chart may ask about the cluster: each served `GROUP/VERSION`, alone and with each kind. Empty if no file
+/// speaks of charts.
+pub async fn api_versions(api: &dyn Api, checkout: &Checkout) -> Result<Vec<String>, Status> {
+    let speaks_of_charts = |path: &str, bytes: &[u8]| {
+        path.ends_with(CHART) || yaml::decode(bytes).is_ok_and(|it| it.contains(helm_chart::GROUP))
+    };
+    if !checkout
+        .tree
+        .files
+        .iter()
+        .any(|(path, it)| speaks_of_charts(path, it))
+        && !checkout
+            .inputs
+            .iter()
+            .any(|(path, it)| speaks_of_charts(path, it))
+    {
+        return Ok(Vec::new());
+    }
+    let mut found = BTreeSet::new();
+    let mut add =
+        |version: &str, kind: &str| found.extend([version.to_owned(), format!("{version}/{kind}")]);
+    for kind in registry::served() {
+        add(&kind.api_version(), kind.kind);
+    }
+    let definitions = ResourceName::new("apiextensions.k8s.io", "v1", "customresourcedefinitions");
+    for definition in api.list(&definitions, "").await? {
+        let spec = &definition["spec"];
+        for version in items(&spec["versions"])
+            .iter()
+            .filter(|it| it["served"] == true)
+        {
+            let version = format!("{}/{}", text(&spec["group"]), text(&version["name"]));
+            add(&version, text(&spec["names"]["kind"]));
+        }
+    }
+    Ok(Vec::from_iter(found))
+}
+
+impl Folders {
+    /// Parses all files, which may take seconds. Fails only for a checkout without objects, which would prune all.
+    pub fn read(checkout: &Checkout, context: &Context) -> Result<Self, String> {
+        let (layouts, passed_over) = layout::applications(checkout);
+        let mut reader = Reader {
+            checkout,
+            context,
+            bytes_left: 2 * PARSED_BYTES_MAX,
+            renderings: BTreeSet::new(),
+            manifests: Vec::new(),
+            doubts: Vec::new(),
+            hidden: BTreeSet::new(),
+            skipped: [passed_over, checkout.tree.unread.clone()].concat(),
+        };
+        let mut contents = BTreeMap::new();
+        for (path, layout) in &layouts {
+            let bytes_left = reader.bytes_left;
+            match reader.read(path, layout) {
+                Some(Err(obstacle)) => {
+                    reader.bytes_left = bytes_left;
+                    contents.insert(path.clone(), Err(obstacle));
+                }
+                content => contents.extend(content.map(|it| (path.clone(), it))),
+            }
+        }
+        let covering = reader.refuse_newly_skipped(&mut contents);
+        let mentions = |path: &str| mentions_of(checkout, layouts.get(path));
+        reader.expand_charts(&mut contents, mentions);
+        if contents
+            .values()
+            .all(|it| it.as_ref().is_ok_and(Vec::is_empty))
+        {
+            return Err(NO_OBJECT.to_owned());
+        }
+        let warnings = deployers(&contents);
+        let objects = contents.values().flatten().flatten();
+        let hooks = objects.filter(|it| matches!(Hook::of(it.value()), Some(Hook::Skipped(_))));
+        reader
+            .skipped
+            .splice(..0, hooks.map(|it| format!("the hook {it}")));
+        let (mut parts, mut obstacles) = (Vec::new(), BTreeMap::new());
+        for (path, content) in contents {
+            let before = context.before.folders.iter().find(|it| it.path == path);
+            let is_plain = matches!(layouts.get(&path), Some(Layout::Plain(_)));
+            parts.push(Part {
+                content: content.map_err(|obstacle| {
+                    obstacles.insert(path.clone(), obstacle);
+                    mentions(&path)
+                }),
+                is_new: before.is_none(),
+                is_heir: before.is_some_and(|it| it.heir),
+                covers_subfolders: !is_plain || covering.contains(&path),
+                was_complete: before.is_some_and(|it| !it.time.is_empty()),
+                is_settled: false,
+                name: path,
+            });
+        }
+        Ok(Self {
+            set: Parts {
+                id: tree::set_id(),
+                parts,
+                doubts: reader.doubts,
+                is_pruning_due: !obstacles.values().any(|it| *it == Obstacle::Unrendered),
+                secret: context.secret.clone().filter(|_| !context.is_preview),
+                is_dry_run: context.is_preview,
+            },
+            obstacles,
+            renderings: reader.renderings,
+            manifests: reader.manifests,
+            skipped: reader.skipped,
+            warnings,
+        })
+    }
+}
+
+impl Reader<'_> {
+    /// `None` for a folder with only foreign files.
+    fn read(&mut self, path: &str, layout: &Layout<'_>) -> Option<Content> {
+        let (count, folder) = (self.manifests.len(), self.checkout.locate(path));
+        if let Layout::Kustomization(inputs) | Layout::Chart(inputs) = layout {
+            self.manifests.push(path.to_owned());
+            if let Some(why) = self.checkout.failure_of(inputs) {
+                return Some(Err(why.into()));
+            }
+        }
+        let content = match layout {
+            Layout::Plain(files) => {
+                let contents: Vec<_> = files.iter().map(|file| self.read_file(file)).collect();
+                let contents: Result<Vec<_>, _> = contents.into_iter().collect();
+                contents.map(|it| it.concat()).map_err(Obstacle::Broken)
+            }
+            Layout::Kustomization(inputs) => self
+                .opened(inputs)
+                .map_err(Obstacle::Broken)
+                .and_then(|files| {
+                    self.render(
+                        path,
+                        Rendering::kustomize(&folder, files, inputs.has_charts),
+                    )
+                }),
+            Layout::Chart(inputs) => {
+                let mut unread = self.checkout.tree.unread.iter();
+                let is_visible = |it: &str| !it.split('/').any(|name| name.starts_with('.'));
+                if let Some(link) = unread
+                    .find(|it| is_visible(it) && is_within(&self.checkout.locate(it), &folder))
+                {
+                    return Some(Err(format!(
+                        "{link} is a link, which the chart would lack; commit a copy"
+                    )
+                    .into()));
+                }
+                let chart = self
+                    .checkout
+                    .value(&join(&folder, CHART).unwrap_or_default());
+                let names = [
+                    NAMESPACE_DEFAULT,
+                    text(&chart["name"]),
+                    &format!("./{folder}"),
+                ];
+                let (files, versions) = (inputs.files.clone(), &self.context.api_versions);
+                self.render(path, Rendering::helm(names, Vec::new(), files, versions))
+            }
+        };
+        let place = |mut objects: Vec<Object>| {
+            for object in &mut objects {
+                object.place(NAMESPACE_DEFAULT);
+            }
+            objects
+        };
+        (self.manifests.len() > count).then(|| content.map(place))
+    }
+
+    fn read_file(&mut self, path: &str) -> Result<Vec<Object>, String> {
+        let bytes = &self.checkout.tree.files[path];
+        let values = match tree::values_of(path, bytes, &mut self.bytes_left) {
+            Ok(Some(values))
+                if values.is_empty() || !values.iter().all(|(_, it)| is_foreign(it)) =>
+            {
+                Ok(values)
+            }
+            Err(error) if !is_foreign_text(bytes) => Err(format!("{path}: {error}. {LEAVE_OUT}")),
+            other => {
+                if other.is_err() {
+                    let mut mentions = Mentions::default();
+                    mentions.add(bytes);
+                    self.doubts.push((path.to_owned(), mentions));
+                }
+                self.skipped.push(path.to_owned());
+                return Ok(Vec::new());
+            }
+        };
+        self.manifests.push(path.to_owned());
+        let object = |(number, value)| {
+            let (origin, value) = (format!("{path}, document {number}"), self.stand_in(value));
+            tree::object_of(origin, value, self.context.secret.as_ref())
+        };
+        let objects: Vec<_> = values?.into_iter().map(object).collect::<Result<_, _>>()?;
+        for object in &objects {
+            self.hide(object.value());
+        }
+        Ok(objects)
+    }
+
+    fn hide(&mut self, object: &Value) {
+        let is_opened = object["metadata"]["labels"][sealed::SEALED_WITH_LABEL].is_string();
+        for encoded in object["data"]
+            .as_object()
+            .filter(|_| is_opened)
+            .into_iter()
+            .flat_map(|it| it.values())
+            .map(text)
+        {
+            let plain = STANDARD.decode(encoded).unwrap_or_default();
+            let plain = String::from_utf8_lossy(&plain);
+            let words = plain.split([' ', '\n', '"', '\'']).chain([encoded]);
+            self.hidden.extend(
+                words
+                    .filter(|it| it.len() >= HIDDEN_BYTES_MIN)
+                    .map(str::to_owned),
+            );
+        }
+    }
+
+    /// For a sealed Secret that a preview cannot open: an empty one, which is not compared.
+    fn stand_in(&self, value: Value) -> Value {
+        if !(self.context.is_preview && self.context.secret.is_none() && sealed::is_sealed(&value))
+        {
+            return value;
+        }
+        let mut metadata =
+            json!({"annotations": {"kustomize.toolkit.fluxcd.io/ssa": "IfNotPresent"}});
+        for key in ["name", "namespace"] {
+            metadata[key] = value["metadata"][key].clone();
+        }
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata})
+    }
+
+    /// Kustomize gets Secrets in place of sealed ones, because it may change the name and the namespace that seal them.
+    fn opened(&mut self, inputs: &Inputs) -> Result<Files, String> {
+        let mut files = inputs.files.clone();
+        for (path, bytes) in files
+            .iter_mut()
+            .filter(|(path, _)| inputs.resources.contains(*path))
+        {
+            let text = yaml::decode(bytes)
+                .ok()
+                .filter(|it| it.contains("kagero.dev/v1"));
+            let file = text.and_then(|it| file::parse(&it, &mut self.bytes_left.clone()).ok());
+            let Some(file) =
+                file.filter(|it| it.objects.iter().any(|(_, it)| sealed::is_sealed(it)))
+            else {
+                continue;
+            };
+            let mut documents = Vec::new();
+            for (number, value) in file.objects {
+                let value = tree::opened(self.stand_in(value), self.context.secret.as_ref());
+                let value = value.map_err(|error| format!("{path}, document {number}: {error}"))?;
+                self.hide(&value);
+                documents.push(format!("---\n{value}\n"));
+            }
+            *bytes = documents.concat().into_bytes().into();
+        }
+        Ok(files)
+    }
+
+    fn render(&mut self, origin: &str, rendering: Rendering) -> Content {
+        let (tool, result) = (
+            rendering.tool.name(),
+            self.context.results.get_key_value(&rendering),
+        );
+        let Some((known, result)) = result else {
+            self.renderings.insert(Arc::new(rendering));
+            return Err(Obstacle::Unrendered);
+        };
+        self.renderings.insert(known.clone());
+        let origin = format!("{origin} ({tool})");
+        let outputs = result.as_ref().map_err(|error| {
+            let hide = |text: String, word: &String| text.replace(word, "…");
+            format!("{origin}: {}", self.hidden.iter().fold(error.clone(), hide))
+        })?;
+        Ok(rendering::objects_of(
+            &origin,
+            outputs,
+            &mut self.bytes_left,
+        )?)
+    }
+
+    /// For example, `curl -o` has saved "404: Not Found", which is valid YAML. Or a folder has become a link. Returns
+    /// the paths that stand for all below them.
+    fn refuse_newly_skipped(&mut self, contents: &mut BTreeMap<String, Content>) -> Vec<String> {
+        let former: BTreeSet<_> = self.context.before.path_hashes.split(' ').collect();
+        let mut covering = Vec::new();
+        for path in self
+            .skipped
+            .extract_if(.., |path| former.contains(&*path_hash(path)))
+        {
+            let why = format!(
+                "{path} held objects, but would be skipped. Repair it, or delete it to prune its objects"
+            );
+            let is_file = path.rsplit_once('.').is_some_and(|(_, ending)| {
+                ["yaml", "yml", "json", "sealed"].contains(&&*ending.to_lowercase())
+            });
+            let folder = path.rsplit_once('/').map_or(".", |(folder, _)| folder);
+            contents.insert(
+                if is_file { folder } else { &path }.to_owned(),
+                Err(why.into()),
+            );
+            covering.extend((!is_file).then(|| path.clone()));
+            self.manifests.push(path);
+        }
+        covering
+    }
+}
+
+fn mentions_of(checkout: &Checkout, layout: Option<&Layout<'_>>) -> Mentions {
+    let mut mentions = Mentions::default();
+    match layout {
+        Some(Layout::Plain(paths)) => paths
+            .iter()
+            .for_each(|it| mentions.add(&checkout.tree.files[*it])),
+        Some(Layout::Kustomization(inputs) | Layout::Chart(inputs)) => {
+            inputs.files.values().for_each(|it| mentions.add(it));
+        }
+        None => {}
+    }
+    mentions
+}
+
+fn deployers(contents: &BTreeMap<String, Content>) -> Vec<String> {
+    let objects = contents.values().flatten().flatten();
+    let names: BTreeSet<_> = objects
+        .filter_map(|it| {
+            DEPLOYERS.iter().find(|(group, kind, _)| {
+                (*group, *kind) == (it.reference.group(), &it.reference.kind)
+            })
+        })
+        .map(|(.., name)| name)
+        .filter(|_| contents.len() > 1)
+        .collect();
+    let warning = |name| {
+        format!(
+            "{name} applies folders too, and would undo Kagero's work on them; follow only its bootstrap folder, with #FOLDER"
+        )
+    };
+    names.into_iter().map(warning).collect()
+}

@@ -1,0 +1,206 @@
+use super::*;
+use crate::manifests::record::path_hashes;
+use crate::manifests::tree::Tree;
+
+const MAP: &str = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}";
+const CHART_FILE: &str = "{apiVersion: v2, name: shop}";
+
+/// The repository, of which `folder` is followed.
+fn checkout(folder: &str, files: &[(&str, &str)]) -> Checkout {
+    let followed = files.iter().filter_map(|(path, text)| {
+        let path = path.strip_prefix(folder)?.trim_start_matches('/');
+        path.contains(".y")
+            .then(|| (path.to_owned(), text.as_bytes().to_vec()))
+    });
+    let tree = Tree {
+        files: followed.collect(),
+        ..Tree::default()
+    };
+    let gathered = Checkout::gather(tree, folder.to_owned(), |needs, checkout| {
+        let needed = files.iter().filter(|(path, _)| needs.include(path));
+        checkout
+            .inputs
+            .extend(needed.map(|(path, text)| ((*path).to_owned(), text.as_bytes().into())));
+        Ok::<_, ()>(())
+    });
+    gathered.unwrap()
+}
+
+fn read(files: &[(&str, &str)]) -> Folders {
+    Folders::read(&checkout("", files), &Context::default()).unwrap()
+}
+
+fn names(folders: &Folders) -> Vec<&str> {
+    folders.set.parts.iter().map(|part| &*part.name).collect()
+}
+
+#[test]
+fn what_a_tool_uses_or_covers_is_no_application() {
+    let folders = read(&[
+        ("top.yaml", MAP),
+        ("plain/inner/a.yaml", MAP),
+        (
+            "prod/kustomization.yaml",
+            "resources: [../common, ../shared/a.yaml]",
+        ),
+        ("prod/off/kustomization.yaml", "resources: []"),
+        ("prod/off/unlisted.yaml", MAP),
+        ("common/kustomization.yaml", "resources: []"),
+        ("shared/a.yaml", MAP),
+        ("broken/kustomization.yaml", "resources: [../under"),
+        ("under/kustomization.yaml", "resources: []"),
+        ("base/kustomization.yaml", "resources: []"),
+        ("extra/kustomization.yaml", "kind: Component"),
+        ("shop/Chart.yaml", CHART_FILE),
+        ("shop/templates/a.yaml", MAP),
+    ]);
+    assert_eq!(
+        names(&folders),
+        [".", "broken", "plain/inner", "prod", "shop"]
+    );
+    assert_eq!(folders.skipped, ["base", "extra"]);
+}
+
+#[test]
+fn kustomize_gets_what_it_names_also_above_the_followed_folder() {
+    let files = [
+        ("apps/.env", ""),
+        (
+            "apps/kustomization.yaml",
+            "{configMapGenerator: [{files: [page=www/a.html], envs: [.env]}], transformers: [t.yaml]}",
+        ),
+        ("apps/patch.txt", ""),
+        ("apps/t.yaml", "path: patch.txt"),
+        ("apps/www/a.html", ""),
+        (
+            "home/kustomization.yaml",
+            "resources: [../apps, 'https://example.com/a']",
+        ),
+        ("apps/photo.jpg", ""),
+    ];
+    let folders = Folders::read(&checkout("home", &files), &Context::default()).unwrap();
+    let rendering = folders.renderings.first().unwrap();
+    assert_eq!(rendering.arguments.last().unwrap(), "./home");
+    assert!(
+        rendering
+            .files
+            .keys()
+            .eq(files[..6].iter().map(|(path, _)| path))
+    );
+}
+
+#[test]
+fn foreign_files_are_skipped_unless_they_held_objects() {
+    let files = [
+        (
+            "a/kind.yaml",
+            "{apiVersion: kind.x-k8s.io/v1alpha4, kind: Cluster}",
+        ),
+        (
+            "a/list.yaml",
+            "{apiVersion: v1, kind: ConfigMapList, items: [{metadata: {name: a}}]}",
+        ),
+        (
+            "a/template.yaml",
+            "apiVersion: v1\n{% if a %}\nkind: {{ b }}",
+        ),
+        ("a/values.yaml", "kind: Deployment\nreplicas: 2"),
+    ];
+    let folders = read(&files);
+    assert_eq!(
+        folders.skipped,
+        ["a/kind.yaml", "a/template.yaml", "a/values.yaml"]
+    );
+    let objects = folders.set.parts[0].content.as_ref().ok().unwrap();
+    assert_eq!(objects[0].to_string(), "ConfigMap default/a");
+
+    let mut context = Context::default();
+    context.before.path_hashes = path_hashes(&["a/values.yaml".to_owned()]);
+    for _ in 0..2 {
+        let folders = Folders::read(&checkout("", &files), &context).unwrap();
+        assert!(
+            matches!(&folders.obstacles["a"], Obstacle::Broken(why) if why.contains("held objects"))
+        );
+        context.before.path_hashes = path_hashes(&folders.manifests);
+    }
+}
+
+#[test]
+fn kustomize_gets_a_sealed_secret_opened() {
+    let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
+    let plain = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "a"}, "data": {"a": "aHVzaA=="}});
+    let text = sealed::seal(&plain, &secret).unwrap().to_string();
+    let files = [
+        (
+            "kustomization.yaml",
+            "{resources: [a.yaml], configMapGenerator: [{files: [b.yaml]}]}",
+        ),
+        ("a.yaml", &text),
+        ("b.yaml", &text),
+    ];
+    let context = Context {
+        secret: Some(secret),
+        ..Context::default()
+    };
+    let folders = Folders::read(&checkout("", &files), &context).unwrap();
+    let given = &folders.renderings.first().unwrap().files;
+    let is_open = |path: &str| String::from_utf8_lossy(&given[path]).contains("aHVzaA==");
+    assert!(is_open("a.yaml") && !is_open("b.yaml"));
+}
+
+#[test]
+fn a_helm_chart_becomes_its_objects_and_knows_its_random_values() {
+    let object = |kind: &str, name: &str, spec: &str| {
+        format!(
+            "{{apiVersion: helm.cattle.io/v1, kind: {kind}, metadata: {{name: {name}}}, spec: {spec}}}"
+        )
+    };
+    let spec = "{chart: db, repo: 'https://example.com', targetNamespace: shop, set: {a: 'x,y', b: 2}, valuesContent: 'c: 1'}";
+    let files = [
+        ("db/chart.yaml", &*object("HelmChart", "db", spec)),
+        (
+            "k3s/db.yaml",
+            &object("HelmChartConfig", "db", "{valuesContent: 'c: 2'}"),
+        ),
+        (
+            "k3s/traefik.yaml",
+            &object("HelmChartConfig", "traefik", "{}"),
+        ),
+    ];
+    let folders = read(&files);
+    assert_eq!(
+        folders.obstacles,
+        [("db".to_owned(), Obstacle::Unrendered)].into()
+    );
+    assert!(matches!(&folders.skipped[..], [one] if one.contains("traefik")));
+    let rendering = folders.renderings.first().unwrap().clone();
+    for argument in [
+        "--set-string=a=x\\,y",
+        "--set=b=2",
+        "--namespace=shop",
+        "--repo=https://example.com",
+    ] {
+        assert!(
+            rendering.arguments.iter().any(|it| it == argument),
+            "{argument}"
+        );
+    }
+    assert_eq!(&*rendering.files["values-01.yaml"], b"c: 2");
+
+    let outputs = ["one", "two"].map(|password| {
+        format!("{{apiVersion: v1, kind: Secret, metadata: {{name: db}}, stringData: {{user: me, password: {password}}}}}")
+    });
+    let mut context = Context::default();
+    context.results.insert(rendering, Ok(outputs.into()));
+    let folders = Folders::read(&checkout("", &files), &context).unwrap();
+    let secret = &folders.set.parts[0].content.as_ref().ok().unwrap()[0];
+    assert_eq!(secret.to_string(), "Secret shop/db");
+    assert_eq!(
+        secret.other_run.as_ref().unwrap()["data"]["password"],
+        "dHdv"
+    );
+
+    context.api_versions = vec!["helm.cattle.io/v1/HelmChart".to_owned()];
+    let with_controller = Folders::read(&checkout("", &files), &context).unwrap();
+    assert!(with_controller.renderings.is_empty());
+}

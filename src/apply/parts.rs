@@ -1,0 +1,438 @@
+//! A set whose *parts* succeed or fail on their own, as the folders of a repository do.
+//!
+//! The parts share one inventory and one field manager, so an object moves between them without a write. Each entry
+//! names the part that answers for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+
+use kagero_trust::ClusterSecret;
+use serde_json::json;
+
+use crate::annotations::Hook;
+use crate::api::Api;
+use crate::checks::{Checked, Rules, check_all};
+use crate::kinds::{Kinds, Stage};
+use crate::mentions::{Mentions, words};
+use crate::pass::Pass;
+use crate::prune::Data;
+use crate::report::{Action, Error, Identity, Problem, Reference, Report};
+use crate::set::{Object, Set, SetId, duplicates};
+
+/// Objects that are applied together, or not at all.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
+pub struct Part {
+    /// Unique in the set.
+    pub name: String,
+    /// Its objects, each with its namespace; or what is known of a part that cannot be read.
+    pub content: Result<Vec<Object>, Mentions>,
+    /// Whether the last pass lacked it, so that it may be another part under a new name.
+    pub is_new: bool,
+    /// The last [`Outcome::is_heir`].
+    pub is_heir: bool,
+    /// Whether it stands for all folders below its name.
+    pub covers_subfolders: bool,
+    /// Whether it has ever been applied in full.
+    pub was_complete: bool,
+    /// Whether the cluster is known to have it, so that it is not checked again.
+    pub is_settled: bool,
+}
+
+/// What became of one part.
+#[derive(Default)]
+pub struct Outcome {
+    /// What was done, or would be.
+    pub report: Report,
+    /// What was not.
+    pub problems: Vec<Problem>,
+    /// The objects that have left it but stay for now, each with the reason.
+    pub withheld: Vec<Problem>,
+    /// Whether a mistake has kept all its objects from being written.
+    pub is_refused: bool,
+    /// Whether it may have replaced parts that are gone, whose objects stay for as long as it fails.
+    pub is_heir: bool,
+    /// What its objects may need, if all its problems are conflicts with the cluster's.
+    needs: Option<Needs>,
+}
+
+/// What stays, although it has left a part.
+enum Needs {
+    /// What the objects name that have kept their last version.
+    Named(BTreeSet<String>),
+    /// An object cannot be created, and may be the successor of any other.
+    All,
+}
+
+/// The whole set.
+pub struct Parts {
+    /// Names the inventory.
+    pub id: SetId,
+    /// The parts. Where two disagree about a new object, the first has it.
+    pub parts: Vec<Part>,
+    /// Gives ServiceAccounts their UIDs.
+    pub secret: Option<ClusterSecret>,
+    /// Whether nothing is written.
+    pub is_dry_run: bool,
+    /// Whether objects may be pruned. Not while a part is about to be read, because they may have moved there.
+    pub is_pruning_due: bool,
+    /// Files outside the parts that may be meant as objects.
+    pub doubts: Vec<(String, Mentions)>,
+}
+
+/// In place of a part, for the entries that wait for an heir. No part has this name.
+const ORPHANS: &str = "/";
+
+/// Each object, with the parts that declare it.
+type Declarations<'a> = BTreeMap<Identity, Vec<(&'a str, &'a Object)>>;
+
+struct Run<'a> {
+    set: &'a Parts,
+    declarations: Declarations<'a>,
+    pass: Pass<'a>,
+    outcomes: BTreeMap<String, Outcome>,
+    /// Hooks, which are neither written nor pruned.
+    spared: BTreeSet<Identity>,
+}
+
+impl Parts {
+    /// Has an outcome for each part that was tried, and for each former one that has left objects behind.
+    pub async fn apply(&mut self, api: &dyn Api) -> Result<BTreeMap<String, Outcome>, Error> {
+        self.clear_needless_namespaces(api).await?;
+        let mut spared = BTreeSet::new();
+        for objects in self.parts.iter_mut().flat_map(|part| &mut part.content) {
+            let hooks = objects.extract_if(.., |it| {
+                matches!(Hook::of(it.value()), Some(Hook::Skipped(_)))
+            });
+            spared.extend(hooks.map(|it| it.reference.identity()));
+        }
+        let mut run = Run {
+            spared,
+            set: self,
+            declarations: self.declarations(),
+            pass: Pass::begin(api, &self.id).await?,
+            outcomes: BTreeMap::new(),
+        };
+        run.pass.is_dry_run = self.is_dry_run;
+        run.assign_entries();
+        let mut readable: Vec<_> = self.readable().collect();
+        let defines = |object: &Object| object.reference.stage() == Stage::Definitions;
+        readable.sort_by_key(|(_, objects)| !objects.iter().any(defines));
+        for (part, objects) in readable {
+            if !part.is_settled {
+                let outcome = Box::pin(run.apply_part(part, objects)).await;
+                run.outcomes.insert(part.name.clone(), outcome);
+            }
+        }
+        run.assign_entries();
+        run.hand_down_entries();
+        if self.is_pruning_due {
+            Box::pin(run.prune()).await;
+        }
+        run.pass.save().await.map_err(Error::refused)?;
+        Ok(run.outcomes)
+    }
+
+    /// Only a custom kind's definition says whether its objects have a namespace.
+    async fn clear_needless_namespaces(&mut self, api: &dyn Api) -> Result<(), Error> {
+        let mut kinds = Kinds::new(api);
+        for object in self.readable().flat_map(|(_, objects)| objects) {
+            if object.reference.stage() == Stage::Definitions {
+                kinds.define(object.value());
+            }
+        }
+        for object in self
+            .parts
+            .iter_mut()
+            .flat_map(|part| &mut part.content)
+            .flatten()
+        {
+            let versions = kinds
+                .versions(object.reference.group(), &object.reference.kind)
+                .await;
+            let problem = |status| Problem::of(object.origin(), &object.reference, &status);
+            if versions
+                .map_err(problem)
+                .map_err(Error::refused)?
+                .iter()
+                .any(|it| !it.is_namespaced)
+            {
+                object.reference.namespace.clear();
+            }
+        }
+        Ok(())
+    }
+
+    fn readable(&self) -> impl Iterator<Item = (&Part, &[Object])> {
+        let parts = self.parts.iter();
+        parts.filter_map(|part| Some((part, part.content.as_deref().ok()?)))
+    }
+
+    fn find(&self, name: &str) -> Option<&Part> {
+        self.parts.iter().find(|part| part.name == name)
+    }
+
+    fn is_unreadable(&self, name: &str) -> bool {
+        self.find(name).is_some_and(|part| part.content.is_err())
+    }
+
+    fn declarations(&self) -> Declarations<'_> {
+        let mut declarations = Declarations::new();
+        for (part, objects) in self.readable() {
+            for object in objects {
+                let declaring = declarations.entry(object.reference.identity());
+                declaring.or_default().push((&part.name, object));
+            }
+        }
+        declarations
+    }
+}
+
+impl<'a> Run<'a> {
+    /// The declaration that counts: that of the part which has the object, or else the first.
+    fn winner(&self, object: &Reference) -> Option<(&'a str, &'a Object)> {
+        let declaring = self.declarations.get(&object.identity())?;
+        let holder = self.pass.inventory.part_of(object);
+        let own = declaring.iter().find(|(part, _)| *part == holder);
+        own.or(declaring.first()).copied()
+    }
+
+    fn entries(&self) -> Vec<(Reference, String)> {
+        let entries = self.pass.inventory.entries();
+        entries
+            .map(|entry| (entry.object.clone(), entry.part.clone()))
+            .collect()
+    }
+
+    fn assign_entries(&mut self) {
+        for (object, holder) in self.entries() {
+            if let Some((part, _)) = self.winner(&object)
+                && !self.set.is_unreadable(&holder)
+            {
+                self.pass.inventory.assign(&object, part);
+            }
+        }
+    }
+
+    /// The entries of a vanished part become orphans if a failing part may have replaced it.
+    fn hand_down_entries(&mut self) {
+        let failing: Vec<_> = self
+            .set
+            .parts
+            .iter()
+            .filter(|it| self.is_failing(it))
+            .collect();
+        let mut heirs: BTreeSet<_> = failing
+            .iter()
+            .filter(|it| it.is_heir)
+            .map(|it| &it.name)
+            .collect();
+        for (object, holder) in self.entries() {
+            if self.set.find(&holder).is_some() || holder == ORPHANS {
+                continue;
+            }
+            for part in &failing {
+                let is_above = part.name == "." || holder.starts_with(&format!("{}/", part.name));
+                if part.is_new || (part.covers_subfolders && is_above) {
+                    self.pass.inventory.assign(&object, ORPHANS);
+                    heirs.insert(&part.name);
+                }
+            }
+        }
+        for heir in heirs {
+            self.outcomes.entry(heir.clone()).or_default().is_heir = true;
+        }
+    }
+
+    /// Whether it has more than conflicts.
+    fn is_failing(&self, part: &Part) -> bool {
+        let outcome = self.outcomes.get(&part.name);
+        part.content.is_err()
+            || outcome.is_some_and(|it| !it.problems.is_empty() && it.needs.is_none())
+    }
+
+    async fn apply_part(&mut self, part: &Part, objects: &[Object]) -> Outcome {
+        let mut conflicts = Vec::new();
+        let result = self.write_part(part, objects, &mut conflicts).await;
+        let mut problems = take(&mut self.pass.problems);
+        problems.extend_from_slice(result.as_ref().err().map_or(&[], Error::problems));
+        let needs = if problems.is_empty() {
+            Some(self.needs(&conflicts).await)
+        } else {
+            None
+        };
+        problems.extend(conflicts);
+        Outcome {
+            report: take(&mut self.pass.report),
+            problems,
+            is_refused: matches!(result, Err(Error::Refused(_))),
+            needs,
+            ..Outcome::default()
+        }
+    }
+
+    async fn needs(&self, conflicts: &[Problem]) -> Needs {
+        let (mut kinds, mut names) = (Kinds::new(self.pass.api), BTreeSet::new());
+        for object in conflicts.iter().filter_map(|it| it.object.as_ref()) {
+            let Ok(Some((_, live))) = kinds.read(object).await else {
+                return Needs::All;
+            };
+            names.extend(words(&live["spec"].to_string()).map(str::to_owned));
+        }
+        Needs::Named(names)
+    }
+
+    async fn write_part(
+        &mut self,
+        part: &Part,
+        objects: &[Object],
+        conflicts: &mut Vec<Problem>,
+    ) -> Result<(), Error> {
+        let mut own = without_repeats(objects)?;
+        own.retain(|object| match self.winner(&object.reference) {
+            Some((_, other)) if !other.equals(object) => {
+                conflicts.push(object.problem(format!(
+                    "{} declares it otherwise, and has it; remove one, or make them equal",
+                    other.origin()
+                )));
+                false
+            }
+            _ => true,
+        });
+        let needed = self.prerequisites(&own).await?;
+        let implied: BTreeSet<_> = needed.iter().map(|it| it.reference.identity()).collect();
+        own.extend(needed);
+        let mut set = Set::of_any(self.set.id.clone(), own)?;
+        set.secret.clone_from(&self.set.secret);
+        let rules = Rules::of_part(part.was_complete);
+        let Checked {
+            mut steps,
+            waiting,
+            conflicts: found,
+        } = Box::pin(check_all(self.pass.api, &set, rules)).await?;
+        conflicts.extend(found);
+        steps.retain(|(target, action)| {
+            let holder = self.pass.inventory.part_of(&target.reference);
+            let overwrites = matches!(action, Action::Updated | Action::Replaced);
+            if overwrites && self.set.is_unreadable(holder) {
+                let why = format!("it belongs to {holder}, which cannot be read now");
+                conflicts.push(Problem::new(target.origin, Some(&target.reference), why));
+                return false;
+            }
+            true
+        });
+        self.pass.unrecorded = implied;
+        self.pass.carry_out(steps, &part.name).await?;
+        self.pass.problems.extend(waiting);
+        Ok(())
+    }
+
+    /// The Namespaces that `objects` need and the cluster lacks, as another part declares them, or bare. A dry run also
+    /// needs the definitions that other parts would have written.
+    async fn prerequisites(&self, objects: &[Object]) -> Result<Vec<Object>, Error> {
+        let mut needed = BTreeMap::new();
+        for object in objects {
+            let namespace = &object.reference.namespace;
+            if !namespace.is_empty() {
+                let bare = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
+                let bare = Object::new(object.origin(), bare).map_err(Error::refused)?;
+                let declared = self.winner(&bare.reference).map(|(_, it)| it.clone());
+                needed.insert(bare.reference.identity(), declared.unwrap_or(bare));
+            }
+        }
+        if self.set.is_dry_run {
+            let declared = self.declarations.values().map(|declaring| declaring[0].1);
+            let used = declared.filter(|it| objects.iter().any(|object| it.defines(object)));
+            needed.extend(used.map(|it| (it.reference.identity(), it.clone())));
+        }
+        for object in objects {
+            needed.remove(&object.reference.identity());
+        }
+        let (mut kinds, mut absent) = (Kinds::new(self.pass.api), Vec::new());
+        for object in needed.into_values() {
+            let live = kinds.read(&object.reference).await;
+            let problem = |status| Problem::of(object.origin(), &object.reference, &status);
+            if live.map_err(problem).map_err(Error::refused)?.is_none() {
+                absent.push(object);
+            }
+        }
+        Ok(absent)
+    }
+
+    /// Part by part, so that an object which cannot be deleted holds up only its own.
+    async fn prune(&mut self) {
+        let mut leaving = BTreeMap::<String, BTreeSet<Identity>>::new();
+        for (object, holder) in self.entries() {
+            let part = self.set.find(&holder);
+            let is_declared =
+                self.winner(&object).is_some() || self.spared.contains(&object.identity());
+            if is_declared || part.is_some_and(|it| self.is_failing(it)) {
+                continue;
+            }
+            if let Some(why) = self.reason_to_stay(&object, &holder) {
+                let outcome = self.outcomes.entry(holder).or_default();
+                outcome.withheld.push(Problem::new("", Some(&object), why));
+            } else {
+                leaving.entry(holder).or_default().insert(object.identity());
+            }
+        }
+        for (holder, objects) in leaving {
+            let all = self.pass.inventory.entries();
+            let others = all.map(|entry| entry.object.identity());
+            self.pass.staying = others.filter(|it| !objects.contains(it)).collect();
+            self.pass.prune(Data::Keep).await;
+            let (outcome, report) = (
+                self.outcomes.entry(holder).or_default(),
+                &mut self.pass.report,
+            );
+            outcome.report.changes.append(&mut report.changes);
+            outcome.problems.append(&mut self.pass.problems);
+        }
+    }
+
+    fn reason_to_stay(&self, object: &Reference, holder: &str) -> Option<String> {
+        if holder == ORPHANS
+            && let Some((heir, _)) = self.outcomes.iter().find(|(_, it)| it.is_heir)
+        {
+            return Some(format!(
+                "its folder is gone, but may have become {heir}, which fails"
+            ));
+        }
+        let is_needed = match self.outcomes.get(holder).and_then(|it| it.needs.as_ref()) {
+            // Whoever causes a conflict must not keep a right by it.
+            _ if object.group() == "rbac.authorization.k8s.io" => false,
+            Some(Needs::Named(names)) => names.contains(&object.name),
+            Some(Needs::All) => true,
+            None => false,
+        };
+        if is_needed {
+            return Some(format!(
+                "an object of {holder} is not applied, and its last version may need it"
+            ));
+        }
+        let unreadable = self
+            .set
+            .parts
+            .iter()
+            .filter_map(|it| Some((&it.name, it.content.as_ref().err()?)));
+        let mut all = unreadable.chain(self.set.doubts.iter().map(|(name, it)| (name, it)));
+        let (other, _) = all.find(|(_, it)| it.include(&object.kind, &object.name))?;
+        Some(format!("{other} names it, and cannot be read now"))
+    }
+}
+
+/// Keeps one of several equal objects, and refuses unequal ones of the same name.
+fn without_repeats(objects: &[Object]) -> Result<Vec<Object>, Error> {
+    let (mut first, mut kept) = (BTreeMap::new(), Vec::new());
+    for object in objects {
+        let earlier = first.insert(object.reference.identity(), object);
+        if !earlier.is_some_and(|earlier| earlier.equals(object)) {
+            kept.push(object.clone());
+        }
+    }
+    let problems = duplicates(kept.iter().map(|it| (it.origin(), &it.reference)));
+    if problems.is_empty() {
+        Ok(kept)
+    } else {
+        Err(Error::Refused(problems))
+    }
+}
