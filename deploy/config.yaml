@@ -234,6 +234,14 @@ seeds:
 # How often the leader fetches the repository.
 #manifests-interval: 60s
 
+# What succeeds or fails together: each application's folder (folders), or the commit (whole). Default: as the cluster had
+# it, and folders for a new one.
+#manifests-mode: folders
+
+# The images in which a repository's Kustomizations and charts are rendered (docs/reference/rendering.md).
+#manifests-kustomize-image: registry.k8s.io/kustomize/kustomize:v5.8.0
+#manifests-helm-image: alpine/helm:3.19.0
+
 # Cloud provider to query for this machine's termination notices and for the state of other machines: azure, aws, gcp, none,
 # or auto (detected from the firmware). On other machines, a scheduled or starting shutdown serves as the notice.
 #cloud: auto

@@ -133,7 +133,7 @@ pub(crate) async fn check_all<'a>(
                 waiting.push(Problem::new(target.origin, Some(&target.reference), why).temporary());
             }
             Ok(Verdict::Conflict(why)) => {
-                conflicts.push(Problem::new(target.origin, Some(&target.reference), why))
+                conflicts.push(Problem::new(target.origin, Some(&target.reference), why));
             }
             Ok(Verdict::Leaving) => {
                 let list = match target.reference.stage() {

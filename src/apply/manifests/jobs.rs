@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::MARKER_NAMESPACE;
-use super::rendering::{Images, Rendered, Rendering, Results, Tool};
+use super::rendering::{Images, Rendered, Rendering, Tool};
 use crate::api::{self, Api, items, text, uid};
 
 /// The name of the pod's container.
@@ -79,9 +79,13 @@ pub struct Jobs<'a> {
 }
 
 impl Jobs<'_> {
-    /// Has a result for each rendering.
-    pub async fn render(&self, renderings: BTreeSet<Arc<Rendering>>) -> Results {
-        let (mut results, mut left) = (Results::new(), renderings.into_iter().peekable());
+    /// Gives `take` the result of each rendering, as soon as it is there.
+    pub async fn render(
+        &self,
+        renderings: BTreeSet<Arc<Rendering>>,
+        mut take: impl FnMut(Arc<Rendering>, Rendered),
+    ) {
+        let mut left = renderings.into_iter().peekable();
         while let Some(tool) = left.peek().map(|it| it.tool) {
             let job = self.create(tool).await;
             let pod = match &job {
@@ -93,10 +97,10 @@ impl Jobs<'_> {
                 left.next_if(|it| it.tool == tool && began.elapsed() < JOB_TIME)
             {
                 let result = match &pod {
-                    Ok(pod) => self.run(pod, &rendering, results.len()).await,
+                    Ok(pod) => self.run(pod, &rendering, left.len()).await,
                     Err(error) => Err(error.clone()),
                 };
-                results.insert(rendering, result);
+                take(rendering, result);
             }
             if let Ok(job) = job {
                 let (name, verb) = (
@@ -113,7 +117,6 @@ impl Jobs<'_> {
                 );
             }
         }
-        results
     }
 
     fn image(&self, tool: Tool) -> &str {
@@ -212,7 +215,7 @@ impl Jobs<'_> {
         let code =
             code.map_err(|_| format!("it has not ended within {} s", RUN_TIME_MAX.as_secs()))??;
         let complaint =
-            String::from_utf8_lossy(&output.stderr).replace(&format!("{folder}/files/"), "");
+            String::from_utf8_lossy(&output.stderr).replace(&format!("{folder}/files"), "");
         let complaint = complaint
             .replace(&format!("{folder}: "), "")
             .replace(&folder, "/tmp");

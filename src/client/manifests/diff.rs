@@ -135,9 +135,8 @@ async fn by_folder(
             "rendering {} in the cluster",
             folders.renderings.len()
         ));
-        context
-            .results
-            .extend(jobs.render(folders.renderings).await);
+        let take = |rendering, result| drop(context.results.insert(rendering, result));
+        jobs.render(folders.renderings, take).await;
     };
     let mut sections = std::collections::BTreeMap::<_, Section>::new();
     for (path, outcome) in folders.set.apply(client).await? {

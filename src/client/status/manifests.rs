@@ -21,7 +21,7 @@ pub fn describe(record: &Record) -> String {
         let (count, total) = (fine.clone().count(), record.folders.len());
         let newest = fine
             .clone()
-            .next()
+            .find(|it| !it.commit.is_empty())
             .map(|it| format!(" at {}", version_name(&it.commit)));
         format!(
             "manifests: {count} of {total} folders applied{}; follows {}\n",

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use kagero_api::ports::open_stream_message;
 use kagero_apply::manifests::jobs::{CONTAINER, Jobs, Output, Shell};
-use kagero_apply::manifests::rendering::{Rendering, Results};
+use kagero_apply::manifests::rendering::{Rendered, Rendering, Results};
 use kagero_backoff::Backoff;
 use kagero_env::exec::{Exec, ExecOutput};
 use kagero_protocol::errors::stopping;
@@ -62,35 +62,32 @@ impl Renderer {
                 self.has_work.notified().await;
                 continue;
             }
-            let results = jobs.render(due).await;
-            self.state.borrow_mut().add(results);
-            self.has_results.notify_one();
+            let take = |rendering, result| {
+                self.state.borrow_mut().add(rendering, result);
+                self.has_results.notify_one();
+            };
+            jobs.render(due, take).await;
         }
     }
 }
 
 impl State {
-    /// Those of one tool.
     fn due(&self) -> BTreeSet<Arc<Rendering>> {
         let is_due = |rendering: &&Arc<Rendering>| match self.retries.get(*rendering) {
             Some((time, _)) => *time <= Instant::now(),
             None => !self.results.contains_key(*rendering),
         };
-        let mut due = self.wanted.iter().filter(is_due).peekable();
-        let tool = due.peek().map(|it| it.tool);
-        due.filter(|it| Some(it.tool) == tool).cloned().collect()
+        self.wanted.iter().filter(is_due).cloned().collect()
     }
 
-    fn add(&mut self, results: Results) {
-        for (rendering, result) in results {
-            let earlier = self.retries.remove(&rendering);
-            if result.is_err() {
-                let pause = earlier.map_or(RETRY.first(), |(_, pause)| RETRY.after(pause));
-                self.retries
-                    .insert(rendering.clone(), (Instant::now() + pause, pause));
-            }
-            self.results.insert(rendering, result);
+    fn add(&mut self, rendering: Arc<Rendering>, result: Rendered) {
+        let earlier = self.retries.remove(&rendering);
+        if result.is_err() {
+            let pause = earlier.map_or(RETRY.first(), |(_, pause)| RETRY.after(pause));
+            self.retries
+                .insert(rendering.clone(), (Instant::now() + pause, pause));
         }
+        self.results.insert(rendering, result);
     }
 }
 
