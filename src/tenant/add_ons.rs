@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use kagero_apply::manifests::checkout::Checkout;
 use kagero_apply::manifests::record::{PATH, Record, is_applied_in_part};
 use kagero_apply::manifests::tree::Tree;
 use kagero_client::manifests::{Location, read_folder, without_secrets};
@@ -68,6 +69,10 @@ pub fn check(tenant: &Tenant) -> anyhow::Result<()> {
         files: files.map(|(path, text)| (path, text.into())).collect(),
         ..Tree::default()
     };
+    ensure!(
+        Checkout::of(tree.clone().into()).inputs.is_empty(),
+        "--manifests: Kustomize and Helm need a repository's URL, not a folder of this machine; or give a folder with their output"
+    );
     if !tree.files.is_empty() {
         let contents = tree.parse(Some(&tenant.secret));
         contents.map_err(|problem| anyhow!("--manifests: {problem}"))?;

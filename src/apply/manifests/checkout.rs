@@ -124,6 +124,14 @@ impl Checkout {
         join(&self.folder, path).unwrap_or_default()
     }
 
+    /// The opposite of [`Self::locate`]. The followed folder itself is `.`.
+    pub(super) fn in_tree<'a>(&self, folder: &'a str) -> &'a str {
+        match folder[self.folder.len()..].trim_start_matches('/') {
+            "" => ".",
+            path => path,
+        }
+    }
+
     /// The tree's folders with a Kustomization or a chart, as paths in the repository.
     pub(super) fn tool_folders(&self) -> impl Iterator<Item = String> {
         self.tree.files.keys().filter_map(|path| {

@@ -2,6 +2,7 @@
 
 mod charts;
 mod foreign;
+mod slips;
 #[cfg(test)]
 mod tests;
 
@@ -19,7 +20,7 @@ use serde_json::{Value, json};
 use self::foreign::{is_foreign, is_foreign_text};
 use super::checkout::{CHART, Checkout, Files, Inputs, is_within, join};
 use super::layout::{self, Layout};
-use super::record::{Record, path_hash};
+use super::record::Record;
 use super::rendering::{self, Rendering, Results};
 use super::tree::{self, LEAVE_OUT, NO_OBJECT, PARSED_BYTES_MAX};
 use super::{NAMESPACE_DEFAULT, file, helm_chart};
@@ -70,7 +71,7 @@ pub struct Folders {
     pub obstacles: BTreeMap<String, Obstacle>,
     /// The renderings that they need, ended or not.
     pub renderings: BTreeSet<Arc<Rendering>>,
-    /// The paths that hold objects, or should.
+    /// The paths that hold objects, or should, for the next [`Context::before`].
     pub manifests: Vec<String>,
     /// What is passed over.
     pub skipped: Vec<String>,
@@ -141,6 +142,8 @@ impl Folders {
     /// Parses all files, which may take seconds. Fails only for a checkout without objects, which would prune all.
     pub fn read(checkout: &Checkout, context: &Context) -> Result<Self, String> {
         let (layouts, passed_over) = layout::applications(checkout);
+        let unread = checkout.tree.unread.iter();
+        let unread = unread.filter(|it| !checkout.inputs.contains_key(&checkout.locate(it)));
         let mut reader = Reader {
             checkout,
             context,
@@ -149,7 +152,7 @@ impl Folders {
             manifests: Vec::new(),
             doubts: Vec::new(),
             hidden: BTreeSet::new(),
-            skipped: [passed_over, checkout.tree.unread.clone()].concat(),
+            skipped: passed_over.into_iter().chain(unread.cloned()).collect(),
         };
         let mut contents = BTreeMap::new();
         for (path, layout) in &layouts {
@@ -162,7 +165,7 @@ impl Folders {
                 content => contents.extend(content.map(|it| (path.clone(), it))),
             }
         }
-        let covering = reader.refuse_newly_skipped(&mut contents);
+        let covering = reader.refuse_slips(&layouts, &mut contents);
         let mentions = |path: &str| mentions_of(checkout, layouts.get(path));
         reader.expand_charts(&mut contents, mentions);
         if contents
@@ -382,32 +385,6 @@ impl Reader<'_> {
             outputs,
             &mut self.bytes_left,
         )?)
-    }
-
-    /// For example, `curl -o` has saved "404: Not Found", which is valid YAML. Or a folder has become a link. Returns
-    /// the paths that stand for all below them.
-    fn refuse_newly_skipped(&mut self, contents: &mut BTreeMap<String, Content>) -> Vec<String> {
-        let former: BTreeSet<_> = self.context.before.path_hashes.split(' ').collect();
-        let mut covering = Vec::new();
-        for path in self
-            .skipped
-            .extract_if(.., |path| former.contains(&*path_hash(path)))
-        {
-            let why = format!(
-                "{path} held objects, but would be skipped. Repair it, or delete it to prune its objects"
-            );
-            let is_file = path.rsplit_once('.').is_some_and(|(_, ending)| {
-                ["yaml", "yml", "json", "sealed"].contains(&&*ending.to_lowercase())
-            });
-            let folder = path.rsplit_once('/').map_or(".", |(folder, _)| folder);
-            contents.insert(
-                if is_file { folder } else { &path }.to_owned(),
-                Err(why.into()),
-            );
-            covering.extend((!is_file).then(|| path.clone()));
-            self.manifests.push(path);
-        }
-        covering
     }
 }
 

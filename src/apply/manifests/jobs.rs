@@ -227,7 +227,8 @@ impl Jobs<'_> {
         match code {
             0 => String::from_utf8(output.stdout).map_err(|_| "its output is not UTF-8".to_owned()),
             NOT_FOUND => Err(format!(
-                "{complaint}; check the setting manifests-{tool}-image"
+                "the image {} lacks `{tool}` or `tar`; check the setting manifests-{tool}-image",
+                self.image(rendering.tool)
             )),
             _ if rendering.tool == Tool::Kustomize && rendering.is_repeated => Err(format!(
                 "{complaint}. For helmCharts, the image of manifests-kustomize-image must also have helm"

@@ -43,7 +43,7 @@ pub(super) fn applications(checkout: &Checkout) -> (BTreeMap<String, Layout<'_>>
         {
             continue;
         }
-        let path = folder[checkout.folder.len()..].trim_start_matches('/');
+        let path = checkout.in_tree(folder);
         let kustomization = checkout.kustomization_in(folder);
         let is_incomplete = match &kustomization {
             Some(file) => {
@@ -52,10 +52,7 @@ pub(super) fn applications(checkout: &Checkout) -> (BTreeMap<String, Layout<'_>>
             }
             None => checkout.value(&join(folder, CHART).unwrap_or_default())["type"] == "library",
         };
-        let (path, inputs) = (
-            if path.is_empty() { "." } else { path },
-            checkout.inputs_of(folder),
-        );
+        let inputs = checkout.inputs_of(folder);
         if is_incomplete {
             passed_over.push(path.to_owned());
         } else if kustomization.is_some() {

@@ -124,7 +124,7 @@ fn refuse_templates(path: &str) -> Result<(), String> {
         _ => return Ok(()),
     };
     Err(format!(
-        "{path}: {tool} needs the setting `manifests-mode: folders`, and for a tenant a URL. Or commit its output to another folder, and follow only that"
+        "{path}: {tool} needs the setting `manifests-mode: folders`. Or commit its output to another folder, and follow only that"
     ))
 }
 

@@ -62,7 +62,10 @@ pub fn describe(record: &Record) -> String {
     let rendering = record.folders.iter().filter(|it| it.rendering);
     let rendering: Vec<_> = rendering.map(|it| &*it.path).collect();
     let lists = [
-        ("being rendered", &rendering.join(", ")),
+        (
+            "being rendered, which all pruning waits for",
+            &rendering.join(", "),
+        ),
         (
             "removed there, but not pruned yet",
             &record.withheld.join("; "),

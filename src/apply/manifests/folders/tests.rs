@@ -1,5 +1,5 @@
 use super::*;
-use crate::manifests::record::path_hashes;
+use crate::manifests::record::{Folder, path_hashes};
 use crate::manifests::tree::Tree;
 
 const MAP: &str = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}";
@@ -203,4 +203,46 @@ fn a_helm_chart_becomes_its_objects_and_knows_its_random_values() {
     context.api_versions = vec!["helm.cattle.io/v1/HelmChart".to_owned()];
     let with_controller = Folders::read(&checkout("", &files), &context).unwrap();
     assert!(with_controller.renderings.is_empty());
+}
+
+#[test]
+fn a_slip_neither_prunes_an_application_nor_applies_its_base() {
+    let mut files = [
+        ("prod/kustomization.yaml", "resources: [../common]"),
+        ("common/kustomization.yaml", "resources: []"),
+        ("prod/patch.yaml", MAP),
+    ];
+    let mut context = Context::default();
+    context.before.path_hashes = path_hashes(&read(&files).manifests);
+    context.before.folders = vec![Folder {
+        path: "prod".to_owned(),
+        objects: 1,
+        ..Folder::default()
+    }];
+    let rendering = read(&files).renderings.pop_first().unwrap();
+    context
+        .results
+        .insert(rendering, Ok([String::new()].into()));
+    for (slip, cause) in [
+        (files[0], Some("prints none")),
+        (("prod/kustomization.yaml", "resources: [oops"), None),
+        (
+            ("prod/kustomisation.yaml", "resources: [../common]"),
+            Some("has lost"),
+        ),
+        (
+            ("prod/kustomize.yaml", "resources: [../common]"),
+            Some("has lost"),
+        ),
+    ] {
+        files[0] = slip;
+        let folders = Folders::read(&checkout("", &files), &context).unwrap();
+        assert_eq!(names(&folders), ["prod"]);
+        let obstacle = format!("{:?}", folders.obstacles["prod"]);
+        assert!(
+            obstacle.contains(cause.unwrap_or("Unrendered")),
+            "{obstacle}"
+        );
+        context.before.path_hashes = path_hashes(&folders.manifests);
+    }
 }
