@@ -9,14 +9,14 @@ services: {app: {image: $IMAGE, env_file: vars.env, environment: {T_B: wins}}}
 --- # command
 services: {app: {image: $IMAGE, entrypoint: [/bin/sh, -c], command: ["echo \"$$0 $$PWD\" >/d/said; exec /serve", word], working_dir: /tmp}}
 --- # user
-services: {app: {image: $IMAGE, user: "1000:1000", group_add: ["44"], volumes: ["./data:/d/data", "v:/d/seeded"]}}
-volumes: {v: {}}
+services: {app: {image: $IMAGE, user: "1000:1000", group_add: ["44"], volumes: ["./data:/d/data", "one:/d/seeded"]}}
+volumes: {one: {}}
 --- # named-volume
-services: {app: {image: $IMAGE, volumes: ["v:/d/v:z", "w:/d/seeded"]}}
-volumes: {v: {driver: local}, w: {}}
+services: {app: {image: $IMAGE, volumes: ["one:/d/v:z", "two:/d/seeded"]}}
+volumes: {one: {driver: local}, two: {}}
 --- # shared-volume
-services: {app: {image: $IMAGE, volumes: ["v:/d/v"]}, db: {image: $IMAGE, volumes: ["v:/d/v:ro"]}}
-volumes: {v: {}}
+services: {app: {image: $IMAGE, volumes: ["one:/d/v"]}, db: {image: $IMAGE, volumes: ["one:/d/v:ro"]}}
+volumes: {one: {}}
 --- # anonymous-volume
 services: {app: {image: $IMAGE, volumes: [/d/seeded]}}
 --- # image-volume
@@ -32,8 +32,8 @@ services: {app: {image: $IMAGE, volumes: ["./data:/d/data"]}, db: {image: $IMAGE
 --- # bind-absolute
 services: {app: {image: $IMAGE, volumes: ["$ELSEWHERE/a:/d/a"]}, db: {image: $IMAGE, volumes: ["$ELSEWHERE/a:/d/a"]}}
 --- # bind-option
-services: {app: {image: $IMAGE, volumes: ["v:/d/v"]}}
-volumes: {v: {driver_opts: {type: none, o: bind, device: $ELSEWHERE}}}
+services: {app: {image: $IMAGE, volumes: ["one:/d/v"]}}
+volumes: {one: {driver_opts: {type: none, o: bind, device: $ELSEWHERE}}}
 --- # read-only
 services: {app: {image: $IMAGE, read_only: true, tmpfs: [/tmp, /d/scratch], security_opt: ["no-new-privileges:true"], cap_drop: [ALL], init: true}}
 --- # secrets
@@ -71,9 +71,9 @@ services:
   db: {image: $IMAGE, healthcheck: {test: "wget -qO- localhost:8080/who", interval: 1s, start_period: 30s}}
 --- # migration
 services:
-  app: {image: $IMAGE, volumes: ["v:/d/v"], depends_on: {migrate: {condition: service_completed_successfully}}}
-  migrate: {image: $IMAGE, volumes: ["v:/d/v"], command: [cp, /version, /d/v/schema]}
-volumes: {v: {}}
+  app: {image: $IMAGE, volumes: ["one:/d/v"], depends_on: {migrate: {condition: service_completed_successfully}}}
+  migrate: {image: $IMAGE, volumes: ["one:/d/v"], command: [cp, /version, /d/v/schema]}
+volumes: {one: {}}
 --- # limits
 services:
   app:
