@@ -1,3 +1,5 @@
+//! Reads repositories as applications, without a cluster and without the tools.
+
 use super::*;
 use crate::manifests::record::{Folder, path_hashes};
 use crate::manifests::tree::Tree;

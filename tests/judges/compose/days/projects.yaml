@@ -82,5 +82,5 @@ services:
     logging: {options: {max-size: 1m}}
     sysctls: {net.ipv4.ip_unprivileged_port_start: 0}
     deploy: {resources: {limits: {memory: 64M}}}
---- # privileged outside
-services: {app: {image: $IMAGE, privileged: true, extra_hosts: ["outside:127.0.0.1"], devices: ["/dev/full:/dev/other"]}}
+--- # devices outside
+services: {app: {image: $IMAGE, cap_add: [SYS_ADMIN], extra_hosts: ["outside:127.0.0.1"], devices: ["/dev/full:/dev/other"]}}
