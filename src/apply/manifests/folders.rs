@@ -17,7 +17,7 @@ use kagero_resource::{ResourceName, Status};
 use kagero_trust::ClusterSecret;
 use serde_json::{Value, json};
 
-use self::foreign::{is_foreign, is_foreign_text};
+use self::foreign::{Guess, guess, is_foreign};
 use super::checkout::{CHART, Checkout, Files, Inputs, is_within, join};
 use super::layout::{self, Layout};
 use super::record::Record;
@@ -227,7 +227,13 @@ impl Reader<'_> {
         }
         let content = match layout {
             Layout::Plain(files) => {
-                let contents: Vec<_> = files.iter().map(|file| self.read_file(file)).collect();
+                let is_manifest =
+                    |file: &&str| guess(&self.checkout.tree.files[*file]) == Guess::Manifest;
+                let has_manifests = files.iter().any(is_manifest);
+                let contents: Vec<_> = files
+                    .iter()
+                    .map(|file| self.read_file(file, has_manifests))
+                    .collect();
                 let contents: Result<Vec<_>, _> = contents.into_iter().collect();
                 contents.map(|it| it.concat()).map_err(Obstacle::Broken)
             }
@@ -272,7 +278,7 @@ impl Reader<'_> {
         (self.manifests.len() > count).then(|| content.map(place))
     }
 
-    fn read_file(&mut self, path: &str) -> Result<Vec<Object>, String> {
+    fn read_file(&mut self, path: &str, is_among_manifests: bool) -> Result<Vec<Object>, String> {
         let bytes = &self.checkout.tree.files[path];
         let values = match tree::values_of(path, bytes, &mut self.bytes_left) {
             Ok(Some(values))
@@ -280,7 +286,9 @@ impl Reader<'_> {
             {
                 Ok(values)
             }
-            Err(error) if !is_foreign_text(bytes) => Err(format!("{path}: {error}. {LEAVE_OUT}")),
+            Err(error) if is_among_manifests && guess(bytes) != Guess::Template => {
+                Err(format!("{path}: {error}. {LEAVE_OUT}"))
+            }
             other => {
                 if other.is_err() {
                     let mut mentions = Mentions::default();

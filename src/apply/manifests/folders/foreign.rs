@@ -12,13 +12,25 @@ pub(super) fn is_foreign(value: &Value) -> bool {
         || (value["metadata"].is_null() && !is_built_in)
 }
 
-/// Whether a file that cannot be parsed is a template, or speaks of no object.
-pub(super) fn is_foreign_text(bytes: &[u8]) -> bool {
-    yaml::decode(bytes).is_ok_and(|text| {
-        let is_template = text.lines().any(|line| {
-            let line = line.trim_start_matches([' ', '-']);
-            line.starts_with("{{") || line.starts_with("{%") || line.contains(": {{")
-        });
-        is_template || !(text.contains("apiVersion") || text.contains("metadata"))
-    })
+/// What a file seems to be by its words, for when it cannot be parsed.
+#[derive(PartialEq, Eq)]
+pub(super) enum Guess {
+    Template,
+    Manifest,
+    /// A manifest if its neighbours are.
+    Unknown,
+}
+
+pub(super) fn guess(bytes: &[u8]) -> Guess {
+    let Ok(text) = yaml::decode(bytes) else {
+        return Guess::Manifest;
+    };
+    let mut lines = text.lines().map(|line| line.trim_start_matches([' ', '-']));
+    if lines.any(|line| line.starts_with("{{") || line.starts_with("{%") || line.contains(": {{")) {
+        Guess::Template
+    } else if text.contains("apiVersion") || text.contains("metadata") {
+        Guess::Manifest
+    } else {
+        Guess::Unknown
+    }
 }

@@ -248,3 +248,14 @@ fn a_slip_neither_prunes_an_application_nor_applies_its_base() {
         context.before.path_hashes = path_hashes(&folders.manifests);
     }
 }
+
+#[test]
+fn a_file_that_cannot_be_parsed_is_a_mistake_only_among_manifests() {
+    let folders = read(&[
+        ("a/1.yaml", MAP),
+        ("a/2.yaml", "a: ["),
+        ("b/1.yaml", "a: ["),
+    ]);
+    assert!(folders.obstacles.keys().eq(["a"]));
+    assert_eq!(folders.skipped, ["b/1.yaml"]);
+}
