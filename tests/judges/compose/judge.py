@@ -85,6 +85,9 @@ def meaning(folder: Path) -> Iterator[Check]:
         (folder / name).write_text("first\n")
     (folder / "tools/run").chmod(0o755)
     file = Path(shutil.copy(INPUTS / "meaning.yaml", folder))
+    # At the level of `kagero dev`, the services would get this folder itself, and no copy.
+    run("kubectl", "create", "namespace", "meaning")
+    run("kubectl", "label", "namespace", "meaning", "pod-security.kubernetes.io/enforce=baseline")
     result = up(file)
     yield "up", result.returncode and result.stderr, 0
     get = "timeout 3 wget -qO-"
