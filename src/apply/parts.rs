@@ -95,7 +95,7 @@ struct Run<'a> {
 }
 
 impl Parts {
-    /// Has an outcome for each part that was tried, and for each former one that has left objects behind.
+    /// Has an outcome for each part that was tried, and for each absent one that still has objects.
     pub async fn apply(&mut self, api: &dyn Api) -> Result<BTreeMap<String, Outcome>, Error> {
         self.clear_needless_namespaces(api).await?;
         let mut spared = BTreeSet::new();
