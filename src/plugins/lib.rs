@@ -1,0 +1,1 @@
+//! Calls storage drivers (CSI) and device plug-ins at their sockets.
