@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kagero_resource::apply::BEFORE_FIRST_APPLY;
+use kagero_resource::apply::{BEFORE_FIRST_APPLY, FieldSet};
 use kagero_resource::kinds::registry::{self, KindInfo};
 use kagero_resource::{PatchType, Request, ResourceName, Status, Verb};
 use serde_json::{Value, json};
@@ -157,7 +157,7 @@ impl<'a> Target<'a> {
         api::dry_run(self.request(Verb::Create(value)))
     }
 
-    /// The write that makes the cluster's object match. Old versions such as `autoscaling/v1` have no server-side apply.
+    /// The write that makes the cluster's object match. Older nodes have no server-side apply for old versions such as `autoscaling/v1`.
     pub(crate) fn application(&self) -> Request {
         self.application_to(self.live_uid.is_some())
     }
@@ -221,13 +221,24 @@ impl<'a> Target<'a> {
         Some(request)
     }
 
-    /// The write that takes the fields of an adopted object from [`BEFORE_FIRST_APPLY`]. While that shares a field, the
-    /// field would stay when the set drops it.
+    /// The write that takes the fields of an adopted object from those who wrote it before. While they share a field,
+    /// or own its defaults, the field would stay when the set drops it.
     pub(crate) fn takeover(&self, applied: &Value) -> Option<Request> {
         let managers = items(&applied["metadata"]["managedFields"]);
+        let is_own =
+            |entry: &&Value| entry["manager"] == self.set.id.name && entry["operation"] == "Apply";
+        let own_fields = FieldSet::read(&managers.iter().find(is_own)?["fieldsV1"]);
+        let is_predecessor = |entry: &Value| {
+            entry["manager"] == BEFORE_FIRST_APPLY
+                || entry["operation"] == "Update"
+                    && entry["subresource"].is_null()
+                    && !FieldSet::read(&entry["fieldsV1"])
+                        .intersection(&own_fields)
+                        .is_empty()
+        };
         let others: Vec<_> = managers
             .iter()
-            .filter(|entry| entry["manager"] != BEFORE_FIRST_APPLY)
+            .filter(|entry| !is_predecessor(entry))
             .collect();
         let patch = || {
             Verb::Patch(
@@ -238,8 +249,7 @@ impl<'a> Target<'a> {
         (others.len() < managers.len()).then(|| self.request(patch()))
     }
 
-    /// Whether the result of a dry run differs from `live` in more than bookkeeping. The API itself would write a new
-    /// time into `managedFields` for each `0.5` that it stores as `500m`.
+    /// Whether the result of a dry run differs from `live` in more than bookkeeping.
     pub(crate) fn changes(&self, live: &Value, tried: &Value) -> bool {
         let essence = |object: &Value| {
             let mut object = object.clone();

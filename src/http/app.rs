@@ -28,6 +28,7 @@ use crate::operations::{
 };
 use crate::request::route::{self, OriginalUri};
 use crate::response::answer::{self, Answer};
+use crate::streams::upgrade;
 
 /// Creates the application. `state` connects the handlers to the node's actors.
 pub fn app(
@@ -76,6 +77,7 @@ async fn handle(
 ) -> Result<ServiceResponse, Error> {
     let started = server.now();
     normalize_path(&mut request);
+    upgrade::move_token_from_protocols(request.headers_mut());
     let mut response = match access_control::admit(&server, &request).await {
         Ok(context) if route::is_below_api(request.match_info().as_str()) => {
             let (request, payload) = request.into_parts();

@@ -4,8 +4,6 @@
 //! A transaction commits only if each object that it changes still has the revision that the planner read. A
 //! transaction that creates an object also requires that the Namespace object is unchanged. So an object never appears
 //! in a namespace that is absent or terminating.
-//!
-//! `metadata.managedFields` is stored only for objects that were written with server-side apply (`managed_fields.rs`).
 
 use std::cell::{Cell, OnceCell, RefCell};
 
@@ -59,10 +57,12 @@ mod runtime_class;
 mod service_endpoints;
 mod status_metadata;
 mod status_patch;
+mod strangers;
 mod subresource_steps;
 mod subresources;
 #[cfg(test)]
 mod tests;
+mod tolerations;
 mod unsupported_fields;
 mod update;
 mod webhooks;
@@ -101,7 +101,7 @@ const STATUS_RESERVE_BYTES: usize = 1 << 20;
 ///
 /// # Errors
 /// The same as in Kubernetes: 400 (invalid request), 404, 405, 409 (name in use, or outdated revision), 413 (request
-/// too large), 415 (server-side apply in another version than the stored one), 422 (validation error).
+/// too large), 415 (a kind of patch that is not served), 422 (validation error).
 pub fn plan(view: &View, request: &Request, inputs: &mut PlanInputs<'_>) -> Result<Plan, Status> {
     plan_again(view, request, inputs, view.revision())
 }

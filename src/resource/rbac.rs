@@ -32,6 +32,8 @@ pub const GROUP: &str = "rbac.authorization.k8s.io";
 pub const MASTERS: &str = "system:masters";
 /// The group of all authenticated users.
 pub const AUTHENTICATED: &str = "system:authenticated";
+/// The user name of a client without credentials.
+pub const ANONYMOUS: &str = "system:anonymous";
 /// The group of all clients without credentials.
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
 /// The store key of the ConfigMap that lists revoked credentials. Its entries `users`, `tokens` and `nodes` have one

@@ -22,6 +22,8 @@ use serde_json::Value;
 use crate::admission::pod_security::Level as PodSecurity;
 use crate::external_calls::Answers;
 
+pub use writer::BACKUP_USER;
+
 /// Identifies a resource by the parts of its URL, such as `apps/v1/deployments`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ResourceName {

@@ -24,7 +24,7 @@ pub(crate) mod network_policy;
 pub(crate) mod node;
 pub(crate) mod pod;
 mod pod_certificate;
-mod pod_counts;
+pub(crate) mod pod_counts;
 mod pod_dns;
 mod pod_resources;
 pub(crate) mod pod_update;
@@ -249,7 +249,7 @@ impl fmt::Display for Causes {
 }
 
 /// Maximum size of all annotations of an object together, keys and values, as in Kubernetes.
-const ANNOTATIONS_BYTES_MAX: usize = 256 << 10;
+pub(crate) const ANNOTATIONS_BYTES_MAX: usize = 256 << 10;
 
 /// Validates the metadata of an object of any kind.
 pub(super) fn check_metadata(object: &Value, name_rule: names::Rule, causes: &mut Causes) {

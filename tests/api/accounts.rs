@@ -304,6 +304,29 @@ async fn tokens_can_be_verified_with_the_published_keys() {
     assert!(key.verify(text.as_bytes(), &decode(signature)).is_ok());
 }
 
+#[actix_web::test]
+async fn a_binding_opens_only_the_published_keys_to_strangers() {
+    let (_backend, admin_api, secured_api, _) = apis_with_ci_token().await;
+    let rbac = "/apis/rbac.authorization.k8s.io/v1";
+    assert_eq!(get(&secured_api, "/openid/v1/jwks").await.code, 401);
+    let role =
+        json!({"metadata": {"name": "r"}, "rules": [{"verbs": ["get"], "nonResourceURLs": ["*"]}]});
+    post(&admin_api, &format!("{rbac}/clusterroles"), &role).await;
+    let binding = json!({
+        "metadata": {"name": "r"}, "roleRef": {"kind": "ClusterRole", "name": "r"},
+        "subjects": [{"kind": "Group", "name": "system:unauthenticated"}],
+    });
+    let bound = post(&admin_api, &format!("{rbac}/clusterrolebindings"), &binding).await;
+    assert!(bound.header("warning").contains("system:unauthenticated"));
+    for (path, code) in [
+        ("/openid/v1/jwks", 200),
+        ("/.well-known/openid-configuration", 200),
+        ("/metrics", 401),
+    ] {
+        assert_eq!(get(&secured_api, path).await.code, code, "{path}");
+    }
+}
+
 /// A ServiceAccount can be updated.
 #[actix_web::test]
 async fn serviceaccount_update() {

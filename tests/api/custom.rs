@@ -265,25 +265,6 @@ async fn server_side_apply_works_for_built_in_kinds() {
     apply(&api, uri, "two", &config("{b: x, c: x}")).await;
     let remaining = apply(&api, uri, "one", &config("{a: z}")).await.json();
     assert_eq!(remaining["data"], json!({"a": "z", "b": "x", "c": "x"}));
-    // An object has no field owners until its first server-side apply.
-    let plain = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "d"}, "data": {"a": "x"}});
-    let created = post(&api, "/api/v1/namespaces/default/configmaps", &plain)
-        .await
-        .json();
-    assert_eq!(created["metadata"]["managedFields"], Value::Null);
-    let uri = "/api/v1/namespaces/default/configmaps/d";
-    let refused = apply(
-        &api,
-        uri,
-        "one",
-        &config("{a: z}").replace("name: c", "name: d"),
-    )
-    .await;
-    let message = refused.assert_fails(409, "Conflict")["message"].clone();
-    assert!(
-        message.as_str().unwrap().contains("before-first-apply"),
-        "{message}"
-    );
 }
 
 #[actix_web::test]

@@ -48,7 +48,7 @@ pub const NO_STORE: &str = "backups need an object store, and this node has none
 
 pub(crate) const CLAIM_KIND: &str = "PersistentVolumeClaim";
 pub(crate) const WRITER: Writer = Writer {
-    user: "system:kagero:backup",
+    user: kagero_resource::request::BACKUP_USER,
 };
 /// How often a write is tried while the cluster is busy or has no leader. Together this outlasts an election.
 const WRITE_ATTEMPTS_MAX: usize = 10;

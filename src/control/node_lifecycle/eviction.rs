@@ -11,7 +11,9 @@ use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::pods::{is_terminated, is_terminating, is_tied, is_unique};
 use kagero_resource::cache::shutdown::last_shutdown;
-use kagero_resource::cache::taints::{NOT_READY, UNREACHABLE, taints, tolerations};
+use kagero_resource::cache::taints::{
+    DEFAULT_TOLERATION_SECONDS, NOT_READY, UNREACHABLE, taints, tolerations,
+};
 use kagero_resource::{Cache, Deletion, ObjectKey, Verb};
 use rand::RngCore;
 
@@ -23,7 +25,7 @@ const COMPONENT: &str = "taint-eviction-controller";
 /// The time from a node becoming unready until its pods are evicted. A node becomes unready 10 s after its last
 /// heartbeat, so its pods are replaced after 15 s. That time is enough for a process to restart or the network to
 /// recover.
-const EVICTION_DELAY: Duration = Duration::from_secs(5);
+const EVICTION_DELAY: Duration = Duration::from_secs(DEFAULT_TOLERATION_SECONDS as u64);
 /// In a full outage (no node is ready), unready nodes keep their pods. This is the time until the next check.
 const OUTAGE_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How often to check whether a pod of an unready node can still run nowhere else.

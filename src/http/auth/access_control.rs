@@ -34,6 +34,9 @@ use crate::transport::connections::Activity;
 /// server's version.
 const PUBLIC_PATHS: [&str; 4] = ["/healthz", "/livez", "/readyz", "/version"];
 
+/// The public keys of ServiceAccount tokens. They need no authentication if RBAC gives them to `system:unauthenticated`.
+const PUBLISHABLE_PATHS: [&str; 2] = ["/.well-known/openid-configuration", "/openid/v1/jwks"];
+
 /// Reads this node's newest state, without waiting for a particular revision.
 const ANY_REVISION: Consistency = Consistency::AtLeast(0);
 
@@ -149,7 +152,7 @@ pub(crate) async fn admit(
     request: &ServiceRequest,
 ) -> Result<web::Data<Context>, Status> {
     let path = request.path();
-    if PUBLIC_PATHS.contains(&path) {
+    if PUBLIC_PATHS.contains(&path) || is_published(server, path).await {
         request.extensions_mut().insert(Identity::anonymous());
         return Ok(server.clone());
     }
@@ -184,6 +187,16 @@ pub(crate) async fn admit(
     }
     request.extensions_mut().insert(identity);
     Ok(web::Data::new(context))
+}
+
+/// Whether `path` is among the [`PUBLISHABLE_PATHS`], and an administrator has opened it to everybody.
+async fn is_published(server: &Context, path: &str) -> bool {
+    let access = Access {
+        verb: "get",
+        target: Target::Path(path),
+    };
+    let is_open = |policy: Rc<Policy>| policy.allows(&Identity::anonymous().user, &access);
+    PUBLISHABLE_PATHS.contains(&path) && server.policy().await.is_ok_and(is_open)
 }
 
 /// Ends the connection after a response to a client without credentials, which could otherwise pipeline thousands of

@@ -15,7 +15,8 @@ use actix_web::http::header::{AUTHORIZATION, HOST, HeaderMap, ORIGIN};
 use actix_web::{HttpMessage, HttpRequest, web};
 use kagero_env::network::Certificate;
 use kagero_resource::rbac::{
-    AUTHENTICATED, Access, MASTERS, SERVICE_ACCOUNT_PREFIX, Target, UNAUTHENTICATED, User,
+    ANONYMOUS, AUTHENTICATED, Access, MASTERS, SERVICE_ACCOUNT_PREFIX, Target, UNAUTHENTICATED,
+    User,
 };
 use kagero_resource::request::{INTERNAL_USER_PREFIX, flow_name};
 use kagero_resource::{Status, limits};
@@ -23,8 +24,6 @@ use kagero_resource::{Status, limits};
 use super::token_cache::SignedToken;
 use crate::context::Context;
 
-/// The user name of a client without credentials.
-const ANONYMOUS: &str = "system:anonymous";
 /// The prefix of the headers that carry the extra data of an impersonated user.
 const EXTRA_HEADER_PREFIX: &str = "impersonate-extra-";
 

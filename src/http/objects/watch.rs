@@ -4,6 +4,8 @@
 //! match the selector, the client sees `ADDED`. If it stops matching, the client sees `DELETED`. If a client is too slow,
 //! its subscription ends, and the client reconnects with the last revision that it saw.
 
+mod by_websocket;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +13,7 @@ use std::time::Duration;
 use actix_web::error::ErrorInternalServerError;
 use actix_web::{HttpResponse, web};
 use bytes::Bytes;
-use futures::stream;
+use futures::{TryStreamExt, future, stream};
 use jiff::Timestamp;
 use kagero_env::memory::Reservation;
 use kagero_protocol::messages::Consistency;
@@ -36,6 +38,7 @@ use crate::request::selection::Selection;
 use crate::response::answer;
 use crate::response::render::Renderer;
 use crate::response::text::{CHUNK_BYTES, Pieces, Text};
+use crate::streams::upgrade::UpgradeRequest;
 use crate::transport::connection::WriteTimeoutGuard;
 
 /// A watch without `timeoutSeconds` lasts at least this long and at most twice as long, as in Kubernetes. The duration
@@ -85,10 +88,21 @@ pub(crate) async fn watch(call: Call) -> Result<HttpResponse, Status> {
         .context
         .subscribe(selection.scan_prefix().to_owned(), after_revision)
         .await;
+    let websocket = UpgradeRequest::of(call.request.headers())
+        .filter(|upgrade| matches!(upgrade, UpgradeRequest::WebSocket { .. }));
     let subscription = match subscribe_result {
         Ok(subscription) => subscription,
         // 410 means that the revision is too old. Kubernetes sends this error as an event of the watch.
-        Err(status) if status.code == 410 => return Ok(answer::json(error_line(&status))),
+        Err(status) if status.code == 410 => {
+            let Some(upgrade) = websocket else {
+                return Ok(answer::json(error_line(&status)));
+            };
+            let (error, deadline) = (
+                stream::once(future::err(status)),
+                Instant::now() + END_GRACE_PERIOD,
+            );
+            return Ok(by_websocket::accept(&call, &upgrade, error, deadline));
+        }
         Err(status) => return Err(status),
     };
     let reservation = call
@@ -130,9 +144,15 @@ pub(crate) async fn watch(call: Call) -> Result<HttpResponse, Status> {
         ends_at: now + timeout,
         has_ended: false,
     };
+    let pieces = stream::unfold(watcher, Watcher::next_piece);
+    if let Some(upgrade) = websocket {
+        let deadline = now + timeout + END_GRACE_PERIOD;
+        return Ok(by_websocket::accept(&call, &upgrade, pieces, deadline));
+    }
+    // An error aborts the response. The client then lists the objects again and opens a new watch.
     Ok(HttpResponse::Ok()
         .content_type("application/json")
-        .streaming(stream::unfold(watcher, Watcher::next_piece)))
+        .streaming(pieces.map_err(ErrorInternalServerError)))
 }
 
 fn watch_timeout(call: &Call) -> Result<Duration, Status> {
@@ -270,7 +290,7 @@ impl EventEncoder {
     }
 }
 
-type Piece = Result<Bytes, actix_web::Error>;
+type Piece = Result<Bytes, Status>;
 
 impl Watcher {
     /// Returns the next piece of the response. Also returns the watcher, as `stream::unfold` requires.
@@ -287,8 +307,7 @@ impl Watcher {
             }
             match self.next_lines().await {
                 Ok(lines) => self.unsent = lines,
-                // The error aborts the response. The client then lists the objects again and opens a new watch.
-                Err(error) => return Some((Err(ErrorInternalServerError(error)), self)),
+                Err(error) => return Some((Err(error), self)),
             }
             tokio::task::yield_now().await;
         }

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
-use actix_web::http::header::{self, HeaderMap};
+use actix_web::http::header::{self, HeaderMap, HeaderValue};
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use futures::future::LocalBoxFuture;
 use kagero_env::network::BoxStream;
 use kagero_resource::Status;
@@ -29,6 +29,9 @@ pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The header in which a SPDY client offers its subprotocols.
 const STREAM_PROTOCOL_HEADER: &str = "X-Stream-Protocol-Version";
+
+/// A browser cannot set a WebSocket's headers, so it sends its token as a subprotocol with this prefix.
+const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
 type OnUpgrade = Box<dyn FnOnce(BoxStream) -> LocalBoxFuture<'static, ()>>;
 
@@ -104,6 +107,12 @@ impl UpgradeRequest {
                 "unable to upgrade: unable to negotiate protocol: client supports [{offered}], server accepts [{supported}]"
             ))
         })
+    }
+
+    /// The subprotocol that the client prefers; "" if it names none.
+    pub(crate) fn first_offer(&self) -> &str {
+        let (Self::WebSocket { offered, .. } | Self::Spdy { offered }) = self;
+        offered.first().map_or("", String::as_str)
     }
 
     /// Whether the client asked for this protocol by name.
@@ -182,6 +191,36 @@ impl Upgrade {
     }
 }
 
+/// Moves a token from the subprotocols to the header `Authorization`, unless the request has that. So it is neither
+/// confirmed as a subprotocol nor passed on to a pod.
+pub(crate) fn move_token_from_protocols(headers: &mut HeaderMap) {
+    if !headers.contains_key(header::SEC_WEBSOCKET_PROTOCOL) {
+        return;
+    }
+    let Some(UpgradeRequest::WebSocket { offered, .. }) = UpgradeRequest::of(headers) else {
+        return;
+    };
+    let (tokens, protocols): (Vec<_>, Vec<_>) = offered
+        .into_iter()
+        .partition(|offer| offer.starts_with(TOKEN_PROTOCOL_PREFIX));
+    let Some(encoded) = tokens.first() else {
+        return;
+    };
+    headers.remove(header::SEC_WEBSOCKET_PROTOCOL);
+    if !protocols.is_empty()
+        && let Ok(protocols) = HeaderValue::try_from(protocols.join(", "))
+    {
+        headers.insert(header::SEC_WEBSOCKET_PROTOCOL, protocols);
+    }
+    // A token that cannot be read is refused like a missing one.
+    if !headers.contains_key(header::AUTHORIZATION)
+        && let Ok(token) = URL_SAFE_NO_PAD.decode(&encoded[TOKEN_PROTOCOL_PREFIX.len()..])
+        && let Ok(value) = HeaderValue::from_bytes(&[b"Bearer ", &*token].concat())
+    {
+        headers.insert(header::AUTHORIZATION, value);
+    }
+}
+
 /// The error for a request that needs an upgrade but did not ask for one.
 pub(crate) fn upgrade_required() -> Status {
     Status::bad_request("Upgrade request required")
@@ -195,7 +234,7 @@ mod tests {
         let mut headers = HeaderMap::new();
         for (name, value) in pairs {
             let name = header::HeaderName::from_bytes(name.as_bytes()).unwrap();
-            headers.append(name, header::HeaderValue::from_str(value).unwrap());
+            headers.append(name, HeaderValue::from_str(value).unwrap());
         }
         headers
     }
@@ -219,6 +258,22 @@ mod tests {
             UpgradeRequest::of(&headers(&[("Upgrade", "websocket")])),
             None
         );
+    }
+
+    #[test]
+    fn a_token_among_the_subprotocols_becomes_the_authorization() {
+        let mut headers = headers(&[
+            ("Connection", "Upgrade"),
+            ("Upgrade", "websocket"),
+            ("Sec-WebSocket-Key", "a"),
+            (
+                "Sec-WebSocket-Protocol",
+                "base64url.bearer.authorization.k8s.io.YS5i, v1",
+            ),
+        ]);
+        move_token_from_protocols(&mut headers);
+        assert_eq!(headers.get(header::AUTHORIZATION).unwrap(), "Bearer a.b");
+        assert_eq!(headers.get(header::SEC_WEBSOCKET_PROTOCOL).unwrap(), "v1");
     }
 
     #[test]

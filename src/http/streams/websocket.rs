@@ -4,10 +4,12 @@
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter};
 
 /// The longest piece of a message, in bytes.
 const PIECE_BYTES_MAX: usize = 16 << 10;
+/// The longest header of a server's frame, in bytes.
+const HEADER_BYTES_MAX: usize = 10;
 /// The longest payload of a control frame, in bytes (RFC 6455, 5.5).
 const CONTROL_BYTES_MAX: u64 = 125;
 
@@ -181,6 +183,23 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     }
 }
 
+/// Writes the header of a frame that is a whole message.
+fn put_header(frame: &mut BytesMut, opcode: u8, length: usize) {
+    frame.put_u8(FIN | opcode);
+    // The values 126 and 127 mean that the real length follows in 2 or 8 bytes.
+    match length {
+        0..126 => frame.put_u8(length as u8),
+        126..0x1_0000 => {
+            frame.put_u8(126);
+            frame.put_u16(length as u16);
+        }
+        _ => {
+            frame.put_u8(127);
+            frame.put_u64(length as u64);
+        }
+    }
+}
+
 /// Writes frames to a client.
 pub(crate) struct Writer<W>(W);
 
@@ -192,20 +211,8 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     /// Sends one frame, whose payload is the two `parts` joined together.
     async fn send_frame(&mut self, opcode: u8, parts: [&[u8]; 2]) -> io::Result<()> {
         let length = parts[0].len() + parts[1].len();
-        let mut frame = BytesMut::with_capacity(length + 10); // the header has at most 10 bytes
-        frame.put_u8(FIN | opcode);
-        // The values 126 and 127 mean that the real length follows in 2 or 8 bytes.
-        match length {
-            0..126 => frame.put_u8(length as u8),
-            126..0x1_0000 => {
-                frame.put_u8(126);
-                frame.put_u16(length as u16);
-            }
-            _ => {
-                frame.put_u8(127);
-                frame.put_u64(length as u64);
-            }
-        }
+        let mut frame = BytesMut::with_capacity(HEADER_BYTES_MAX + length);
+        put_header(&mut frame, opcode, length);
         for part in parts {
             frame.put_slice(part);
         }
@@ -221,6 +228,21 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     /// Sends a text message.
     pub(crate) async fn send_text(&mut self, text: &str) -> io::Result<()> {
         self.send_frame(TEXT, [&[], text.as_bytes()]).await
+    }
+
+    /// Sends text messages, each given in parts. Short parts are written together, and long ones are not copied.
+    pub(crate) async fn send_texts(&mut self, messages: Vec<Vec<Bytes>>) -> io::Result<()> {
+        let mut out = BufWriter::with_capacity(PIECE_BYTES_MAX, &mut self.0);
+        let mut header = BytesMut::with_capacity(HEADER_BYTES_MAX);
+        for parts in messages {
+            header.clear();
+            put_header(&mut header, TEXT, parts.iter().map(Bytes::len).sum());
+            out.write_all(&header).await?;
+            for part in parts {
+                out.write_all(&part).await?;
+            }
+        }
+        out.flush().await
     }
 
     /// Sends a message whose first byte is a channel number. Kubernetes uses channels to separate stdout, stderr and

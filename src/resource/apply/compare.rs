@@ -119,12 +119,16 @@ fn compare_items(old: &[&Value], new: &[&Value], value_type: ValueType<'_>) -> C
 /// Whether the field has no parts that can be owned separately. This is the case if the old and the new value are each
 /// absent, scalar, empty or atomic (always owned as a whole).
 fn is_leaf(before: Option<&Value>, after: Option<&Value>, value_type: ValueType<'_>) -> bool {
-    let has_parts = |value: &Value| match value {
+    let has_parts = |value: &Value| has_parts(value, value_type);
+    !before.is_some_and(has_parts) && !after.is_some_and(has_parts)
+}
+
+pub(super) fn has_parts(value: &Value, value_type: ValueType<'_>) -> bool {
+    match value {
         Value::Object(members) => !value_type.is_atomic() && !members.is_empty(),
         Value::Array(items) => !matches!(value_type.list(), ListType::Atomic) && !items.is_empty(),
         _ => false,
-    };
-    !before.is_some_and(has_parts) && !after.is_some_and(has_parts)
+    }
 }
 
 /// The member names that occur in either object, without duplicates.

@@ -26,6 +26,22 @@ const ENTRIES_MAX: usize = 100;
 /// copy of the owner's name and of the field's path. An error message has no room for more conflicts anyway.
 const CONFLICTS_LISTED_MAX: usize = 1_000;
 
+/// Where a client-side `kubectl apply` keeps its configuration.
+pub(crate) const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// The metadata that no manager owns: the name, and the fields that only the server writes.
+pub(super) const SERVER_FIELDS: [&str; 10] = [
+    "creationTimestamp",
+    "deletionGracePeriodSeconds",
+    "deletionTimestamp",
+    "generation",
+    "managedFields",
+    "name",
+    "namespace",
+    "resourceVersion",
+    "selfLink",
+    "uid",
+];
+
 /// The manager that makes a write, and the time of the write.
 #[derive(Clone, Copy, Debug)]
 pub struct Writer<'a> {
@@ -102,6 +118,7 @@ impl Managers {
     ///
     /// If the status is a subresource, `initial_object` is the object with its initial status. Status fields that still
     /// have their initial value get no owner.
+    #[deprecated = "record an `update` from null by the manager `BEFORE_FIRST_APPLY`"]
     pub fn before_first_apply(
         object: &Value,
         initial_object: Option<&Value>,
@@ -164,6 +181,19 @@ impl Managers {
         writer: Writer<'_>,
         force: bool,
     ) -> Result<Value, Vec<Conflict>> {
+        let contested = |written: &FieldSet| (!force).then(|| written.clone());
+        self.apply_unless_contested(object, config, value_type, writer, contested)
+    }
+
+    /// Like [`Self::apply`]. `contested` says which of the changed fields the writer may not take from others, if any.
+    pub(crate) fn apply_unless_contested(
+        &mut self,
+        object: &Value,
+        config: &Value,
+        value_type: ValueType<'_>,
+        writer: Writer<'_>,
+        contested: impl FnOnce(&FieldSet) -> Option<FieldSet>,
+    ) -> Result<Value, Vec<Conflict>> {
         self.adapt_to_schema(value_type);
         let config_fields = fields_of(config, value_type);
         if self.is_empty() {
@@ -190,8 +220,8 @@ impl Managers {
         }
         let after = with_zero_values(&merged, value_type);
         let changes = compare(&before, &after, value_type);
-        let conflicts = self.conflicts(&changes.written, writer);
-        if !force && !conflicts.is_empty() {
+        let conflicts = contested(&changes.written).map(|fields| self.conflicts(&fields, writer));
+        if let Some(conflicts) = conflicts.filter(|conflicts| !conflicts.is_empty()) {
             return Err(conflicts);
         }
         for other in &mut self.0 {
@@ -357,11 +387,33 @@ fn compare_with_zero_values(
     after: &Value,
     value_type: ValueType<'_>,
 ) -> Comparison {
+    let differing_part = |object: &Value, other: &Value| {
+        let mut part = Value::Object(differing_members(object, other));
+        value_type.add_zero_values(&mut part);
+        part
+    };
     compare(
-        &with_zero_values(before, value_type),
-        &with_zero_values(after, value_type),
+        &differing_part(before, after),
+        &differing_part(after, before),
         value_type,
     )
+}
+
+/// Copies the members of an object that differ in `other`, and likewise its metadata, without the server's fields.
+fn differing_members(object: &Value, other: &Value) -> Map<String, Value> {
+    let copy = |object: &Value, other: &Value, skipped: &[&str]| -> Map<String, Value> {
+        let members = object.as_object().into_iter().flatten();
+        members
+            .filter(|(name, value)| {
+                !skipped.contains(&name.as_str()) && other.get(name) != Some(value)
+            })
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .collect()
+    };
+    let mut members = copy(object, other, &["metadata"]);
+    let metadata = copy(&object["metadata"], &other["metadata"], &SERVER_FIELDS);
+    members.insert("metadata".to_owned(), metadata.into());
+    members
 }
 
 /// Copies an object and adds the zero values. `object` is null if the object does not exist yet.
@@ -377,25 +429,15 @@ fn with_zero_values(object: &Value, value_type: ValueType<'_>) -> Value {
 
 /// Removes the fields that no manager owns: `apiVersion`, `kind`, the name, and the fields that only the server writes.
 fn without_server_fields(mut fields: FieldSet) -> FieldSet {
-    const SERVER_FIELDS: [&str; 10] = [
-        "f:creationTimestamp",
-        "f:deletionGracePeriodSeconds",
-        "f:deletionTimestamp",
-        "f:generation",
-        "f:managedFields",
-        "f:name",
-        "f:namespace",
-        "f:resourceVersion",
-        "f:selfLink",
-        "f:uid",
-    ];
     fields.includes_self = false;
     fields.children.remove("f:apiVersion");
     fields.children.remove("f:kind");
     if let Some(metadata) = fields.children.get_mut("f:metadata") {
-        metadata
-            .children
-            .retain(|step, _| !SERVER_FIELDS.contains(&step.as_str()));
+        metadata.children.retain(|step, _| {
+            !step
+                .strip_prefix("f:")
+                .is_some_and(|name| SERVER_FIELDS.contains(&name))
+        });
         metadata.includes_self = false;
         if metadata.is_empty() {
             fields.children.remove("f:metadata");
@@ -411,7 +453,6 @@ pub fn changed_fields(before: &Value, after: &Value, value_type: ValueType<'_>) 
 
 /// The configuration that a client-side `kubectl apply` stored in an annotation.
 pub fn last_applied(object: &Value) -> Option<Value> {
-    const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
     let text = object["metadata"]["annotations"][LAST_APPLIED_ANNOTATION].as_str()?;
     let config = document::from_json(text.as_bytes()).ok()?.value;
     config.is_object().then_some(config)

@@ -250,6 +250,7 @@ fn an_update_owns_the_maps_that_it_adds() {
 }
 
 #[test]
+#[expect(deprecated, reason = "it was released")]
 fn a_status_written_before_the_first_apply_has_an_owner() {
     let initial_object = deployment(json!({"replicas": 1}));
     let mut object = initial_object.clone();
@@ -356,6 +357,16 @@ fn without_empty(value: &Value) -> Value {
 }
 
 proptest! {
+    #[test]
+    fn a_creator_owns_what_an_update_from_nothing_gives(mut object in arbitrary_deployment(), key in "[a\"/]{0,3}") {
+        object["metadata"]["labels"] = json!({ key.clone(): "" });
+        object["metadata"]["finalizers"] = json!([key, "a", "b"]);
+        let mut managers = Managers::default();
+        managers.update(&Value::Null, &object, deployment_type(), writer("m"));
+        let json = creator_json(&object, &[], deployment_type(), writer("m")).unwrap();
+        prop_assert_eq!(String::from_utf8(json).unwrap(), managers.to_json().to_string());
+    }
+
     /// After any sequence of applies, the object contains the whole last configuration, and no manager owns a field
     /// that does not exist. Applying the last configuration again changes nothing.
     #[test]

@@ -74,7 +74,7 @@ impl<'a> ValueType<'a> {
             {
                 Self::Object(object_type)
             }
-            (Shape::One(_), Some(_)) => Self::Value(shape, Ownership::Atomic),
+            (Shape::One(_), _) => Self::Value(shape, Ownership::Atomic),
             _ => Self::Value(shape, ownership),
         }
     }
@@ -103,25 +103,31 @@ impl<'a> ValueType<'a> {
         }
     }
 
-    /// Adds the fields that Kubernetes' Go types always have: `{}` for a struct field that is not a pointer, and null
-    /// for a required list or map. These fields are then present both before and after a write, so they do not count as
+    /// The members that Kubernetes' Go types always have, sorted by name: `{}` for a struct field that is not a pointer,
+    /// and null for a required list or map.
+    pub(super) fn zero_members(self) -> impl Iterator<Item = (&'static str, Value)> {
+        let fields = match self {
+            Self::Object(object_type) => object_type.fields(),
+            _ => &[],
+        };
+        fields.iter().filter_map(|field| {
+            let zero = match (field.presence, field.shape) {
+                (Presence::Pointer, _) => return None,
+                (_, Shape::One(Leaf::Object(_))) => json!({}),
+                (Presence::Required, shape) if !matches!(shape, Shape::One(_)) => Value::Null,
+                _ => return None,
+            };
+            Some((field.name, zero))
+        })
+    }
+
+    /// Adds the [`Self::zero_members`]. They are then present both before and after a write, so they do not count as
     /// changed, and no manager becomes their owner.
     pub(super) fn add_zero_values(self, value: &mut Value) {
         match value {
             Value::Object(members) => {
-                if let Self::Object(object_type) = self {
-                    for field in object_type.fields() {
-                        let is_object = matches!(field.shape, Shape::One(Leaf::Object(_)));
-                        let zero_value = match field.presence {
-                            Presence::Pointer => continue,
-                            _ if is_object => json!({}),
-                            Presence::Required if !matches!(field.shape, Shape::One(_)) => {
-                                Value::Null
-                            }
-                            _ => continue,
-                        };
-                        members.entry(field.name).or_insert(zero_value);
-                    }
+                for (name, zero) in self.zero_members() {
+                    members.entry(name).or_insert(zero);
                 }
                 for (name, value) in members {
                     self.member(name).add_zero_values(value);

@@ -9,6 +9,10 @@ use k8s_openapi::api::core::v1::{Node, Pod, Taint, Toleration};
 pub const NOT_READY: &str = "node.kubernetes.io/not-ready";
 /// The node does not answer.
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+/// The taints of a node that is lost.
+pub const HEALTH_TAINT_KEYS: [&str; 2] = [NOT_READY, UNREACHABLE];
+/// How long a pod without its own toleration stays on a node with one of the [`HEALTH_TAINT_KEYS`].
+pub const DEFAULT_TOLERATION_SECONDS: u8 = 5;
 /// The node is cordoned.
 pub const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// The node's machine has a termination notice: the cloud will soon shut it down.
@@ -38,7 +42,7 @@ pub fn taints(node: &Node) -> &[Taint] {
     spec.and_then(|s| s.taints.as_deref()).unwrap_or_default()
 }
 
-/// The pod's tolerations that match a taint. As in Kubernetes, a toleration matches if all of these are true:
+/// The pod's own tolerations that match a taint. As in Kubernetes, a toleration matches if all of these are true:
 ///
 /// - Its effect is empty or equals the taint's effect.
 /// - Its key equals the taint's key, or its key is empty and its operator is `Exists`.
@@ -46,7 +50,17 @@ pub fn taints(node: &Node) -> &[Taint] {
 pub fn tolerations<'a>(pod: &'a Pod, taint: &'a Taint) -> impl Iterator<Item = &'a Toleration> {
     let tolerations = pod.spec.as_ref().and_then(|s| s.tolerations.as_deref());
     let tolerations = tolerations.unwrap_or_default().iter();
-    tolerations.filter(|toleration| matches_taint(toleration, taint))
+    tolerations.filter(|toleration| matches_taint(toleration, taint) && !is_default(toleration))
+}
+
+/// Whether the API has added the toleration. No other has a `value` that is present and empty.
+pub fn is_default(toleration: &Toleration) -> bool {
+    toleration.value.as_deref() == Some("")
+        && toleration.toleration_seconds == Some(DEFAULT_TOLERATION_SECONDS.into())
+        && toleration
+            .key
+            .as_deref()
+            .is_some_and(|key| HEALTH_TAINT_KEYS.contains(&key))
 }
 
 /// Whether the pod tolerates the taint, even if only for a limited time. As in Kubernetes, every pod that is not

@@ -1,7 +1,4 @@
 //! Kubernetes' defaults for pods and pod templates.
-//!
-//! Kubernetes' default tolerations (not-ready, unreachable) are not added. In Kagero, a pod's tolerations do not
-//! decide how soon the pod is replaced after its node becomes unreachable.
 
 use serde_json::{Value, json};
 
@@ -12,6 +9,15 @@ use crate::schema::quantity::Quantity;
 /// The default mode of files from ConfigMaps, Secrets and the downward API.
 const FILE_MODE: i32 = 0o644;
 
+/// Sets a pod's ServiceAccount. `default` is not among the defaults of [`spec`], because no field manager owns it.
+pub(crate) fn set_account(spec: &mut Value) {
+    let deprecated_account = non_empty_str(&spec["serviceAccount"]);
+    let account = deprecated_account.unwrap_or("default").to_owned();
+    set_default(spec, "serviceAccountName", account);
+    // Old clients still read the deprecated field `serviceAccount`.
+    spec["serviceAccount"] = spec["serviceAccountName"].clone();
+}
+
 /// Sets the defaults of `Pod.spec`: all defaults of a pod template, and some more that only pods get.
 pub(crate) fn spec(spec: &mut Value) {
     template_spec(spec);
@@ -21,11 +27,11 @@ pub(crate) fn spec(spec: &mut Value) {
     if grace_seconds.as_i64().is_some_and(i64::is_negative) {
         *grace_seconds = 1.into();
     }
-    let deprecated_account = non_empty_str(&spec["serviceAccount"]);
-    let account = deprecated_account.unwrap_or("default").to_owned();
-    set_default(spec, "serviceAccountName", account);
-    // Old clients still read the deprecated field `serviceAccount`.
-    spec["serviceAccount"] = spec["serviceAccountName"].clone();
+    if non_empty_str(&spec["serviceAccountName"]).is_some()
+        || non_empty_str(&spec["serviceAccount"]).is_some()
+    {
+        set_account(spec);
+    }
     for list in ["initContainers", "containers"] {
         for container in items_mut(spec, list) {
             default_requests_to_limits(&mut container["resources"]);
@@ -320,7 +326,6 @@ mod tests {
             ],
             "restartPolicy": "Always", "dnsPolicy": "ClusterFirst", "terminationGracePeriodSeconds": 30,
             "schedulerName": "default-scheduler", "securityContext": {}, "enableServiceLinks": true,
-            "serviceAccountName": "default", "serviceAccount": "default",
         });
         assert_eq!(pod, expected);
         let mut defaulted_twice = pod.clone();

@@ -129,6 +129,7 @@ pub(super) const KIND: Kind = Kind {
                     copy_field(&mut new["spec"], &current["spec"], field);
                 }
             }
+            defaults::pod::set_account(&mut new["spec"]);
             // The spec is immutable, so a pod that was stored without divisors stays so.
             if !defaults::pod::lacks_divisors(&current["spec"]) {
                 defaults::pod::set_divisors(&mut new["spec"]);
@@ -141,6 +142,7 @@ pub(super) const KIND: Kind = Kind {
 };
 
 fn prepare_for_create(object: &mut Value) {
+    defaults::pod::set_account(&mut object["spec"]);
     defaults::pod::set_divisors(&mut object["spec"]);
     let qos_class = defaults::pod::quality_of_service(&object["spec"]);
     object["status"] = json!({"phase": "Pending", "qosClass": qos_class});

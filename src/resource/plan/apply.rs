@@ -2,15 +2,21 @@
 
 use serde_json::Value;
 
-use super::super::apply::{self, Conflict, FieldSet, Managers, ValueType};
+use super::super::apply::{
+    self, BEFORE_FIRST_APPLY, Conflict, FieldSet, LAST_APPLIED_ANNOTATION, Managers, ValueType,
+    Writer,
+};
 use super::super::request::{Plan, PlanInputs, Status};
 use super::super::schema::document;
 use super::super::schema::json::{non_empty_str, remove};
-use super::super::validate::Causes;
+use super::super::validate::{ANNOTATIONS_BYTES_MAX, Causes};
 use super::decode::{Decoded, ManagedFieldsSource, schema_mismatch};
-use super::managed_fields::writer;
+use super::managed_fields::{value_type, writer};
 use super::update::{check_preconditions, replace};
 use super::{Context, StoredObject, create};
+
+/// The manager of `kubectl apply --server-side`.
+const KUBECTL: &str = "kubectl";
 
 /// Merges the applied configuration (`body`) into the stored object, or creates the object if it does not exist.
 pub(super) fn plan(
@@ -18,10 +24,6 @@ pub(super) fn plan(
     body: &Value,
     inputs: &mut PlanInputs<'_>,
 ) -> Result<Plan, Status> {
-    if ctx.kind.rules.translate_stored.is_some() {
-        let why = "apply the configuration in the version in which objects are stored";
-        return Err(Status::unsupported_media_type(why));
-    }
     let name = ctx.name()?;
     let key = ctx.kind.key(ctx.namespace(), name);
     if ctx.view.get(&key).is_some() {
@@ -41,17 +43,7 @@ pub(super) fn plan(
         causes.required("metadata.name", "name or generateName is required");
         return Err(Status::invalid(ctx.kind, "", &causes));
     }
-    let mut managers = Managers::default();
-    let value_type = ValueType::of(ctx.kind);
-    let api_version = ctx.kind.api_version();
-    let writer = writer(ctx, &api_version, inputs.now);
-    let force = true; // A new object has no other managers, so there are no conflicts.
-    let object = managers.apply(&Value::Null, &config, value_type, writer, force);
-    let decoded = Decoded {
-        object: ctx.decode_patched(object.map_err(|conflicts| conflict_error(&conflicts))?)?,
-        warnings: Vec::new(),
-        managed_fields: ManagedFieldsSource::Applied(managers.to_json()),
-    };
+    let decoded = merge(ctx, &Value::Null, config, Managers::default(), inputs.now)?;
     create::create(ctx, decoded, inputs)
 }
 
@@ -65,35 +57,77 @@ pub(super) fn merge_config(
     let mut config = validated_config(ctx, body)?;
     check_preconditions(ctx, stored, &config)?;
     remove(&mut config["metadata"], "resourceVersion");
-    let (value_type, current) = (ValueType::of(ctx.kind), &stored.object);
-    let api_version = ctx.kind.api_version();
-    let writer = writer(ctx, &api_version, now);
+    let current = &stored.object;
     let mut managers = Managers::read(&current["metadata"]["managedFields"]);
     if managers.is_empty() {
-        // Fields that client-side `kubectl apply` has set count as owned by the server-side manager `kubectl`.
-        let last_applied = if writer.manager == "kubectl" {
-            unchanged_since_last_applied(ctx, current, value_type)
-        } else {
-            FieldSet::default()
+        let writer = Writer {
+            manager: BEFORE_FIRST_APPLY,
+            ..writer(ctx, current, now)
         };
-        let initial_object = with_initial_status(ctx, current);
-        managers = Managers::before_first_apply(
-            current,
-            initial_object.as_ref(),
-            &last_applied,
-            value_type,
-            &api_version,
-        );
+        let mut existing = current.clone();
+        keep_writable_part(ctx, &mut existing);
+        managers.update(&Value::Null, &existing, value_type(ctx, current), writer);
     }
-    let force = ctx.request.options.force;
-    let object = managers.apply(current, &config, value_type, writer, force);
-    let object = object.map_err(|conflicts| conflict_error(&conflicts))?;
-    document::check(&object).map_err(|exceeded| Status::too_large(exceeded.to_string()))?;
+    merge(ctx, current, config, managers, now)
+}
+
+/// Merges a valid configuration into `current`, which is null for a new object.
+fn merge(
+    ctx: &Context<'_>,
+    current: &Value,
+    mut config: Value,
+    mut managers: Managers,
+    now: jiff::Timestamp,
+) -> Result<Decoded, Status> {
+    let rules = &ctx.kind.rules;
+    if rules.translate_stored.is_some() {
+        // This translates the configuration to the version in which objects and their owners are stored.
+        (rules.set_defaults)(&mut config);
+    }
+    let (value_type, writer) = (value_type(ctx, &config), writer(ctx, &config, now));
+    let is_kubectl = writer.manager == KUBECTL;
+    // What a client-side `kubectl apply` has set passes to the server-side one without a conflict.
+    let contested = |written: &FieldSet| match (ctx.request.options.force, is_kubectl) {
+        (true, _) => None,
+        (false, true) => {
+            Some(written.without(&unchanged_since_last_applied(ctx, current, value_type)))
+        }
+        (false, false) => Some(written.clone()),
+    };
+    let object = managers.apply_unless_contested(current, &config, value_type, writer, contested);
+    let mut object = object.map_err(|conflicts| conflict_error(&conflicts))?;
+    if is_kubectl {
+        update_last_applied(&mut object, &config);
+    }
+    if !current.is_null() {
+        document::check(&object).map_err(|exceeded| Status::too_large(exceeded.to_string()))?;
+    }
+    if let Some(translate) = rules.translate_stored {
+        translate(&mut object);
+    }
     Ok(Decoded {
         object: ctx.decode_patched(object)?,
         warnings: Vec::new(),
         managed_fields: ManagedFieldsSource::Applied(managers.to_json()),
     })
+}
+
+/// Keeps the annotation of a client-side `kubectl apply` up to date, so that a later one removes the right fields.
+fn update_last_applied(object: &mut Value, config: &Value) {
+    if non_empty_str(&object["metadata"]["annotations"][LAST_APPLIED_ANNOTATION]).is_none() {
+        return;
+    }
+    let mut config = config.clone();
+    if let Some(annotations) = config["metadata"].get_mut("annotations") {
+        remove(annotations, LAST_APPLIED_ANNOTATION);
+    }
+    let annotations = &mut object["metadata"]["annotations"];
+    annotations[LAST_APPLIED_ANNOTATION] = format!("{config}\n").into();
+    let pairs = annotations.as_object().into_iter().flatten();
+    let sizes = pairs.map(|(key, value)| key.len() + value.as_str().map_or(0, str::len));
+    if sizes.sum::<usize>() > ANNOTATIONS_BYTES_MAX {
+        remove(annotations, LAST_APPLIED_ANNOTATION);
+    }
 }
 
 /// The fields that client-side `kubectl apply` has set, without those that somebody has changed since.
@@ -111,15 +145,6 @@ fn unchanged_since_last_applied(
         Ok(reapplied) => fields.without(&apply::changed_fields(current, &reapplied, value_type)),
         Err(_) => fields,
     }
-}
-
-/// The object with the status that it had at creation. `None` if its kind has no `status` subresource.
-fn with_initial_status(ctx: &Context<'_>, object: &Value) -> Option<Value> {
-    ctx.kind.subresource("status")?;
-    let mut initial_object = object.clone();
-    remove(&mut initial_object, "status");
-    create::prepare(ctx, &mut initial_object);
-    Some(initial_object)
 }
 
 /// Checks the applied configuration and returns it. No defaults are added and no zero values are removed, because the
@@ -142,10 +167,18 @@ fn validated_config(ctx: &Context<'_>, body: &Value) -> Result<Value, Status> {
         let why = format!("{path}: duplicate entries for key {key}");
         return Err(schema_mismatch(ctx, &why));
     }
-    // A request to the subresource `status` ignores the spec. If the kind has that subresource, a request to the object
-    // itself ignores the status.
-    let is_status = ctx.request.subresource.as_deref() == Some("status");
-    if let Some(members) = config.as_object_mut() {
+    keep_writable_part(ctx, &mut config);
+    Ok(config)
+}
+
+/// A request to the subresource `status` ignores the spec. If the kind has that subresource, a request to the object
+/// itself ignores the status.
+fn keep_writable_part(ctx: &Context<'_>, object: &mut Value) {
+    let is_status = matches!(
+        ctx.request.subresource.as_deref(),
+        Some("status" | "approval")
+    );
+    if let Some(members) = object.as_object_mut() {
         if is_status {
             members.retain(|name, _| {
                 ["apiVersion", "kind", "metadata", "status"].contains(&name.as_str())
@@ -154,7 +187,6 @@ fn validated_config(ctx: &Context<'_>, body: &Value) -> Result<Value, Status> {
             members.remove("status");
         }
     }
-    Ok(config)
 }
 
 fn conflict_error(conflicts: &[Conflict]) -> Status {

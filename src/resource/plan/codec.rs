@@ -146,6 +146,20 @@ pub(crate) fn replace(value: &[u8], range: Range<usize>, part: &Value) -> Bytes 
     Bytes::from(out)
 }
 
+/// Copies a stored value without `managedFields`, and inserts that JSON. `None` if the object has no name.
+pub(crate) fn with_owners(value: &[u8], owners: &[u8]) -> Option<Bytes> {
+    // No member of the metadata sorts between these two.
+    let at = locate(value, &["metadata", "name"])?.start - br#""name":"#.len();
+    let parts: [&[u8]; 5] = [
+        &value[..at],
+        br#""managedFields":"#,
+        owners,
+        b",",
+        &value[at..],
+    ];
+    Some(parts.concat().into())
+}
+
 /// Copies a stored value, and inserts `revision` as its resourceVersion.
 pub fn with_revision(value: &Bytes, revision: Revision) -> Bytes {
     let mut out = Vec::with_capacity(value.len() + REVISION_FIELD_BYTES_MAX);

@@ -15,8 +15,10 @@ use super::super::schema::json::{find, is_non_empty_list, non_empty_str, remove}
 use super::super::validate::ingress::CLASS_ANNOTATION;
 use super::super::validate::{self, Causes, mistakes};
 use super::codec;
-use super::decode::{Decoded, ManagedFieldsSource};
+use super::decode::Decoded;
 use super::escalation;
+use super::managed_fields::FirstOwners;
+use super::tolerations;
 use super::unsupported_fields;
 use super::{
     Context, account, admission, allocation, certificates, claims, conversion, definitions,
@@ -33,6 +35,7 @@ pub(super) fn plan(
 ) -> Result<Plan, Status> {
     let mut decoded = ctx.decode(body.clone())?;
     ctx.check_or_fill_namespace(&mut decoded.object)?;
+    tolerations::Defaults::of(ctx, body).mark(&mut decoded.object);
     if non_empty_str(&decoded.object["metadata"]["resourceVersion"]).is_some() {
         let message = "resourceVersion should not be set on objects to be created";
         return Err(Status::bad_request(message));
@@ -68,7 +71,9 @@ pub(super) fn create(
     let mut comparisons = require_active_namespace(ctx, &object)?;
     comparisons.extend(definitions::require_active_definition(ctx)?);
     set_server_metadata(ctx, &mut object, inputs);
-    let field_warnings = apply_defaults(ctx, &mut object, inputs)?;
+    let field_warnings = apply_defaults(ctx, &mut object);
+    let owners = FirstOwners::of(ctx, &object, decoded.managed_fields, inputs.now);
+    run_admission_plugins(ctx, &mut object, inputs)?;
     let mut object = run_mutating_webhooks(ctx, object, inputs)?;
     super::host_places::record(ctx, &mut object, None);
     super::crossings::mark(ctx, &mut object, None);
@@ -93,10 +98,8 @@ pub(super) fn create(
     webhooks::validate(ctx, &object, &Value::Null)?;
     let pod_range_changes = pod_range::allocate(ctx, &mut object);
     definitions::fill_status(ctx, &mut object, inputs.now);
-    if let ManagedFieldsSource::Applied(fields) = decoded.managed_fields {
-        super::managed_fields::set_owners(&mut object, fields);
-    }
-    let value = codec::encode(&object);
+    super::strangers::warn_of_binding(ctx, &object);
+    let value = owners.encode(ctx, &mut object);
     super::check_size(value.len(), super::OBJECT_BYTES_MAX)?;
     comparisons.push(Compare {
         key: key.clone(),
@@ -127,25 +130,18 @@ pub(super) fn create(
 }
 
 /// Fills in what the client has left out. Returns warnings about fields that the client may not set.
-fn apply_defaults(
-    ctx: &Context<'_>,
-    object: &mut Value,
-    inputs: &mut PlanInputs<'_>,
-) -> Result<Vec<String>, Status> {
+fn apply_defaults(ctx: &Context<'_>, object: &mut Value) -> Vec<String> {
     let field_warnings = registration::reset_protected_fields(ctx, object, None);
     let rules = &ctx.kind.rules;
     if !rules.allows_status_on_create {
         remove(object, "status");
     }
     (rules.set_defaults)(object);
-    admission::set_defaults(ctx, object)?;
-    prepare(ctx, object);
-    run_admission_plugins(ctx, object, inputs)?;
-    Ok(field_warnings)
+    field_warnings
 }
 
 /// Sets the initial values of a new object. As in Kubernetes, missing status fields get zero values, such as 0 or "".
-pub(super) fn prepare(ctx: &Context<'_>, object: &mut Value) {
+fn prepare(ctx: &Context<'_>, object: &mut Value) {
     (ctx.kind.rules.prepare_for_create)(object);
     // If the control plane creates an object with a status, that status is kept as it is.
     if object["status"].is_null() || !ctx.request.is_internal() {
@@ -170,12 +166,15 @@ pub(super) fn complete_status(ctx: &Context<'_>, object: &mut Value) {
     }
 }
 
-/// Adds the fields that depend on other objects or on the request's sender.
+/// Adds the fields that no manager owns: initial values, and those that depend on other objects or on the sender.
 fn run_admission_plugins(
     ctx: &Context<'_>,
     object: &mut Value,
     inputs: &mut PlanInputs<'_>,
 ) -> Result<(), Status> {
+    admission::set_defaults(ctx, object)?;
+    prepare(ctx, object);
+    tolerations::add_defaults(ctx, object);
     set_default_ingress_class(ctx, object);
     account::apply_service_account(ctx, object, inputs);
     claims::set_default_storage_class(ctx, object);
@@ -198,6 +197,7 @@ fn run_mutating_webhooks(
         "generation",
     ];
     let server_metadata = SERVER_FIELDS.map(|field| object["metadata"].get(field).cloned());
+    let default_tolerations = tolerations::Defaults::of(ctx, &object);
     webhooks::mutate(ctx, object, &Value::Null, &mut |patched| {
         let mut object = ctx.decode_patched(patched)?;
         for (field, value) in SERVER_FIELDS.into_iter().zip(&server_metadata) {
@@ -206,7 +206,9 @@ fn run_mutating_webhooks(
                 None => remove(&mut object["metadata"], field),
             }
         }
-        apply_defaults(ctx, &mut object, inputs)?;
+        default_tolerations.mark(&mut object);
+        apply_defaults(ctx, &mut object);
+        run_admission_plugins(ctx, &mut object, inputs)?;
         Ok(object)
     })
 }

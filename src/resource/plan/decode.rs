@@ -38,16 +38,6 @@ pub(super) enum ManagedFieldsSource {
     Applied(Value),
 }
 
-impl ManagedFieldsSource {
-    /// Drops a list that the client sent, because a write to a subresource ignores that list.
-    pub(super) fn for_subresource(self) -> Self {
-        match self {
-            Self::Sent(_) => Self::Absent,
-            other => other,
-        }
-    }
-}
-
 /// The type that a body must have.
 pub(super) struct ExpectedType<'a> {
     pub api_version: &'a str,

@@ -205,7 +205,7 @@ fn deserialize_field<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T,
 fn is_garbage_collection_change(object: &Value, stored: &Value) -> bool {
     let without_owners_and_finalizers = |object: &Value| {
         let mut copy = object.clone();
-        for field in ["ownerReferences", "finalizers"] {
+        for field in ["ownerReferences", "finalizers", "managedFields"] {
             remove(&mut copy["metadata"], field);
         }
         copy

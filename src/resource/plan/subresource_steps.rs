@@ -9,7 +9,8 @@ use super::super::validate::{Causes, mistakes};
 use super::decode::{self, Decoded, ExpectedType};
 use super::update::{bump_generation, check_preconditions, require_resource_version};
 use super::{
-    Context, StoredObject, admission, apply, kind_limits, patch, unsupported_fields, webhooks,
+    Context, StoredObject, admission, apply, kind_limits, managed_fields, patch,
+    unsupported_fields, webhooks,
 };
 
 /// Decodes the body of a PUT or PATCH as an object of the request's kind. The returned boolean is true if the request
@@ -60,6 +61,13 @@ pub(super) fn store_changed_pod(
     // Admission must run again, because a privileged container is just as dangerous when it is added to an existing pod.
     let admitted = admission::admit(ctx, &object, Some(&stored.object), inputs)?;
     bump_generation(ctx, &mut object, &stored.object);
+    managed_fields::update(
+        ctx,
+        &mut object,
+        &stored.object,
+        decoded.managed_fields,
+        inputs.now,
+    );
     let mut plan = ctx.plan_put(stored, &object, is_conditional)?;
     plan.reply.warnings = decoded.warnings;
     plan.reply.warnings.extend(unsupported_warnings);

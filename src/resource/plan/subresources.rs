@@ -84,13 +84,7 @@ fn plan_status(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Result<Plan, Statu
     // The control plane's own status writes do not update `metadata.managedFields`. These writes are frequent, and each
     // status has only one writer.
     if !ctx.request.is_internal() {
-        managed_fields::update(
-            ctx,
-            &mut object,
-            current,
-            decoded.managed_fields.for_subresource(),
-            now,
-        );
+        managed_fields::update(ctx, &mut object, current, decoded.managed_fields, now);
     }
     let mut plan = status_metadata::check_and_store(ctx, stored, &object, is_conditional, inputs)?;
     plan.reply.warnings.extend(decoded.warnings);
@@ -111,7 +105,7 @@ fn plan_approval(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Result<Plan, Sta
         object
     };
     let object = changed_as(&decoded.object);
-    let object = webhooks::admit_subresource(ctx, object, current, &mut |patched| {
+    let mut object = webhooks::admit_subresource(ctx, object, current, &mut |patched| {
         Ok(changed_as(&ctx.decode_patched(patched)?))
     })?;
     certificates::check_conditions_kept(
@@ -120,6 +114,7 @@ fn plan_approval(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Result<Plan, Sta
         &object["status"]["conditions"],
         &["Approved", "Denied", "Failed"],
     )?;
+    managed_fields::update(ctx, &mut object, current, decoded.managed_fields, now);
     let mut plan = status_metadata::check_and_store(ctx, stored, &object, is_conditional, inputs)?;
     plan.reply.warnings.extend(decoded.warnings);
     Ok(plan)
@@ -195,9 +190,10 @@ fn plan_finalize(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
         object
     };
     let object = with_spec_of(&decoded.object);
-    let object = webhooks::admit_subresource(ctx, object, current, &mut |patched| {
+    let mut object = webhooks::admit_subresource(ctx, object, current, &mut |patched| {
         Ok(with_spec_of(&ctx.decode_patched(patched)?))
     })?;
+    managed_fields::update(ctx, &mut object, current, decoded.managed_fields, now);
     let mut plan = put_or_remove(ctx, stored, &object, is_conditional)?;
     plan.reply.warnings = decoded.warnings;
     Ok(plan)

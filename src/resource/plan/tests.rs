@@ -10,6 +10,7 @@ mod guards;
 mod hostile;
 mod mistakes;
 mod names;
+mod owners;
 mod patch;
 mod pod_range;
 mod priority;
@@ -18,6 +19,7 @@ mod requests;
 mod resize;
 mod services;
 mod subresources;
+mod tolerations;
 mod update;
 mod workloads;
 
@@ -102,6 +104,10 @@ impl Cluster {
         let reply = self.send(&post(plural, object)).unwrap();
         assert_eq!(reply.code, 201);
         body(&reply)
+    }
+
+    fn patched(&mut self, plural: &str, path: &str, change: Value) -> Value {
+        body(&self.send(&merge(plural, path, change)).unwrap())
     }
 
     /// The stored object, as a client sees it.

@@ -14,7 +14,7 @@ use super::escalation;
 use super::unsupported_fields;
 use super::{
     Context, StoredObject, admission, allocation, certificates, claims, create, definitions,
-    kind_limits, managed_fields, pod_range, registration, webhooks,
+    kind_limits, managed_fields, pod_range, registration, tolerations, webhooks,
 };
 
 /// Metadata that clients cannot change.
@@ -114,6 +114,8 @@ pub(super) fn replace(
     let rules = &ctx.kind.rules;
     let current = &stored.object;
     let reset_warnings = restore_and_set_defaults(ctx, &mut object, current);
+    let owners =
+        managed_fields::after_update(ctx, &object, current, decoded.managed_fields, inputs.now);
     let mut object = webhooks::mutate(ctx, object, current, &mut |patched| {
         let mut object = ctx.decode_patched(patched)?;
         restore_and_set_defaults(ctx, &mut object, current);
@@ -147,13 +149,8 @@ pub(super) fn replace(
     warnings.extend(reset_warnings);
     let pod_range_changes = pod_range::allocate(ctx, &mut object);
     definitions::fill_status(ctx, &mut object, inputs.now);
-    managed_fields::update(
-        ctx,
-        &mut object,
-        current,
-        decoded.managed_fields,
-        inputs.now,
-    );
+    super::strangers::warn_of_binding(ctx, &object);
+    managed_fields::store(ctx, &mut object, current, owners);
     let mut plan = put_or_remove(ctx, stored, &object, is_conditional)?;
     super::add_changes(&mut plan.transactions, pod_range_changes);
     // If the plan removes the object, the plan already releases the object's IP addresses and ports.
@@ -176,6 +173,7 @@ fn restore_and_set_defaults(ctx: &Context<'_>, object: &mut Value, current: &Val
         copy_field(object, current, "status");
     }
     (rules.restore_fields)(object, current);
+    tolerations::Defaults::of(ctx, current).keep(object);
     (rules.set_defaults)(object);
     if let Some(pointer) = rules.pod_spec_pointer.filter(|pointer| *pointer != "/spec")
         && let (Some(template), Some(stored)) =

@@ -6,10 +6,16 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
-use super::{Deletion, Options, PatchType, Precondition, Request, ResourceName, Verb};
+use super::{
+    Deletion, INTERNAL_USER_PREFIX, MANIFESTS_USER, Options, PatchType, Precondition, Request,
+    ResourceName, Verb,
+};
 use crate::cache::{Cached, CustomObject, ObjectKey};
 use crate::pod_certificate::carrier;
 use crate::schema::json::object_of;
+
+/// The user that restores objects from backups.
+pub const BACKUP_USER: &str = "system:kagero:backup";
 
 /// Builds requests in the name of one component.
 #[derive(Clone, Copy, Debug)]
@@ -89,12 +95,28 @@ impl Writer {
             verb,
             options: Options {
                 field_validation: "Strict".into(),
-                field_manager: self.user.rsplit(':').next().unwrap_or_default().to_owned(),
+                field_manager: field_manager(self.user).to_owned(),
                 ..Options::default()
             },
             user: self.user.to_owned(),
             groups: Vec::new(),
         }
+    }
+}
+
+/// The name under which a component owns fields. It is Kubernetes' name, because users tell programs such as Argo CD
+/// to leave that manager's fields alone.
+fn field_manager(user: &str) -> &str {
+    let own_name = user.rsplit(':').next().unwrap_or_default();
+    match own_name {
+        _ if !user.starts_with(INTERNAL_USER_PREFIX)
+            || [MANIFESTS_USER, BACKUP_USER].contains(&user) =>
+        {
+            own_name
+        }
+        "scheduler" => "kube-scheduler",
+        "node-link" | "worker" => "kubelet",
+        _ => "kube-controller-manager",
     }
 }
 

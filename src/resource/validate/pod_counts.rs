@@ -38,7 +38,7 @@ const RESOURCE_NAMES_MAX: usize = 64;
 
 /// The maximum number of tolerations of a pod, and of taints of a node. The scheduler compares each toleration with
 /// each taint of every node.
-pub(super) const TOLERATIONS_MAX: usize = 64;
+pub(crate) const TOLERATIONS_MAX: usize = 64;
 
 /// The maximum number of JSON values in the affinity of a pod or a PersistentVolume (see [`count_json_values`]). The
 /// scheduler compares each value with each node.

@@ -172,7 +172,8 @@ fn check_deadline(spec: &Value, old_spec: &Value, causes: &mut Causes) {
 fn check_tolerations(spec: &Value, old_spec: &Value, causes: &mut Causes) {
     // Only `tolerationSeconds` may change; the other fields identify a toleration.
     let identity_of = |toleration: &Value| {
-        ["key", "operator", "value", "effect"].map(|field| toleration[field].to_string())
+        ["key", "operator", "value", "effect"]
+            .map(|field| toleration[field].as_str().unwrap_or_default().to_owned())
     };
     let identities = |spec: &Value| -> BTreeSet<[String; 4]> {
         let tolerations = spec["tolerations"].as_array().into_iter().flatten();

@@ -1,6 +1,7 @@
 //! Tests the API's server over in-memory streams: how it reads requests, and when it closes connections.
 
 mod logs;
+mod watches;
 
 use std::cell::Cell;
 use std::future::poll_fn;

@@ -49,6 +49,7 @@ class Server:
         cluster, user = find("cluster", context["cluster"]), find("user", context["user"])
         self.address, self.local = urlsplit(cluster["server"]).netloc, threading.local()
         self.headers = {"Authorization": "Bearer " + user["token"]} if "token" in user else {}
+        self.headers["User-Agent"] = "judge"
         authority = base64.b64decode(cluster.get("certificate-authority-data", "")).decode()
         self.tls = ssl.create_default_context(cafile=cluster.get("certificate-authority"), cadata=authority or None)
         self.tls.check_hostname = False

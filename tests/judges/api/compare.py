@@ -8,8 +8,8 @@ The verdicts, worst first: refuses (Kagero refuses what Kubernetes accepts), dif
 results), accepts (Kagero accepts what Kubernetes refuses), wording (both refuse with different codes, or a text for
 people differs). Each difference must be in intended.py, and a whole run must agree on 98 % of the answers.
 
-Not compared: most texts of errors, UIDs, times, allocated addresses, managedFields, the tolerations and the token
-volume that Kubernetes adds to pods, and an empty versus an absent field in built-in kinds.
+Null, a zero value and an absent field are three different answers. The fields of each manager are compared too.
+Not compared: most texts of errors, and the values of UIDs, times and allocated addresses.
 """
 
 import argparse

@@ -68,7 +68,10 @@ def custom(_):
                 part,
                 name if part == "cel" else f"{json.dumps(value)} for {name}",
                 both("POST", url + DRY, {**head, field: value}),
-                lambda body, field=field: json.dumps(body.get(field, "absent"), sort_keys=True),
+                lambda body, field=field: {
+                    "value": json.dumps(body.get(field, "absent"), sort_keys=True),
+                    "managedFields": body["metadata"].get("managedFields"),
+                },
             )
     both(
         "PATCH",

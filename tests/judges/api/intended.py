@@ -57,7 +57,7 @@ INTENDED = {
         r'refuses\tmistakes\tAPIService#1 spec\.service\.name(space)? = "Not_Valid!"',
         r"refuses\tmistakes\t(EndpointSlice#1 ports\.0\.port|Endpoints#1 subsets\.0\.ports) = ",
     ],
-    "waiting-for-lease": [r"differs\tevents\tstateful: Events\t\.Pod Normal WaitingForLease: null / true$"],
+    "waiting-for-lease": [r"differs\tevents\tstateful: Events\t\.Pod Normal WaitingForLease: absent / true$"],
 }
 
 

@@ -9,8 +9,6 @@ results = []
 IGNORED = {
     "uid",
     "resourceVersion",
-    "managedFields",
-    "creationTimestamp",
     "username",
     "groups",
     "extra",
@@ -18,37 +16,41 @@ IGNORED = {
     "endpoints.kubernetes.io/last-change-trigger-time",
     "autoscaling.alpha.kubernetes.io/conditions",
 }
-GENERATED = re.compile(r"[0-9a-f]{8}-[0-9a-f-]{27}|20[2-9][1-9]-\d\d-\d\dT[\d:.]+Z|^10\.4[23]\.\d+\.\d+$")
+GENERATED = re.compile(
+    r"[0-9a-f]{8}-[0-9a-f-]{27}|20[2-9][1-9]-\d\d-\d\dT[\d:.]+Z|^10\.4[23]\.\d+\.\d+$|(?<=^kube-api-access-)\w+"
+)
 
 
-def is_injected(item):
-    """A pod's token volume, and the taints and tolerations for a node's health."""
-    return isinstance(item, dict) and str(item.get("name") or item.get("key")).startswith(
-        ("kube-api-access", "node.kubernetes.io/")
-    )
+def owners(entries):
+    """The entries by their manager, because their order depends on their times."""
+    parts = ("manager", "operation", "apiVersion", "subresource")
+    return {" ".join(filter(None, map(entry.get, parts))): entry["fieldsV1"] for entry in entries}
 
 
 def leaves(value, path=""):
-    if isinstance(value, dict):
-        return {
-            at: leaf
-            for key, item in value.items()
-            if key not in IGNORED
-            for at, leaf in leaves(item, f"{path}.{key}").items()
-        }
-    if isinstance(value, list):
-        items = enumerate(item or "empty" for item in value if not is_injected(item))
-        return {at: leaf for index, item in items for at, leaf in leaves(item, f"{path}[{index}]").items()}
-    if value and path.lower().endswith("nodeport"):
+    """The JSON text at each path. An empty list or object is a leaf too."""
+    if value and path.endswith(".managedFields") and isinstance(value, list):
+        value = owners(value)
+    if value and isinstance(value, dict):
+        children = {f"{path}.{GENERATED.sub('*', key)}": item for key, item in value.items() if key not in IGNORED}
+    elif value and isinstance(value, list):
+        children = {f"{path}[{index}]": item for index, item in enumerate(value)}
+    elif value and path.lower().endswith("nodeport"):
         return {path: "*"}
-    return {path: GENERATED.sub("*", value) if isinstance(value, str) else value} if value else {}
+    else:
+        return {path: json.dumps(GENERATED.sub("*", value) if isinstance(value, str) else value, default=str)}
+    return {at: leaf for child, item in children.items() for at, leaf in leaves(item, child).items()}
 
 
 def differences(one, other):
     one, other = leaves(one), leaves(other)
-    return {
-        path: (one.get(path), other.get(path)) for path in sorted({*one, *other}) if one.get(path) != other.get(path)
-    }
+    paths = sorted(path for path in {*one, *other} if one.get(path) != other.get(path))
+
+    def is_only_parent(path):
+        is_empty = {one.get(path), other.get(path)} in ({"{}", None}, {"[]", None})
+        return is_empty and any(child.startswith((path + ".", path + "[")) for child in paths)
+
+    return {path: (one.get(path, "absent"), other.get(path, "absent")) for path in paths if not is_only_parent(path)}
 
 
 def message(answer):
@@ -57,9 +59,7 @@ def message(answer):
 
 def same(part, name, one, other, known=(), verdict="differs"):
     found = {path: pair for path, pair in differences(one, other).items() if path not in known}
-    detail = "; ".join(
-        f"{path}: {json.dumps(a, default=str)} / {json.dumps(b, default=str)}" for path, (a, b) in found.items()
-    )
+    detail = "; ".join(f"{path}: {real} / {ours}" for path, (real, ours) in found.items())
     results.append((part, verdict if found else "agree", name, detail))
     return found
 

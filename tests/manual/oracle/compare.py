@@ -26,9 +26,6 @@ KEPT = ["labels", "annotations", "finalizers"]
 # The fields that each server generates itself.
 OWN = ["uid", "resourceVersion", "creationTimestamp", "selfLink", "deletionTimestamp"]
 
-# The fields that Kubernetes adds to a new object after it has recorded the field owners.
-LATER = {"f:spec": ["f:clusterIPs", "f:ipFamilies", "f:ipFamilyPolicy", "f:preemptionPolicy", "f:priority", "f:serviceAccount",
-                    "f:serviceAccountName"]}
 # Some configurations make a handler of kube-apiserver panic.
 CRASHED = 599
 
@@ -111,22 +108,14 @@ def perform(server, kind, name, write, revision):
     return server.send("PATCH", path, query, body, FORMATS[write["how"]])
 
 
-def owners(kind, fields, noted):
-    """The owners without times. Kagero records none before the first apply, so for earlier updates only the union of their fields counts."""
+def owners(kind, fields):
+    """The owners without times."""
     entries = {}
     for entry in fields:
         entry = {name: copy.deepcopy(value) for name, value in entry.items() if name != "time"}
-        if entry.get("subresource") == "status" and kind.kind == "Deployment":
+        if entry["manager"] == "kube-controller-manager" or entry.get("subresource") == "status" and kind.kind == "Deployment":
             continue  # its controller's
-        key = f'{entry["manager"]} {entry["operation"]} {entry.get("subresource", "")}'
-        if entry["operation"] == "Update" and not noted:
-            for part, names in LATER.items():
-                for name in names:
-                    entry["fieldsV1"].get(part, {}).pop(name, None)
-            if entry["fieldsV1"]:
-                join(entries.setdefault("updates", {}), entry["fieldsV1"])
-        else:
-            entries[key] = entry
+        entries[f'{entry["manager"]} {entry["operation"]} {entry.get("subresource", "")}'] = entry
     return entries
 
 
@@ -139,17 +128,6 @@ def without_traffic_policy(fields):
     return [entry for entry in fields if entry["fieldsV1"]]
 
 
-def join(fields, more):
-    """Merges two sets of fields. A field without children is itself a member of the set."""
-    if not more:
-        fields["."] = {}
-    for name, inner in more.items():
-        if name == ".":
-            fields["."] = {}
-        else:
-            join(fields.setdefault(name, {}), inner)
-
-
 def filled(value, of_status=False):
     """A value without the parts that Kubernetes' own types treat as missing."""
     if isinstance(value, dict):
@@ -158,7 +136,7 @@ def filled(value, of_status=False):
     return [filled(item, of_status) for item in value] if isinstance(value, list) else value
 
 
-def comparable(kind, answer, noted):
+def comparable(kind, answer):
     code, body = answer
     if body.get("kind") == "Status":
         if code == 500:
@@ -169,17 +147,15 @@ def comparable(kind, answer, noted):
     metadata = body["metadata"]
     for name in OWN:
         metadata.pop(name, None)
-    fields = metadata.pop("managedFields", None)
+    fields = metadata.pop("managedFields", [])
     if kind.kind != "Thing":
         body = filled(body)
         metadata = body["metadata"]
     if kind.kind == "Deployment":
         body.pop("status", None)
-    if noted is not None:
-        fields = fields or []
-        if kind.kind == "Service":
-            fields = without_traffic_policy(fields)
-        body["owners"] = owners(kind, fields, noted)
+    if kind.kind == "Service":
+        fields = without_traffic_policy(fields)
+    body["owners"] = owners(kind, fields)
     return {"code": code, "object": body}
 
 
@@ -202,13 +178,10 @@ class Comparison:
         """Performs writes on both until an answer differs. Returns the writes so far, and the differences."""
         self.objects += 1
         name, done, live = f"o{os.getpid()}-{self.objects}", [], None
-        applied, created, revisions = False, False, [None, None]
+        revisions = [None, None]
         for write in writes:
             if live is None and done:
                 break
-            if write["how"] == "apply" and live and not live["metadata"].get("managedFields"):
-                if write.get("subresource") or "status" in live:
-                    break  # Kubernetes has forgotten who owns the other part
             if write["how"] == "json" and isinstance(write["body"], dict):
                 write = {**write, "body": kinds.json_patch(chance, live, write["body"], write.get("subresource"))}
             if write["how"] == "replace" and write.get("subresource") and "metadata" not in write["body"]:
@@ -225,12 +198,9 @@ class Comparison:
             if code < 400:
                 live = body
                 revisions = [answer.get("metadata", {}).get("resourceVersion") for _, answer in answers]
-                created |= write["how"] == "create"
-                applied |= write["how"] == "apply"
             else:
                 self.refused += 1
-            noted = None if not applied else not created
-            found = list(differences(*(comparable(kind, answer, noted) for answer in answers)))
+            found = list(differences(*(comparable(kind, answer) for answer in answers)))
             if found:
                 return done, found, answers
         for server in self.servers:

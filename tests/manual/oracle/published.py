@@ -112,7 +112,7 @@ def applied(body):
 def answers(server, name, steps, specs):
     """What a server answers to the writes of a case."""
     revision, labels = None, {"metadata": {"labels": {"first": "yes"}}}
-    # Kagero records owners only from the first apply on.
+    # The object must exist before a case's first update.
     for step in [steps[0], applied(labels), *steps[1:]]:
         if isinstance(step, str):
             define(server, step, specs[step])
@@ -123,7 +123,7 @@ def answers(server, name, steps, specs):
         revision = body.get("metadata", {}).get("resourceVersion", revision)
         for entry in body.get("metadata", {}).get("managedFields", []):
             entry["manager"] += " " + entry["apiVersion"]
-        answer = compare.comparable(kind(step["version"]), (code, body), True)
+        answer = compare.comparable(kind(step["version"]), (code, body))
         if code == 409:
             answer["conflicts"] = sorted((cause["field"], cause["message"]) for cause in body["details"]["causes"])
         yield answer

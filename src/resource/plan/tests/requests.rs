@@ -25,10 +25,6 @@ impl Cluster {
         }];
         self.commit(&plan);
     }
-
-    fn patched(&mut self, plural: &str, path: &str, change: Value) -> Value {
-        body(&self.send(&merge(plural, path, change)).unwrap())
-    }
 }
 
 #[test]

@@ -1,0 +1,59 @@
+//! Tests that a pod gets default tolerations, and that they never count as its own.
+
+use k8s_openapi::api::core::v1::Pod;
+
+use super::*;
+use crate::cache::taints::{NOT_READY, UNREACHABLE, is_default};
+
+/// For each toleration, whether it is a default.
+fn defaults(pod: &Value) -> Vec<bool> {
+    let pod: Pod = serde_json::from_value(pod.clone()).unwrap();
+    let tolerations = pod.spec.unwrap().tolerations.unwrap_or_default();
+    tolerations.iter().map(is_default).collect()
+}
+
+#[test]
+fn a_pod_gets_a_default_for_each_taint_that_it_does_not_tolerate() {
+    let like_default = json!({"key": UNREACHABLE, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5});
+    for (own, expected) in [
+        (json!([]), &[true, true][..]),
+        (json!([like_default]), &[false, true]),
+        (json!([{"operator": "Exists"}]), &[false]),
+        (
+            json!([{"operator": "Exists", "effect": "NoSchedule"}]),
+            &[false, true, true],
+        ),
+    ] {
+        let mut object = pod("a");
+        object["spec"]["tolerations"] = own.clone();
+        assert_eq!(
+            defaults(&Cluster::new().create("pods", object)),
+            expected,
+            "{own}"
+        );
+    }
+}
+
+#[test]
+fn defaults_stay_defaults_until_their_delay_is_changed() {
+    let mut cluster = Cluster::new();
+    let created = cluster.create("pods", pod("a"));
+    assert_eq!(created["spec"]["tolerations"][0]["key"], NOT_READY);
+    let mut copy = pod("copy");
+    copy["spec"] = created["spec"].clone();
+    assert_eq!(defaults(&cluster.create("pods", copy)), [true, true]);
+    for sent in [created, pod("a")] {
+        let replaced = body(&cluster.send(&put("pods", "a", sent)).unwrap());
+        assert_eq!(defaults(&replaced), [true, true]);
+        assert_eq!(replaced["metadata"]["generation"], 1);
+    }
+    let steps = json!([
+        {"op": "add", "path": "/spec/tolerations/-", "value": {"key": "spot", "operator": "Exists"}},
+        {"op": "replace", "path": "/spec/tolerations/0/tolerationSeconds", "value": 60},
+    ]);
+    let patch = request("pods", Some("a"), Verb::Patch(PatchType::Json, steps));
+    assert_eq!(
+        defaults(&body(&cluster.send(&patch).unwrap())),
+        [false, true, false]
+    );
+}

@@ -1,0 +1,99 @@
+//! Gives a new pod tolerations for a lost node, like Kubernetes' admission plug-in `DefaultTolerationSeconds`.
+//!
+//! They only show the delay that applies anyway, and must not count as the pod's own: see
+//! [`is_default`](crate::cache::taints::is_default). Their mark is an empty `value`, which decoding removes from all
+//! that a client sends. So it is put back where it was before.
+
+use serde_json::{Value, json};
+
+use super::Context;
+use crate::cache::taints::{DEFAULT_TOLERATION_SECONDS, HEALTH_TAINT_KEYS};
+use crate::schema::json::{items, items_mut, non_empty_str};
+use crate::validate::pod_counts::TOLERATIONS_MAX;
+
+/// For each of the [`HEALTH_TAINT_KEYS`], whether a pod has its default toleration.
+#[derive(Clone, Copy)]
+pub(super) struct Defaults([bool; 2]);
+
+impl Defaults {
+    /// Those of `object`, if it is a pod.
+    pub(super) fn of(ctx: &Context<'_>, object: &Value) -> Self {
+        let is_pod = ctx.kind.built_in_kind() == "Pod";
+        Self(HEALTH_TAINT_KEYS.map(|key| {
+            let is_default = |it: &Value| it["value"] == "" && looks_like_default(it, key);
+            is_pod && items(&object["spec"]["tolerations"]).iter().any(is_default)
+        }))
+    }
+
+    fn keys(self) -> impl Iterator<Item = &'static str> {
+        let keys = HEALTH_TAINT_KEYS.into_iter().zip(self.0);
+        keys.filter_map(|(key, is_present)| is_present.then_some(key))
+    }
+
+    /// Marks them again in a pod that has been decoded.
+    pub(super) fn mark(self, pod: &mut Value) {
+        for key in self.keys() {
+            let mut tolerations = items_mut(&mut pod["spec"], "tolerations");
+            if let Some(toleration) = tolerations.find(|it| looks_like_default(it, key)) {
+                toleration["value"] = "".into();
+            }
+        }
+    }
+
+    /// Keeps them in an update, also if the client sends its manifest again.
+    pub(super) fn keep(self, pod: &mut Value) {
+        self.mark(pod);
+        for key in self.keys() {
+            let tolerations = items(&pod["spec"]["tolerations"]);
+            if !tolerations
+                .iter()
+                .any(|it| has_identity_of_default(it, key))
+            {
+                push(pod, key);
+            }
+        }
+    }
+}
+
+/// Adds a toleration for each of the two taints that a new pod has none for.
+pub(super) fn add_defaults(ctx: &Context<'_>, pod: &mut Value) {
+    if ctx.kind.built_in_kind() != "Pod" {
+        return;
+    }
+    for key in HEALTH_TAINT_KEYS {
+        let is_for_taint = |toleration: &Value| {
+            non_empty_str(&toleration["key"]).is_none_or(|other| other == key)
+                && non_empty_str(&toleration["effect"]).is_none_or(|effect| effect == "NoExecute")
+        };
+        let tolerations = items(&pod["spec"]["tolerations"]);
+        if tolerations.len() < TOLERATIONS_MAX && !tolerations.iter().any(is_for_taint) {
+            push(pod, key);
+        }
+    }
+}
+
+fn push(pod: &mut Value, key: &str) {
+    let toleration = json!({
+        "key": key,
+        "operator": "Exists",
+        "value": "",
+        "effect": "NoExecute",
+        "tolerationSeconds": DEFAULT_TOLERATION_SECONDS,
+    });
+    match &mut pod["spec"]["tolerations"] {
+        Value::Array(tolerations) => tolerations.push(toleration),
+        absent => *absent = Value::Array(vec![toleration]),
+    }
+}
+
+fn looks_like_default(toleration: &Value, key: &str) -> bool {
+    has_identity_of_default(toleration, key)
+        && toleration["tolerationSeconds"] == DEFAULT_TOLERATION_SECONDS
+}
+
+fn has_identity_of_default(toleration: &Value, key: &str) -> bool {
+    toleration["key"] == key
+        && toleration["operator"] == "Exists"
+        && toleration["effect"] == "NoExecute"
+        && non_empty_str(&toleration["value"]).is_none()
+}
