@@ -6,6 +6,7 @@
 
 pub mod bounds;
 mod checks;
+pub mod devices;
 mod hash;
 mod links;
 mod machine_resources;

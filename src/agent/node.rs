@@ -11,6 +11,7 @@
 mod admission;
 mod claims;
 mod definitions;
+mod devices;
 mod fences;
 mod halt;
 mod pressure;

@@ -15,6 +15,7 @@ use super::*;
 
 mod admission;
 mod assignments;
+mod devices;
 mod fence;
 mod halt;
 mod limits;

@@ -24,8 +24,9 @@ use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::devices::granted::Granted;
 use crate::error::ignore_absence;
-use crate::oci::Config;
+use crate::oci::{Config, Hook};
 use crate::processes::Process;
 
 // The names of the files and directories in the table above.
@@ -58,6 +59,12 @@ pub(crate) struct Plan {
     pub(crate) copies: Vec<ImageCopy>,
     /// Whether the container gets all devices of the host. True for a privileged container.
     pub(crate) devices: bool,
+    /// The devices that it gets in any case.
+    #[serde(default)]
+    pub(crate) granted: Vec<Granted>,
+    /// Its `createContainer` hooks.
+    #[serde(default)]
+    pub(crate) hooks: Vec<Hook>,
     /// The host uid that root in the container maps to.
     pub(crate) root_user: u32,
     /// Whether the container's standard input is a named pipe.

@@ -251,7 +251,7 @@ impl Cgroup {
                     write(pids.join("pids.max"), &limit.limit.to_string())?;
                 }
                 if restricts_devices {
-                    devices::limit_v1(devices)?;
+                    devices::limit_v1(devices, &limits.devices)?;
                 }
             }
             Self::V2(cgroup_dir) => {
@@ -259,7 +259,7 @@ impl Cgroup {
                     write(cgroup_dir.join(file), &value)?;
                 }
                 if restricts_devices {
-                    devices::limit_v2(cgroup_dir)?;
+                    devices::limit_v2(cgroup_dir, &limits.devices)?;
                 }
             }
         }

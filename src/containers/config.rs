@@ -157,6 +157,7 @@ pub(crate) fn generate(
             .filter(|_| description.namespaces.uts == NamespaceChoice::New),
         mounts: mounts::all(description, container_paths.directory)?,
         annotations: annotations(image, description),
+        hooks: BTreeMap::new(),
         linux: Linux {
             namespaces: namespaces(description, container_paths.is_cgroup_v2),
             cgroups_path: container_paths.cgroup.to_owned(),
@@ -308,6 +309,9 @@ pub(crate) fn oci_resources(limits: &Resources, allow_all_devices: bool) -> crat
     crate::oci::Resources {
         devices: vec![DeviceRule {
             allow: allow_all_devices,
+            kind: None,
+            major: None,
+            minor: None,
             access: "rwm".to_owned(), // read, write and mknod
         }],
         memory: limits.memory_bytes.map(|bytes| Memory {

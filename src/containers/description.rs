@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::oci::Hook;
+
 /// The defaults from an image's configuration (image-spec, `config.md`). Fields that the image does not set are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageConfig {
@@ -44,6 +46,10 @@ pub struct ContainerDescription {
     pub additional_gids: Vec<u32>,
     /// The volumes to mount into the container, in any order.
     pub mounts: Vec<Mount>,
+    /// Devices of the host, in addition to the usual ones.
+    pub devices: Vec<HostDevice>,
+    /// The hooks of each stage, such as `createContainer`. Kagero's own OCI runtime has only that one.
+    pub hooks: BTreeMap<String, Vec<Hook>>,
     /// The container's limits of CPU, memory and processes.
     pub resources: Resources,
     /// A group of containers with shared limits, which apply in addition to the container's own.
@@ -76,6 +82,32 @@ pub struct ContainerDescription {
     pub oom_score: i32,
     /// Arbitrary metadata of the caller, returned by [`list`](crate::Containers::list).
     pub labels: BTreeMap<String, String>,
+}
+
+/// A device that a container may open.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostDevice {
+    /// Absolute path in the container.
+    pub destination: PathBuf,
+    /// A device of the host, or a directory of devices.
+    pub source: PathBuf,
+    /// Any of `r` (read), `w` (write) and `m` (mknod).
+    pub access: String,
+    /// `b` or `c`, and the major and minor number; `None` for those of `source`.
+    pub number: Option<(char, u32, u32)>,
+    /// The permission bits; `None` for those of `source`.
+    pub mode: Option<u32>,
+    /// Whose file it is in the container.
+    pub owner: DeviceOwner,
+}
+
+/// The owner of a [`HostDevice`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeviceOwner {
+    /// The ids that its source has.
+    AsOnHost,
+    /// This user and group; `None` for the container's own.
+    Given(Option<u32>, Option<u32>),
 }
 
 /// Limits that several containers share. The group is removed with its last member.

@@ -1,7 +1,9 @@
 //! The devices of a container: which files it has in `/dev`, and which devices it may open.
 //!
 //! A container may create any device file, and its file systems are not mounted with `nodev`. Only its cgroup keeps it
-//! from opening a disk of the host. The cgroup allows the same devices as runc does.
+//! from opening a disk of the host. The cgroup allows the same devices as runc does, and those that were granted.
+
+pub(crate) mod granted;
 
 use std::fs;
 use std::io::{self, Write};
@@ -9,7 +11,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use crate::oci::Device;
+use crate::oci::{Device, DeviceRule};
 
 /// The character devices that every container has in `/dev`, as (name, major number, minor number).
 const USUAL_DEVICES: [(&str, u32, u32); 6] = [
@@ -94,8 +96,14 @@ pub(crate) fn of_host() -> io::Result<Vec<Device>> {
     Ok(devices)
 }
 
+/// The rules that allow one device each, as (type, major number, minor number, access).
+fn single_devices(rules: &[DeviceRule]) -> impl Iterator<Item = (char, u32, u32, &str)> {
+    let allowing = rules.iter().filter(|rule| rule.allow);
+    allowing.filter_map(|rule| Some((rule.kind?, rule.major?, rule.minor?, rule.access.as_str())))
+}
+
 /// Restricts devices with cgroup v1, by writing rules to `devices.deny` and `devices.allow`.
-pub(crate) fn limit_v1(cgroup: &Path) -> io::Result<()> {
+pub(crate) fn limit_v1(cgroup: &Path, granted: &[DeviceRule]) -> io::Result<()> {
     // A rule is `TYPE MAJOR:MINOR ACCESS`. The types are `a` (all), `b` (block) and `c` (character). The kinds of
     // access are `r` (read), `w` (write) and `m` (mknod).
     // Never create the file: if the controller is not mounted, an ordinary file would restrict nothing.
@@ -116,16 +124,18 @@ pub(crate) fn limit_v1(cgroup: &Path) -> io::Result<()> {
     let mut allowed = fs::File::options()
         .write(true)
         .open(cgroup.join("devices.allow"))?;
-    for rule in rules.into_iter().chain(minor_rules) {
+    let granted = single_devices(granted)
+        .map(|(kind, major, minor, access)| format!("{kind} {major}:{minor} {access}"));
+    for rule in rules.into_iter().chain(minor_rules).chain(granted) {
         allowed.write_all(rule.as_bytes())?;
     }
     Ok(())
 }
 
 /// Restricts devices with cgroup v2, by attaching a BPF program that allows or denies each access.
-pub(crate) fn limit_v2(cgroup: &Path) -> io::Result<()> {
+pub(crate) fn limit_v2(cgroup: &Path, granted: &[DeviceRule]) -> io::Result<()> {
     let cgroup = fs::File::open(cgroup)?;
-    kagero_system_calls::filter_devices(cgroup.as_fd(), &build_program())
+    kagero_system_calls::filter_devices(cgroup.as_fd(), &build_program(granted))
 }
 
 // BPF opcodes (`linux/bpf.h`, `linux/bpf_common.h`).
@@ -136,6 +146,7 @@ const AND: u64 = 0x57;
 const SET_CONSTANT: u64 = 0xb7;
 const JUMP_IF_EQUAL: u64 = 0x15;
 const JUMP_IF_NOT_EQUAL: u64 = 0x55;
+const JUMP_IF_ANY_BIT: u64 = 0x45;
 const EXIT: u64 = 0x95;
 
 // Register numbers. The kernel sets `CONTEXT` to the address of three 32-bit numbers. The first number has the device
@@ -147,9 +158,12 @@ const MAJOR: u64 = 3;
 const MINOR: u64 = 4;
 const ACCESS_TYPE: u64 = 5;
 
-/// The access type for creating a device file.
+// The access types, which are bits. The first is for creating a device file.
 const MKNOD: u64 = 1;
-/// The device type of character devices.
+const READ: u64 = 2;
+const WRITE: u64 = 4;
+// The device types.
+const BLOCK_DEVICE: u64 = 1;
 const CHARACTER_DEVICE: u64 = 2;
 
 /// Encodes one BPF instruction. For [`LOAD`], `offset` is in bytes. For a jump, it is the number of instructions to skip.
@@ -164,7 +178,7 @@ const fn instruction(
 }
 
 /// Builds the BPF program. The program returns 1 to allow an access, and 0 to deny it.
-fn build_program() -> Vec<u64> {
+fn build_program(granted: &[DeviceRule]) -> Vec<u64> {
     let return_value = |value| {
         [
             instruction(SET_CONSTANT, RESULT, 0, 0, value),
@@ -188,6 +202,30 @@ fn build_program() -> Vec<u64> {
         instruction(AND, DEVICE_TYPE, 0, 0, 0xffff),
     ];
     program.extend(allow_if(ACCESS_TYPE, MKNOD));
+    for (kind, major, minor, access) in single_devices(granted) {
+        let device_type = if kind == 'b' {
+            BLOCK_DEVICE
+        } else {
+            CHARACTER_DEVICE
+        };
+        let missing = [('r', READ), ('w', WRITE)]
+            .into_iter()
+            .filter(|(letter, _)| !access.contains(*letter));
+        // Each jump leads behind the two instructions that allow the access.
+        program.extend([
+            instruction(JUMP_IF_NOT_EQUAL, DEVICE_TYPE, 0, 5, device_type),
+            instruction(JUMP_IF_NOT_EQUAL, MAJOR, 0, 4, major.into()),
+            instruction(JUMP_IF_NOT_EQUAL, MINOR, 0, 3, minor.into()),
+            instruction(
+                JUMP_IF_ANY_BIT,
+                ACCESS_TYPE,
+                0,
+                2,
+                missing.map(|(_, bit)| bit).sum(),
+            ),
+        ]);
+        program.extend(return_value(1));
+    }
     // For a character device, skip the two instructions that deny the access.
     program.push(instruction(
         JUMP_IF_EQUAL,
@@ -220,9 +258,20 @@ fn build_program() -> Vec<u64> {
 mod tests {
     use super::*;
 
+    /// A disk that may be read, and a card that may also be written.
+    fn granted() -> [DeviceRule; 2] {
+        [('b', 7, 1, "r"), ('c', 226, 128, "rw")].map(|(kind, major, minor, access)| DeviceRule {
+            allow: true,
+            kind: Some(kind),
+            major: Some(major),
+            minor: Some(minor),
+            access: access.to_owned(),
+        })
+    }
+
     /// Whether the BPF program allows an access. Interprets the program as the kernel would.
     fn allows(device_type: u64, access: u64, major: u64, minor: u64) -> bool {
-        let program = build_program();
+        let program = build_program(&granted());
         let mut registers = [0; 6];
         let (mut position, context) = (0, [device_type | access << 16, major, minor]);
         loop {
@@ -239,7 +288,8 @@ mod tests {
                 SET_CONSTANT => registers[register] = value,
                 JUMP_IF_EQUAL if registers[register] == value => position += offset,
                 JUMP_IF_NOT_EQUAL if registers[register] != value => position += offset,
-                JUMP_IF_EQUAL | JUMP_IF_NOT_EQUAL => {}
+                JUMP_IF_ANY_BIT if registers[register] & value != 0 => position += offset,
+                JUMP_IF_EQUAL | JUMP_IF_NOT_EQUAL | JUMP_IF_ANY_BIT => {}
                 EXIT => return registers[0] == 1,
                 other => panic!("{other:#x}"),
             }
@@ -266,6 +316,16 @@ mod tests {
         assert!(allows(block_device, MKNOD, 8, 0), "creating /dev/sda");
     }
 
+    #[test]
+    fn a_granted_device_can_be_opened_as_granted_and_its_neighbours_cannot() {
+        assert!(
+            allows(BLOCK_DEVICE, READ, 7, 1) && allows(CHARACTER_DEVICE, READ | WRITE, 226, 128)
+        );
+        assert!(!allows(BLOCK_DEVICE, WRITE, 7, 1) && !allows(BLOCK_DEVICE, READ | WRITE, 7, 1));
+        assert!(!allows(CHARACTER_DEVICE, READ, 7, 1));
+        assert!(!allows(BLOCK_DEVICE, READ, 7, 2) && !allows(BLOCK_DEVICE, READ, 8, 1));
+    }
+
     /// Runs the kernel's BPF verifier, using the cgroup v2 tree of this machine.
     #[test]
     fn the_kernel_accepts_the_program() {
@@ -277,7 +337,7 @@ mod tests {
             .expect("this test needs mounted cgroups")
             .join("kagero-test-devices");
         fs::create_dir_all(&cgroup).expect("this test needs root");
-        let result = limit_v2(&cgroup);
+        let result = limit_v2(&cgroup, &granted());
         fs::remove_dir(&cgroup).unwrap();
         result.unwrap();
     }

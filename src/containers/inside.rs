@@ -10,6 +10,7 @@ mod confine;
 pub(crate) mod copy;
 mod dev;
 mod enter;
+mod hooks;
 mod mounts;
 mod root;
 mod terminal;

@@ -64,14 +64,15 @@ pub use config::ConfigError;
 pub use containers::exec::{Exec, ExecDescription, resize};
 pub use containers::{AttachedStreams, Containers, Output, Settings};
 pub use description::{
-    CPU_PERIOD_US, ContainerDescription, Group, ImageConfig, Mount, MountSource, NamespaceChoice,
-    Namespaces, Propagation, Resources, UserNamespace,
+    CPU_PERIOD_US, ContainerDescription, DeviceOwner, Group, HostDevice, ImageConfig, Mount,
+    MountSource, NamespaceChoice, Namespaces, Propagation, Resources, UserNamespace,
 };
 pub use error::{Error, StartError};
 pub use fence::{FenceProcess, FencedPods};
 pub use helper_main::run_helper;
 pub use inside::copy::from_image as copy_from_image;
 pub use loopback::connect;
+pub use oci::Hook;
 pub use plain::{PlainCommand, PlainProcesses};
 pub use pod_log::{PodLog, rotated_log};
 pub use sandbox::{Sandbox, SandboxDescription};

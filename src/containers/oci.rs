@@ -31,8 +31,26 @@ pub struct Config {
     /// Arbitrary metadata, such as the container's labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
+    /// The hooks that an external runtime runs, by stage.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hooks: BTreeMap<String, Vec<Hook>>,
     /// The Linux-specific settings.
     pub linux: Linux,
+}
+
+/// A program of the host that runs at one stage of a container's life. It reads the container's state from its input.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Hook {
+    /// Its absolute path.
+    pub path: String,
+    /// Its arguments, beginning with its name.
+    pub args: Vec<String>,
+    /// Its whole environment, each as `NAME=value`.
+    pub env: Vec<String>,
+    /// Its time limit, in seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<u32>,
 }
 
 /// The part of [`Config`] that a listing needs. Most of the file is the seccomp profile, which is slow to decode.
@@ -251,6 +269,15 @@ pub struct Resources {
 pub struct DeviceRule {
     /// Whether the rule allows (`true`) or denies (`false`) the access.
     pub allow: bool,
+    /// `b` or `c`; `None` for both.
+    #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<char>,
+    /// `None` for all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub major: Option<u32>,
+    /// `None` for all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub minor: Option<u32>,
     /// The operations that the rule covers: any of `r` (read), `w` (write) and `m` (mknod).
     pub access: String,
 }

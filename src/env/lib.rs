@@ -10,6 +10,7 @@ pub mod audit;
 pub mod checkpoint;
 pub mod cloud;
 pub mod data_plane;
+pub mod devices;
 mod event_loop;
 mod fair_queue;
 pub mod fair_tasks;

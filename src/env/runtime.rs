@@ -31,6 +31,7 @@ pub use self::spool::spool;
 use super::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use super::volumes::VolumeStore;
 pub use super::volumes::{RemoveError, VolumeError};
+use kagero_agent::devices::Attachments;
 use kagero_agent::{
     ContainerRecord, ContainerSpec, Inventory, Limits, PodDiskUse, PodRef, PodUsage, SandboxSpec,
     Supply, Volume,
@@ -139,6 +140,19 @@ pub trait ContainerRuntime {
 
     /// Creates and starts a container in its sandbox. A failed start leaves no container behind.
     async fn start_container(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError>;
+
+    /// Like [`start_container`](Self::start_container), with what device plug-ins add.
+    #[doc(hidden)]
+    async fn start_with_devices(
+        &self,
+        _spec: &ContainerSpec,
+        _attachments: Attachments,
+    ) -> Result<StartedContainer, StartError> {
+        Err(StartError::Config(format!(
+            "the runtime {:?} cannot give a container devices: use --runtime kagero",
+            self.name()
+        )))
+    }
 
     /// Sends SIGTERM, and SIGKILL after `grace`. Returns when the container has ended.
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), StopError>;

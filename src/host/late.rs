@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use kagero_agent::devices::Attachments;
 use kagero_agent::{
     ContainerRecord, ContainerSpec, Inventory, Limits, PodDiskUse, PodRef, PodUsage, SandboxSpec,
     Supply, Volume,
@@ -195,6 +196,16 @@ impl ContainerRuntime for LateRuntime {
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError> {
         self.opened(StartError::Engine)?.start_container(spec).await
+    }
+
+    async fn start_with_devices(
+        &self,
+        spec: &ContainerSpec,
+        attachments: Attachments,
+    ) -> Result<StartedContainer, StartError> {
+        self.opened(StartError::Engine)?
+            .start_with_devices(spec, attachments)
+            .await
     }
 
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), StopError> {

@@ -43,6 +43,8 @@ pub struct Keeping {
     pub keeps_last_words: bool,
     /// Gets a line for each request to an Ingress.
     pub access_log: Option<AccessLog>,
+    /// With it, the node serves device plug-ins.
+    pub devices: Option<Rc<kagero_env::devices::Devices>>,
     /// How the repository of [`Setup`](super::Setup) is applied.
     pub following: kagero_leader::manifests::follow::Choices,
 }

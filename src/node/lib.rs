@@ -41,6 +41,7 @@ use kagero_machine::addresses::{AddressKeeper, AddressOptions, publish_settings}
 use kagero_machine::ingress;
 use kagero_machine::ingress::IngressOptions;
 use kagero_machine::worker::agent::NodeAgent;
+use kagero_machine::worker::device_amounts;
 use kagero_machine::worker::node_warnings::NodeWarnings;
 use kagero_machine::worker::session::assigning::IsDrained;
 use kagero_machine::worker::session::{LeaderSession, TerminationNotice};
@@ -436,6 +437,14 @@ async fn start_parts(
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     };
+    if let Some(devices) = &keeping.devices {
+        kagero_env::task::spawn(device_amounts::publish(
+            options.name.clone(),
+            devices.clone(),
+            replica.clone(),
+            submit.clone(),
+        ));
+    }
     if options.ingress.is_none() {
         kagero_env::task::spawn(ingress::withdraw(
             options.name.clone(),
@@ -481,6 +490,7 @@ async fn start_parts(
             &options,
             &actors,
             (informer, ingress.clone(), failures),
+            keeping.devices,
             it,
         )
     };

@@ -12,6 +12,7 @@ use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::raft::peer::{LeaderListener, RaftPeer};
 use kagero_cluster::rpc::RpcClient;
 use kagero_env::Env;
+use kagero_env::devices::Devices;
 use kagero_env::signer::Signer;
 use kagero_keeping::archive::Archive;
 use kagero_keeping::archive::ownership::ArchiveOwner;
@@ -68,7 +69,7 @@ fn start_agent(
     env: &Env,
     info: NodeInfo,
     reporter: Reporter,
-    boot_id: String,
+    (boot_id, devices): (String, Option<Rc<Devices>>),
     id: PeerId,
     (joiner, rpc_client): (Addr<Joiner>, Addr<RpcClient>),
     (cluster_view, partial_view): (
@@ -89,6 +90,7 @@ fn start_agent(
             node_agent
         };
         let node_agent = node_agent.with_reporter(reporter);
+        let node_agent = node_agent.with_devices(devices);
         let node_agent = node_agent.with_cloud(env.cloud.clone());
         let node_agent = node_agent.with_policy_wait(env.data_plane.clone());
         let pod_events = ctx.address().recipient();
@@ -219,7 +221,9 @@ impl NodeActors {
         // A pod may arrive before this lane's state has it.
         let views = (wiring.newest.clone(), partial_view.clone());
         let reporter = Reporter::new(env, api_port, wiring.registry.clone());
-        let (leader_session, agent) = start_agent(env, info, reporter, boot_id, id, clients, views);
+        let inherited = (boot_id, keeping.devices.clone());
+        let (leader_session, agent) =
+            start_agent(env, info, reporter, inherited, id, clients, views);
         let recovery = Dependencies {
             id,
             contact: contact.clone(),

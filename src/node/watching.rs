@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use actix::prelude::*;
 use kagero_env::Env;
+use kagero_env::devices::Devices;
 use kagero_keeping::backup::failures::Failures;
 use kagero_leader::informer::GetCache;
 use kagero_leader::watchman::{self, Receivers, Watchman};
@@ -28,6 +29,7 @@ pub(super) fn start(
     options: &Options,
     actors: &NodeActors,
     (informer, ingress, backup_failures): (Recipient<GetCache>, ingress::Handle, Failures),
+    devices: Option<Rc<Devices>>,
     watching: Watching,
 ) -> prometheus::Result<Addr<Watchman>> {
     let (agent, disk) = (
@@ -45,6 +47,7 @@ pub(super) fn start(
             renewal_failure: watching.renewal_failure.borrow().clone(),
             backup_failure: backup_failures.first(),
             orders_certificates,
+            devices: devices.iter().flat_map(|it| it.troubles()).collect(),
             ..Vitals::default()
         };
         let measuring = agent.send(MeasureSpace);

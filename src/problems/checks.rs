@@ -3,6 +3,7 @@
 mod certificates;
 mod claims;
 mod cluster;
+mod devices;
 mod fleet;
 mod guards;
 mod jobs;
@@ -23,6 +24,7 @@ use crate::finding::Findings;
 pub(crate) fn run(findings: &mut Findings<'_>, outages: &Outages) -> (Vec<Site>, Vec<Volume>) {
     fleet::check(findings);
     machines::check(findings, outages);
+    devices::check(findings);
     cluster::check(findings);
     let volumes = claims::check(findings);
     let census = pods::Census::take(findings);

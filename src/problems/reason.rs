@@ -32,8 +32,8 @@ macro_rules! reasons {
 }
 
 reasons! {
-    "pods": PodsCrashing, ImageNotPulled, PodsCannotStart, PodsUnschedulable, PodsNotReady, PodsMissing, PodFailed,
-        RolloutStuck;
+    "pods": PodsCrashing, ImageNotPulled, PodsCannotStart, DevicePluginMissing, PodsUnschedulable, PodsNotReady, PodsMissing,
+        PodFailed, RolloutStuck;
     "placement": PodsMisplaced;
     "result": JobFailed, JobOverdue, CronJobFailed;
     "schedule": CronJobMissed;
@@ -54,6 +54,8 @@ reasons! {
     "pressure": NodePressure, PodsEvicted;
     "room": NodeFull;
     "clock": ClockSkew;
+    "device-plugins": DevicePluginFailing;
+    "devices": DevicesUnhealthy;
     "keeping": StateNotKept;
     "vitals": NodeUnmeasured;
     "settings": NotifyUnset;

@@ -1,6 +1,7 @@
 //! Each test causes problems in a [`Lab`], and ends them. The manual names the tests for kubernetes-mixin's alerts.
 
 mod cluster;
+mod devices;
 pub(crate) mod machines;
 pub(crate) mod sites;
 mod volumes;

@@ -3,6 +3,7 @@
 pub mod backup_tasks;
 pub mod backups;
 pub mod claim_backups;
+pub mod devices;
 pub mod dns_aliases;
 pub mod image_facts;
 pub mod last_words;

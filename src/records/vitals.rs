@@ -3,6 +3,7 @@
 use kagero_resource::ObjectKey;
 use serde::{Deserialize, Serialize};
 
+use crate::devices::DeviceTrouble;
 use crate::site_traffic::SiteTraffic;
 use crate::usage::Supply;
 
@@ -18,6 +19,8 @@ pub struct Vitals {
     pub sites: Vec<SiteTraffic>,
     /// What its Ingress server does not serve as asked.
     pub ingresses: Vec<IngressTrouble>,
+    /// What is wrong with its device plug-ins.
+    pub devices: Vec<DeviceTrouble>,
     /// Why its journal is not written.
     pub journal_failure: Option<String>,
     /// While it leads: why a copy of the state, or of pushed images, is not kept.

@@ -19,6 +19,7 @@ use super::cluster::Cluster;
 use super::demand::Demand;
 use super::filters::{PodInfo, rejections};
 use super::neighbours::Neighbours;
+use super::node_state::allocatable;
 use super::outcome::{Binding, Plan};
 use super::preemption::{DisruptionBudgets, Preemptor};
 use super::reason::Reason;
@@ -319,5 +320,21 @@ fn unschedulable_message(pod_info: PodInfo<'_>, cluster: &Cluster) -> String {
         let separator = if position == 0 { "" } else { "," };
         write!(text, "{separator} {reason}").expect("writing into a String cannot fail");
     }
-    text + "."
+    text + "." + &missing_plugin(pod_info, cluster).unwrap_or_default()
+}
+
+/// A sentence about the first device that the pod asks for and no node lists. "Insufficient" alone would suggest that
+/// other pods have it.
+fn missing_plugin(pod_info: PodInfo<'_>, cluster: &Cluster) -> Option<String> {
+    let is_listed = |name| {
+        cluster
+            .nodes
+            .values()
+            .any(|state| allocatable(state.node.as_deref(), name).is_some())
+    };
+    let mut names = pod_info.demand.other_resources.keys();
+    let name = names.find(|name| name.contains('/') && !is_listed(name.as_str()))?;
+    Some(format!(
+        " No node offers {name}: its device plug-in is missing, or has not registered."
+    ))
 }

@@ -474,7 +474,7 @@ fn devices_are_limited_to_what_a_node_reports() {
             &cache(std::slice::from_ref(&node_without_gpu)),
             spec.clone()
         ),
-        "0/1 nodes are available: 1 Insufficient nvidia.com/gpu."
+        "0/1 nodes are available: 1 Insufficient nvidia.com/gpu. No node offers nvidia.com/gpu: its device plug-in is missing, or has not registered."
     );
     let allocatable = json!({"status": {"allocatable": {"nvidia.com/gpu": "2"}}});
     let cache = cache(&[

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use anyhow::Context;
 use kagero_apply::manifests::Manifest;
 use kagero_client::addresses::ip;
+use kagero_env::devices;
 use kagero_env::hook::HookFile;
 use kagero_env::lanes::Threads;
 use kagero_env::objects::Objects;
@@ -213,6 +214,10 @@ impl RunArgs {
             renewal_failure: Rc::clone(&renewal_failure),
         });
         keeping.access_log = access_log;
+        if env.runtime.runs_pods() {
+            let settings = devices::Settings::new(run_dir, &runtime_options.data_dir);
+            keeping.devices = Some(devices::Devices::open(settings, env.clock.clone()).await);
+        }
         keeping.following = self.following.choices();
         if let Some(store) = input.restore_from {
             keeping.restore_from = Some(self.prepare_restore_from(store, &env, &identity).await?);

@@ -31,7 +31,17 @@ const DIRECTORY_SETTINGS: [(&str, &str); 4] = [
 /// The node's folders whose entries all have generated names (see [`is_generated_name`]).
 const FOLDERS_WITH_GENERATED_NAMES: [&str; 4] = ["configurations", "layers", "pods", "users"];
 /// The entries that a node creates directly in its directories. Only their names are checked, not their content.
-const NODE_FILES: [&str; 5] = ["images.json", "leases", "leases.tmp", "locks", "pod-range"];
+const NODE_FILES: [&str; 9] = [
+    "device-plugins",
+    "devices.json",
+    "devices.tmp",
+    "former-devices.json",
+    "images.json",
+    "leases",
+    "leases.tmp",
+    "locks",
+    "pod-range",
+];
 /// The folder with the state of Kagero's own container runtime. `RUNTIME_FOLDER_ENTRIES` lists the names in that folder.
 const RUNTIME_FOLDER: &str = "c";
 const RUNTIME_FOLDER_ENTRIES: [&str; 8] = [

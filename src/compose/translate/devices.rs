@@ -22,7 +22,9 @@ pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
         };
         let source = source.unwrap_or_default().trim_end_matches('/');
         let Some(name) = source.strip_prefix("/dev/") else {
-            item.refuse("is no file in /dev; the cluster has no drivers that hand out devices");
+            item.refuse(
+                "is no file in /dev; a Compose project gets no devices from device plug-ins",
+            );
             continue;
         };
         let source_volume =

@@ -14,7 +14,7 @@ enum Verdict {
 }
 
 const NO_DEVICES: Verdict = Refused(
-    "the cluster has no drivers that hand out devices; name the device's file in `devices`",
+    "a Compose project gets no devices from device plug-ins; name the device's file in `devices`",
 );
 const NO_FIXED_ADDRESS: Verdict =
     Refused("each new pod gets a new address; remove the key, and reach the service by its name");

@@ -16,6 +16,7 @@ use crate::config::{self, ContainerPaths, ROOTFS_DIR, VOLUMES_DIR};
 use crate::description::{
     ContainerDescription, ImageConfig, MountSource, NamespaceChoice, Propagation,
 };
+use crate::devices::granted::{self, Granted};
 use crate::error::{Context, StartError};
 use crate::inside::{self, Failure};
 use crate::keeper::{self, Answer, PidNamespace, Request, StartRequest};
@@ -25,6 +26,8 @@ use crate::{devices, helper, propagation, users};
 
 /// The highest id of a user or group in a user namespace, see [`crate::UserNamespace`].
 const USER_NAMESPACE_ID_MAX: u32 = 65_535;
+/// The only stage at which Kagero's own runtime runs hooks.
+const OWN_HOOK_STAGE: &str = "createContainer";
 
 impl Containers {
     /// Starts a container, and returns once its command runs. `layers` are the image's unpacked layers, the lowest first.
@@ -86,14 +89,28 @@ impl Containers {
             check_ids_are_mapped(&config)?;
         }
         description.mounts.iter().try_for_each(propagation::check)?;
-        let plan = self.build_plan(layers, description);
+        let mut plan = self.build_plan(layers, description);
+        plan.granted = granted::find(&description.devices, (user.ids.uid, user.ids.gid))
+            .context(|| "cannot find the container's device".to_owned())?;
         let mut limits = config.linux.resources.clone();
+        limits
+            .devices
+            .extend(plan.granted.iter().filter_map(Granted::rule));
         if let Some(runtime) = &self.settings.runtime {
             check_external_runtime_support(runtime, description)?;
             adapt_to_external_runtime(&mut config, &plan)
                 .context(|| "cannot list the host's devices".to_owned())?;
             // That runtime restricts the devices itself.
-            limits.devices.clear();
+            config.linux.resources.devices = std::mem::take(&mut limits.devices);
+            config.hooks.clone_from(&description.hooks);
+        } else if let Some(stage) = description
+            .hooks
+            .keys()
+            .find(|stage| *stage != OWN_HOOK_STAGE)
+        {
+            return Err(StartError::Setup(format!(
+                "a hook of the stage {stage} needs --oci-runtime, such as runc; Kagero itself runs only those of {OWN_HOOK_STAGE}"
+            )));
         }
         write_bundle(directory, &config, &plan)
             .context(|| format!("cannot write {}", directory.display()))?;
@@ -185,6 +202,12 @@ impl Containers {
             images,
             copies,
             devices: description.privileged,
+            granted: Vec::new(),
+            hooks: description
+                .hooks
+                .get(OWN_HOOK_STAGE)
+                .cloned()
+                .unwrap_or_default(),
             root_user: description
                 .namespaces
                 .users
@@ -259,6 +282,13 @@ fn write_bundle(directory: &Path, config: &Config, plan: &Plan) -> io::Result<()
 fn adapt_to_external_runtime(config: &mut Config, plan: &Plan) -> io::Result<()> {
     if plan.devices {
         config.linux.devices = devices::of_host()?;
+    }
+    for Granted { file, .. } in &plan.granted {
+        config
+            .linux
+            .devices
+            .retain(|device| device.path != file.path);
+        config.linux.devices.push(file.clone());
     }
     if plan.volumes.iter().any(|volume| volume.is_shared) {
         config.linux.rootfs_propagation = Some("rshared".to_owned());

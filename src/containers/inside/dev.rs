@@ -7,7 +7,7 @@ use std::path::Path;
 
 use kagero_system_calls::{MountChange, change_mount};
 use rustix::fs::{
-    AtFlags, FileType, Gid, Mode, Uid, chmodat, chownat, makedev, mknodat, symlinkat,
+    AtFlags, FileType, Gid, Mode, Uid, chmodat, chownat, makedev, mknodat, symlinkat, unlinkat,
 };
 use rustix::io::Errno;
 use rustix::mount::MountPropagationFlags;
@@ -15,7 +15,7 @@ use rustix::mount::MountPropagationFlags;
 use super::mounts::{CreateIfMissing, open_or_create, within_root};
 use super::root::{attach, clone_tree};
 use crate::bundle::Plan;
-use crate::devices;
+use crate::devices::{self, granted::Granted};
 use crate::oci::Device;
 
 /// The symbolic links in `/dev`, as (name, target).
@@ -31,8 +31,24 @@ const DEV_LINKS: [(&str, &str); 5] = [
 pub(super) fn populate(root: &OwnedFd, plan: &Plan) -> io::Result<()> {
     let dev = open_or_create(root, "dev", CreateIfMissing::Nothing, within_root())?;
     let of_host = plan.devices.then(devices::of_host).transpose()?;
-    for device in devices::usual(plan.root_user).chain(of_host.into_iter().flatten()) {
-        create_device(&dev, &device)?;
+    let ordinary = devices::usual(plan.root_user).chain(of_host.into_iter().flatten());
+    for device in
+        ordinary.filter(|device| plan.granted.iter().all(|it| it.file.path != device.path))
+    {
+        create_device(root, &device, &device.path)?;
+    }
+    for Granted { file, source, .. } in &plan.granted {
+        let [uid, gid] = [file.uid, file.gid].map(|id| id.saturating_add(plan.root_user));
+        let created = create_device(
+            root,
+            &Device {
+                uid,
+                gid,
+                ..file.clone()
+            },
+            source,
+        );
+        created.map_err(|error| io::Error::other(format!("{}: {error}", file.path.display())))?;
     }
     let core = Some(("core", "/proc/kcore")).filter(|(_, target)| Path::new(target).exists());
     for (name, target) in DEV_LINKS.into_iter().chain(core) {
@@ -42,28 +58,39 @@ pub(super) fn populate(root: &OwnedFd, plan: &Plan) -> io::Result<()> {
     Ok(())
 }
 
-fn create_device(dev: &OwnedFd, device: &Device) -> io::Result<()> {
-    let path = device.path.strip_prefix("/dev").map_err(io::Error::other)?;
-    let path = &*path.to_string_lossy();
-    if let Some((parent, _)) = path.rsplit_once('/') {
-        open_or_create(dev, parent, CreateIfMissing::Directory, within_root())?;
-    }
+/// Makes the file of `device`, instead of any that is there. `source` is its file on the host.
+fn create_device(root: &OwnedFd, device: &Device, source: &Path) -> io::Result<()> {
+    let path = device.path.to_string_lossy();
+    let (parent, name) = path.rsplit_once('/').unwrap_or(("", &path));
+    let parent = open_or_create(root, parent, CreateIfMissing::Directory, within_root())?;
     let kind = match device.kind {
         'b' => FileType::BlockDevice,
         _ => FileType::CharacterDevice,
     };
-    let number = makedev(device.major, device.minor);
-    match mknodat(dev, path, kind, Mode::empty(), number) {
+    let make = || {
+        mknodat(
+            &parent,
+            name,
+            kind,
+            Mode::empty(),
+            makedev(device.major, device.minor),
+        )
+    };
+    let made = match make() {
+        Err(Errno::EXIST) => unlinkat(&parent, name, AtFlags::empty()).and_then(|()| make()),
+        made => made,
+    };
+    match made {
         // The node itself runs in a user namespace, or may not create this device.
         Err(Errno::PERM) => {
-            let target = open_or_create(dev, path, CreateIfMissing::File, within_root())?;
-            return Ok(attach(clone_host_device(&device.path)?, target)?);
+            let target = open_or_create(&parent, name, CreateIfMissing::File, within_root())?;
+            return Ok(attach(clone_host_device(source)?, target)?);
         }
-        created => created?,
+        made => made?,
     }
-    chown(dev, path, device.uid, device.gid)?;
+    chown(&parent, name, device.uid, device.gid)?;
     let mode = Mode::from(device.file_mode);
-    Ok(chmodat(dev, path, mode, AtFlags::empty())?)
+    Ok(chmodat(&parent, name, mode, AtFlags::empty())?)
 }
 
 fn chown(dev: &OwnedFd, path: &str, uid: u32, gid: u32) -> Result<(), Errno> {

@@ -20,7 +20,7 @@ use rustix::process::{DumpableBehavior, getegid, geteuid, set_dumpable_behavior}
 use rustix::thread::{capabilities, set_capabilities, set_thread_res_gid, set_thread_res_uid};
 
 use super::root::{attach, clone_tree, is_directory, open_path, open_within};
-use super::{Context, Failure, cgroups, dev};
+use super::{Context, Failure, cgroups, dev, hooks};
 use crate::bundle::{Plan, UPPER};
 use crate::config::{REPLACEABLE_PROC_FILES, VOLUMES_DIR};
 use crate::oci::{Config, Mount};
@@ -139,8 +139,8 @@ pub(super) fn within_root() -> ResolveFlags {
     ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS
 }
 
-/// Mounts everything that the configuration names, creates the working directory and hides the masked paths. Makes the
-/// root read-only if the configuration asks for it.
+/// Mounts everything that the configuration names, creates the working directory, runs the hooks and hides the masked
+/// paths. Makes the root read-only if the configuration asks for it.
 pub(super) fn mount_all(
     root: &OwnedFd,
     config: &Config,
@@ -190,6 +190,7 @@ pub(super) fn mount_all(
             "cannot make the working directory {path:?}: {error}"
         ))
     })?;
+    hooks::run_all(&plan.hooks, config)?;
     mask_paths(root, config).context(|| "cannot hide the kernel's files".to_owned())?;
     if config.root.readonly {
         let read_only = MountChange {

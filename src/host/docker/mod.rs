@@ -5,6 +5,7 @@
 //! node's agent; their labels say which pod they belong to. The engine's restart policies, health checks and statistics
 //! are not used. Containers' disk usage is never requested, because that is very slow.
 
+mod attachments;
 mod create;
 mod creations;
 mod errors;
@@ -47,6 +48,7 @@ use bollard::query_parameters::{
 };
 use futures::StreamExt;
 use jiff::Timestamp;
+use kagero_agent::devices::Attachments;
 use kagero_agent::{
     CPU_PERIOD_US, ContainerRecord, ContainerSpec, ContainerState, Exit, Inventory, Limits, PodRef,
     PodUsage, SandboxRecord, SandboxSpec, Volume,
@@ -501,7 +503,15 @@ impl ContainerRuntime for DockerRuntime {
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError> {
-        self.start(spec).await
+        self.start(spec, Attachments::default()).await
+    }
+
+    async fn start_with_devices(
+        &self,
+        spec: &ContainerSpec,
+        attachments: Attachments,
+    ) -> Result<StartedContainer, StartError> {
+        self.start(spec, attachments).await
     }
 
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), StopError> {

@@ -18,12 +18,14 @@ use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
 use jiff::Timestamp;
+use kagero_agent::devices::Attachments;
 use kagero_agent::{ContainerSpec, MountSource};
 use kagero_env::runtime::{StartError, StartedContainer};
 use kagero_env::volumes::{VolumeStore, run_blocking};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::warn;
 
+use super::attachments::attach;
 use super::labels::{self, Identity};
 use super::{DockerRuntime, create, errors, force_remove};
 use crate::image_user;
@@ -105,7 +107,11 @@ impl DockerRuntime {
         image_user::user(spec, &configured_user.unwrap_or_default())
     }
 
-    pub(super) async fn start(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError> {
+    pub(super) async fn start(
+        &self,
+        spec: &ContainerSpec,
+        attachments: Attachments,
+    ) -> Result<StartedContainer, StartError> {
         let config_error = |error: io::Error| StartError::Config(error.to_string());
         let start_error = |error: Error| errors::to_start_error(&error, &spec.sandbox_id);
         self.check_image_mounts_supported(spec)?;
@@ -130,6 +136,8 @@ impl DockerRuntime {
         let scope = &self.options.scope;
         let mut body = create::container_body(spec, scope, &mount_sources, message_file.as_deref());
         self.mount_pod_files(&mut body, spec);
+        attach(body.host_config.get_or_insert_default(), attachments)
+            .map_err(StartError::Config)?;
         body.user = self.user(spec).await?;
         let name = Identity::of_container(spec).name(scope);
         let id = self.create(&name, body).await.map_err(start_error)?;

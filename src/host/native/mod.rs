@@ -3,6 +3,7 @@
 //! This module connects the agent to the crates `kagero-images`, `kagero-containers` and `kagero-pod-network`. They
 //! keep their state in files and in the kernel, so the state survives a restart of the agent. The runtime needs root.
 
+mod attachments;
 pub(super) mod exec;
 mod labels;
 mod limits;
@@ -29,6 +30,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::FutureExt;
 use kagero_agent::bounds::MESSAGE_BYTES_MAX;
+use kagero_agent::devices::Attachments;
 use kagero_agent::render::fingerprint;
 use kagero_agent::{
     ContainerRecord, ContainerSpec, ContainerState, EXIT_CODE_UNKNOWN, Exit, Inventory, Limits,
@@ -543,8 +545,16 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError> {
+        self.start_with_devices(spec, Attachments::default()).await
+    }
+
+    async fn start_with_devices(
+        &self,
+        spec: &ContainerSpec,
+        attachments: Attachments,
+    ) -> Result<StartedContainer, StartError> {
         let (spec, now) = (spec.clone(), self.clock.wall_time());
-        self.offload(move |inner| inner.start_container(&spec, now))
+        self.offload(move |inner| inner.start_container(&spec, attachments, now))
             .await
     }
 

@@ -6,6 +6,7 @@ use std::io;
 use std::net::IpAddr;
 
 use jiff::Timestamp;
+use kagero_agent::devices::Attachments;
 use kagero_agent::{ContainerSpec, Limits, SandboxSpec, SharedLimits, USER_IDS_PER_POD};
 use kagero_containers::{
     ConfigError, ContainerDescription, Group, ImageConfig, NamespaceChoice, Resources, Sandbox,
@@ -16,6 +17,7 @@ use kagero_env::runtime::{
 };
 use kagero_images::Image;
 
+use super::attachments::attach;
 use super::labels::{Identity, container_id, sandbox_id};
 use super::{Inner, pod_files};
 use crate::image_user;
@@ -104,6 +106,7 @@ impl Inner {
     pub(super) fn start_container(
         &self,
         spec: &ContainerSpec,
+        attachments: Attachments,
         now: Timestamp,
     ) -> Result<StartedContainer, StartError> {
         let engine_error = |error: &dyn std::fmt::Display| StartError::Engine(error.to_string());
@@ -120,6 +123,7 @@ impl Inner {
             .map_err(|error| StartError::Config(error.to_string()));
         let started = description.and_then(|mut description| {
             description.user = image_user::user(spec, &image.config.user)?;
+            attach(&mut description, attachments);
             let config = image_config(&image);
             let started = self.containers.start(
                 &id,

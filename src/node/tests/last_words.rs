@@ -1,6 +1,6 @@
 //! Tests that `kubectl logs` gives the end of a failed container's log after its machine is gone.
 
-mod crashing_runtime;
+pub(super) mod crashing_runtime;
 
 use std::rc::Rc;
 

@@ -6,6 +6,7 @@ mod backups;
 mod claims;
 mod cloud;
 mod cluster;
+mod devices;
 mod founding;
 mod gate;
 mod history;

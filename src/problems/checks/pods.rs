@@ -11,6 +11,7 @@ use kagero_resource::cache::storage::claims_of;
 use kagero_resource::cache::{PodSummary, controller_of};
 use kagero_resource::{Cache, ObjectKey};
 
+use super::devices;
 use crate::evidence::last_warning;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
 use crate::reason::Reason;
@@ -273,7 +274,8 @@ impl Diagnosis<'_> {
             ),
             _ => Some(
                 self.about(Reason::PodsCannotStart, "cannot start its pods")
-                    .cause(format!("container {}: {message}", container.name)),
+                    .cause(format!("container {}: {message}", container.name))
+                    .because(devices::cause_for(self.findings, self.pod)),
             ),
         }
     }
@@ -311,7 +313,17 @@ impl Diagnosis<'_> {
             } else {
                 minutes(10)
             });
-        let because = self.claim().or_else(|| self.lost_room(finding.since?));
+        if let Some(resource) = devices::unknown_resource(self.findings.facts, self.pod) {
+            let missing = self
+                .about(Reason::DevicePluginMissing, &format!("asks for {resource}, which no machine has"))
+                .cause(format!("no device plug-in offers {resource}"))
+                .remedy("install the vendor's device plug-in, and see that its pods run; or correct the name in the pods' `resources`");
+            return Some(missing.patience(finding.patience));
+        }
+        let because = self
+            .claim()
+            .or_else(|| devices::cause_for(self.findings, self.pod));
+        let because = because.or_else(|| self.lost_room(finding.since?));
         Some(finding.because(because))
     }
 

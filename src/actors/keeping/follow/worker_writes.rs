@@ -7,11 +7,14 @@
 //! | PersistentVolume on the worker | set its generation; say whether its folder is missing; remove its folder's finalizer |
 //! | announcement of a found folder | create it for one of the worker's claims; delete it |
 //! | one of the worker's claims | ask for another node; remove the operator's choice of a folder; answer a request for a backup |
-//! | the worker's Node | say whether it serves Ingresses, and offer to hold moving addresses, if its token allows that |
+//! | the worker's Node | list the resources of its device plug-ins; say whether it serves Ingresses, and offer to hold moving addresses, if its token allows that |
+//! | the status of the worker's Node | set and remove the counts of its device plug-ins |
 //! | Event | create it about the worker's Node, volumes or claims |
 //!
 //! A claim is the worker's if it was scheduled to it, or has its volume there. For announcements and Events, a claim
 //! that has given up a folder there counts too. A worker has no part in moves, and orders no refill.
+
+mod devices;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
@@ -21,6 +24,7 @@ use kagero_control::volumes::local_path::{should_provision, volume_name};
 use kagero_control::volumes::refill::{FOLDER_MISSING, former_nodes};
 use kagero_control::{EventSource, Level, event};
 use kagero_records::claim_backups::{Backup, ClaimBackups};
+use kagero_records::devices::PLUGIN_RESOURCES;
 use kagero_resource::cache::addresses::{OFFER, OFFER_BYTES_MAX};
 use kagero_resource::cache::ingresses::{SERVES_INGRESS, SERVES_OWN_ADDRESSES};
 use kagero_resource::cache::storage::{
@@ -77,6 +81,9 @@ pub(super) fn rebuild(
         owns_node_name(view, worker),
         "write before it has registered its Node",
     )?;
+    if devices::is_for_node_status(request) {
+        return devices::rebuild(view, &worker.node, request);
+    }
     require(request.subresource.is_none(), "write a subresource")?;
     let node = worker.node.as_str();
     let namespace = request.namespace.as_deref().unwrap_or_default();
@@ -121,6 +128,7 @@ pub(super) fn rebuild(
             let (_, revision) = read_for_patch::<Node>(view, &format!("nodes//{node}"), patch)?;
             check_patch(patch, &[], |name, value| {
                 let bytes_max = match name {
+                    PLUGIN_RESOURCES => return devices::is_list_of_resources(value),
                     SERVES_INGRESS | SERVES_OWN_ADDRESSES => 16,
                     OFFER => OFFER_BYTES_MAX,
                     _ => return false,

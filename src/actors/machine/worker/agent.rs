@@ -59,6 +59,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 mod assignments;
 mod certificates;
 mod describe;
+mod devices;
 mod fair_queue;
 pub mod halt;
 mod known_pods;
@@ -165,6 +166,8 @@ pub struct NodeAgent {
     /// What the runtime's fence was given last; `None` until the runtime has one.
     fence_deadlines: Option<Leases>,
     known_pods: KnownPods,
+    /// `None` on a node that serves no device plug-ins, as in the simulation.
+    devices: Option<devices::DeviceStarts>,
     tokens: Tokens,
     /// The sandbox starts that wait for the NetworkPolicies; `None` once the policies are enforced.
     held_starts: Option<policies::HeldStarts>,
@@ -206,6 +209,7 @@ impl NodeAgent {
             lease_store: LeaseStore::unsaved(),
             fence_deadlines: None,
             known_pods: KnownPods::default(),
+            devices: None,
             tokens: Tokens::default(),
             held_starts: None,
         }
@@ -272,6 +276,7 @@ impl Actor for NodeAgent {
         ctx.spawn(watch.into_actor(self));
         every(ctx, TICK_INTERVAL, |agent, ctx| {
             agent.step(Input::Tick, ctx);
+            agent.follow_devices();
         });
         every(ctx, tokens::CHECK_INTERVAL, Self::renew_tokens);
         ctx.run_later(timers::delay(MEASURE_INTERVAL), Self::measure);
@@ -383,7 +388,7 @@ impl NodeAgent {
                     if is_slow(&queued.2) {
                         self.slow_queue.push(queued);
                     } else {
-                        self.queue_or_hold(queued);
+                        self.prepare_and_queue(queued, ctx);
                     }
                 }
                 Action::Probe(probe) => self.probe(probe, ctx),
@@ -432,11 +437,12 @@ impl NodeAgent {
         }
     }
 
-    fn start_operation(&self, queued: QueuedOperation, limit: Limit, ctx: &mut Context<Self>) {
+    fn start_operation(&mut self, queued: QueuedOperation, limit: Limit, ctx: &mut Context<Self>) {
         let (ticket, uid, operation) = queued;
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
         let (cloud, me) = (Rc::clone(&self.cloud), ctx.address());
         let pull_port = self.pull_port.clone();
+        let attachments = self.take_attachments(ticket);
         // The operation may have waited in the queue for minutes.
         let deadline = self.agent.begin_deadline(&uid, &operation);
         let clock = Rc::clone(&self.clock);
@@ -444,7 +450,12 @@ impl NodeAgent {
             let name = operation.name();
             let mut limit = limit;
             let operation_future = Box::pin(perform_with_timeout(
-                runtime, prober, cloud, pull_port, operation,
+                runtime,
+                prober,
+                cloud,
+                pull_port,
+                operation,
+                attachments,
             ));
             let operation_future = begin_before(deadline, clock, operation_future);
             let mut running_operation = std::pin::pin!(operation_future);

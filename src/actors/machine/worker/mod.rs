@@ -3,6 +3,7 @@
 
 pub mod agent;
 mod checks;
+pub mod device_amounts;
 pub mod node_report;
 pub mod node_warnings;
 mod operations;

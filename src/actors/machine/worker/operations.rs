@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kagero_agent::bounds::MESSAGE_BYTES_MAX;
+use kagero_agent::devices::Attachments;
 use kagero_agent::{Check, ContainerSpec, Data, Failure, Operation, Outcome, PullPolicy, Verdict};
 use kagero_env::clock::Clock;
 use kagero_env::cloud::{Cloud, registries};
@@ -68,6 +69,7 @@ pub(super) async fn perform_with_timeout(
     cloud: Rc<dyn Cloud>,
     pull_port: Option<OnLane<PullPort>>,
     operation: Operation,
+    attachments: Option<Attachments>,
 ) -> Outcome {
     let time_limit = match &operation {
         Operation::StopContainer { grace, .. } => *grace + STOP_EXTRA_TIME,
@@ -78,7 +80,14 @@ pub(super) async fn perform_with_timeout(
     let name = operation.name();
     let result = tokio::time::timeout(
         time_limit,
-        perform(&*runtime, &*prober, &*cloud, pull_port, operation),
+        perform(
+            &*runtime,
+            &*prober,
+            &*cloud,
+            pull_port,
+            operation,
+            attachments,
+        ),
     )
     .await;
     result.unwrap_or_else(|_| {
@@ -91,7 +100,7 @@ pub(super) async fn perform_with_timeout(
 }
 
 /// Shortens the message, because the agent keeps it for each container, and it may quote a long command or path.
-fn failed_outcome(failure: Failure, message: &dyn std::fmt::Display) -> Outcome {
+pub(super) fn failed_outcome(failure: Failure, message: &dyn std::fmt::Display) -> Outcome {
     let message = without_middle(message.to_string(), MESSAGE_BYTES_MAX - '…'.len_utf8());
     Outcome::Failed { failure, message }
 }
@@ -109,6 +118,7 @@ async fn perform(
     cloud: &dyn Cloud,
     pull_port: Option<OnLane<PullPort>>,
     operation: Operation,
+    attachments: Option<Attachments>,
 ) -> Outcome {
     match operation {
         Operation::WriteVolumes { pod, volumes } => {
@@ -131,7 +141,7 @@ async fn perform(
             secrets,
             ..
         } => ensure_image(runtime, cloud, pull_port, &image, policy, &secrets).await,
-        Operation::StartContainer(spec) => start_container(runtime, &spec).await,
+        Operation::StartContainer(spec) => start_container(runtime, &spec, attachments).await,
         Operation::StopContainer { id, grace, hook } => {
             let grace = match hook {
                 Some(hook) => run_pre_stop(runtime, prober, &id, &hook, grace).await,
@@ -155,7 +165,11 @@ async fn perform(
     }
 }
 
-async fn start_container(runtime: &dyn ContainerRuntime, spec: &ContainerSpec) -> Outcome {
+async fn start_container(
+    runtime: &dyn ContainerRuntime,
+    spec: &ContainerSpec,
+    attachments: Option<Attachments>,
+) -> Outcome {
     if spec.command == [DESCRIBE_COMMAND] {
         match runtime.describe_image(&spec.image).await {
             Ok(Some(facts)) => {
@@ -165,7 +179,11 @@ async fn start_container(runtime: &dyn ContainerRuntime, spec: &ContainerSpec) -
             Err(error) => return failed_outcome(Failure::Other, &error),
         }
     }
-    match runtime.start_container(spec).await {
+    let started = match attachments {
+        Some(attachments) => runtime.start_with_devices(spec, attachments).await,
+        None => runtime.start_container(spec).await,
+    };
+    match started {
         Ok(container) => Outcome::ContainerStarted {
             id: container.id,
             started_at: container.started_at,

@@ -6,6 +6,7 @@
 
 mod common;
 mod debian_kernel;
+mod devices;
 mod docker;
 mod exec;
 mod host;

@@ -20,14 +20,14 @@ use tokio::sync::{mpsc, watch};
 
 const LINE_COUNT: u64 = 150;
 
-pub(super) struct CrashingRuntime {
+pub(crate) struct CrashingRuntime {
     clock: Rc<dyn Clock>,
     inventory: RefCell<Inventory>,
     changed: watch::Sender<u64>,
 }
 
 impl CrashingRuntime {
-    pub(super) fn new(clock: Rc<dyn Clock>) -> Self {
+    pub(crate) fn new(clock: Rc<dyn Clock>) -> Self {
         Self {
             clock,
             inventory: RefCell::default(),

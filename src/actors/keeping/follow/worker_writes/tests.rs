@@ -329,3 +329,37 @@ fn only_a_trusted_worker_appears_in_the_status_of_ingresses() {
     );
     assert_eq!(cluster.code(&serves("n1")), 403);
 }
+
+#[test]
+fn a_worker_sets_only_counts_of_devices_and_only_in_its_own_node() {
+    let cluster = Cluster::new();
+    let write = |node: &str, status| WRITER.patch_status::<Node>(&ObjectKey::new("", node), status);
+    let amounts = json!({"a.io/gpu": "2", "a.io/gone": null});
+    let status = json!({"capacity": amounts, "allocatable": amounts});
+    let allowed = write("n4", status.clone());
+    let mut rebuilt = cluster.rebuild(&allowed).unwrap();
+    assert_eq!(rebuilt.subresource.as_deref(), Some("status"));
+    assert_eq!(body(&mut rebuilt)["status"], status);
+    let many: BTreeMap<_, _> = (0..200)
+        .map(|number| (format!("a.io/r{number}"), "1"))
+        .collect();
+    cluster.assert_forbidden(
+        &allowed,
+        &[
+            json!({"status": {"capacity": {"cpu": "64"}}}),
+            json!({"status": {"allocatable": {"a.io/gpu": "-1"}}}),
+            json!({"status": {"capacity": many}}),
+            json!({"status": {"conditions": []}}),
+            json!({"metadata": {"labels": {"a": "b"}}}),
+        ],
+    );
+    assert_eq!(cluster.code(&write("n4", json!({"capacity": null}))), 403);
+    assert_eq!(cluster.code(&write("n1", status)), 403);
+    let list = |names: &str| {
+        let patch = json!({"metadata": {"annotations": {PLUGIN_RESOURCES: names}}});
+        WRITER.patch::<Node>(&ObjectKey::new("", "n4"), patch)
+    };
+    cluster.rebuild(&list("a.io/gpu,a.io/tpu")).unwrap();
+    assert_eq!(cluster.code(&list("a.io/gpu,cpu")), 403);
+    assert_eq!(cluster.code(&list(&["a.io/gpu"; 200].join(","))), 403);
+}
