@@ -30,10 +30,10 @@ fn a_configuration_round_trips_and_unknown_fields_are_refused() {
     let config = config_of(&container_with_command("nginx")).unwrap();
     let text = serde_json::to_string(&config).unwrap();
     assert_eq!(serde_json::from_str::<Config>(&text).unwrap(), config);
-    // `hooks` is a field of the OCI specification that `Config` does not have.
-    let with_hooks = text.replacen('{', r#"{"hooks":{},"#, 1);
-    let error = serde_json::from_str::<Config>(&with_hooks).unwrap_err();
-    assert!(error.to_string().contains("hooks"), "{error}");
+    // `solaris` is a field of the OCI specification that `Config` does not have.
+    let with_unknown = text.replacen('{', r#"{"solaris":{},"#, 1);
+    let error = serde_json::from_str::<Config>(&with_unknown).unwrap_err();
+    assert!(error.to_string().contains("solaris"), "{error}");
 }
 
 #[test]
