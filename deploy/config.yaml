@@ -222,6 +222,10 @@ seeds:
 # Default: none; for a tenant's members 10Gi.
 #image-quota: 20Gi
 
+# The version of Kubernetes that the cluster reports: 1.33 to 1.37 (docs/reference/versions.md). The same on every node
+# with the secret. Default: a new cluster reports the newest, and an existing one keeps its own.
+#kubernetes-version: "1.37"
+
 # Folder of manifests (*.yaml, *.yml, *.json; not its subfolders), in order of name, applied once when the cluster has
 # formed: created, or merged into what the snapshot had. The same on every node. Default: none.
 # Or a URL that the cluster follows, with subfolders and pruning (docs/guides/git.md): a repository's archive, such as

@@ -20,6 +20,7 @@ mod fence;
 mod halt;
 mod limits;
 mod machine_resources;
+mod restart_rules;
 mod specs;
 mod status;
 mod stopping;

@@ -44,6 +44,7 @@ mod tests {
             ("audit", "some", "invalid value 'some'"),
             ("backup-volumes", "6h", "needs --snapshots"),
             ("backup-volumes", "often", "1m to 365d"),
+            ("kubernetes-version", "1.32", "from 1.33 to"),
             ("pod-cidr", "10.43.0.0/16", "overlaps"),
         ] {
             let error = check(key, value).unwrap_err();

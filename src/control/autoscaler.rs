@@ -33,7 +33,7 @@ use serde_json::{Value, json};
 use super::{Controller, Outcome, ReconcileError, Write};
 pub use outside::metric_queries;
 use pace::{Bounds, Explanation, HISTORY_ANNOTATION, History};
-use replicas::{Goal, Proposal, Sample, propose};
+use replicas::{Goal, Proposal, Sample, Tolerance, propose};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:horizontal-pod-autoscaler",
@@ -48,6 +48,9 @@ const CPU_INITIALIZATION_PERIOD: SignedDuration = SignedDuration::from_mins(5);
 /// An unready pod counts as still starting if its condition `Ready` last changed within this time after the pod's
 /// start. This is Kubernetes' `--horizontal-pod-autoscaler-initial-readiness-delay`.
 const INITIAL_READINESS_DELAY: SignedDuration = SignedDuration::from_secs(30);
+
+/// The condition that tells a workload which its autoscaler has put to sleep from one that a person has stopped.
+const SCALED_TO_ZERO: &str = "ScaledToZero";
 
 /// The time span that one measurement of CPU usage covers (see `actors/leader/usage.rs`).
 const MEASUREMENT_WINDOW: SignedDuration = SignedDuration::from_secs(15);
@@ -268,7 +271,13 @@ fn decide_replicas(
     // Use `None` for 0, because the stored status omits a 0.
     status.current_replicas = Some(target.current_replicas).filter(|count| *count > 0);
     status.desired_replicas = current;
-    if current == 0 && bounds.min != 0 {
+    let mut conditions = status.conditions.iter().flatten();
+    let is_zero_intended = conditions.any(|it| it.type_ == SCALED_TO_ZERO && it.status == "True");
+    if current > 0 && is_zero_intended {
+        let why = "the HPA controller did not scale the workload to zero";
+        set_condition(status, SCALED_TO_ZERO, false, "NotScaledToZero", why, now);
+    }
+    if current == 0 && !is_zero_intended {
         let why = "scaling is disabled since the replica count of the target is zero";
         set_condition(status, "ScalingActive", false, "ScalingDisabled", why, now);
         return String::new();
@@ -298,6 +307,14 @@ fn decide_replicas(
     set_condition(status, "AbleToScale", true, reason, why, now);
     let (is_limited, (reason, why)) = decision.scaling_limited;
     set_condition(status, "ScalingLimited", is_limited, reason, why, now);
+    if decision.replicas == 0 {
+        let why = "the HPA controller scaled the workload to zero";
+        set_condition(status, SCALED_TO_ZERO, true, SCALED_TO_ZERO, why, now);
+        // The condition is stored first. If it were lost with the leader, nothing would wake the workload.
+        if !is_zero_intended {
+            return String::new();
+        }
+    }
     status.desired_replicas = decision.replicas;
     if decision.replicas == current {
         return String::new();
@@ -323,10 +340,13 @@ fn recommend(
     let pods: Vec<&Pod> = pods.map(|(_, pod)| &**pod).collect();
     let metrics = spec.metrics.as_deref().unwrap_or_default();
     let (mut results, mut failures) = (Vec::new(), Vec::new());
+    let tolerance = Tolerance::of(spec.behavior.as_ref());
     for metric in metrics {
-        let outside_result = outside::measure(cache, metric, &key.namespace, target, &pods);
-        let measured = outside_result
-            .unwrap_or_else(|| measure_resource(cache, metric, &pods, target.replicas, now));
+        let outside_result =
+            outside::measure(cache, metric, &key.namespace, target, &pods, tolerance);
+        let measured = outside_result.unwrap_or_else(|| {
+            measure_resource(cache, metric, &pods, target.replicas, tolerance, now)
+        });
         match measured {
             Ok(measured) => results.push(measured),
             Err(failure) => failures.push(failure),
@@ -362,6 +382,7 @@ fn measure_resource(
     metric: &MetricSpec,
     pods: &[&Pod],
     current: i32,
+    tolerance: Tolerance,
     now: Timestamp,
 ) -> Result<MetricResult, (&'static str, String)> {
     let (resource, container, goal, failure_reason) =
@@ -402,7 +423,7 @@ fn measure_resource(
             "no pods returned by selector while calculating replica count".to_owned(),
         ));
     }
-    let proposal = propose(&samples, current, goal).map_err(|why| {
+    let proposal = propose(&samples, current, goal, tolerance).map_err(|why| {
         fail(format!(
             "unable to get metrics for resource {resource}: {why}"
         ))

@@ -15,7 +15,7 @@ use kagero_resource::flow;
 use kagero_resource::kinds::flow_control;
 use kagero_resource::plan::{SERVICE_RANGE, TOKENS_ANNOTATION};
 use kagero_resource::validate::priority_class::SYSTEM_CLASSES;
-use kagero_resource::{Cache, ObjectKey, ResourceName, Writer};
+use kagero_resource::{Cache, ObjectKey, ReportedVersion, ResourceName, Writer};
 use rand::RngCore;
 use serde_json::json;
 
@@ -110,6 +110,11 @@ impl Controller for Bootstrap {
             // pod.
             if self.root_ca.cluster_has_ca() {
                 service_cidr["metadata"]["annotations"] = json!({TOKENS_ANNOTATION: "true"});
+            }
+            // A cluster that has a namespace already comes from the first release, which had no ServiceCIDRs.
+            if cache.get::<Namespace>(key).is_none() {
+                service_cidr["metadata"]["annotations"][ReportedVersion::ANNOTATION] =
+                    ReportedVersion::NEWEST.to_string().into();
             }
             outcome.write(WRITER.create(ResourceName::of::<ServiceCIDR>(), "", service_cidr));
         }

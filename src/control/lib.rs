@@ -46,6 +46,7 @@ mod revoked_nodes;
 mod roles;
 mod root_ca;
 mod stateful_set;
+mod version_setting;
 pub mod volumes;
 #[doc(hidden)] // an in-memory cluster for tests; public because other crates' tests use it
 pub mod world;
@@ -90,6 +91,7 @@ pub use revoked_nodes::RevokedNodes;
 pub use roles::Roles;
 pub use root_ca::RootCa;
 pub use stateful_set::StatefulSets;
+pub use version_setting::VersionSetting;
 use volumes::{EphemeralVolumes, VolumeClaims, Volumes};
 
 /// All controllers of a cluster. The first one creates the objects that a new cluster begins with.

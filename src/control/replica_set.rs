@@ -13,10 +13,12 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::Resource;
-use k8s_openapi::api::apps::v1::ReplicaSet;
+use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec, ReplicationController};
 use kagero_resource::cache::nodes::termination_notice_of;
-use kagero_resource::cache::pods::{is_active, is_ready, is_terminating, node_name, phase};
+use kagero_resource::cache::pods::{
+    is_active, is_ready, is_terminated, is_terminating, node_name, phase,
+};
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::request::time;
 use kagero_resource::{Cache, Deletion, ObjectKey, Request, Status, Verb, Writer};
@@ -83,6 +85,8 @@ struct StatusCounts {
     fully_labeled: i32,
     ready: i32,
     available: i32,
+    /// `None` for a ReplicationController, which lacks the field.
+    terminating: Option<i32>,
     observed_generation: Option<i64>,
     /// Whether the set has the condition [`FAILURE_CONDITION`].
     has_failure: bool,
@@ -99,7 +103,7 @@ trait ReplicatedKind: HasSelector {
 }
 
 macro_rules! impl_replicated_kind {
-    ($kind:ident, $controller:ident, $workload:expr) => {
+    ($kind:ident, $controller:ident, $workload:expr, $terminating:expr) => {
         impl ReplicatedKind for $kind {
             const WORKLOAD: Workload = $workload;
 
@@ -122,6 +126,7 @@ macro_rules! impl_replicated_kind {
                     fully_labeled: status.fully_labeled_replicas.unwrap_or_default(),
                     ready: status.ready_replicas.unwrap_or_default(),
                     available: status.available_replicas.unwrap_or_default(),
+                    terminating: $terminating(status),
                     observed_generation: status.observed_generation,
                 })
             }
@@ -174,7 +179,7 @@ macro_rules! impl_replicated_kind {
     };
 }
 
-impl_replicated_kind!(ReplicaSet, ReplicaSets, WORKLOAD);
+impl_replicated_kind!(ReplicaSet, ReplicaSets, WORKLOAD, terminating_replicas);
 impl_replicated_kind!(
     ReplicationController,
     ReplicationControllers,
@@ -185,8 +190,13 @@ impl_replicated_kind!(
         component: "replication-controller",
         api_version: "v1",
         kind: "ReplicationController",
-    }
+    },
+    |_| None
 );
+
+fn terminating_replicas(status: &ReplicaSetStatus) -> Option<i32> {
+    status.terminating_replicas
+}
 
 fn reconcile<T: ReplicatedKind>(
     cache: &Cache,
@@ -216,6 +226,10 @@ fn reconcile<T: ReplicatedKind>(
             .is_some_and(|at| at.0 < now)
     };
     let held_count = pods.iter().filter(|(_, pod)| is_past_grace(pod)).count();
+    let terminating = pods
+        .iter()
+        .filter(|(_, pod)| is_terminating(pod) && !is_terminated(pod));
+    let terminating = terminating.count() as i32;
     pods.retain(|(_, pod)| is_active(pod));
     let mut deleted = BTreeSet::new();
     if set.meta().deletion_timestamp.is_none() && !is_namespace_terminating(cache, &key.namespace) {
@@ -244,7 +258,15 @@ fn reconcile<T: ReplicatedKind>(
             &mut outcome,
         );
     }
-    update_status(key, &**set, &desired, &pods, &deleted, now, &mut outcome);
+    update_status(
+        key,
+        &**set,
+        &desired,
+        (&pods, terminating),
+        &deleted,
+        now,
+        &mut outcome,
+    );
     Ok(outcome)
 }
 
@@ -377,7 +399,7 @@ fn update_status<T: ReplicatedKind>(
     key: &ObjectKey,
     set: &T,
     desired: &DesiredPods<'_>,
-    pods: &[(&ObjectKey, &Arc<Pod>)],
+    (pods, terminating): (&[(&ObjectKey, &Arc<Pod>)], i32),
     deleted: &BTreeSet<&ObjectKey>,
     now: Timestamp,
     outcome: &mut Outcome,
@@ -408,6 +430,7 @@ fn update_status<T: ReplicatedKind>(
         fully_labeled,
         ready,
         available,
+        terminating: (T::KIND_PREFIX == ReplicaSet::KIND_PREFIX).then_some(terminating),
         observed_generation: set.meta().generation,
     };
     if before.as_ref() != Some(&counts) {
@@ -418,6 +441,9 @@ fn update_status<T: ReplicatedKind>(
             "availableReplicas": omit_zero(available),
             "observedGeneration": counts.observed_generation,
         });
+        if let Some(count) = counts.terminating {
+            status["terminatingReplicas"] = count.into();
+        }
         if !counts.has_failure {
             status["conditions"] = Value::Null;
         }

@@ -35,6 +35,8 @@ pub struct Keeping {
     pub engine: Option<Rc<dyn Engine>>,
     /// The time between the backups of claims that name none, such as `6h`.
     pub backup_volumes: Option<String>,
+    /// The version that the cluster reports once this node leads. Without one, the cluster keeps its own.
+    pub kubernetes_version: Option<kagero_resource::ReportedVersion>,
     /// The most that `kagero image push` may bring the folder of pushed images to.
     pub image_bytes_max: Option<u64>,
     /// With it, the node takes part in the list of problems.

@@ -8,7 +8,7 @@ use kagero_api::store_service::StoreService;
 use kagero_cluster::mailbox::Mailbox;
 use kagero_cluster::raft::peer::LeaderListener;
 use kagero_cluster::replica::StoreHandle;
-use kagero_control::{Bootstrap, RootCa, controllers};
+use kagero_control::{Bootstrap, RootCa, VersionSetting, controllers};
 use kagero_env::Env;
 use kagero_env::lanes::{Lane, LaneEnv, Lanes, OnLane};
 use kagero_env::signer::Signer;
@@ -21,6 +21,7 @@ use kagero_leader::machines::MachineKeeper;
 use kagero_leader::outside_metrics::{MetricsClient, MetricsReader};
 use kagero_leader::relay::Relay;
 use kagero_leader::scheduler::Scheduler;
+use kagero_resource::ReportedVersion;
 use tokio::sync::watch;
 
 use super::wiring::{CONTROL_FEED_INTERVAL, Wiring};
@@ -37,6 +38,7 @@ pub(super) async fn start(
     options: &Options,
     actors: &NodeActors,
     keeps_last_words: bool,
+    version: Option<ReportedVersion>,
 ) -> Result<Recipient<GetCache>, StartError> {
     let env = LaneEnv {
         workers: WorkerThreads::none(),
@@ -71,6 +73,7 @@ pub(super) async fn start(
         service_ranges: options.service_cidr.clone(),
         state_quota: options.state_quota,
         keeps_last_words,
+        version,
         store,
         mailbox,
     };
@@ -87,6 +90,7 @@ struct Control {
     service_ranges: Vec<String>,
     state_quota: u64,
     keeps_last_words: bool,
+    version: Option<ReportedVersion>,
     store: Addr<StoreService>,
     mailbox: Mailbox<StoreService>,
 }
@@ -117,6 +121,9 @@ impl Control {
         };
         let mut controllers = controllers(bootstrap);
         controllers.push(Box::new(kagero_control::EndedPods::new(self.state_quota)));
+        if let Some(version) = self.version {
+            controllers.push(Box::new(VersionSetting(version)));
+        }
         let controllers =
             ControllerHost::new(controllers, submit.clone(), clock.clone(), entropy.clone())
                 .with_metrics(wiring.cluster_metrics.usage(), outside_metrics)

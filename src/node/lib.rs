@@ -482,8 +482,15 @@ async fn start_parts(
         failures.clone(),
     );
     background::start_pod_network(&actors, &env, &options, id);
-    let informer =
-        leader_lanes::start(lanes, &env, &options, &actors, keeping.keeps_last_words).await?;
+    let informer = leader_lanes::start(
+        lanes,
+        &env,
+        &options,
+        &actors,
+        keeping.keeps_last_words,
+        keeping.kubernetes_version,
+    )
+    .await?;
     let watch = |it| {
         watching::start(
             &env,

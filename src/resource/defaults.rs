@@ -95,6 +95,23 @@ pub(super) fn stateful_set(object: &mut Value) {
     set_template_defaults(spec);
 }
 
+/// Sets the default of a StatefulSet's `maxUnavailable`. A set that an earlier release has stored without it stays so,
+/// because the default would raise its generation. `stored` is null for a new set.
+pub(super) fn max_unavailable(object: &mut Value, stored: &Value) {
+    let before = &stored["spec"]["updateStrategy"]["rollingUpdate"];
+    if before.is_object() && before["maxUnavailable"].is_null() {
+        return;
+    }
+    let strategy = ensure_object(ensure_object(object, "spec"), "updateStrategy");
+    if strategy["type"].is_null() || strategy["type"] == "RollingUpdate" {
+        set_default(
+            ensure_object(strategy, "rollingUpdate"),
+            "maxUnavailable",
+            1,
+        );
+    }
+}
+
 /// Sets the defaults of the pod template in `spec["template"]`. `spec` is the spec of a workload, or a `PodTemplate`.
 pub(super) fn set_template_defaults(spec: &mut Value) {
     let template = ensure_object(spec, "template");

@@ -18,9 +18,9 @@ use super::custom::{Resource, version_sort_key};
 use super::kinds::registry::{KindInfo, Subresource, served as built_in_kinds};
 pub use super::version::KUBERNETES_MINOR;
 
-/// Kagero's version in the form that Kubernetes' clients expect, with the Kubernetes version first.
+/// Kagero's version in the form that Kubernetes' clients expect, with the newest Kubernetes version first.
 pub fn git_version(version: &str) -> String {
-    format!("v1.{KUBERNETES_MINOR}.0+kagero.{version}")
+    crate::ReportedVersion::NEWEST.git_version(version)
 }
 
 /// The aggregated form (`APIGroupDiscoveryList`) of `/api` if `is_core` is true, and of `/apis` otherwise.
@@ -135,8 +135,8 @@ pub fn api_resource_list(
     version: &str,
     custom_resources: &[Resource],
 ) -> Option<Value> {
-    if (group, version) == (metrics_api::GROUP, metrics_api::VERSION) {
-        return Some(metrics_api::resource_list());
+    if group == metrics_api::GROUP && metrics_api::VERSIONS.contains(&version) {
+        return Some(metrics_api::resource_list(version));
     }
     let kinds = all_kinds(custom_resources);
     let resources: Vec<Value> = kinds_in(&kinds, group, version)

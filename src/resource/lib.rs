@@ -51,3 +51,4 @@ pub use request::{
     Reply, ReplyRevision, Request, ResourceName, Status, Verb,
 };
 pub use validate::certificates::CLIENT_SIGNER;
+pub use version::ReportedVersion;

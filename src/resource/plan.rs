@@ -20,6 +20,7 @@ use super::rbac::{Authorizer, MASTERS, User};
 use super::request::{
     Annotations, Plan, PlanInputs, PlannedReply, Reply, ReplyRevision, Request, Status, Verb,
 };
+use super::schema::always;
 use super::validate::{self, Causes};
 use super::webhook::conditions::StepBudget;
 use super::webhook::notes::Notes;
@@ -379,8 +380,9 @@ impl<'a> Context<'a> {
         let record = self.view.get(&key);
         let record = record.ok_or_else(|| Status::not_found(self.kind, name))?;
         let mut object = parse(&record.value)?;
-        if let Some(resource) = self.kind.rules.custom {
-            object = conversion::to_request_version(self, resource, object)?;
+        match self.kind.rules.custom {
+            Some(resource) => object = conversion::to_request_version(self, resource, object)?,
+            None => always::undo_for_store(&mut object),
         }
         Ok(StoredObject {
             object,
@@ -502,6 +504,11 @@ impl<'a> Context<'a> {
     ) -> Plan {
         if self.request.options.dry_run {
             transactions.clear();
+        }
+        for operation in transactions.iter_mut().flat_map(|it| &mut it.operations) {
+            if let Operation::Put { value, .. } = operation {
+                *value = always::for_store(value);
+            }
         }
         if transactions.is_empty() && reply.revision_source == Some(ReplyRevision::Committed) {
             reply.revision_source = current_revision.map(ReplyRevision::Known);

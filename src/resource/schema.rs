@@ -91,6 +91,7 @@ pub struct Type {
     /// The [`name_hash`] of each field. Comparing these is several times as fast as a binary search of the names.
     name_hashes: Box<[u8]>,
     short_name: &'static str,
+    flags: Flags,
     /// Its position in [`types`], for tables with a row for each type.
     pub(crate) index: usize,
 }
@@ -108,19 +109,62 @@ impl Type {
 
     /// Finds a field by its name.
     pub fn field(&self, name: &str) -> Option<&Field> {
+        Some(&self.fields[self.position(name.as_bytes())?])
+    }
+
+    fn position(&self, name: &[u8]) -> Option<usize> {
         let hash = name_hash(name);
         for (index, other) in self.name_hashes.iter().enumerate() {
-            if *other == hash && self.fields[index].name == name {
-                return Some(&self.fields[index]);
+            if *other == hash && self.fields[index].name.as_bytes() == name {
+                return Some(index);
             }
         }
         None
     }
 }
 
-fn name_hash(name: &str) -> u8 {
-    let first = name.as_bytes().first().copied().unwrap_or_default();
+fn name_hash(name: &[u8]) -> u8 {
+    let first = name.first().copied().unwrap_or_default();
     first ^ (name.len() as u8).rotate_left(4)
+}
+
+/// The flags of a type's fields for which [`Field`], a released type, has no room.
+#[derive(Debug, Default)]
+struct Flags {
+    /// See [`always`].
+    always: FieldSet,
+    /// Those of `always` that are pointers in Go.
+    null: FieldSet,
+    /// See [`later`].
+    later: FieldSet,
+}
+
+/// Some fields of a type, by their positions.
+#[derive(Clone, Copy, Debug, Default)]
+struct FieldSet(u64);
+
+impl FieldSet {
+    const CAPACITY: usize = u64::BITS as usize;
+
+    fn has(self, index: usize) -> bool {
+        self.0 & (1 << index) != 0
+    }
+
+    fn insert(&mut self, index: usize) {
+        self.0 |= 1 << index;
+    }
+
+    fn remove(&mut self, index: usize) {
+        self.0 &= !(1 << index);
+    }
+
+    fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    fn indexes(self) -> impl Iterator<Item = usize> {
+        (0..Self::CAPACITY).filter(move |index| self.has(*index))
+    }
 }
 
 /// One field of a type.
@@ -296,11 +340,12 @@ impl Schema {
         let (mut type_lines, mut field_lists) = (Vec::new(), Vec::new());
         for line in lines() {
             if let Some(field) = line.strip_prefix(' ') {
-                let fields: &mut Vec<Field> = field_lists.last_mut().ok_or(line)?;
-                fields.push(parse_field(field, &type_names).ok_or(line)?);
+                let (fields, flags): &mut (Vec<Field>, Flags) =
+                    field_lists.last_mut().ok_or(line)?;
+                fields.push(parse_field(field, &type_names, fields.len(), flags).ok_or(line)?);
             } else {
                 type_lines.push(line);
-                field_lists.push(Vec::new());
+                field_lists.push((Vec::new(), Flags::default()));
             }
         }
         let (mut types, mut roots) = (Vec::with_capacity(type_lines.len()), Vec::new());
@@ -318,7 +363,7 @@ impl Schema {
 fn parse_type(
     type_line: &'static str,
     id: TypeId,
-    fields: Vec<Field>,
+    (fields, flags): (Vec<Field>, Flags),
     roots: &mut Vec<Root>,
 ) -> Option<Type> {
     let mut words = type_line.split(' ');
@@ -342,16 +387,28 @@ fn parse_type(
     Some(Type {
         name,
         atomic,
-        name_hashes: fields.iter().map(|field| name_hash(field.name)).collect(),
+        name_hashes: fields
+            .iter()
+            .map(|field| name_hash(field.name.as_bytes()))
+            .collect(),
         fields: fields.into_boxed_slice(),
         short_name: name.rsplit('.').next()?,
+        flags,
         index: id.0.into(),
     })
 }
 
 /// Parses a field's line: its name, its shape, its protobuf tag, and flags. The tag of a field in embedded messages is
-/// written `outer/tag` or `outermost/outer/tag`, and `-` means no tag.
-fn parse_field(line: &'static str, type_names: &[&str]) -> Option<Field> {
+/// written `outer/tag` or `outermost/outer/tag`, and `-` means no tag. `index` is the field's position in `flags`.
+fn parse_field(
+    line: &'static str,
+    type_names: &[&str],
+    index: usize,
+    flags: &mut Flags,
+) -> Option<Field> {
+    if index >= FieldSet::CAPACITY {
+        return None;
+    }
     let mut words = line.split(' ');
     let (name, shape, tag) = (words.next()?, words.next()?, words.next()?);
     let (outer, tag) = tag.rsplit_once('/').unwrap_or(("-", tag));
@@ -370,6 +427,12 @@ fn parse_field(line: &'static str, type_names: &[&str]) -> Option<Field> {
         match word.split_once('=').unwrap_or((word, "")) {
             ("required", _) => field.presence = Presence::Required,
             ("pointer", _) => field.presence = Presence::Pointer,
+            ("always", "") => flags.always.insert(index),
+            ("always", "null") => {
+                flags.always.insert(index);
+                flags.null.insert(index);
+            }
+            ("later", _) => flags.later.insert(index),
             ("merge", "") => field.merge = Merge::Scalars,
             ("merge", key) => field.merge = Merge::Objects(key),
             ("retainKeys", _) => field.retain_keys = true,
@@ -423,8 +486,11 @@ fn parse_leaf(word: &str, type_names: &[&str]) -> Option<Leaf> {
     })
 }
 
+pub mod always;
+mod cursor;
 pub mod document;
 pub mod json;
+pub mod later;
 pub(super) mod normalize;
 pub mod protobuf;
 pub mod prune;

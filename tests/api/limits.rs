@@ -109,6 +109,8 @@ async fn resource_usage_is_reported_in_the_format_of_metrics_server() {
     let group = "/apis/metrics.k8s.io/v1beta1";
     let resources = get(&api, group).await.json();
     assert_eq!(resources["resources"][0]["kind"], "NodeMetrics");
+    let stable = get(&api, "/apis/metrics.k8s.io/v1/nodes").await.json();
+    assert_eq!(stable["apiVersion"], "metrics.k8s.io/v1");
     let groups = get(&api, "/apis").await.json();
     let groups = groups["groups"].as_array().unwrap().iter();
     assert!(

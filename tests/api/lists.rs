@@ -542,3 +542,35 @@ async fn a_large_object_is_sent_to_every_client_in_small_pieces_without_being_co
         "all responses should share one buffer"
     );
 }
+
+/// JupyterHub reads `lastTimestamp` of each Event.
+#[actix_web::test]
+async fn each_answer_has_the_keys_that_kubernetes_always_sends() {
+    let (_backend, api) = start().await;
+    let [core, group] = ["/api/v1", "/apis/events.k8s.io/v1"]
+        .map(|prefix| format!("{prefix}/namespaces/default/events"));
+    let sent = json!({"metadata": {"name": "e"}, "involvedObject": {"namespace": "default"}});
+    let created = post(&api, &core, &sent).await.json();
+    let read = get(&api, &format!("{core}/e")).await.json();
+    let list = get(&api, &core).await.json();
+    let mut watch = WatchStream::open(&api, &format!("{core}?watch=true")).await;
+    let added = watch.next().await.unwrap();
+    let table = get_with_accept(&api, &format!("{core}?includeObject=Object"), TABLE).await;
+    let row = &table.json()["rows"][0];
+    for event in [
+        &created,
+        &read,
+        &list["items"][0],
+        &added["object"],
+        &row["object"],
+    ] {
+        assert_eq!(event.get("lastTimestamp"), Some(&Value::Null), "{event}");
+        assert_eq!(event["source"], json!({}));
+    }
+    let translated = get(&api, &format!("{group}/e")).await.json();
+    assert_eq!(
+        translated.get("deprecatedLastTimestamp"),
+        Some(&Value::Null)
+    );
+    assert_eq!(translated.get("lastTimestamp"), None);
+}

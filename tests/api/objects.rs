@@ -329,7 +329,7 @@ async fn version_health_status_and_metrics_are_served() {
             version["gitVersion"]
                 .as_str()
                 .unwrap()
-                .starts_with("v1.33.0+kagero.")
+                .starts_with("v1.37.0+kagero.")
         );
     }
     assert_eq!(get(&api, "/healthz").await.text(), "ok");

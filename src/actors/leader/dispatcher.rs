@@ -25,6 +25,7 @@ use kagero_protocol::messages::{Submit, SubmitInTerm};
 use kagero_protocol::node_messages::WirePod;
 use kagero_protocol::wire::Contact;
 use kagero_raft::{ClusterId, PeerId, Term};
+use kagero_resource::ReportedVersion;
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::pods::{is_unique, node_name};
 use kagero_resource::cache::reads::{ReadTarget, objects_read_by};
@@ -140,6 +141,8 @@ pub struct Dispatcher {
     count_timer: SpawnHandle,
     queues: Queues,
     slowdown: Rc<Cell<u32>>,
+    /// The version that the sessions give their nodes.
+    version: Rc<Cell<ReportedVersion>>,
     /// If set, each term replaces `submit` by a [`TermWriter`] for this recipient.
     store: Option<Recipient<SubmitInTerm>>,
     seeds: Vec<seeds::Seed>,
@@ -169,6 +172,7 @@ impl Dispatcher {
             count_timer: SpawnHandle::default(),
             queues: Queues::default(),
             slowdown: Rc::new(Cell::new(1)),
+            version: Rc::default(),
             store: None,
             seeds: Vec::new(),
         }

@@ -7,7 +7,7 @@
 use kagero_agent::Resource;
 use kagero_cluster::metrics::ClusterMetrics;
 use kagero_protocol::node_messages::NodeDescription;
-use kagero_resource::discovery::git_version;
+use kagero_resource::ReportedVersion;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -28,6 +28,7 @@ pub(super) fn node_status(
     machine: &Machine,
     description: &NodeDescription,
     clock_skew: &ClockSkewMonitor,
+    version: ReportedVersion,
 ) -> Value {
     let mut resources = json!({
         "cpu": format!("{}m", description.cpu_millis),
@@ -52,7 +53,7 @@ pub(super) fn node_status(
             "containerRuntimeVersion": description.container_runtime_version,
             "kernelVersion": description.kernel_version,
             "kubeProxyVersion": "",
-            "kubeletVersion": git_version(env!("CARGO_PKG_VERSION")),
+            "kubeletVersion": version.git_version(env!("CARGO_PKG_VERSION")),
             "machineID": machine.id,
             "operatingSystem": "linux",
             "osImage": description.os_image,

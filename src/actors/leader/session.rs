@@ -27,6 +27,7 @@ use kagero_protocol::node_messages::{HeldPod, NodeDescription, PodReport, WireMa
 use kagero_protocol::registration::{patch_pod_status, patch_status, remove_pod};
 use kagero_protocol::wire::{FromDialler, ToLeader, ToNode};
 use kagero_raft::{ClusterId, PeerId, Term};
+use kagero_resource::ReportedVersion;
 use kagero_resource::{ObjectKey, Reply, Request, Status, limits};
 use listening::listen;
 use notifications::{NodeReplied, SessionReady};
@@ -146,6 +147,8 @@ pub(super) struct SessionDependencies {
     pub(super) queues: Queues,
     /// The factor for the polls of workers, by the cluster's size.
     pub(super) slowdown: Rc<Cell<u32>>,
+    /// The version of Kubernetes that the cluster reports.
+    pub(super) version: Rc<Cell<ReportedVersion>>,
     pub(super) metrics: ClusterMetrics,
 }
 
@@ -176,6 +179,8 @@ pub(super) struct NodeSession {
     readiness: Readiness,
     /// The status that was last written from the node's own description.
     last_status: Option<Value>,
+    /// The version in `last_status`.
+    last_version: ReportedVersion,
     /// The parts of the last description that a status depends on.
     last_description: NodeDescription,
     clock_skew: ClockSkewMonitor,
@@ -247,6 +252,7 @@ impl NodeSession {
             opening: None,
             need: Need::CatchUp,
             last_status: None,
+            last_version: ReportedVersion::default(),
             last_description: NodeDescription::default(),
             clock_skew: ClockSkewMonitor::default(),
             usage_meter: UsageMeter::default(),

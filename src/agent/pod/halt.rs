@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use super::super::render;
 use super::super::types::{Assignment, ContainerState};
 use super::{InFlight, Instance, PodState, Slot, StepContext};
 
@@ -43,9 +44,19 @@ impl PodState {
     pub(super) fn halt(&mut self, assignment: Option<&Assignment>, step: &mut StepContext<'_>) {
         let policy = assignment.map(|a| a.pod.spec.as_ref()?.restart_policy.as_deref());
         let always_restarts = matches!(policy, Some(None | Some("Always")));
-        if !always_restarts && self.terminal_phase.is_none() {
-            for slot in self.slots.values_mut().filter(|slot| slot.is_running()) {
-                slot.interruption = Some(Interruption::Signalled);
+        let may_finish = |name: &String| {
+            let mut containers = assignment
+                .into_iter()
+                .flat_map(|it| render::init_containers(it).chain(render::main_containers(it)));
+            let own_policy = containers.find(|it| it.name == *name);
+            let own_policy = own_policy.and_then(|it| it.restart_policy.as_deref());
+            !always_restarts || own_policy.is_some_and(|policy| policy != "Always")
+        };
+        if self.terminal_phase.is_none() {
+            for (name, slot) in &mut self.slots {
+                if slot.is_running() && may_finish(name) {
+                    slot.interruption = Some(Interruption::Signalled);
+                }
             }
         }
         let was_interrupted = self.all_slots().any(|slot| slot.interruption.is_some());

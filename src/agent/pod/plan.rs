@@ -17,7 +17,7 @@ use super::super::operation::Operation;
 use super::super::render;
 use super::super::types::{Assignment, ContainerState, GRACE_DEFAULT, Volume};
 use super::slot::{Slot, Waiting};
-use super::{FilesState, InFlight, PodState, StepContext, TerminalPhase};
+use super::{FilesState, InFlight, PodState, StepContext, TerminalPhase, should_restart};
 
 /// How many graceful stops may be in flight for one container at the same time.
 const STOPS_MAX: usize = 2;
@@ -579,23 +579,6 @@ fn hash_volumes(volumes: &[Volume]) -> u64 {
     let mut hasher = DefaultHasher::new();
     volumes.hash(&mut hasher);
     hasher.finish()
-}
-
-/// Whether a container that ended with exit code `code` is started again.
-pub(crate) fn should_restart(
-    assignment: &Assignment,
-    code: i32,
-    container: &Container,
-    is_init: bool,
-) -> bool {
-    let spec = assignment.pod.spec.as_ref();
-    let policy = spec.and_then(|spec| spec.restart_policy.as_deref());
-    match policy.unwrap_or("Always") {
-        _ if is_init && render::is_sidecar(container) => true,
-        "Never" => false,
-        "OnFailure" => code != 0,
-        _ => !is_init || code != 0,
-    }
 }
 
 /// Formats a duration as Go does: `10s`, `1m20s`.

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use kagero_resource::cache::pods::pod_level_resources;
+use kagero_resource::schema::later;
 use kagero_resource::schema::quantity::Quantity;
 
 use super::super::types::{
@@ -65,10 +66,17 @@ pub fn sandbox(context: &Context<'_>, pod: &PodRef, attempt: u32) -> SandboxSpec
         .chain(sidecars)
         .flat_map(|c| c.ports.iter().flatten());
     let aliases = spec.host_aliases.iter().flatten();
+    let (hostname, domain) = match later::of_pod(spec, "hostnameOverride") {
+        Some(name) => (name, String::new()),
+        None => (
+            hostname.trim_end_matches(['-', '.']).to_owned(),
+            domain(spec, &pod.namespace),
+        ),
+    };
     SandboxSpec {
         pod: pod.clone(),
         attempt,
-        hostname: hostname.trim_end_matches(['-', '.']).to_owned(),
+        hostname,
         host_network,
         full_hostname: spec.set_hostname_as_fqdn == Some(true),
         host_pid: spec.host_pid == Some(true),
@@ -87,7 +95,7 @@ pub fn sandbox(context: &Context<'_>, pod: &PodRef, attempt: u32) -> SandboxSpec
                 )
             })
             .collect(),
-        domain: domain(spec, &pod.namespace),
+        domain,
         resolver: Resolver::of(spec, &pod.namespace),
         sysctls: sysctls(spec),
         metadata_access: context.may_access_metadata_service(),

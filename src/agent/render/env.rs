@@ -9,9 +9,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use k8s_openapi::api::core::v1::{Container, EnvFromSource, EnvVar, EnvVarSource};
+use kagero_resource::schema::later;
 
 use super::super::bounds::{POINTER_BYTES, PROGRAM_BYTES_MAX, STRING_BYTES_MAX, STRING_WORK_BYTES};
 use super::super::maps::Pair;
+use super::env_files::{self, Reference};
 use super::expand::expand;
 use super::{ConfigError, Context, field};
 
@@ -31,8 +33,18 @@ pub(super) fn environment(
     for source in container.env_from.iter().flatten() {
         environment.add_source(context, source, budget)?;
     }
-    for variable in container.env.iter().flatten() {
-        if let Some(value) = variable_value(context, container, variable, &environment.values)? {
+    let later_fields = later::of_container(context.spec(), &container.name);
+    let file_reference = |index: usize| {
+        let path =
+            (!later_fields.is_empty()).then(|| format!("env/{index}/valueFrom/fileKeyRef"))?;
+        serde_json::from_str::<Reference>(later_fields.get(path.as_str())?).ok()
+    };
+    for (index, variable) in container.env.iter().flatten().enumerate() {
+        if let Some(reference) = file_reference(index) {
+            environment.set_from_file(&variable.name, reference, budget)?;
+        } else if let Some(value) =
+            variable_value(context, container, variable, &environment.values)?
+        {
             environment.set(variable.name.clone(), value, budget)?;
         }
     }
@@ -127,6 +139,8 @@ pub(super) struct Environment {
     order: Vec<String>,
     /// Values by name, also used to expand `$(VAR)`.
     pub(super) values: BTreeMap<String, String>,
+    /// The further entries for the variables from files (`env_files.rs`).
+    file_entries: Vec<(String, String)>,
 }
 
 impl Environment {
@@ -138,6 +152,24 @@ impl Environment {
             self.order.push(name);
         }
         Ok(())
+    }
+
+    fn set_from_file(
+        &mut self,
+        name: &str,
+        reference: Reference,
+        budget: &mut Budget,
+    ) -> Result<(), ConfigError> {
+        let reference = Reference {
+            variable: name.to_owned(),
+            earlier: self.values.get(name).cloned(),
+            ..reference
+        };
+        let text = serde_json::to_string(&reference).expect("serialising plain data cannot fail");
+        budget.count_string(text.len(), format_args!("environment variable {name:?}"))?;
+        let token = env_files::token(self.file_entries.len());
+        self.file_entries.push((token.clone(), text));
+        self.set(name.to_owned(), token, budget)
     }
 
     /// Adds all keys of a ConfigMap or a Secret.
@@ -189,7 +221,11 @@ impl Environment {
                 .expect("`order` has each key of `values` exactly once");
             (name, value)
         };
-        self.order.into_iter().map(take).collect()
+        self.order
+            .into_iter()
+            .map(take)
+            .chain(self.file_entries)
+            .collect()
     }
 }
 

@@ -8,6 +8,7 @@
 mod check;
 mod container;
 mod env;
+pub mod env_files;
 mod expand;
 mod field;
 mod file_servers;

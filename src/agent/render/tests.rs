@@ -1,11 +1,13 @@
 //! Tests the rendering of pod definitions into containers, sandboxes and volumes. The pods are written as JSON.
 
 mod bounds;
+mod later_fields;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, Pod, Secret};
+use kagero_resource::cache::Decode;
 use serde_json::{Value, json};
 
 use super::*;
@@ -24,7 +26,7 @@ fn assignment(spec: Value) -> Assignment {
     let map: ConfigMap = serde_json::from_value(map).unwrap();
     let secret: Secret = serde_json::from_value(secret).unwrap();
     Assignment {
-        pod: serde_json::from_value(pod).unwrap(),
+        pod: Pod::decode(&pod.to_string().into()).unwrap(),
         config_maps: [("cfg".to_owned(), Arc::new(map.into()))].into(),
         secrets: [("sec".to_owned(), Arc::new(secret.into()))].into(),
         ..Assignment::default()

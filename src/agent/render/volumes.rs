@@ -465,7 +465,7 @@ impl FileCollector<'_> {
     }
 }
 
-fn check_depth(path: &str) -> Result<(), ConfigError> {
+pub(super) fn check_depth(path: &str) -> Result<(), ConfigError> {
     let parts = path.split('/').filter(|part| !part.is_empty());
     if parts.count() > PATH_PARTS_MAX {
         return Err(ConfigError::PathTooDeep(truncated(path)));

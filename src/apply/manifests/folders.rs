@@ -13,7 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kagero_resource::kinds::registry;
 use kagero_resource::schema::document::yaml;
-use kagero_resource::{ResourceName, Status};
+use kagero_resource::{ReportedVersion, ResourceName, Status};
 use kagero_trust::ClusterSecret;
 use serde_json::{Value, json};
 
@@ -48,10 +48,19 @@ pub struct Context {
     pub is_preview: bool,
     /// What became of the last commit.
     pub before: Record,
-    /// See [`api_versions`].
-    pub api_versions: Vec<String>,
+    /// See [`capabilities`].
+    pub capabilities: Capabilities,
     /// The tools' output so far.
     pub results: Results,
+}
+
+/// What a chart may ask about the cluster.
+#[derive(Clone, Default)]
+pub struct Capabilities {
+    /// Its version of Kubernetes.
+    pub version: ReportedVersion,
+    /// Each served `GROUP/VERSION`, alone and with each kind.
+    pub api_versions: Vec<String>,
 }
 
 /// Why a folder's objects are not known.
@@ -100,9 +109,8 @@ impl From<String> for Obstacle {
     }
 }
 
-/// What a chart may ask about the cluster: each served `GROUP/VERSION`, alone and with each kind. Empty if no file
-/// speaks of charts.
-pub async fn api_versions(api: &dyn Api, checkout: &Checkout) -> Result<Vec<String>, Status> {
+/// Asks the cluster, but only if a file speaks of charts.
+pub async fn capabilities(api: &dyn Api, checkout: &Checkout) -> Result<Capabilities, Status> {
     let speaks_of_charts = |path: &str, bytes: &[u8]| {
         path.ends_with(CHART) || yaml::decode(bytes).is_ok_and(|it| it.contains(helm_chart::GROUP))
     };
@@ -116,7 +124,7 @@ pub async fn api_versions(api: &dyn Api, checkout: &Checkout) -> Result<Vec<Stri
             .iter()
             .any(|(path, it)| speaks_of_charts(path, it))
     {
-        return Ok(Vec::new());
+        return Ok(Capabilities::default());
     }
     let mut found = BTreeSet::new();
     let mut add =
@@ -135,7 +143,16 @@ pub async fn api_versions(api: &dyn Api, checkout: &Checkout) -> Result<Vec<Stri
             add(&version, text(&spec["names"]["kind"]));
         }
     }
-    Ok(Vec::from_iter(found))
+    let ranges = ResourceName::new("networking.k8s.io", "v1", "servicecidrs");
+    let holder = api.get(&ranges, "", ReportedVersion::HOLDER).await?;
+    let version = holder.map(|it| {
+        let annotation = &it["metadata"]["annotations"][ReportedVersion::ANNOTATION];
+        ReportedVersion::of_annotation(annotation.as_str())
+    });
+    Ok(Capabilities {
+        version: version.unwrap_or_default(),
+        api_versions: Vec::from_iter(found),
+    })
 }
 
 impl Folders {
@@ -265,8 +282,8 @@ impl Reader<'_> {
                     text(&chart["name"]),
                     &format!("./{folder}"),
                 ];
-                let (files, versions) = (inputs.files.clone(), &self.context.api_versions);
-                self.render(path, Rendering::helm(names, Vec::new(), files, versions))
+                let (files, cluster) = (inputs.files.clone(), &self.context.capabilities);
+                self.render(path, Rendering::helm(names, Vec::new(), files, cluster))
             }
         };
         let place = |mut objects: Vec<Object>| {

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use super::checkout::Files;
-use super::folders::Obstacle;
+use super::folders::{Capabilities, Obstacle};
 use super::rendering::Rendering;
 use crate::target::encode_string_data;
 use crate::{Object, items, text};
@@ -60,7 +60,7 @@ pub(super) fn namespace(chart: &Object) -> &str {
 pub(super) fn rendering<'a>(
     chart: &Object,
     find: impl Fn(&str, &str) -> Result<Option<&'a Object>, Obstacle>,
-    api_versions: &[String],
+    cluster: &Capabilities,
 ) -> Result<Rendering, Obstacle> {
     let (spec, name) = (&chart.value()["spec"], &chart.reference.name);
     let (mut flags, mut files) = (Vec::new(), Files::new());
@@ -127,7 +127,7 @@ pub(super) fn rendering<'a>(
         [namespace(chart), name, source],
         flags,
         files,
-        api_versions,
+        cluster,
     ))
 }
 

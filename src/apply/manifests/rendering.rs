@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kagero_resource::discovery::git_version;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::checkout::Files;
+use super::folders::Capabilities;
 use super::{file, tree};
 use crate::target::encode_string_data;
 use crate::{Object, text};
@@ -92,13 +92,13 @@ impl Rendering {
         [namespace, release, chart]: [&str; 3],
         mut flags: Vec<String>,
         files: Files,
-        api_versions: &[String],
+        cluster: &Capabilities,
     ) -> Self {
-        let version = git_version(env!("CARGO_PKG_VERSION"));
+        let version = cluster.version.git_version(env!("CARGO_PKG_VERSION"));
         flags.extend([
             format!("--namespace={namespace}"),
             format!("--kube-version={version}"),
-            format!("--api-versions={}", api_versions.join(",")),
+            format!("--api-versions={}", cluster.api_versions.join(",")),
         ]);
         let fixed = [
             "template",

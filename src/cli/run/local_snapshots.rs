@@ -58,6 +58,10 @@ pub(super) struct StateArgs {
     /// Refuse `kagero image push` at this node if all its pushed images would then take more, such as 20Gi
     #[arg(long, env = "KAGERO_IMAGE_QUOTA", value_name = "QUANTITY", value_parser = crate::cli::machine::parse_memory_bytes)]
     pub(super) image_quota: Option<u64>,
+    /// The version of Kubernetes that the cluster reports, from 1.33 to 1.37. The API is the same for all. Without it, a new
+    /// cluster reports the newest, and an existing one keeps its own. All nodes with the secret need the same value
+    #[arg(long, env = "KAGERO_KUBERNETES_VERSION", value_name = "VERSION")]
+    pub(super) kubernetes_version: Option<kagero_resource::ReportedVersion>,
 }
 
 fn check_interval(text: &str) -> Result<String, String> {

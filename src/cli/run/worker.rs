@@ -34,6 +34,10 @@ impl RunArgs {
                 self.secret.state.backup_volumes.is_some(),
             ),
             ("--image-quota", self.secret.state.image_quota.is_some()),
+            (
+                "--kubernetes-version",
+                self.secret.state.kubernetes_version.is_some(),
+            ),
             ("--restore-from", self.secret.state.restore_from.is_some()),
             ("--dns-command", self.dns_command.is_some()),
             ("--manifests", self.manifests.is_some()),

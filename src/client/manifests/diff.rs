@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use async_trait::async_trait;
 use clap::Args;
 use kagero_apply::manifests::checkout::Checkout;
-use kagero_apply::manifests::folders::{Context, Folders, Obstacle, api_versions};
+use kagero_apply::manifests::folders::{Context, Folders, Obstacle, capabilities};
 use kagero_apply::manifests::jobs::{self, Jobs, Shell};
 use kagero_apply::manifests::record::{Mode, PATH, Record};
 use kagero_apply::{Action, Change, text};
@@ -115,8 +115,8 @@ async fn by_folder(
     checkout: &Checkout,
     mut context: Context,
 ) -> anyhow::Result<Forecast> {
-    let versions = api_versions(client, checkout).await;
-    context.api_versions = versions.map_err(|status| anyhow!(status.message))?;
+    let answer = capabilities(client, checkout).await;
+    context.capabilities = answer.map_err(|status| anyhow!(status.message))?;
     let images = context.before.images.clone().unwrap_or_default();
     let jobs = Jobs {
         api: client,

@@ -15,7 +15,9 @@ use kagero_resource::selector::selector_text;
 use kagero_resource::{Cache, ObjectKey};
 use serde_json::json;
 
-use super::replicas::{Goal, Proposal, Sample, propose, replicas_for_average, replicas_for_value};
+use super::replicas::{
+    Goal, Proposal, Sample, Tolerance, propose, replicas_for_average, replicas_for_value,
+};
 use super::{MetricResult, Workload, find_target};
 
 /// The maximum number of metrics read per namespace, and in total. Each read of a metric needs its own connection,
@@ -187,15 +189,18 @@ pub(super) fn measure(
     namespace: &str,
     target: &Workload,
     pods: &[&Pod],
+    tolerance: Tolerance,
 ) -> Option<Result<MetricResult, (&'static str, String)>> {
     let (source, query) = (outside_metric(spec)?, query(spec, namespace, target)?);
     let measured = match &readings_of(cache, &query) {
         None => Err("it was not read yet".to_owned()),
         Some(Err(why)) => Err(why.clone()),
         Some(Ok(readings)) if spec.pods.is_some() => {
-            measure_pods_metric(spec, &source, target, pods, readings)
+            measure_pods_metric(spec, &source, target, pods, readings, tolerance)
         }
-        Some(Ok(readings)) => measure_value_metric(spec, &source, target, pods, readings),
+        Some(Ok(readings)) => {
+            measure_value_metric(spec, &source, target, pods, readings, tolerance)
+        }
     };
     let name = &source.metric.name;
     let with_reason = |why| {
@@ -225,6 +230,7 @@ fn measure_pods_metric(
     target: &Workload,
     pods: &[&Pod],
     readings: &[Reading],
+    tolerance: Tolerance,
 ) -> Result<MetricResult, String> {
     let target_value = parse_millis(source.goal.average_value.as_ref());
     let target_value = target_value.ok_or("the target has no averageValue")?;
@@ -244,7 +250,12 @@ fn measure_pods_metric(
     if samples.is_empty() {
         return Err("no pods returned by selector while calculating replica count".to_owned());
     }
-    let proposal = propose(&samples, target.replicas, Goal::Average(target_value))?;
+    let proposal = propose(
+        &samples,
+        target.replicas,
+        Goal::Average(target_value),
+        tolerance,
+    )?;
     let current = json!({"averageValue": format_millis(proposal.average)});
     Ok(MetricResult {
         proposal,
@@ -260,6 +271,7 @@ fn measure_value_metric(
     target: &Workload,
     pods: &[&Pod],
     readings: &[Reading],
+    tolerance: Tolerance,
 ) -> Result<MetricResult, String> {
     let value = readings
         .iter()
@@ -269,7 +281,7 @@ fn measure_value_metric(
             let pod_count = target.current_replicas;
             let average = value.div_ceil(u64::try_from(pod_count).unwrap_or(1).max(1));
             (
-                replicas_for_average(value, target_value, pod_count),
+                replicas_for_average(value, target_value, pod_count, tolerance),
                 json!({"averageValue": format_millis(average)}),
             )
         } else {
@@ -281,7 +293,8 @@ fn measure_value_metric(
                     && condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
             };
             let ready_pods = pods.iter().filter(is_ready).count();
-            let replicas = replicas_for_value(value, target_value, target.replicas, ready_pods);
+            let replicas =
+                replicas_for_value(value, target_value, target.replicas, ready_pods, tolerance);
             (replicas, json!({"value": format_millis(value)}))
         };
     let mut status = json!({"metric": source.metric, "current": current});

@@ -1,7 +1,34 @@
 //! How many replicas a metric asks for: the arithmetic of Kubernetes' `replica_calculator.go`.
 
-/// Relative changes smaller than this are ignored; Kubernetes' `--horizontal-pod-autoscaler-tolerance`.
-const TOLERANCE: f64 = 0.1;
+use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscalerBehavior};
+use kagero_resource::schema::quantity::Quantity;
+
+/// How far a metric may be below and above its target, as parts of it, without a change of the replicas.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Tolerance {
+    down: f64,
+    up: f64,
+}
+
+impl Tolerance {
+    /// Kubernetes' `--horizontal-pod-autoscaler-tolerance`.
+    const DEFAULT: f64 = 0.1;
+
+    pub(super) fn of(behavior: Option<&HorizontalPodAutoscalerBehavior>) -> Self {
+        let of_rules = |rules: Option<&HPAScalingRules>| {
+            let amount = rules.and_then(|it| Quantity::parse(&it.tolerance.as_ref()?.0).ok());
+            amount.map_or(Self::DEFAULT, |amount| amount.millis() as f64 / 1_000.0)
+        };
+        Self {
+            down: of_rules(behavior.and_then(|it| it.scale_down.as_ref())),
+            up: of_rules(behavior.and_then(|it| it.scale_up.as_ref())),
+        }
+    }
+
+    fn contains(self, ratio: f64) -> bool {
+        (1.0 - self.down..=1.0 + self.up).contains(&ratio)
+    }
+}
 
 /// A metric's data for one pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +102,12 @@ fn average(pods: &[(u64, u64)]) -> u64 {
 ///
 /// # Errors
 /// If every pod is starting or has no measurement.
-pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Proposal, &'static str> {
+pub(super) fn propose(
+    pods: &[Sample],
+    current: i32,
+    goal: Goal,
+    tolerance: Tolerance,
+) -> Result<Proposal, &'static str> {
     let (starting, started): (Vec<&Sample>, Vec<&Sample>) =
         pods.iter().partition(|pod| pod.is_starting);
     let measured = started
@@ -97,7 +129,7 @@ pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Propo
     let unmeasured = started.iter().filter(|pod| pod.used.is_none());
     if !should_count_starting_pods && unmeasured.clone().next().is_none() {
         let replicas = (ratio * measured.len() as f64).ceil() as i32;
-        return Ok(if is_within_tolerance(ratio) {
+        return Ok(if tolerance.contains(ratio) {
             unchanged
         } else {
             proposal(replicas)
@@ -121,7 +153,7 @@ pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Propo
     let replicas = (new_ratio * all_pods.len() as f64).ceil() as i32;
     let contradicts_ratio =
         (new_ratio < 1.0 && replicas > current) || (new_ratio > 1.0 && replicas < current);
-    let should_stay = is_within_tolerance(new_ratio) || changes_direction || contradicts_ratio;
+    let should_stay = tolerance.contains(new_ratio) || changes_direction || contradicts_ratio;
     Ok(if should_stay {
         unchanged
     } else {
@@ -129,28 +161,35 @@ pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Propo
     })
 }
 
-fn is_within_tolerance(ratio: f64) -> bool {
-    (1.0 - ratio).abs() <= TOLERANCE
-}
-
 /// The number of replicas that would bring a value to its target, assuming that the value is inversely proportional to
 /// the number of `ready` pods.
-pub(super) fn replicas_for_value(value: u64, target: u64, current: i32, ready: usize) -> i32 {
+pub(super) fn replicas_for_value(
+    value: u64,
+    target: u64,
+    current: i32,
+    ready: usize,
+    tolerance: Tolerance,
+) -> i32 {
     let ratio = value as f64 / target.max(1) as f64;
     match current {
         0 => ratio.ceil() as i32,
-        _ if is_within_tolerance(ratio) => current,
+        _ if tolerance.contains(ratio) => current,
         _ => (ratio * ready as f64).ceil() as i32,
     }
 }
 
 /// The number of replicas at which `value / replicas` equals the target. Returns `current`, the present number of
 /// replicas, if the difference is within the tolerance.
-pub(super) fn replicas_for_average(value: u64, target: u64, current: i32) -> i32 {
+pub(super) fn replicas_for_average(
+    value: u64,
+    target: u64,
+    current: i32,
+    tolerance: Tolerance,
+) -> i32 {
     let target = target.max(1) as f64;
     let replicas = value as f64 / target;
     // Without replicas, the ratio is infinite, or NaN if the value is 0 too.
-    if (1.0 - replicas / f64::from(current)).abs() > TOLERANCE {
+    if !tolerance.contains(replicas / f64::from(current)) {
         return replicas.ceil() as i32;
     }
     current
@@ -202,7 +241,7 @@ mod tests {
             (vec![pod(200), pod(200), UNMEASURED], Utilization(50), 8),
         ] {
             let current = 3;
-            let proposal = propose(&pods, current, goal).unwrap();
+            let proposal = propose(&pods, current, goal, Tolerance::of(None)).unwrap();
             assert_eq!(proposal.replicas, expected, "{pods:?} {goal:?}");
         }
         let (target, current) = (100, 4);
@@ -214,13 +253,16 @@ mod tests {
             (0, 4, 0),
         ] {
             assert_eq!(
-                replicas_for_value(value, target, current, ready),
+                replicas_for_value(value, target, current, ready, Tolerance::of(None)),
                 expected,
                 "{value}"
             );
         }
         // A workload without replicas is scaled up too.
-        assert_eq!(replicas_for_value(250, target, 0, 0), 3);
+        assert_eq!(
+            replicas_for_value(250, target, 0, 0, Tolerance::of(None)),
+            3
+        );
         for (value, current, expected) in [
             (400, 4, 4),
             (430, 4, 4),
@@ -230,13 +272,19 @@ mod tests {
             (0, 0, 0),
         ] {
             assert_eq!(
-                replicas_for_average(value, target, current),
+                replicas_for_average(value, target, current, Tolerance::of(None)),
                 expected,
                 "{value}"
             );
         }
-        let result = propose(&[pod(60), pod(100)], 2, Utilization(80)).unwrap();
+        let result = propose(
+            &[pod(60), pod(100)],
+            2,
+            Utilization(80),
+            Tolerance::of(None),
+        )
+        .unwrap();
         assert_eq!((result.utilization, result.average), (80, 80));
-        assert!(propose(&[STARTING, UNMEASURED], 2, Average(1)).is_err());
+        assert!(propose(&[STARTING, UNMEASURED], 2, Average(1), Tolerance::of(None)).is_err());
     }
 }

@@ -273,3 +273,56 @@ fn an_autoscaler_has_at_most_64_metrics() {
     autoscaler(&json!({"spec": {"metrics": metrics}}), &mut causes);
     assert!(causes.iter().any(|cause| cause.field == "spec.metrics"));
 }
+
+const SCALER_KEY: &str = "horizontalpodautoscalers.autoscaling/default/web";
+
+#[test]
+fn each_direction_has_its_own_tolerance() {
+    let metrics = cpu_metrics(json!({"type": "Utilization", "averageUtilization": 50}));
+    for (direction, expected) in [("scaleUp", 3), ("scaleDown", 2)] {
+        let mut world = world(2, &metrics);
+        world.patch(
+            SCALER_KEY,
+            json!({"spec": {"behavior": {direction: {"tolerance": 0.01}}}}),
+        );
+        set_cpu_usage(&mut world, 52);
+        world.settle(&[&Autoscalers]);
+        assert_eq!(replicas(&world), expected);
+    }
+}
+
+#[test]
+fn an_autoscaler_wakes_only_a_workload_that_it_has_scaled_to_zero() {
+    let source = json!({"metric": {"name": "queue"}, "target": {"type": "Value", "value": "10"}});
+    let mut world = world(1, &json!([{"type": "External", "external": source}]));
+    let behavior = json!({"scaleDown": {"stabilizationWindowSeconds": 0}});
+    world.patch(
+        SCALER_KEY,
+        json!({"spec": {"minReplicas": 0, "behavior": behavior}}),
+    );
+    let replicas_at = |world: &mut World, length: u64| {
+        let reading = Reading {
+            object_name: String::new(),
+            millis: length * 1_000,
+        };
+        let readings: Readings = Ok([reading].into());
+        let queries = metric_queries(&world.cache).into_iter();
+        let answers = queries.map(|query| (query, readings.clone()));
+        world.cache.set_outside_metrics(Arc::new(answers.collect()));
+        world.advance_clock(Duration::from_secs(60));
+        world.settle(&[&Autoscalers]);
+        replicas(world)
+    };
+    for _ in 0..2 {
+        assert_eq!(replicas_at(&mut world, 0), 0);
+        assert!(conditions(&world).contains("ScaledToZero=True"));
+    }
+    assert_eq!(replicas_at(&mut world, 10), 1);
+    assert_eq!(replicas_at(&mut world, 10), 1);
+    world.patch(
+        "deployments.apps/default/web",
+        json!({"spec": {"replicas": 0}}),
+    );
+    assert_eq!(replicas_at(&mut world, 10), 0);
+    assert!(conditions(&world).contains("ScalingDisabled"));
+}

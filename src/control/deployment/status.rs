@@ -52,7 +52,12 @@ impl<'a> Rollout<'a> {
         };
         let available = saturating_sum(self.all().map(|(_, set)| available_of(set)));
         let desired = saturating_sum(self.all().map(|(_, set)| spec_replicas(set)));
+        // It is unknown while a set has not counted yet.
+        let terminating = self.all().try_fold(0_i32, |sum, (_, set)| {
+            Some(sum.saturating_add(status(set)?.terminating_replicas?))
+        });
         DeploymentStatus {
+            terminating_replicas: terminating,
             observed_generation: self.deployment.metadata.generation,
             replicas: Some(saturating_sum(
                 self.all().map(|(_, set)| status_replicas(set)),
@@ -81,6 +86,7 @@ impl<'a> Rollout<'a> {
             && count(old_status.ready_replicas) == count(counts.ready_replicas)
             && count(old_status.available_replicas) == count(counts.available_replicas)
             && count(old_status.unavailable_replicas) == count(counts.unavailable_replicas)
+            && old_status.terminating_replicas == counts.terminating_replicas
             && old_status.conditions.unwrap_or_default() == conditions;
         if is_unchanged {
             return;
@@ -93,6 +99,7 @@ impl<'a> Rollout<'a> {
             "readyReplicas": null_if_zero(counts.ready_replicas),
             "availableReplicas": null_if_zero(counts.available_replicas),
             "unavailableReplicas": null_if_zero(counts.unavailable_replicas),
+            "terminatingReplicas": counts.terminating_replicas,
             "conditions": if conditions.is_empty() { Value::Null } else { json!(conditions) },
         });
         step.outcome

@@ -120,6 +120,7 @@ fn the_first_roll_out_creates_one_replica_set_and_completes() {
     let status = world.get(DEPLOYMENT).unwrap()["status"].clone();
     assert_eq!(status["replicas"], 4);
     assert_eq!(status["updatedReplicas"], 4);
+    assert_eq!(status["terminatingReplicas"], 0);
     assert_eq!(status["availableReplicas"], 4);
     assert_eq!(status["unavailableReplicas"], Value::Null);
     assert_eq!(status["observedGeneration"], 1);

@@ -51,7 +51,7 @@ fn creates_missing_pods_with_events() {
     assert!(world.events[0].starts_with("SuccessfulCreate Created pod: web-"));
     assert_eq!(
         status(&world),
-        json!({"replicas": 3, "fullyLabeledReplicas": 3, "observedGeneration": 1})
+        json!({"replicas": 3, "fullyLabeledReplicas": 3, "observedGeneration": 1, "terminatingReplicas": 0})
     );
 }
 
@@ -155,6 +155,7 @@ fn replaces_failed_and_terminating_pods() {
         "both old pods should have a replacement"
     );
     assert_eq!(status(&world)["replicas"], 2);
+    assert_eq!(status(&world)["terminatingReplicas"], 1);
 }
 
 #[test]

@@ -29,7 +29,7 @@ use serde_json::{Value, json};
 use super::claim::{ControllerRefManager, adopters, controlling_owners, may_adopt};
 use super::history::{self, History, REVISION_LABEL};
 use super::pod_control::{PodControl, Workload, is_namespace_terminating};
-use super::replicas::time_until_available;
+use super::replicas::{resolve_int_or_percent, time_until_available};
 use super::{Adopters, Controller, Outcome, ReconcileError};
 
 const COMPONENT: &str = "statefulset-controller";
@@ -283,7 +283,7 @@ impl<'a> StatefulPods<'a> {
             }
         }
         if self.scale_down(is_ordered, control, outcome) && self.is_rolling_update() {
-            self.update_next_pod(control, outcome);
+            self.update_next_pods(control, outcome);
         }
     }
 
@@ -322,17 +322,43 @@ impl<'a> StatefulPods<'a> {
         surplus_pods().next().is_none()
     }
 
-    /// Deletes the outdated pod with the highest ordinal, but only if all pods with higher ordinals are available.
-    fn update_next_pod(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
-        for ordinal in (self.partition()..self.ordinals().end).rev() {
-            let Some((key, pod)) = self.pods.get(&ordinal) else {
-                return;
-            };
-            if revision_name_of_pod(pod) != self.update_revision_name() && !is_terminating(pod) {
-                return control.delete(key, pod, Deletion::default(), outcome);
+    /// How many pods may be unavailable during an update. Kubernetes rounds a percentage down, although its manual says up.
+    fn max_unavailable(&self) -> usize {
+        let strategy = self.spec.update_strategy.as_ref();
+        let max = strategy.and_then(|it| it.rolling_update.as_ref()?.max_unavailable.as_ref());
+        let (replicas, round_up) = (self.spec.replicas.unwrap_or(1), false);
+        let max = max.map_or(1, |max| resolve_int_or_percent(max, replicas, round_up));
+        max.max(1) as usize
+    }
+
+    /// Deletes outdated pods, from the highest ordinal down, as far as `maxUnavailable` allows. No pod may be surplus.
+    fn update_next_pods(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+        let (mut unavailable_count, mut outdated) = (self.ordinals().len(), Vec::new());
+        for (ordinal, (key, pod)) in self.pods.iter().rev() {
+            let is_available = self.is_available(pod, outcome);
+            unavailable_count -= usize::from(is_available);
+            let is_outdated = *ordinal >= self.partition()
+                && revision_name_of_pod(pod) != self.update_revision_name();
+            if is_outdated && !is_terminating(pod) && !is_terminated(pod) {
+                outdated.push((key, pod, is_available));
             }
-            if !self.is_available(pod, outcome) {
-                return;
+        }
+        // To replace an unavailable pod costs nothing, and may be what mends it. So it need not wait for others like it.
+        let mendable_count = outdated
+            .iter()
+            .filter(|(.., is_available)| !is_available)
+            .count();
+        let (mut pending_count, max) = (unavailable_count - mendable_count, self.max_unavailable());
+        for (key, pod, is_available) in outdated {
+            let count = if is_available {
+                unavailable_count
+            } else {
+                pending_count
+            };
+            if count < max {
+                control.delete(key, pod, Deletion::default(), outcome);
+                unavailable_count += usize::from(is_available);
+                pending_count += 1;
             }
         }
     }

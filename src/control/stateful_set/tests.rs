@@ -320,3 +320,28 @@ fn one_reconciliation_creates_fewer_pods_if_their_claims_are_large() {
     let writes = outcome.unwrap().writes.len();
     assert!((100..200).contains(&writes), "{writes}");
 }
+
+#[test]
+fn an_update_takes_as_many_pods_as_may_be_unavailable() {
+    for (max, unready, expected) in [
+        (json!(2), &[][..], "db-0 db-1 db-2"),
+        (json!("70%"), &[], "db-0 db-1"),
+        (json!("1%"), &[], "db-0 db-1 db-2 db-3"),
+        (json!(2), &["db-1"], "db-0 db-2 db-3"),
+        (json!(1), &["db-0", "db-1"], "db-0 db-2 db-3 db-4"),
+    ] {
+        let strategy = json!({"rollingUpdate": {"maxUnavailable": max}});
+        let mut world = world(
+            json!({"replicas": 5, "podManagementPolicy": "Parallel", "updateStrategy": strategy}),
+        );
+        run_to_completion(&mut world);
+        for pod in unready {
+            set_unready(&mut world, pod);
+        }
+        set_image(&mut world, "db:2");
+        world.settle(&[&StatefulSets]);
+        assert_eq!(live_pods(&world).join(" "), expected, "{max}");
+        run_to_completion(&mut world);
+        assert_eq!(images(&world), ["db:2"; 5]);
+    }
+}

@@ -9,6 +9,7 @@ use k8s_openapi::api::authorization::v1::{
 use kagero_resource::Status;
 use kagero_resource::limits::VALUES_MAX;
 use kagero_resource::rbac::{Access, MASTERS, Policy, Rule, Target, User};
+use kagero_resource::schema::always;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -66,7 +67,7 @@ pub(crate) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
     };
     Ok(HttpResponse::build(StatusCode::CREATED)
         .content_type("application/json")
-        .body(call.context.budget.hold_text(review.to_string())?))
+        .body(call.context.budget.hold_text(always::to_text(&review))?))
 }
 
 fn parse_spec<T: DeserializeOwned>(spec: &Value) -> Result<T, Status> {

@@ -17,6 +17,7 @@ use kagero_resource::account_token::{
 };
 use kagero_resource::rbac::User;
 use kagero_resource::request::time;
+use kagero_resource::schema::always;
 use kagero_trust::TokenKeys;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -146,7 +147,7 @@ pub(crate) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpRespon
         json!({"token": keys.sign(&claims_json), "expirationTimestamp": time::text(expires_at)});
     Ok(HttpResponse::build(StatusCode::CREATED)
         .content_type("application/json")
-        .body(call.context.budget.hold_text(request.to_string())?))
+        .body(call.context.budget.hold_text(always::to_text(&request))?))
 }
 
 /// Checks the token in the `spec` of a `TokenReview`, and returns the review's `status` field.

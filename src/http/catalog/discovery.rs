@@ -6,10 +6,10 @@ use actix_web::http::Method;
 use actix_web::http::header::ACCEPT;
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use bytes::Bytes;
-use kagero_resource::Status;
 use kagero_resource::custom::{self, Resource};
+use kagero_resource::discovery;
 use kagero_resource::discovery::extensions::{self, Extension};
-use kagero_resource::discovery::{self, KUBERNETES_MINOR};
+use kagero_resource::{ReportedVersion, Status};
 use kagero_store::View;
 use serde_json::{Value, json};
 use tokio::sync::MutexGuard;
@@ -23,11 +23,13 @@ use crate::response::answer::{self, Answer};
 
 /// `/version`. Clients compare the server's version with their own. Google's kubectl wrapper uses the version to select
 /// a kubectl binary.
-pub(crate) async fn version() -> Answer {
+pub(crate) async fn version(context: web::Data<Context>) -> Answer {
+    let view = (context.state.newest_view)();
+    let version = view.map_or_else(ReportedVersion::default, |it| ReportedVersion::in_view(&it));
     Ok(answer::value(&json!({
         "major": "1",
-        "minor": KUBERNETES_MINOR.to_string(),
-        "gitVersion": discovery::git_version(env!("CARGO_PKG_VERSION")),
+        "minor": version.minor().to_string(),
+        "gitVersion": version.git_version(env!("CARGO_PKG_VERSION")),
         "gitCommit": "",
         "gitTreeState": "clean",
         "buildDate": "1970-01-01T00:00:00Z",

@@ -73,8 +73,8 @@ async fn dispatch(
             let document = discovery::group(&context, request.method(), view, group, version);
             return Box::pin(document).await;
         }
-        Route::Usage(target) => {
-            return Box::pin(usage::get(&context, &identity, request, target)).await;
+        Route::Usage(version, target) => {
+            return Box::pin(usage::get(&context, &identity, request, version, target)).await;
         }
     };
     drop(view); // it keeps replaced objects in memory, and the request may wait for a webhook

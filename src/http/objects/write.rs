@@ -7,7 +7,7 @@ use actix_web::HttpResponse;
 use bytes::Bytes;
 use kagero_resource::rbac::Access;
 use kagero_resource::schema::document::Document;
-use kagero_resource::schema::{self, strict};
+use kagero_resource::schema::{self, always, strict};
 use kagero_resource::{self as resource, Deletion, Options, PatchType, Status};
 use serde_json::Value;
 
@@ -83,6 +83,9 @@ pub(crate) async fn write(
     if let Some(translate) = translation {
         // From the stored API version to the requested one. The planner has converted the items of a list.
         reply.body = change_object(reply.body, translate);
+    }
+    if let Some(completed) = always::complete(&reply.body) {
+        reply.body = completed.into();
     }
     if format.form == Form::PartialMetadata {
         let reduce = move |object: &mut Value| {

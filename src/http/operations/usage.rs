@@ -1,4 +1,4 @@
-//! `metrics.k8s.io/v1beta1`: the current resource usage of nodes and pods, for `kubectl top`. In Kubernetes, the
+//! `metrics.k8s.io`: the current resource usage of nodes and pods, for `kubectl top`. In Kubernetes, the
 //! metrics-server add-on serves this API.
 //!
 //! Usage is not written to the store. The nodes continuously report their usage to the leader.
@@ -12,9 +12,10 @@ use kagero_protocol::messages::{Consistency, MeasureCluster};
 use kagero_resource::Status;
 use kagero_resource::cache::nodes::NO_RUNTIME;
 use kagero_resource::cache::usage::{ClusterUsage, NodeUsage, ResourceUsage};
-use kagero_resource::discovery::metrics_api::{self, API_VERSION};
+use kagero_resource::discovery::metrics_api;
 use kagero_resource::rbac::Access;
 use kagero_resource::request::time;
+use kagero_resource::schema::json::items_mut;
 use kagero_resource::schema::quantity::Quantity;
 use kagero_resource::selector::Labels;
 use kagero_store::View;
@@ -72,7 +73,7 @@ impl UsageTarget {
     }
 }
 
-/// Parses what follows `/apis/metrics.k8s.io/v1beta1/`.
+/// Parses what follows `/apis/metrics.k8s.io/<version>/`.
 pub(crate) fn route(rest: &[&str]) -> Option<UsageTarget> {
     let non_empty = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     Some(match *rest {
@@ -92,6 +93,7 @@ pub(crate) async fn get(
     context: &web::Data<Context>,
     identity: &Identity,
     request: &HttpRequest,
+    version: &str,
     target: UsageTarget,
 ) -> Result<HttpResponse, Status> {
     // A seat is one of the limited slots for concurrent requests (`gate.rs`). It is held until the response is built.
@@ -127,7 +129,16 @@ pub(crate) async fn get(
             &labels,
         ),
     };
-    let encode = move || build().map(|metrics| metrics.to_string());
+    let api_version = format!("{}/{version}", metrics_api::GROUP);
+    let encode = move || {
+        build().map(|mut metrics| {
+            for item in items_mut(&mut metrics, "items") {
+                item["apiVersion"] = api_version.as_str().into();
+            }
+            metrics["apiVersion"] = api_version.into();
+            metrics.to_string()
+        })
+    };
     let text = context.run(work_bytes, encode).await??;
     Ok(answer::json(context.budget.hold_text(text)?))
 }
@@ -206,9 +217,7 @@ fn pod_metrics(
 /// Returns the single item if the request has a `name`, and otherwise a list of all items.
 fn object_or_list(kind: &str, name: Option<&str>, items: Vec<Value>) -> Result<Value, Status> {
     let Some(name) = name else {
-        return Ok(
-            json!({"kind": format!("{kind}List"), "apiVersion": API_VERSION, "metadata": {}, "items": items}),
-        );
+        return Ok(json!({"kind": format!("{kind}List"), "metadata": {}, "items": items}));
     };
     let resource = kind.to_lowercase();
     let message = format!("{resource}.metrics.k8s.io {name:?} not found");
@@ -229,7 +238,6 @@ fn common_fields(kind: &str, metadata: &Metadata, usage: &NodeUsage) -> Value {
     }
     json!({
         "kind": kind,
-        "apiVersion": API_VERSION,
         "metadata": item_metadata,
         "timestamp": time::text(measured_at),
         "window": format!("{}s", usage.window_ms.div_ceil(1_000)),

@@ -35,8 +35,8 @@ pub(crate) struct ResourcePath {
 pub(crate) enum Route<'a> {
     /// `/apis/<group>`, `/api/v1` or `/apis/<group>/<version>`. Holds the group and the version.
     Group(&'a str, Option<&'a str>),
-    /// The resource usage of nodes or pods (`metrics.k8s.io`).
-    Usage(UsageTarget),
+    /// The resource usage of nodes or pods, in a version of `metrics.k8s.io`.
+    Usage(&'a str, UsageTarget),
     /// A collection, an object or a subresource.
     ResourcePath(ResourcePath),
 }
@@ -93,13 +93,10 @@ pub(crate) fn parse<'a>(path: &'a str, view: Option<&View>) -> Result<Route<'a>,
         ["apis", group] => Ok(Route::Group(group, None)),
         ["api", version] => Ok(Route::Group("", Some(version))),
         ["apis", group, version] => Ok(Route::Group(group, Some(version))),
-        [
-            "apis",
-            metrics_api::GROUP,
-            metrics_api::VERSION,
-            ref rest @ ..,
-        ] => {
-            let route = usage::route(rest).map(Route::Usage);
+        ["apis", metrics_api::GROUP, version, ref rest @ ..]
+            if metrics_api::VERSIONS.contains(&version) =>
+        {
+            let route = usage::route(rest).map(|target| Route::Usage(version, target));
             route.ok_or_else(|| Status::unknown_path(path))
         }
         ["api", version, ref rest @ ..] => {

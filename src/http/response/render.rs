@@ -6,6 +6,7 @@ use kagero_resource::Status;
 use kagero_resource::kinds::registry::AnyKind;
 use kagero_resource::kinds::table::{self, IncludeObject};
 use kagero_resource::plan::codec;
+use kagero_resource::schema::always;
 use kagero_store::Revision;
 use serde_json::{Value, json};
 
@@ -87,6 +88,7 @@ impl Renderer {
                 let mut object = decode(&self.kind, value, revision);
                 if let Some(translate) = self.kind.info().translation() {
                     translate(&mut object);
+                    return out.put(&always::to_text(&object));
                 }
                 out.put_json(&object);
             }
@@ -128,13 +130,12 @@ impl Renderer {
             Form::PartialMetadata => ("PartialObjectMetadata", self.meta_version.to_owned()),
             _ => (kind_info.kind, kind_info.api_version()),
         };
-        let mut metadata =
-            json!({"resourceVersion": revision.to_string(), "creationTimestamp": null});
+        let mut metadata = json!({"resourceVersion": revision.to_string()});
         if !annotations.is_null() {
             metadata["annotations"] = annotations;
         }
         let object = json!({"kind": kind, "apiVersion": api_version, "metadata": metadata});
-        out.put_json(&object);
+        out.put(&always::to_text(&object));
     }
 
     /// Returns two texts: the JSON before the items of a list, which includes `metadata`, and the JSON after the items.
@@ -163,6 +164,8 @@ impl Renderer {
         let mut row = table::row(&self.kind.info(), &object, now, self.include_object);
         if self.include_object == IncludeObject::Metadata {
             row["object"]["apiVersion"] = self.meta_version.into();
+        } else if let Some(object) = row.get_mut("object") {
+            always::fill(object);
         }
         row
     }

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use kagero_resource::Status;
 use kagero_resource::plan::codec;
+use kagero_resource::schema::always;
 use kagero_store::Revision;
 use serde_json::Value;
 
@@ -69,8 +70,11 @@ impl Text {
             .expect("writing a JSON value to memory cannot fail");
     }
 
-    /// Appends a stored object with its resourceVersion.
+    /// Appends a stored object with its resourceVersion, and with the keys that Kubernetes always sends.
     pub(crate) fn put_object(&mut self, value: &Bytes, revision: Revision) {
+        if let Some(completed) = always::complete(value) {
+            return codec::write_with_revision(&mut self.buffer, &completed, revision);
+        }
         if value.len() < SHARED_BYTES_MIN {
             return codec::write_with_revision(&mut self.buffer, value, revision);
         }

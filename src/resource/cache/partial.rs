@@ -17,6 +17,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::pod_certificate::carrier;
+use crate::schema::later;
 
 /// An object of kind `T` as JSON, of which only the metadata is decoded.
 pub struct Partial<T> {
@@ -69,9 +70,10 @@ pub trait Decode: Sized {
 
 impl<T: DeserializeOwned + Clone> Decode for T {
     fn decode(json: &Bytes) -> Result<Self, serde_json::Error> {
-        // The types of `k8s_openapi` have no field for `podCertificate` volume sources, and would drop them. So these
-        // sources are first replaced by placeholders that the types can hold.
+        // The types of `k8s_openapi` would drop the fields of later versions. So these first get placeholders that the
+        // types can hold.
         let json = hide_managed_fields(json);
+        let json = later::insert_placeholders(&json);
         let decoded: Self = serde_json::from_slice(&carrier::insert_placeholders(&json))?;
         // Return a clone, because the vectors of a clone have no spare capacity. This saves about 3 KB for each pod:
         // decoding allocates room for at least four items in each `Vec`, and one `Container` takes more than 1 KB.

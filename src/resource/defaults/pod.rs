@@ -127,6 +127,9 @@ fn set_container_defaults(container: &mut Value) {
         if let Some(field) = find_mut(variable, "/valueFrom/fieldRef") {
             set_default(field, "apiVersion", "v1");
         }
+        if let Some(file) = find_mut(variable, "/valueFrom/fileKeyRef") {
+            set_default(file, "optional", false);
+        }
     }
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
         if let Some(probe_spec) = container.get_mut(name) {

@@ -43,7 +43,7 @@ pub(super) const KIND: Kind = Kind {
         selectable_field("spec.type", &["/spec/type"]),
     ],
     rules: Rules {
-        name_format: names::dns_1035_label_error,
+        name_format: names::dns_label_error,
         creates_on_update: true,
         returns_deleted_object: true,
         set_defaults: defaults::service::service,

@@ -101,6 +101,8 @@ pub(super) fn create(
     super::strangers::warn_of_binding(ctx, &object);
     let value = owners.encode(ctx, &mut object);
     super::check_size(value.len(), super::OBJECT_BYTES_MAX)?;
+    // The reply gets this form too, so that it need not be searched again.
+    let value = schema::always::for_store(&value);
     comparisons.push(Compare {
         key: key.clone(),
         mod_revision: 0, // The key must be absent.

@@ -8,6 +8,7 @@ use super::super::custom::Resource;
 use super::super::limits::BODY_BYTES_MAX;
 use super::super::request::Status;
 use super::super::request::status::success;
+use super::super::schema::always;
 use super::{Context, codec};
 
 /// Lists `records`. The reply is a `Status` instead if the list would be larger than a request may be, if its objects
@@ -42,7 +43,9 @@ pub(super) fn body(ctx: &Context<'_>, records: &[&Record]) -> Result<Bytes, Stat
 fn put_item(ctx: &Context<'_>, out: &mut Vec<u8>, record: &Record) -> Result<(), Status> {
     let rules = &ctx.kind.rules;
     if rules.custom.is_none() && rules.translate_stored.is_none() {
-        codec::write_with_revision(out, &record.value, record.mod_revision);
+        let completed = always::complete(&record.value);
+        let value = completed.as_deref().unwrap_or(&record.value);
+        codec::write_with_revision(out, value, record.mod_revision);
         return Ok(());
     }
     let object = codec::decode(&record.value, record.mod_revision);
@@ -53,6 +56,6 @@ fn put_item(ctx: &Context<'_>, out: &mut Vec<u8>, record: &Record) -> Result<(),
     if let Some(translate) = rules.translate_stored {
         translate(&mut object);
     }
-    out.extend_from_slice(object.to_string().as_bytes());
+    out.extend(always::to_text(&object));
     Ok(())
 }

@@ -64,6 +64,10 @@ pub(super) fn apply_to_copy(
     if let Some(translate) = ctx.kind.rules.translate_stored {
         translate(&mut current);
     }
+    // Only a JSON patch tells a key without a value from none.
+    if patch_type == PatchType::Json && ctx.kind.rules.custom.is_none() {
+        schema::always::fill(&mut current);
+    }
     let (api_version, kind) = (ctx.kind.api_version(), ctx.kind.kind);
     let patched = if ctx.request.is_internal() {
         let root_type = schema::root(&api_version, kind);

@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::update::check_preconditions;
 use super::{Context, StoredObject, codec, parse, patch};
 use crate::request::{PatchType, Plan, Status, Verb};
+use crate::schema::always;
 use crate::schema::json::object_of;
 
 /// Plans a write to the subresource `status`. Returns `None` if that needs the whole object.
@@ -45,7 +46,8 @@ pub(super) fn plan(ctx: &Context<'_>) -> Result<Option<Plan>, Status> {
     };
     let value = codec::replace(before, status, new_status);
     super::check_size(value.len(), ctx.object_bytes_max(&stored))?;
-    let changed = (value != before).then(|| value.clone());
+    let completed = always::for_store(&value);
+    let changed = (value != before && completed != before).then_some(completed);
     let is_conditional = patch::is_conditional(*patch_type, body);
     let mut plan = ctx.plan_encoded_put(stored, changed, value, is_conditional);
     plan.reply.warnings = decoded.warnings;

@@ -8,6 +8,7 @@ mod delete;
 mod ephemeral;
 mod guards;
 mod hostile;
+mod later_fields;
 mod mistakes;
 mod names;
 mod owners;
@@ -115,7 +116,9 @@ impl Cluster {
         let kind = kind_of(plural);
         let view = self.store.view();
         let record = view.get(&kind.key(namespace_for(plural).as_deref(), name))?;
-        Some(codec::decode(&record.value, record.mod_revision).unwrap())
+        let mut object = codec::decode(&record.value, record.mod_revision).unwrap();
+        crate::schema::always::undo_for_store(&mut object);
+        Some(object)
     }
 
     fn revision(&self) -> u64 {

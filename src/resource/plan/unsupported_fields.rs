@@ -72,6 +72,9 @@ static TYPES: [&[TypeEntry]; 7] = [
 
 const STATUS: FieldRow = ("status", Info("written by the object's controller"));
 
+const USER: FieldRow = ("user", Warned(NonEmpty));
+const DEFAULT_USER: FieldRow = ("defaultUser", Warned(NonEmpty));
+
 const APP_PROTOCOL: FieldRow = (
     "appProtocol",
     Info("tells clients and proxies which protocol a port uses"),
@@ -96,7 +99,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
     (
         "CSINode",
         "apiVersion kind metadata",
-        &[SPEC_FOR_STORAGE_DRIVERS],
+        &[SPEC_FOR_STORAGE_DRIVERS, STATUS],
     ),
     (
         "CSIPersistentVolumeSource",
@@ -143,12 +146,12 @@ static OTHER_TYPES: &[TypeEntry] = &[
     (
         "ConfigMapVolumeSource",
         "defaultMode items name optional",
-        &[],
+        &[DEFAULT_USER],
     ),
     (
         "Container",
         "args command env envFrom image imagePullPolicy lifecycle livenessProbe name ports readinessProbe resizePolicy \
-         resources restartPolicy securityContext startupProbe stdin stdinOnce terminationMessagePath terminationMessagePolicy tty \
+         resources restartPolicy restartPolicyRules securityContext startupProbe stdin stdinOnce terminationMessagePath terminationMessagePolicy tty \
          volumeMounts workingDir",
         &[("volumeDevices", Warned(NonEmpty))],
     ),
@@ -158,6 +161,12 @@ static OTHER_TYPES: &[TypeEntry] = &[
         &[],
     ),
     ("ContainerResizePolicy", "resourceName restartPolicy", &[]),
+    (
+        "ContainerRestartRule",
+        "exitCodes",
+        &[("action", Warned(IsNot(&["Restart"])))],
+    ),
+    ("ContainerRestartRuleOnExitCodes", "operator values", &[]),
     (
         "DeleteOptions",
         "apiVersion dryRun gracePeriodSeconds kind orphanDependents preconditions propagationPolicy",
@@ -170,13 +179,20 @@ static OTHER_TYPES: &[TypeEntry] = &[
     (
         "DownwardAPIVolumeFile",
         "fieldRef mode path resourceFieldRef",
-        &[],
+        &[USER],
     ),
-    ("DownwardAPIVolumeSource", "defaultMode items", &[]),
+    (
+        "DownwardAPIVolumeSource",
+        "defaultMode items",
+        &[DEFAULT_USER],
+    ),
     (
         "EmptyDirVolumeSource",
         "sizeLimit",
-        &[("medium", Warned(IsNot(&["Memory"])))],
+        &[
+            ("medium", Warned(IsNot(&["Memory"]))),
+            ("mode", Warned(NonEmpty)),
+        ],
     ),
     (
         "Endpoint",
@@ -200,7 +216,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
     ("EnvVar", "name value valueFrom", &[]),
     (
         "EnvVarSource",
-        "configMapKeyRef fieldRef resourceFieldRef secretKeyRef",
+        "configMapKeyRef fieldRef fileKeyRef resourceFieldRef secretKeyRef",
         &[],
     ),
     (
@@ -208,7 +224,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
         "args command env envFrom image imagePullPolicy name securityContext stdin stdinOnce targetContainerName \
          terminationMessagePath terminationMessagePolicy tty volumeMounts workingDir",
         &[(
-            "lifecycle livenessProbe ports readinessProbe resizePolicy resources restartPolicy startupProbe volumeDevices",
+            "lifecycle livenessProbe ports readinessProbe resizePolicy resources restartPolicy restartPolicyRules startupProbe volumeDevices",
             Info("validation refuses these fields, as in Kubernetes"),
         )],
     ),
@@ -224,8 +240,17 @@ static OTHER_TYPES: &[TypeEntry] = &[
     ),
     ("Eviction", "apiVersion deleteOptions kind metadata", &[]),
     ("ExecAction", "command", &[]),
-    ("GRPCAction", "port service", &[]),
-    ("HTTPGetAction", "host httpHeaders path port scheme", &[]),
+    ("FileKeySelector", "key optional path volumeName", &[]),
+    (
+        "GRPCAction",
+        "port service",
+        &[("mode", Warned(IsNot(&["Plaintext"])))],
+    ),
+    (
+        "HTTPGetAction",
+        "host httpHeaders path port scheme",
+        &[("protocol", Warned(IsNot(&["HTTP1"])))],
+    ),
     ("HTTPHeader", "name value", &[]),
     ("HTTPIngressPath", "backend path pathType", &[]),
     ("HTTPIngressRuleValue", "paths", &[]),
@@ -258,7 +283,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
         &[],
     ),
     ("IngressTLS", "hosts secretName", &[]),
-    ("KeyToPath", "key mode path", &[]),
+    ("KeyToPath", "key mode path", &[USER]),
     ("LabelSelector", "matchExpressions matchLabels", &[]),
     ("LabelSelectorRequirement", "key operator values", &[]),
     ("Lease", "apiVersion kind metadata spec", &[]),
@@ -315,6 +340,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
                 "configSource externalID",
                 Info("Kubernetes no longer uses these fields"),
             ),
+            ("podPreemptionPolicy", Warned(NonEmpty)),
             ("providerID", Info("for programs that call the cloud's API")),
         ],
     ),
@@ -410,16 +436,19 @@ static OTHER_TYPES: &[TypeEntry] = &[
     ),
     (
         "PodSpec",
-        "activeDeadlineSeconds affinity automountServiceAccountToken containers dnsConfig dnsPolicy enableServiceLinks ephemeralContainers hostAliases hostIPC hostNetwork hostPID hostUsers hostname imagePullSecrets initContainers \
+        "activeDeadlineSeconds affinity automountServiceAccountToken containers dnsConfig dnsPolicy enableServiceLinks ephemeralContainers hostAliases hostIPC hostNetwork hostPID hostUsers hostname hostnameOverride imagePullSecrets initContainers \
          nodeName nodeSelector os overhead preemptionPolicy priority priorityClassName readinessGates resources restartPolicy runtimeClassName schedulerName schedulingGates securityContext serviceAccount \
          serviceAccountName setHostnameAsFQDN shareProcessNamespace subdomain terminationGracePeriodSeconds tolerations topologySpreadConstraints volumes",
-        &[(
-            "resourceClaims",
-            Refused(
-                NonEmpty,
-                "its containers would start without the devices that it claims",
+        &[
+            (
+                "resourceClaims",
+                Refused(
+                    NonEmpty,
+                    "its containers would start without the devices that it claims",
+                ),
             ),
-        )],
+            ("evictionResponders schedulingGroup", Warned(NonEmpty)),
+        ],
     ),
     ("PodTemplateSpec", "metadata spec", &[]),
     (
@@ -434,7 +463,11 @@ static OTHER_TYPES: &[TypeEntry] = &[
          terminationGracePeriodSeconds timeoutSeconds",
         &[],
     ),
-    ("ProjectedVolumeSource", "defaultMode sources", &[]),
+    (
+        "ProjectedVolumeSource",
+        "defaultMode sources",
+        &[DEFAULT_USER],
+    ),
     (
         "ResourceFieldSelector",
         "containerName divisor resource",
@@ -479,7 +512,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
     (
         "SecretVolumeSource",
         "defaultMode items optional secretName",
-        &[],
+        &[DEFAULT_USER],
     ),
     (
         "SecurityContext",
@@ -499,7 +532,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
     (
         "ServiceAccountTokenProjection",
         "audience expirationSeconds path",
-        &[],
+        &[USER],
     ),
     ("ServiceBackendPort", "name number", &[]),
     ("ServiceCIDR", "apiVersion kind metadata spec", &[STATUS]),
@@ -533,7 +566,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
     (
         "TokenRequestSpec",
         "audiences boundObjectRef expirationSeconds",
-        &[],
+        &[("attestations", Warned(NonEmpty))],
     ),
     (
         "Volume",
@@ -553,7 +586,10 @@ static OTHER_TYPES: &[TypeEntry] = &[
     (
         "VolumeMount",
         "mountPath mountPropagation name readOnly subPath subPathExpr",
-        &[("recursiveReadOnly", Warned(Is(&["Enabled"])))],
+        &[
+            ("bindMountOptions", Warned(NonEmpty)),
+            ("recursiveReadOnly", Warned(Is(&["Enabled"]))),
+        ],
     ),
     ("VolumeNodeAffinity", "required", &[]),
     (

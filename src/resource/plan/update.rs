@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::super::defaults;
 use super::super::request::{Plan, PlanInputs, ReplyRevision, Status};
+use super::super::schema::always;
 use super::super::schema::json::{copy_field, is_non_empty_list, non_empty_str, remove};
 use super::super::validate::{Causes, mistakes};
 use super::codec;
@@ -175,6 +176,7 @@ fn restore_and_set_defaults(ctx: &Context<'_>, object: &mut Value, current: &Val
     (rules.restore_fields)(object, current);
     tolerations::Defaults::of(ctx, current).keep(object);
     (rules.set_defaults)(object);
+    always::keep_stored_form(object, current);
     if let Some(pointer) = rules.pod_spec_pointer.filter(|pointer| *pointer != "/spec")
         && let (Some(template), Some(stored)) =
             (object.pointer_mut(pointer), current.pointer(pointer))

@@ -55,8 +55,10 @@ pub(crate) fn insert_placeholders(json: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(edited)
 }
 
-/// The reverse of [`insert_placeholders`]: replaces the placeholders in an object by the real sources.
+/// The reverse of [`insert_placeholders`]: replaces the placeholders in an object by the real sources. Also restores
+/// the other fields that `k8s-openapi` lacks (`schema/later.rs`).
 pub fn restore_sources(object: &mut Value) {
+    crate::schema::later::restore(object);
     for pointer in VOLUME_POINTERS {
         let volumes = items_at(object, pointer);
         for projection in volumes.flat_map(|volume| items_at(volume, "/projected/sources")) {

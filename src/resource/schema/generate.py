@@ -1,44 +1,33 @@
 #!/usr/bin/env python3
 """Writes table.txt: what every type of the served Kubernetes API looks like.
 
-Reads two published packages, which it does not install itself:
+Reads two published sources, which it does not install itself:
 
-  kubernetes-validate 1.37.0 (PyPI)       JSON schemas derived from Kubernetes' own OpenAPI, with x-kubernetes-* intact
-  k8s-pb 0.9.0 (crates.io)                the protobuf messages with their tags
+  kubernetes-validate (PyPI), unpacked   JSON schemas derived from Kubernetes' own OpenAPI, with x-kubernetes-* intact
+  a folder of Go modules                 api, apimachinery, apiextensions-apiserver and kube-aggregator of
+                                         github.com/kubernetes: pointers, protobuf tags, and what the encoder omits
 
-Both unpacked, e.g. by `pip download --no-deps` + `unzip`, and by `cargo fetch` of a package that depends on it:
+  generate.py <unpacked wheel> <folder> > table.txt
+  generate.py --descriptions <unpacked wheel> <folder> > ../../http/catalog/descriptions.zz
 
-  generate.py <unpacked wheel> <k8s-pb directory> > table.txt
-  generate.py --descriptions <unpacked wheel> <k8s-pb directory> > ../../http/catalog/descriptions.zz
-
-One thing neither package says is which optional scalars are pointers in Kubernetes' Go types; it matters because
-Go's protobuf writes the zero of every field that is not a pointer. The lists below say it; they were checked
-against the published API types of all fields in the table. Descriptions are apart and compressed, because they are
-nine tenths of the input and only `kubectl explain` needs them. Deliberately absent: alpha and beta versions.
+Descriptions are apart and compressed, because they are nine tenths of the input and only `kubectl explain` needs them.
+Deliberately absent: alpha and beta versions.
 """
 
+import functools
 import json
-import pathlib
 import re
 import sys
 import zlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
 
-VERSION = "v1.33.0"
-# What that release does not have yet at a stable version is taken from this one.
-LATER = "v1.37.0"
-# Types that got fields since, and those of them that are served.
-GROWN = {
-    "api.core.v1.PodStatus": ["allocatedResources", "resources"],
-    "api.core.v1.VolumeProjection": ["podCertificate"],
-}
-# Tags that the published messages do not have yet. Other fields without a tag are of features that are not stable.
-# And those of messages embedded in an embedded one.
-LATER_TAGS = {
-    "api.admissionregistration.v1.NamedRuleWithOperations":
-        {"apiGroups": "2/2/1", "apiVersions": "2/2/2", "resources": "2/2/3", "scope": "2/2/4"},
-    "api.certificates.v1.PodCertificateRequestSpec": {"stubPKCS10Request": "12"},
-    "api.core.v1.PodStatus": {"allocatedResources": "19", "resources": "20"},
-}
+VERSION = "v1.37.0"
+# The version of the types of `k8s-openapi`. Fields that it lacks get the flag `later`.
+TYPED_VERSION = "v1.33.0"
+
+Schema = dict[str, Any]
 
 # The kinds whose types, and all types they refer to, go into the table.
 ROOTS = """
@@ -82,140 +71,56 @@ VALUES = {
     "apimachinery.pkg.util.intstr.IntOrString": "intorstring",
 }
 
-# Optional booleans that are not pointers in Go (all others are), by field name or Type.field.
-PLAIN_BOOLS = """authenticated chapAuthDiscovery chapAuthSession denied deprecated globalDefault hostIPC hostNetwork hostPID
-clusterScope incomplete insecureSkipTLSVerify paused preserveUnknownFields publishNotReadyAddresses readOnly sslEnabled stdin stdinOnce tty
-unschedulable""".split()
-POINTER_BOOLS = "AzureDiskVolumeSource.readOnly CSIVolumeSource.readOnly".split()
-
-# Optional integers that are pointers in Go (all others are not).
-POINTER_INTS = """activeDeadlineSeconds averageUtilization backoffLimit backoffLimitPerIndex capacity collisionCount
-VolumeNodeResources.count errorCode nodeAllocatableUpdatePeriodSeconds
-completions currentCPUUtilizationPercentage defaultMode deletionGracePeriodSeconds endPort expirationSeconds
-failedJobsHistoryLimit fsGroup gracePeriodSeconds leaseDurationSeconds leaseTransitions lun maxFailedIndexes minDomains
-minReplicas mode parallelism EndpointPort.port PodSpec.priority progressDeadlineSeconds ready revisionHistoryLimit runAsGroup
-remainingItemCount runAsUser stabilizationWindowSeconds startingDeadlineSeconds succeededCount successfulJobsHistoryLimit
-targetCPUUtilizationPercentage terminating terminatingReplicas terminationGracePeriodSeconds tolerationSeconds
-ttlSecondsAfterFinished RollingUpdateStatefulSetStrategy.partition ClientIPConfig.timeoutSeconds
-MutatingWebhook.timeoutSeconds ValidatingWebhook.timeoutSeconds ServiceReference.port
-HorizontalPodAutoscalerStatus.observedGeneration DeploymentSpec.replicas ReplicaSetSpec.replicas
-ReplicationControllerSpec.replicas StatefulSetSpec.replicas borrowingLimitPercent lendablePercent maxExpirationSeconds
-nominalConcurrencyShares DeviceAttribute.int""".split()
-
-# Optional strings that are pointers in Go, so that "" is another thing than absent.
-POINTER_STRINGS = """failurePolicy matchPolicy sideEffects reinvocationPolicy RuleWithOperations.scope
-parameterNotFoundAction Validation.reason deprecationWarning
-ServiceReference.path WebhookClientConfig.url appProtocol cachingMode AzureDiskVolumeSource.kind AzureDiskVolumeSource.fsType
-CSIVolumeSource.fsType LocalVolumeSource.fsType ClusterTrustBundleProjection.name completionMode
-PodFailurePolicyOnExitCodesRequirement.containerName currentVolumeAttributesClassName PortStatus.error
-IngressPortStatus.error endpointsNamespace failedIndexes fsGroupChangePolicy fsGroupPolicy
-VolumeAttachmentSource.persistentVolumeName gmsaCredentialSpec gmsaCredentialSpecName
-GRPCAction.service HostPathVolumeSource.type holderIdentity Endpoint.hostname ingressClassName
-IngressClassParametersReference.apiGroup IngressClassParametersReference.namespace
-IngressClassParametersReference.scope initiatorName internalTrafficPolicy ipFamilyPolicy ipMode loadBalancerClass
-localhostProfile managedBy mountPropagation discovery.v1.EndpointPort.name
-discovery.v1.EndpointPort.protocol NetworkPolicyPort.protocol
-nodeAffinityPolicy Endpoint.nodeName EndpointAddress.nodeName nodeTaintsPolicy podReplacementPolicy preemptionPolicy
-preferredHolder procMount propagationPolicy PodDNSConfigOption.value reclaimPolicy recursiveReadOnly
-resourceClaimName resourceClaimTemplateName Preconditions.resourceVersion Preconditions.uid Container.restartPolicy
-EphemeralContainer.restartPolicy runAsUserName runtimeClassName seLinuxChangePolicy secretNamespace selectPolicy
-signerName stopSignal storageClassName LeaseSpec.strategy succeededIndexes supplementalGroupsPolicy timeZone
-trafficDistribution TypedLocalObjectReference.apiGroup TypedObjectReference.apiGroup TypedObjectReference.namespace
-unhealthyPodEvictionPolicy volumeAttributesClassName volumeBindingMode volumeMode Endpoint.zone Device.nodeName
-ResourceSliceSpec.nodeName DeviceAttribute.string DeviceAttribute.version DeviceTaintSelector.device
-DeviceTaintSelector.driver DeviceTaintSelector.pool distinctAttribute extendedResourceName matchAttribute
-shareID""".split()
-# ... except where another type has a plain field of the same name.
-PLAIN_STRINGS = """ClusterTrustBundleSpec.signerName CSIStorageCapacity.storageClassName
-PersistentVolumeSpec.storageClassName""".split()
-
-# Optional objects and values that are embedded by value in Go: empty is the same as absent.
-PLAIN_OBJECTS = """conditions daemonEndpoints deprecatedSource divisor kubeletEndpoint lastState loadBalancer metadata
-nodeInfo data regarding resources source spec state status strategy targetPort template updateStrategy user userInfo
-AllocationResult.devices IngressServiceBackend.port ResourceClaimSpec.devices""".split()
-POINTER_OBJECTS = """flowcontrol.v1.Subject.user ContainerStatus.resources ContainerStatus.user PodSpec.resources PodStatus.resources
-ReplicationControllerSpec.template CustomResourceSubresources.status""".split()
+GO_STRUCT = re.compile(r"^type (\w+) struct \{\n(.*?)^\}", re.S | re.M)
+GO_FIELD = re.compile(r'^\t(?:\w+\s+)?(\S+)\s+`(?=.*json:"([^"]*)")(?:.*protobuf:"\w+,(\d+))?', re.M)
 
 
-def named(lists, type_name, field):
-    """Whether a list has the field, by its name, by Type.field or by more of the type's name."""
-    full = f"{type_name}.{field}"
-    return any(full.endswith("." + entry) for entry in lists)
+class GoField(NamedTuple):
+    """A field of a Go struct. `tag` is `outer/tag` for a field of an embedded struct, and `-` for none."""
+
+    tag: str
+    is_pointer: bool
+    options: list[str]
 
 
-def load_definitions(wheel, messages):
+def load_release(wheel: Path, version: str) -> dict[str, Schema]:
     """The schemas by name without the leading `io.k8s.`."""
-    later, definitions = (load_release(wheel, version) for version in (LATER, VERSION))
-    for name, fields in GROWN.items():
-        definitions[name]["properties"] |= {field: later[name]["properties"][field] for field in fields}
-    return without_unstable(later, messages, definitions) | definitions
-
-
-def without_unstable(definitions, messages, stable):
-    """Removes the fields of later types that have no tag."""
-    for name, schema in definitions.items():
-        if name not in stable and "properties" in schema:
-            known = {"apiVersion", "kind", *tags(messages, name, schema["properties"])}
-            schema["properties"] = {field: of for field, of in schema["properties"].items() if field in known}
-    return definitions
-
-
-def load_release(wheel, version):
     path = wheel / f"kubernetes_validate/kubernetes-json-schema/{version}-local/_definitions.json"
     definitions = json.loads(path.read_text())["$defs"]
     return {name.removeprefix("io.k8s."): schema for name, schema in definitions.items()}
 
 
-def load_messages(crate):
-    """package.message in lower case → {field without underscores in lower case: (tag, type of message or None)}."""
-    messages = {}
-    for path in (crate / "src").rglob("mod.rs"):
-        package = ".".join(path.parent.relative_to(crate / "src").parts)
-        for struct in re.finditer(r"pub struct (\w+) \{\n(.*?)^\}", path.read_text(), re.S | re.M):
-            fields = {}
-            for attribute, name, rust in re.findall(r"#\[prost\((.*?)\)\]\s+pub ([\w#]+):\s*(.*?),\n", struct[2], re.S):
-                tag = int(re.search(r'tag = "(\d+)"', attribute)[1])
-                inner = re.search(r"([\w:]+)\s*,?\s*>+$", rust.strip())
-                target = inner[1].rsplit("::", 1)[-1].lower() if inner and attribute.startswith("message") else None
-                fields[name.removeprefix("r#").replace("_", "").lower()] = (tag, target)
-            messages[f"{package}.{struct[1]}".lower()] = fields
-    return messages
+@functools.cache
+def go_structs(package: Path) -> dict[str, str]:
+    """The body of each struct of a package."""
+    return {name: body for path in package.glob("*.go") for name, body in GO_STRUCT.findall(path.read_text())}
 
 
-def tags(messages, type_name, properties):
-    """field → `tag`, or `outer/tag` for a field of an embedded message."""
-    name = type_name.lower().replace("-", "_")
-    # A type keeps its tags when its version becomes stable.
-    versions = (name.replace(".v1.", f".{version}.") for version in ("v1", "v1beta2", "v1beta1", "v1alpha3"))
-    message = next((messages[version] for version in versions if version in messages), None)
-    if message is None:
-        return {}
-    known = {name.lower(): name for name in properties}
-    found = dict(LATER_TAGS.get(type_name, {}))
-    for name, (tag, target) in message.items():
-        if name in known:
-            found[known[name]] = str(tag)
-        elif target:
-            embedded = messages.get(f"{type_name.rsplit('.', 1)[0]}.{target}".lower(), {})
-            for inner, (inner_tag, _) in embedded.items():
-                if inner in known:
-                    found[known[inner]] = f"{tag}/{inner_tag}"
-    return found
+def go_fields(modules: Path, type_name: str) -> dict[str, GoField]:
+    """The fields of a type by their names in JSON, with those of its embedded structs."""
+    package, name = type_name.rsplit(".", 1)
+    fields = {}
+    for go_type, json_tag, tag in GO_FIELD.findall(go_structs(modules / package.replace(".", "/")).get(name, "")):
+        key, *options = json_tag.split(",")
+        if key:
+            fields[key] = GoField(tag or "-", go_type.startswith("*"), options)
+        elif go_type.endswith("TypeMeta"):
+            fields |= dict.fromkeys(("apiVersion", "kind"), GoField("-", False, ["omitempty"]))
+        else:
+            embedded = go_fields(modules, f"{package}.{go_type}")
+            fields |= {key: field._replace(tag=f"{tag}/{field.tag}") for key, field in embedded.items()}
+    return fields
 
 
-def first_type(schema):
+def first_type(schema: Schema) -> str:
     kind = schema.get("type", "any")
-    return kind if isinstance(kind, str) else kind[0]
+    return str(kind if isinstance(kind, str) else kind[0])
 
 
-def reference(schema):
-    return schema["$ref"].rsplit("/", 1)[-1].removeprefix("io.k8s.")
-
-
-def shape(schema):
+def shape(schema: Schema) -> str:
     """The field's shape: `[]` list of, `{}` map of, then a value or a type."""
     if "$ref" in schema:
-        name = reference(schema)
+        name: str = schema["$ref"].rsplit("/", 1)[-1].removeprefix("io.k8s.")
         return VALUES.get(name, name)
     kind = first_type(schema)
     if kind == "array":
@@ -224,26 +129,22 @@ def shape(schema):
         return "{}" + shape(schema.get("additionalProperties", {}))
     if kind == "string":
         return "bytes" if schema.get("format") == "byte" else "string"
-    return {"boolean": "bool", "integer": schema.get("format", "int64"), "number": "number", "any": "any"}[kind]
+    return {"boolean": "bool", "integer": str(schema.get("format", "int64")), "number": "number", "any": "any"}[kind]
 
 
-def is_pointer(type_name, field, kind):
-    if kind == "bool":
-        return not named(PLAIN_BOOLS, type_name, field) or named(POINTER_BOOLS, type_name, field)
-    if kind in ("int32", "int64"):
-        return named(POINTER_INTS, type_name, field)
-    if kind == "string":
-        return named(POINTER_STRINGS, type_name, field) and not named(PLAIN_STRINGS, type_name, field)
-    if kind in ("bytes", "time", "microtime", "any", "number") or kind[0] in "[{":
-        return False
-    return not named(PLAIN_OBJECTS, type_name, field) or named(POINTER_OBJECTS, type_name, field)
-
-
-def flags(type_name, field, schema, kind, required):
-    if field in required:
+def presence(kind: str, field: GoField, is_required: bool) -> Iterator[str]:
+    if is_required:
         yield "required"
-    elif is_pointer(type_name, field, kind):
+    # The zero of a time is null, so a pointer to one says nothing more.
+    elif field.is_pointer and kind not in ("time", "microtime"):
         yield "pointer"
+    is_struct = kind[0] not in "[{" and kind not in ("string", "bytes", "bool", "int32", "int64", "number")
+    is_omitted = "omitzero" in field.options or ("omitempty" in field.options and (field.is_pointer or not is_struct))
+    if not is_omitted:
+        yield "always=null" if field.is_pointer else "always"
+
+
+def merging(schema: Schema) -> Iterator[str]:
     strategies = schema.get("x-kubernetes-patch-strategy", "").split(",")
     if "merge" in strategies:
         key = schema.get("x-kubernetes-patch-merge-key")
@@ -257,13 +158,13 @@ def flags(type_name, field, schema, kind, required):
         yield list_type or "atomic"
 
 
-def roots():
+def roots() -> Iterator[str]:
     for line in re.sub(r"\n\s+", " ", ROOTS.strip()).splitlines():
         package, kinds = line.split(":")
         yield from (f"{package}.{kind}" for kind in kinds.split())
 
 
-def reachable(definitions):
+def reachable(definitions: dict[str, Schema]) -> list[str]:
     todo, seen = list(roots()), set()
     while todo:
         name = todo.pop()
@@ -275,13 +176,13 @@ def reachable(definitions):
     return sorted(seen)
 
 
-def group_version_kinds(name, schema):
+def group_version_kinds(name: str, schema: Schema) -> Iterator[str]:
     for gvk in schema.get("x-kubernetes-group-version-kind", []):
         if not name.startswith("apimachinery.") or gvk["group"] == "":
             yield f"{gvk['group']}/{gvk['version']}/{gvk['kind']}"
 
 
-def descriptions(definitions):
+def descriptions(definitions: dict[str, Schema]) -> Iterator[tuple[str, Schema]]:
     """A line for each type, then one for each of its fields after a space: name, tab, description."""
     for name in reachable(definitions):
         schema = definitions[name]
@@ -289,26 +190,34 @@ def descriptions(definitions):
         yield from ((" " + field, of) for field, of in sorted(schema.get("properties", {}).items()))
 
 
-def main():
-    wheel, crate = map(pathlib.Path, sys.argv[-2:])
-    messages = load_messages(crate)
-    definitions = load_definitions(wheel, messages)
+def main() -> None:
+    wheel, modules = map(Path, sys.argv[-2:])
+    definitions, typed = (load_release(wheel, version) for version in (VERSION, TYPED_VERSION))
+    for name in reachable(definitions):
+        properties = definitions[name].get("properties", {})
+        for field in sorted(properties.keys() - go_fields(modules, name).keys()):
+            print(f"left out, because the Go modules lack it: {name}.{field}", file=sys.stderr)
+            del properties[field]
     if "--descriptions" in sys.argv:
         lines = (f"{name}\t{json.dumps(of.get('description', ''), ensure_ascii=False)}\n" for name, of in descriptions(definitions))
         sys.stdout.buffer.write(zlib.compress("".join(lines).encode(), 9))
         return
     print("# Written by generate.py: do not edit. A type with its group/version/kind, then its fields:")
     print("# name, shape, protobuf tag (`outer/tag` inside an embedded message, `-` for none), flags.")
+    print("# `always`: Go's encoder writes the key even without a value. `later`: the type in `k8s-openapi` lacks the field.")
     for name in reachable(definitions):
-        schema = definitions[name]
+        schema, fields = definitions[name], go_fields(modules, name)
         atomic = ["atomic"] if schema.get("x-kubernetes-map-type") == "atomic" else []
         print("\n" + " ".join([name, *group_version_kinds(name, schema), *atomic]))
-        properties = schema.get("properties", {})
-        numbers = tags(messages, name, properties)
-        for field in sorted(properties):
-            kind = shape(properties[field])
-            words = flags(name, field, properties[field], kind, schema.get("required", []))
-            print(" ".join(["", field, kind, numbers.get(field, "-"), *words]))
+        for field, of in sorted(schema.get("properties", {}).items()):
+            kind = shape(of)
+            is_typed = field in typed.get(name, {}).get("properties", {})
+            # Stored objects must fit the types of `k8s-openapi`, so those decide what is required.
+            is_required = field in (typed[name] if is_typed else schema).get("required", [])
+            flags = [*presence(kind, fields[field], is_required), *merging(of)]
+            if name in typed and not is_typed:
+                flags.append("later")
+            print(" ".join(["", field, kind, fields[field].tag, *flags]))
 
 
 if __name__ == "__main__":

@@ -25,8 +25,8 @@ pub fn autoscaler(object: &Value, causes: &mut Causes) {
         }
     }
     let (min, max) = (&spec["minReplicas"], &spec["maxReplicas"]);
-    if min.as_i64().is_some_and(|min| min < 1) {
-        let detail = "must be greater than or equal to 1";
+    if min.as_i64().is_some_and(|min| min < 0) {
+        let detail = "must be greater than or equal to 0";
         causes.invalid("spec.minReplicas", min, detail);
     }
     if max.as_i64().is_none_or(|max| max < 1) {
@@ -37,6 +37,11 @@ pub fn autoscaler(object: &Value, causes: &mut Causes) {
     }
     let metrics = spec["metrics"].as_array().into_iter().flatten();
     check_count(METRICS_MAX, metrics.clone().count(), "spec.metrics", causes);
+    let needs_no_pod = |metric: &Value| metric["type"] == "Object" || metric["type"] == "External";
+    if *min == 0 && !metrics.clone().any(needs_no_pod) {
+        let detail = "must specify at least one Object or External metric to support scaling to zero replicas";
+        causes.forbidden("spec.metrics", detail);
+    }
     for (index, metric) in metrics.enumerate() {
         check_metric(metric, &format!("spec.metrics[{index}]"), causes);
     }
@@ -148,6 +153,12 @@ fn check_scaling_rules(rules: &Value, path: &str, causes: &mut Causes) {
     if !select_policy.is_null() && !allowed.iter().any(|choice| select_policy == choice) {
         causes.not_supported(format!("{path}.selectPolicy"), select_policy, &allowed);
     }
+    let tolerance = &rules["tolerance"];
+    let amount = tolerance.as_str().and_then(|it| Quantity::parse(it).ok());
+    if amount.is_some_and(|amount| amount < Quantity::default()) {
+        let detail = "must be greater than or equal to 0";
+        causes.invalid(format!("{path}.tolerance"), tolerance, detail);
+    }
     let window = &rules["stabilizationWindowSeconds"];
     if window
         .as_i64()
@@ -210,8 +221,13 @@ mod tests {
                 "spec.maxReplicas",
             ),
             (
-                json!({"minReplicas": 0, "maxReplicas": 3}),
+                json!({"minReplicas": -1, "maxReplicas": 3}),
                 "spec.minReplicas",
+            ),
+            (json!({"minReplicas": 0, "maxReplicas": 3}), "spec.metrics"),
+            (
+                json!({"maxReplicas": 3, "behavior": scale_down(json!({"tolerance": "-1m"}))}),
+                "spec.behavior.scaleDown.tolerance",
             ),
             (json!({}), "spec.maxReplicas"),
             (

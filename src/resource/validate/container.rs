@@ -199,7 +199,7 @@ fn check_value_from(source: &serde_json::Map<String, Value>, path: &str, causes:
     let mut members = source.iter();
     let (Some((kind, reference)), None) = (members.next(), members.next()) else {
         let detail = if source.is_empty() {
-            "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`"
+            "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`"
         } else {
             "may not have more than one field specified at a time"
         };
@@ -396,7 +396,7 @@ mod tests {
             (
                 "env",
                 json!([{"name": "A", "valueFrom": {}}]),
-                "c.env[0].valueFrom: Invalid value: \"\": must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`",
+                "c.env[0].valueFrom: Invalid value: \"\": must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`",
             ),
             (
                 "envFrom",

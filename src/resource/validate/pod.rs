@@ -7,12 +7,14 @@ use serde_json::{Value, json};
 
 use super::affinity;
 use super::container::{self, VolumeNames};
+use super::env_files;
 use super::fields::{check_one_of, check_text, field_path, is_set, items_with_paths};
 use super::node::TAINT_EFFECTS;
 use super::pod_certificate;
 use super::pod_counts;
 use super::pod_dns;
 use super::pod_resources;
+use super::restart_rules;
 use super::storage::check_pvc_spec;
 use super::volume;
 use super::{Causes, check_labels, check_name};
@@ -21,6 +23,9 @@ use crate::schema::json::non_empty_str;
 
 /// The largest `activeDeadlineSeconds`, as in Kubernetes.
 const DEADLINE_SECONDS_MAX: i64 = i32::MAX as i64;
+
+/// Linux's `HOST_NAME_MAX`.
+const HOSTNAME_BYTES_MAX: usize = 64;
 
 /// The longest name of a sysctl (a kernel setting), as in Kubernetes.
 const SYSCTL_BYTES_MAX: usize = 253;
@@ -33,7 +38,9 @@ pub(crate) fn check_spec(spec: &Value, path: &str, causes: &mut Causes) {
     pod_certificate::check(spec, path, causes);
     let volumes = check_volumes(spec, path, causes);
     check_containers(spec, path, &volumes, causes);
+    env_files::check(spec, path, causes);
     pod_resources::check(spec, path, causes);
+    check_hostname_override(spec, path, causes);
     check_one_of(
         spec,
         path,
@@ -77,6 +84,22 @@ pub(crate) fn check_spec(spec: &Value, path: &str, causes: &mut Causes) {
         &field_path(path, "securityContext"),
         causes,
     );
+}
+
+fn check_hostname_override(spec: &Value, path: &str, causes: &mut Causes) {
+    let Some(name) = spec["hostnameOverride"].as_str() else {
+        return;
+    };
+    let path = format!("{path}.hostnameOverride");
+    for field in ["setHostnameAsFQDN", "hostNetwork"] {
+        if spec[field] == true {
+            causes.forbidden(&path, &format!("may not be specified when {field} is true"));
+        }
+    }
+    if name.len() > HOSTNAME_BYTES_MAX {
+        causes.too_long(&path, HOSTNAME_BYTES_MAX);
+    }
+    check_name(causes, &path, name, names::dns_subdomain_error);
 }
 
 /// Validates the names of sysctls, whose parts are separated by dots or slashes.
@@ -142,16 +165,13 @@ fn check_containers(spec: &Value, path: &str, volumes: &VolumeNames, causes: &mu
     for (path, container) in items_with_paths(spec, path, "containers") {
         check_unique_name(container, &path, &mut seen, causes);
         container::check_container(container, &path, volumes, causes);
-        if !container["restartPolicy"].is_null() {
-            let detail = "may not be set for non-init containers";
-            causes.forbidden(format!("{path}.restartPolicy"), detail);
-        }
+        restart_rules::check(container, &path, causes);
         container::check_host_ports(container, &path, &mut host_ports, causes);
     }
     for (path, container) in items_with_paths(spec, path, "initContainers") {
         check_unique_name(container, &path, &mut seen, causes);
         container::check_container(container, &path, volumes, causes);
-        check_one_of(container, &path, "restartPolicy", &["Always"], causes);
+        restart_rules::check(container, &path, causes);
         if container["restartPolicy"] == "Always" {
             continue;
         }
@@ -188,7 +208,7 @@ const SIDECAR_ONLY_FIELDS: [&str; 4] = [
 ];
 
 /// The fields that an ephemeral container (a container that is added to a running pod) must not have.
-const FORBIDDEN_IN_EPHEMERAL: [&str; 8] = [
+const FORBIDDEN_IN_EPHEMERAL: [&str; 9] = [
     "lifecycle",
     "livenessProbe",
     "ports",
@@ -196,6 +216,7 @@ const FORBIDDEN_IN_EPHEMERAL: [&str; 8] = [
     "resizePolicy",
     "resources",
     "restartPolicy",
+    "restartPolicyRules",
     "startupProbe",
 ];
 
@@ -366,8 +387,8 @@ mod tests {
             ),
             (
                 "containers",
-                json!([{"name": "c", "image": "i", "restartPolicy": "Always"}]),
-                "spec.containers[0].restartPolicy: Forbidden: may not be set for non-init containers",
+                json!([{"name": "c", "image": "i", "restartPolicy": "Often"}]),
+                "spec.containers[0].restartPolicy: Unsupported value: \"Often\": supported values: \"Always\", \"Never\", \"OnFailure\"",
             ),
             (
                 "containers",

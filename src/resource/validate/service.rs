@@ -275,7 +275,7 @@ fn check_traffic_policies(spec: &Value, causes: &mut Causes) {
             "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
         causes.invalid("spec.healthCheckNodePort", health_port, detail);
     }
-    let distributions = ["PreferClose"];
+    let distributions = ["PreferClose", "PreferSameZone", "PreferSameNode"];
     check_one_of(spec, "spec", "trafficDistribution", &distributions, causes);
 }
 

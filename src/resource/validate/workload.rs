@@ -136,6 +136,13 @@ pub fn stateful_set(object: &Value, causes: &mut Causes) {
     );
     let path = "spec.updateStrategy.rollingUpdate";
     check_non_negative(&strategy["rollingUpdate"], path, "partition", causes);
+    let unavailable = &strategy["rollingUpdate"]["maxUnavailable"];
+    if !unavailable.is_null()
+        && check_count_or_percent(&strategy["rollingUpdate"], path, "maxUnavailable", causes)
+            == Some(0)
+    {
+        causes.invalid(format!("{path}.maxUnavailable"), unavailable, "cannot be 0");
+    }
     check_non_negative(&spec["ordinals"], "spec.ordinals", "start", causes);
     let retention = &spec["persistentVolumeClaimRetentionPolicy"];
     let path = "spec.persistentVolumeClaimRetentionPolicy";

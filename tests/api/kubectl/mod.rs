@@ -415,7 +415,7 @@ async fn a_node_is_cordoned_tainted_and_drained() {
 async fn discovery_and_explain_commands_work() {
     for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
-        kubectl.run("version").await.prints("v1.33.0+kagero.");
+        kubectl.run("version").await.prints("v1.37.0+kagero.");
         kubectl.run("api-resources").await.prints("deployments");
         kubectl.run("api-versions").await.prints("apps/v1");
         kubectl

@@ -357,6 +357,7 @@ fn changes_only_harmless_fields(old: &[u8], new: &[u8], free: &[&str]) -> bool {
     let other_fields = |json: &[u8]| {
         let small_json = Some(json).filter(|json| json.len() < LONG_BYTES_MIN)?;
         let mut object: Value = serde_json::from_slice(small_json).ok()?;
+        kagero_resource::schema::always::undo_for_store(&mut object);
         object
             .as_object_mut()?
             .retain(|name, _| !free.contains(&name.as_str()));

@@ -8,6 +8,7 @@ use kagero_protocol::registration::read_registration;
 use kagero_protocol::wire::Contact;
 use kagero_raft::PeerId;
 use kagero_resource::ObjectKey;
+use kagero_resource::ReportedVersion;
 use kagero_resource::cache::nodes::termination_notice_of;
 
 use super::readers::SentObjects;
@@ -32,6 +33,9 @@ pub(super) struct SessionHandle {
 impl Dispatcher {
     /// Opens and closes sessions for the Node objects that have changed.
     pub(super) fn update_sessions(&mut self, ctx: &mut Context<Self>) {
+        if let Some(leading) = &self.leading {
+            self.version.set(ReportedVersion::in_cache(&leading.cache));
+        }
         while let Some(leading) = &mut self.leading
             && leading.cluster.is_some()
             && let Some(name) = leading.changed_nodes.pop_first()
@@ -104,6 +108,7 @@ impl Dispatcher {
             last_contact: self.last_contact.clone(),
             queues: self.queues.clone(),
             slowdown: self.slowdown.clone(),
+            version: self.version.clone(),
             metrics: self.metrics.clone(),
         };
         let handle = SessionHandle {

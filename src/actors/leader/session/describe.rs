@@ -35,12 +35,20 @@ impl NodeSession {
         };
         let is_unchanged =
             description == self.last_description && was_skewed == self.clock_skew.is_skewed;
-        if is_unchanged && self.last_status.is_some() {
+        let version = self.deps.version.get();
+        let had_version = std::mem::replace(&mut self.last_version, version) == version;
+        if is_unchanged && had_version && self.last_status.is_some() {
             return;
         }
         self.last_description = description;
         let description = &self.last_description;
-        let mut status = node_status(name, &self.target.machine, description, &self.clock_skew);
+        let mut status = node_status(
+            name,
+            &self.target.machine,
+            description,
+            &self.clock_skew,
+            version,
+        );
         let is_ready = description.problem.is_none();
         // `readiness.written` says whether the node was ready in the status that this session last wrote.
         if self.readiness.written == is_ready && self.last_status.as_ref() == Some(&status) {

@@ -88,6 +88,7 @@ async fn start_session_with(
         last_contact: stub.recipient(),
         queues: Queues::default(),
         slowdown: Rc::new(Cell::new(5)),
+        version: Rc::default(),
         metrics: ClusterMetrics::new(&Registry::new()).unwrap(),
     };
     (NodeSession::new(target, deps).start(), listener)

@@ -393,8 +393,14 @@ fn choose_endpoints(
             .filter(|candidate| candidate.endpoint.is_terminating_and_serving())
             .collect();
     }
-    if spec.traffic_distribution.as_deref() == Some("PreferClose")
-        && let Some(zone) = &location.zone
+    let preference = spec.traffic_distribution.as_deref();
+    let is_local = |candidate: &&Candidate<'_>| location.is_local(candidate.endpoint);
+    if preference == Some("PreferSameNode") && chosen.iter().any(is_local) {
+        chosen.retain(is_local);
+    } else if matches!(
+        preference,
+        Some("PreferClose" | "PreferSameZone" | "PreferSameNode")
+    ) && let Some(zone) = &location.zone
     {
         let is_same_zone =
             |candidate: &&Candidate<'_>| candidate.endpoint.zone.as_deref() == Some(zone.as_str());

@@ -268,6 +268,26 @@ fn prefer_close_prefers_endpoints_in_the_same_zone() {
     );
 }
 
+#[test]
+fn the_same_node_is_preferred_to_the_same_zone_only_on_request() {
+    // Node n2 is on this machine, but its endpoints name another zone.
+    let location = NodeLocation {
+        nodes: ["n2".to_owned()].into(),
+        ..location()
+    };
+    let endpoints = [(2, 2, "ready"), (1, 3, "ready"), (3, 4, "ready")];
+    for (preference, first, chosen) in [
+        ("PreferSameNode", 0, "10.42.2.2"),
+        ("PreferSameNode", 1, "10.42.1.3"),
+        ("PreferSameNode", 2, "10.42.3.4"),
+        ("PreferSameZone", 0, "10.42.1.3"),
+    ] {
+        let service = service(json!({ "trafficDistribution": preference }));
+        let found = routes(&service, &[&slice(&endpoints[first..])], &location);
+        assert_eq!(lines(&found), [format!("10.43.0.20:80 {chosen}:8080")]);
+    }
+}
+
 /// The DNS records of a Service with a cluster IP, of a headless Service, and of an `ExternalName` Service.
 ///
 /// Conformance: `dns-externalname`.

@@ -4,6 +4,7 @@
 pub mod agent;
 mod checks;
 pub mod device_amounts;
+mod env_files;
 pub mod node_report;
 pub mod node_warnings;
 mod operations;

@@ -20,6 +20,7 @@ use kagero_resource::limits::without_middle;
 
 use super::agent::pushed_images::PullPort;
 use super::checks::check;
+use super::env_files;
 
 /// The time limit for starting or removing a container or a sandbox, and for other short operations. Even a busy
 /// container runtime needs only seconds.
@@ -141,7 +142,10 @@ async fn perform(
             secrets,
             ..
         } => ensure_image(runtime, cloud, pull_port, &image, policy, &secrets).await,
-        Operation::StartContainer(spec) => start_container(runtime, &spec, attachments).await,
+        Operation::StartContainer(spec) => match env_files::with_values(runtime, spec).await {
+            Ok(spec) => start_container(runtime, &spec, attachments).await,
+            Err(why) => failed_outcome(Failure::Config, &why),
+        },
         Operation::StopContainer { id, grace, hook } => {
             let grace = match hook {
                 Some(hook) => run_pre_stop(runtime, prober, &id, &hook, grace).await,

@@ -18,7 +18,7 @@ impl Reader<'_> {
         let all = || contents.values().flatten().flatten();
         let is_of_k3s = |it: &Object| it.reference.group() == helm_chart::GROUP;
         let is_defined = |it: &Object| all().any(|definition| definition.defines(it));
-        if self.context.api_versions.contains(&served)
+        if self.context.capabilities.api_versions.contains(&served)
             || all().find(|it| is_of_k3s(it)).is_none_or(is_defined)
         {
             return;
@@ -97,7 +97,7 @@ impl Reader<'_> {
         find: impl Fn(&str, &str) -> Result<Option<&'a Object>, Obstacle>,
     ) -> Content {
         let origin = format!("{}: {chart}", chart.origin());
-        let rendering = helm_chart::rendering(chart, find, &self.context.api_versions);
+        let rendering = helm_chart::rendering(chart, find, &self.context.capabilities);
         let rendering = rendering.map_err(|obstacle| match obstacle {
             Obstacle::Broken(why) => Obstacle::Broken(format!("{origin}: {why}")),
             Obstacle::Unrendered => obstacle,

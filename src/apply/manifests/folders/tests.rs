@@ -202,7 +202,7 @@ fn a_helm_chart_becomes_its_objects_and_knows_its_random_values() {
         "dHdv"
     );
 
-    context.api_versions = vec!["helm.cattle.io/v1/HelmChart".to_owned()];
+    context.capabilities.api_versions = vec!["helm.cattle.io/v1/HelmChart".to_owned()];
     let with_controller = Folders::read(&checkout("", &files), &context).unwrap();
     assert!(with_controller.renderings.is_empty());
 }

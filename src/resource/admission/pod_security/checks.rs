@@ -12,9 +12,8 @@ use crate::cache::pods::METADATA_SERVICE_ANNOTATION;
 use crate::schema::json::items;
 use crate::version::KUBERNETES_MINOR;
 
-// Update the rules when Kagero moves to a later Kubernetes version: 1.35
-// relaxes some rules for pods with `hostUsers: false`, and 1.37 allows more sysctls.
-const _: () = assert!(KUBERNETES_MINOR == 33, "later versions have more rules");
+// Update the rules when Kagero moves to a later Kubernetes version.
+const _: () = assert!(KUBERNETES_MINOR == 37, "later versions have more rules");
 
 /// The reason and the details of a violation, or `None` if the pod meets the rule.
 type CheckResult = Option<(String, String)>;
@@ -40,14 +39,14 @@ type Check = (Level, u32, Option<u32>, fn(&Pod<'_>) -> CheckResult);
 use Level::{Baseline, Restricted};
 
 /// All rules, in the order in which Kubernetes reports them.
-const CHECKS: [Check; 18] = [
+const CHECKS: [Check; 19] = [
     (Baseline, 0, None, app_armor),
     (Baseline, 0, Some(22), added_capabilities),
     (Baseline, 0, None, host_namespaces),
     (Baseline, 0, Some(0), host_paths),
     (Baseline, 0, None, host_ports),
     (Baseline, 0, None, privileged),
-    (Baseline, 0, None, proc_mount),
+    (Baseline, 0, Some(35), proc_mount_of_host_users),
     (Baseline, 0, None, se_linux),
     (Baseline, 0, Some(19), seccomp),
     (Baseline, 0, None, sysctls),
@@ -55,6 +54,7 @@ const CHECKS: [Check; 18] = [
     (Baseline, 0, None, metadata_service),
     (Restricted, 8, None, privilege_escalation),
     (Restricted, 22, None, dropped_capabilities),
+    (Restricted, 35, None, proc_mount),
     (Restricted, 0, None, volume_types),
     (Restricted, 0, None, run_as_non_root),
     (Restricted, 23, None, run_as_user),
@@ -86,6 +86,11 @@ pub(super) fn find_violations(
 impl<'a> Pod<'a> {
     fn containers(&self) -> impl Iterator<Item = &'a Value> {
         self.containers.iter().copied()
+    }
+
+    /// From 1.35 on, some rules do not apply to a pod whose root is not the machine's.
+    fn has_own_users(&self) -> bool {
+        self.minor >= 35 && self.spec["hostUsers"] == false
     }
 
     /// The names of the containers for which `test` returns true.
@@ -364,6 +369,10 @@ fn privileged(pod: &Pod<'_>) -> CheckResult {
     ))
 }
 
+fn proc_mount_of_host_users(pod: &Pod<'_>) -> CheckResult {
+    proc_mount(pod).filter(|_| !pod.has_own_users())
+}
+
 fn proc_mount(pod: &Pod<'_>) -> CheckResult {
     let custom_mount = |container: &Value| {
         let mount = container["securityContext"]["procMount"].as_str();
@@ -464,7 +473,7 @@ fn list_containers_without(pod: &Pod<'_>, field: &str) -> Option<String> {
 
 fn sysctls(pod: &Pod<'_>) -> CheckResult {
     /// The allowed sysctls, each with the minor version of Kubernetes (1.x) that first allowed it.
-    const ALLOWED: [(&str, u32); 12] = [
+    const ALLOWED: [(&str, u32); 14] = [
         ("kernel.shm_rmid_forced", 0),
         ("net.ipv4.ip_local_port_range", 0),
         ("net.ipv4.tcp_syncookies", 0),
@@ -477,6 +486,8 @@ fn sysctls(pod: &Pod<'_>) -> CheckResult {
         ("net.ipv4.tcp_keepalive_probes", 29),
         ("net.ipv4.tcp_rmem", 32),
         ("net.ipv4.tcp_wmem", 32),
+        ("net.ipv4.tcp_slow_start_after_idle", 37),
+        ("net.ipv4.tcp_notsent_lowat", 37),
     ];
     let names = pod.spec["securityContext"]["sysctls"].as_array();
     let names = names
@@ -519,6 +530,9 @@ fn privilege_escalation(pod: &Pod<'_>) -> CheckResult {
 
 fn run_as_non_root(pod: &Pod<'_>) -> CheckResult {
     const REASON: &str = "runAsNonRoot != true";
+    if pod.has_own_users() {
+        return None;
+    }
     if let Some(setters) = pod.describe_setters("runAsNonRoot", |value| *value == false) {
         let detail = format!("{setters} must not set securityContext.runAsNonRoot=false");
         return Some(violation(REASON, detail));
@@ -531,6 +545,9 @@ fn run_as_non_root(pod: &Pod<'_>) -> CheckResult {
 }
 
 fn run_as_user(pod: &Pod<'_>) -> CheckResult {
+    if pod.has_own_users() {
+        return None;
+    }
     let setters = pod.describe_setters("runAsUser", |user| *user == 0)?;
     Some(violation(
         "runAsUser=0",

@@ -179,3 +179,22 @@ fn a_stricter_level_causes_warnings_about_existing_pods() {
     );
     assert!(existing_pod_warnings("n", versioned_level, pods[1..2].iter()).is_empty());
 }
+
+#[test]
+fn later_versions_allow_more_sysctls_and_the_root_of_a_user_namespace() {
+    let container =
+        json!({"name": "c", "securityContext": {"runAsUser": 0, "procMount": "Unmasked"}});
+    let sysctls = json!([{"name": "net.ipv4.tcp_notsent_lowat"}]);
+    let mut spec = json!({"hostUsers": false, "containers": [container], "securityContext": {"sysctls": sysctls}});
+    let found = |level: &str, spec: &Value| {
+        let text = violations(level, spec);
+        ["procMount", "runAsUser=0", "runAsNonRoot", "sysctls"].map(|rule| text.contains(rule))
+    };
+    assert_eq!(found("baseline", &spec), [false; 4]);
+    assert_eq!(found("baseline:v1.34", &spec), [true, false, false, true]);
+    assert_eq!(found("restricted", &spec), [true, false, false, false]);
+    assert_eq!(found("restricted:v1.34", &spec), [true; 4]);
+    spec["hostUsers"] = json!(true);
+    assert_eq!(found("baseline", &spec), [true, false, false, false]);
+    assert_eq!(found("restricted", &spec), [true, true, true, false]);
+}

@@ -65,10 +65,6 @@ fn every_kind_accepts_the_same_names_as_kubernetes() {
         vec!["A", "a_b", "a.", "-a", "a..b", too_long.as_str()],
     );
     let label = (vec!["a", "0-a"], vec!["a.b", "A", "a-", long.as_str()]);
-    let service = (
-        vec!["a", "a-0"],
-        vec!["0-a", "a.b", "A", "a-", long.as_str()],
-    );
     let address = (vec!["fd00::1"], vec!["a", "010.0.0.1", "fd00:0::1"]);
     let path_segment = (
         vec!["a", "My_Event 1", too_long.as_str()],
@@ -93,7 +89,7 @@ fn every_kind_accepts_the_same_names_as_kubernetes() {
         ("namespaces", &label),
         ("poddisruptionbudgets", &path_segment),
         ("statefulsets", &label),
-        ("services", &service),
+        ("services", &label),
     ]);
     let mut cluster = Cluster::new();
     // A kind with a translation is only another API version of a stored kind.

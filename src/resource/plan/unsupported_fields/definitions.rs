@@ -1,6 +1,12 @@
 //! Lists which fields of CustomResourceDefinitions Kagero supports. [`TypeEntry`] describes the format of an entry.
 
-use super::TypeEntry;
+use super::Handling::Info;
+use super::{FieldRow, TypeEntry};
+
+const OBSERVED_GENERATION: FieldRow = (
+    "observedGeneration",
+    Info("not written: a definition's status is always that of its newest spec"),
+);
 
 /// Each entry has a type's name, its supported fields, and how its other fields are handled. The entries are sorted by
 /// name, for binary search.
@@ -19,7 +25,7 @@ pub(super) static TYPES: &[TypeEntry] = &[
     (
         "CustomResourceDefinitionCondition",
         "lastTransitionTime message reason status type",
-        &[],
+        &[OBSERVED_GENERATION],
     ),
     (
         "CustomResourceDefinitionNames",
@@ -34,7 +40,7 @@ pub(super) static TYPES: &[TypeEntry] = &[
     (
         "CustomResourceDefinitionStatus",
         "acceptedNames conditions storedVersions",
-        &[],
+        &[OBSERVED_GENERATION],
     ),
     (
         "CustomResourceDefinitionVersion",

@@ -2,7 +2,7 @@
 //! programs. [`TypeEntry`] describes the format of an entry.
 
 use super::Handling::Info;
-use super::{FieldRow, STATUS, TypeEntry};
+use super::{FieldRow, STATUS, TypeEntry, USER};
 
 /// The `spec` of a kind that Kagero only stores. A client that creates an object of this kind gets a warning that the
 /// object has no effect (`Rules::no_effect_reason`).
@@ -34,7 +34,7 @@ pub(super) static TYPES: &[TypeEntry] = &[
     (
         "ClusterTrustBundleProjection",
         "labelSelector name optional path signerName",
-        &[],
+        &[USER],
     ),
     ("ClusterTrustBundleSpec", "signerName trustBundle", &[]),
     ("DeviceClass", "apiVersion kind metadata", &[IGNORED_SPEC]),
@@ -68,7 +68,7 @@ pub(super) static TYPES: &[TypeEntry] = &[
     (
         "PodCertificateProjection",
         "certificateChainPath credentialBundlePath keyPath keyType maxExpirationSeconds signerName userAnnotations",
-        &[],
+        &[USER],
     ),
     (
         "PodCertificateRequest",

@@ -1,8 +1,7 @@
 //! Lists which fields of ResourceQuotas, LimitRanges and autoscalers Kagero supports. [`TypeEntry`] describes the format
 //! of an entry.
 
-use super::Handling::{Info, Warned};
-use super::When::NonEmpty;
+use super::Handling::Info;
 use super::{STATUS, TypeEntry};
 
 /// Each entry has a type's name, its supported fields, and how its other fields are handled. The entries are sorted by
@@ -18,8 +17,8 @@ pub(super) static TYPES: &[TypeEntry] = &[
     ("HPAScalingPolicy", "periodSeconds type value", &[]),
     (
         "HPAScalingRules",
-        "policies selectPolicy stabilizationWindowSeconds",
-        &[("tolerance", Warned(NonEmpty))],
+        "policies selectPolicy stabilizationWindowSeconds tolerance",
+        &[],
     ),
     (
         "HorizontalPodAutoscaler",

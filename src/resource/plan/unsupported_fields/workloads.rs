@@ -40,7 +40,7 @@ pub(super) static TYPES: &[TypeEntry] = &[
         "activeDeadlineSeconds backoffLimit backoffLimitPerIndex completionMode completions managedBy manualSelector \
          maxFailedIndexes parallelism podFailurePolicy podReplacementPolicy selector successPolicy suspend template \
          ttlSecondsAfterFinished",
-        &[],
+        &[("scheduling", Warned(NonEmpty))],
     ),
     ("JobTemplateSpec", "metadata spec", &[]),
     (
@@ -85,8 +85,8 @@ pub(super) static TYPES: &[TypeEntry] = &[
     ("RollingUpdateDeployment", "maxSurge maxUnavailable", &[]),
     (
         "RollingUpdateStatefulSetStrategy",
-        "partition",
-        &[("maxUnavailable", Warned(NonEmpty))],
+        "maxUnavailable partition",
+        &[],
     ),
     ("StatefulSet", "apiVersion kind metadata spec", &[STATUS]),
     ("StatefulSetOrdinals", "start", &[]),

@@ -24,7 +24,7 @@ pub(super) const RULES: &[Entry] = &[
     ),
     (
         "IngressServiceBackend",
-        &[("name", Text(names::dns_1035_label_error))],
+        &[("name", Text(names::dns_label_error))],
     ),
     (
         "IngressClassParametersReference",

@@ -58,7 +58,9 @@ const MANAGER_BYTES_MAX: usize = 63;
 fn check_update_strategy(strategy: &Value, path: &str, causes: &mut Causes) {
     // Kagero adds this default in more cases than Kubernetes, and it stays when a client patches only `type`.
     let settings = &strategy["rollingUpdate"];
-    let is_default = settings.is_null() || *settings == json!({"partition": 0});
+    let is_default = settings.is_null()
+        || *settings == json!({"partition": 0})
+        || *settings == json!({"partition": 0, "maxUnavailable": 1});
     if strategy["type"] == "OnDelete" && !is_default {
         let detail = "only allowed for updateStrategy 'RollingUpdate'";
         causes.forbidden(format!("{path}.rollingUpdate"), detail);

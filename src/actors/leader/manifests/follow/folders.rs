@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kagero_apply::Action;
 use kagero_apply::manifests::checkout::Checkout;
-use kagero_apply::manifests::folders::{Context, Folders, Obstacle, api_versions};
+use kagero_apply::manifests::folders::{Context, Folders, Obstacle, capabilities};
 use kagero_apply::manifests::record::{Folder, Record, path_hashes, version_name};
 use kagero_apply::parts::Outcome;
 use kagero_resource::limits::without_middle;
@@ -35,7 +35,7 @@ impl Pass<'_> {
             secret: self.deps.network.secret(),
             is_preview: false,
             before: self.before.clone(),
-            api_versions: api_versions(&api, &checkout)
+            capabilities: capabilities(&api, &checkout)
                 .await
                 .map_err(|status| status.message)?,
             results: self.renderer.results(),

@@ -1,0 +1,82 @@
+//! [`Cursor`]: steps through the text of valid JSON without decoding it. Other text gives nonsense, but no panic.
+
+/// A position in a JSON text.
+pub(super) struct Cursor<'a> {
+    pub json: &'a [u8],
+    pub at: usize,
+}
+
+impl<'a> Cursor<'a> {
+    pub(super) fn new(json: &'a [u8]) -> Self {
+        Self { json, at: 0 }
+    }
+
+    /// Moves to the next byte that is no separator or white space, and returns it.
+    fn peek(&mut self) -> Option<u8> {
+        loop {
+            match *self.json.get(self.at)? {
+                b',' | b':' | ..=b' ' => self.at += 1,
+                byte => return Some(byte),
+            }
+        }
+    }
+
+    /// Steps into the next value if it begins with this bracket. Otherwise steps over it.
+    pub(super) fn enter(&mut self, bracket: u8) -> bool {
+        let begins_so = self.peek() == Some(bracket);
+        if begins_so {
+            self.at += 1;
+        } else {
+            self.skip();
+        }
+        begins_so
+    }
+
+    /// Steps over the bracket at which [`Self::next_key`] or [`Self::has_item`] has stopped.
+    pub(super) fn leave(&mut self) {
+        self.at = self.json.len().min(self.at + 1);
+    }
+
+    /// The next key of an object, with its escapes. The caller must then step over its value.
+    pub(super) fn next_key(&mut self) -> Option<&'a [u8]> {
+        (self.peek()? == b'"').then(|| self.string())
+    }
+
+    /// Whether a list has another item. The caller must then step over it.
+    pub(super) fn has_item(&mut self) -> bool {
+        !matches!(self.peek(), None | Some(b']' | b'}'))
+    }
+
+    /// Steps over a value, and returns its text.
+    pub(super) fn skip(&mut self) -> &'a [u8] {
+        self.peek();
+        let (start, mut depth) = (self.at, 0_usize);
+        while let Some(&byte) = self.json.get(self.at) {
+            match byte {
+                b',' | b']' | b'}' if depth == 0 => break,
+                b'"' => _ = self.string(),
+                b'[' | b'{' => (depth, self.at) = (depth + 1, self.at + 1),
+                b']' | b'}' => (depth, self.at) = (depth - 1, self.at + 1),
+                _ => self.at += 1,
+            }
+        }
+        &self.json[start..self.at]
+    }
+
+    /// Steps over the string that begins here, and returns what is between its quotes.
+    fn string(&mut self) -> &'a [u8] {
+        let start = self.at + 1;
+        let mut from = start;
+        while let Some(rest) = self.json.get(from..)
+            && let Some(offset) = memchr::memchr2(b'"', b'\\', rest)
+        {
+            if rest[offset] == b'"' {
+                self.at = from + offset + 1;
+                return &self.json[start..from + offset];
+            }
+            from += offset + 2;
+        }
+        self.at = self.json.len();
+        &[]
+    }
+}
