@@ -8,6 +8,8 @@ use crate::words::count;
 
 /// ntfy turns a longer message than 4,096 bytes into an attachment, and phones get a little less.
 const NTFY_BYTES_MAX: usize = 3_500;
+/// ntfy refuses to fill a template from more than 32 KiB.
+const NTFY_JSON_BYTES_MAX: usize = 32_000;
 /// Slack asks for at most 4,000 characters.
 const SLACK_BYTES_MAX: usize = 3_500;
 /// Discord refuses more than 2,000 characters.
@@ -84,30 +86,23 @@ impl Format {
                 let mut body = json!(message);
                 body["cluster"] = cluster.into();
                 body["text"] = text(Some(&title), message, SLACK_BYTES_MAX, str::to_owned).into();
-                body["title"] = title.into();
-                as_json(body)
+                body["title"] = json!(title);
+                let mut post = as_json(body);
+                // Any host may be an ntfy, which accepts JSON and would show it raw. Other receivers ignore these headers.
+                post.headers.extend(ntfy_headers(&title, message));
+                if post.body.len() <= NTFY_JSON_BYTES_MAX {
+                    let template = [("X-Template", "yes"), ("X-Message", "{{.text}}")];
+                    post.headers
+                        .extend(template.map(|(name, value)| (name, value.to_owned())));
+                }
+                post
             }
             Self::Ntfy => {
-                let worst = message.began.iter().map(|problem| problem.severity).max();
-                let (priority, tag) = match worst {
-                    Some(Severity::Critical) => ("high", "rotating_light"),
-                    Some(Severity::Warning) => ("default", "warning"),
-                    None => ("default", "white_check_mark"),
-                };
-                // ntfy decodes `=?…?=` in a header.
-                let title = title.replace(
-                    |it: char| !(it == ' ' || it.is_ascii_graphic()) || it == '=',
-                    "_",
-                );
-                let headers = [
-                    ("Content-Type", "text/plain; charset=utf-8".to_owned()),
-                    ("X-Title", title),
-                    ("X-Priority", priority.to_owned()),
-                    ("X-Tags", tag.to_owned()),
-                ];
+                let mut headers = vec![("Content-Type", "text/plain; charset=utf-8".to_owned())];
+                headers.extend(ntfy_headers(&title, message));
                 Post {
                     parameter: None,
-                    headers: headers.into(),
+                    headers,
                     body: text(None, message, NTFY_BYTES_MAX, str::to_owned),
                 }
             }
@@ -129,6 +124,22 @@ impl Format {
             },
         }
     }
+}
+
+fn ntfy_headers(title: &str, message: &Message) -> [(&'static str, String); 3] {
+    let worst = message.began.iter().map(|problem| problem.severity).max();
+    let (priority, tag) = match worst {
+        Some(Severity::Critical) => ("high", "rotating_light"),
+        Some(Severity::Warning) => ("default", "warning"),
+        None => ("default", "white_check_mark"),
+    };
+    // ntfy decodes `=?…?=` in a header, and runs `{{…}}`.
+    let is_unsafe = |it: char| !(it == ' ' || it.is_ascii_graphic()) || "={".contains(it);
+    [
+        ("X-Title", title.replace(is_unsafe, "_")),
+        ("X-Priority", priority.to_owned()),
+        ("X-Tags", tag.to_owned()),
+    ]
 }
 
 /// Slack's mentions and links are in angle brackets.

@@ -286,3 +286,19 @@ fn users_text_stays_text_and_fits_in_each_format() {
         [Format::Ntfy, Format::Slack, Format::Discord, Format::Json]
     );
 }
+
+#[test]
+fn json_tells_an_ntfy_at_any_host_to_show_its_text() {
+    let mut phone = Phone::new();
+    phone.select("wbe");
+    let mut message = phone.wait(3).remove(0);
+    message.began[0].summary = "{{.cluster}}".to_owned();
+    let template = |message: &Message| {
+        let headers = Format::Json.post(message, "c").headers.into_iter();
+        let found = headers.filter(|(name, value)| *name == "X-Template" || value.contains("{{"));
+        found.map(|(_, value)| value).collect::<Vec<_>>()
+    };
+    assert_eq!(template(&message), ["yes", "{{.text}}"]);
+    message.began = vec![message.began[0].clone(); 300];
+    assert!(template(&message).is_empty(), "ntfy would refuse it");
+}
