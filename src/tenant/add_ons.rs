@@ -1,6 +1,8 @@
 //! `--manifests`: what a tenant follows. Its members get a folder's files as they are, so messages name those files.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::mem::replace;
 use std::path::Path;
 use std::time::Duration;
 
@@ -80,21 +82,63 @@ pub fn check(tenant: &Tenant) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the tenant has tried its manifests, and fails if it has refused them.
+/// Why a record does not tell the outcome yet.
+#[derive(Debug, PartialEq)]
+enum Pending {
+    OtherSource(String),
+    Rendering(Vec<String>),
+}
+
+impl fmt::Display for Pending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OtherSource(source) => write!(f, "it follows {source}"),
+            Self::Rendering(folders) => write!(
+                f,
+                "Kustomize or Helm has yet to render {}. They run in Jobs, so join a machine to the tenant if it has none",
+                folders.join(", ")
+            ),
+        }
+    }
+}
+
+fn outcome(record: &Record, source: &str) -> Result<(), Pending> {
+    if record.source != source {
+        return Err(Pending::OtherSource(record.source.clone()));
+    }
+    let rendering = record.folders.iter().filter(|it| it.rendering);
+    let folders: Vec<_> = rendering.map(|it| it.path.clone()).collect();
+    if folders.is_empty() {
+        Ok(())
+    } else {
+        Err(Pending::Rendering(folders))
+    }
+}
+
+/// Waits until the tenant has tried all folders of its manifests, and fails if it has refused them.
 pub async fn await_outcome(tenant: &Tenant, timeout: Duration) -> anyhow::Result<()> {
     let name = &tenant.name;
     let source = without_secrets(&crate::text(&tenant.plan.settings["manifests"]).parse()?);
     let client = address::client(&tenant.secret, &tenant.record.server)?;
     let deadline = Instant::now() + timeout;
+    let mut has_told = false;
     let (record, config_map) = loop {
-        let cause = match client.get(PATH).await.map(|it| (Record::of(&it), it)) {
-            Ok((record, config_map)) if record.source == source => break (record, config_map),
-            Ok((record, _)) => anyhow!("it follows {}", record.source),
+        let cause = match client.get(PATH).await {
+            Ok(config_map) => {
+                let record = Record::of(&config_map);
+                let Err(pending) = outcome(&record, &source) else {
+                    break (record, config_map);
+                };
+                if matches!(pending, Pending::Rendering(_)) && !replace(&mut has_told, true) {
+                    print_stderr(format_args!("waiting for {name}: {pending}"));
+                }
+                anyhow!("{pending}")
+            }
             Err(error) => error.into(),
         };
         if Instant::now() >= deadline {
             return Err(cause).context(format!(
-                "{name} serves, but has not tried its --manifests within --timeout"
+                "{name} serves, but has not tried all of its --manifests within --timeout"
             ));
         }
         sleep(POLL_INTERVAL).await;
@@ -108,4 +152,26 @@ pub async fn await_outcome(tenant: &Tenant, timeout: Duration) -> anyhow::Result
     );
     print_stderr(format_args!("{}", lines.trim_end()));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_that_is_being_rendered_has_no_outcome_yet() {
+        for (rendering, expected) in [
+            (true, Err(Pending::Rendering(vec!["web".to_owned()]))),
+            (false, Ok(())),
+        ] {
+            let folders = json!([{"path": "plain"}, {"path": "web", "rendering": rendering}]);
+            let status = json!({"source": "url", "folders": folders}).to_string();
+            let record = Record::of(&json!({"data": {"status": status}}));
+            assert_eq!(outcome(&record, "url"), expected);
+            assert!(matches!(
+                outcome(&record, "new"),
+                Err(Pending::OtherSource(_))
+            ));
+        }
+    }
 }
