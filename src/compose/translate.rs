@@ -202,6 +202,7 @@ pub fn translate(input: &Input<'_>) -> Result<Project, Refusals> {
         let (mut pod, mut open_ports) = (Pod::new(input), BTreeSet::new());
         for service in members {
             pod.add_container(service);
+            names::search_links(service, &mut pod, &namespace);
             container::translate(&service.field, &mut pod);
             security::translate(service, &mut pod);
             devices::translate(service, &mut pod);
@@ -215,6 +216,7 @@ pub fn translate(input: &Input<'_>) -> Result<Project, Refusals> {
         networks::translate(&members[0], &open_ports, &mut pod, &mut output);
         pods.push((members, pod));
     }
+    binds.warn_of_own_folders(&services, &root.get("services"));
     let is_tied = pods.iter().any(|(_, pod)| pod.needs_home);
     let has_home = is_tied || pods.iter().any(|(_, pod)| pod.has_bind_claim);
     home::place(input.home, &mut pods);

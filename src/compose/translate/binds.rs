@@ -237,6 +237,24 @@ impl<'a> Binds<'a> {
         pod.mount(target, &volume, Some(sub_path.as_str()));
     }
 
+    /// Backups cover only claims. One warning names all of the user's folders to which a service may write.
+    pub fn warn_of_own_folders(&self, services: &[Service<'_>], origin: &Field<'_>) {
+        let mut paths = BTreeSet::new();
+        for mount in services.iter().flat_map(mounts) {
+            let path = source(&mount);
+            let is_users = self.folders.iter().any(|(_, own)| path.starts_with(own));
+            if is_users && !self.local.contains_key(path) && !Target::of(&mount).is_read_only {
+                paths.insert(self.relative(path));
+            }
+        }
+        if !paths.is_empty() {
+            origin.warn(format!(
+                "the cluster's backups do not cover your own folders on the home: {}. Back them up there, or keep the data in named volumes",
+                Vec::from_iter(paths).join(", ")
+            ));
+        }
+    }
+
     pub fn transfers(&self) -> Vec<Transfer> {
         let is_streamed = |path: &&&Path| {
             self.outermost(path) == **path && matches!(self.local[**path], Local::Large)

@@ -34,6 +34,9 @@ pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
         pod.mount(&target, &volume, None);
         if source != TUNNEL {
             item.needs_privilege(format!("{ALL_RIGHTS}, without which it cannot open one"));
+            item.warn(format!(
+                "gives the service {ALL_RIGHTS}, as `privileged` does, because a node cannot allow a single device; use it only with an image that you trust"
+            ));
             let context = &mut pod.container["securityContext"];
             context["privileged"] = true.into();
             context["allowPrivilegeEscalation"].take();

@@ -65,13 +65,18 @@ pub fn translate(input: &Input<'_>, service: &Field<'_>, pod: &mut Pod<'_>, outp
                 let mode = mode.filter(|_| entry.content != Content::Folder);
                 (entry.mode, entry.uid, entry.gid) = (mode.unwrap_or(default), uid, gid);
             }
-            Files {
+            let files = Files {
                 name,
                 tree: &tree,
                 is_secret,
                 needs_owners: (uid, gid) != (0, 0),
+            };
+            // Compose mounts a file, but copies a text into the container.
+            if is_secret || definition.get("file").is_set() || service.get("read_only").is_true() {
+                files.mount(&target, pod, output);
+            } else {
+                files.mount_writable(&target, pod, output);
             }
-            .mount(&target, pod, output);
         }
     }
 }
@@ -141,16 +146,28 @@ impl<'a> Files<'a> {
             let name = self.store(&data, &target.origin, output);
             pod.volume(source(self.is_secret, &name, items.into()))
         } else {
-            let volume =
-                pod.volume(json!({"emptyDir": {"medium": self.is_secret.then_some("Memory")}}));
-            self.unpack_into(&volume, &target.origin, pod, output);
-            volume
+            self.unpacked(&target.origin, pod, output)
         };
         pod.mount(
             &Target::new(&target.origin, &target.path, true),
             &volume,
             Some(ROOT),
         );
+    }
+
+    /// Mounts a copy that ends with the pod.
+    fn mount_writable(&self, target: &Target<'_>, pod: &mut Pod<'_>, output: &mut Output) {
+        let volume = self.unpacked(&target.origin, pod, output);
+        let target = Target::new(&target.origin, &target.path, false);
+        pod.mount(&target, &volume, Some(ROOT));
+    }
+
+    /// A new volume of the pod with the files.
+    fn unpacked(&self, origin: &Field<'_>, pod: &mut Pod<'_>, output: &mut Output) -> String {
+        let volume =
+            pod.volume(json!({"emptyDir": {"medium": self.is_secret.then_some("Memory")}}));
+        self.unpack_into(&volume, origin, pod, output);
+        volume
     }
 
     /// Has the files written to one of the pod's volumes before the service starts.

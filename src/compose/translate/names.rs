@@ -6,8 +6,8 @@ use kagero_records::dns_aliases::{self, ALIASES, ALIASES_MAX, NETWORK_ALIASES};
 use kagero_resource::request::names::dns_1035_label_error;
 use serde_json::{Value, json};
 
-use super::output::{NAME_BYTES_MAX, dns_label, selecting, short_hash};
-use super::{Field, Output, Service, networks, ports};
+use super::output::{NAME_BYTES_MAX, dns_label, push, selecting, short_hash};
+use super::{Field, Output, Pod, Service, networks, ports};
 
 const RULE: &str = "a name in DNS has only letters, digits, `-`, `_` and inner dots";
 
@@ -73,9 +73,54 @@ pub fn translate(services: &[Service<'_>], output: &mut Output) {
         }
     }
     for service in services {
+        for (link, key, alias) in links(&service.field) {
+            let name = format!("{alias}.{}", links_label(&service.field));
+            match (services.iter().find(|it| it.key == key), owners.get(&alias)) {
+                (None, _) => link.refuse("names no service; remove the link"),
+                _ if !dns_aliases::is_name(&name) => {
+                    link.refuse(format!("{RULE}; choose another alias"));
+                }
+                // A resolver asks for the project's names first.
+                (_, Some(owner)) if *owner != key => link.refuse(format!(
+                    "{alias:?} names the service {owner} in the whole project; choose another alias"
+                )),
+                (Some(other), _) => drop(names.entry(other.key).or_default().insert(name, link)),
+            }
+        }
+    }
+    for service in services {
         let names = names.remove(service.key).unwrap_or_default();
         add_services(service, &names, output);
     }
+}
+
+/// The aliases of `links` are in a domain of their own, which only the services with these links search.
+pub fn search_links(service: &Service<'_>, pod: &mut Pod<'_>, namespace: &str) {
+    if !links(&service.field).is_empty() {
+        let domain = format!(
+            "{}.{namespace}.svc.cluster.local",
+            links_label(&service.field)
+        );
+        push(&mut pod.spec["dnsConfig"]["searches"], domain.into());
+    }
+}
+
+/// Each link that gives a further name, with the key of the linked service and that name.
+fn links<'a>(service: &Field<'a>) -> Vec<(Field<'a>, &'a str, String)> {
+    let items = service.get("links").items().into_iter();
+    let split = |link: Field<'a>| {
+        let (key, alias) = link.text()?.split_once(':')?;
+        (key != alias).then(|| (link, key, alias.to_ascii_lowercase()))
+    };
+    items.filter_map(split).collect()
+}
+
+/// It follows the links, and not the service's name, so that the twin of `run` has the same.
+fn links_label(service: &Field<'_>) -> String {
+    format!(
+        "links-{}",
+        short_hash(&service.get("links").value.to_string())
+    )
 }
 
 fn add_services(service: &Service<'_>, names: &BTreeMap<String, Field<'_>>, output: &mut Output) {
@@ -118,22 +163,13 @@ fn shared_names(service: &Service<'_>) -> BTreeSet<String> {
     shared
 }
 
-/// The further names from `networks` and `links`, each with its key and the service that it names.
+/// The further names from `networks`, each with its key and the service that it names.
 fn aliases<'a>(services: &'a [Service<'a>]) -> Vec<(Field<'a>, &'a str, &'a Service<'a>)> {
     let mut aliases = Vec::new();
     for service in services {
         for (_, network) in service.field.get("networks").entries() {
             for field in network.get("aliases").items() {
                 aliases.extend(field.text().map(|alias| (field, alias, service)));
-            }
-        }
-        for link in service.field.get("links").items() {
-            let Some((name, alias)) = link.text().and_then(|text| text.split_once(':')) else {
-                continue;
-            };
-            match services.iter().find(|other| other.key == name) {
-                Some(other) => aliases.push((link, alias, other)),
-                None => link.refuse("names no service; remove the link"),
             }
         }
     }

@@ -160,7 +160,7 @@ fn each_name_of_a_service_resolves_even_while_it_is_unhealthy() {
         "web": {"links": ["db:linked"], "container_name": "my_web"},
     }));
     let expected = json!({"clusterIP": "None", "publishNotReadyAddresses": true, "selector": {SERVICE_LABEL: "db"}});
-    for name in ["db", "main", "host", "sql", "linked"] {
+    for name in ["db", "main", "host", "sql"] {
         assert_eq!(project.spec("Service", name), &expected);
     }
     let web = project.all("Service").pop().unwrap();
@@ -169,6 +169,46 @@ fn each_name_of_a_service_resolves_even_while_it_is_unhealthy() {
         "my_web"
     );
     assert!(project.warnings.is_empty());
+}
+
+#[test]
+fn only_the_linking_service_searches_for_the_alias_of_a_link() {
+    let project = project(json!({
+        "a": {"links": ["one:db"]}, "b": {"links": ["two:db"]}, "one": {"links": ["two"]}, "two": {},
+    }));
+    let services = project.all("Service");
+    assert_eq!(services.len(), 4);
+    for (linker, linked) in [("a", services[2]), ("b", services[3])] {
+        let alias = &linked["metadata"]["annotations"]["kagero.dev/aliases"];
+        let label = alias.as_str().unwrap().strip_prefix("db.").unwrap();
+        let searches = json!([format!("{label}.my-shop.svc.cluster.local")]);
+        assert_eq!(project.pod(linker)["dnsConfig"]["searches"], searches);
+    }
+    assert_ne!(project.pod("a")["dnsConfig"], project.pod("b")["dnsConfig"]);
+    assert!(project.pod("one")["dnsConfig"].is_null());
+    let services = json!({"a": {"links": ["b:a", "c:d", "b:e/f"]}, "b": {}});
+    assert_eq!(
+        attempt(json!({"services": services}), &[])
+            .unwrap_err()
+            .0
+            .len(),
+        3
+    );
+}
+
+#[test]
+fn a_config_with_content_is_a_writable_copy() {
+    let services = json!({"a": {"configs": [{"source": "text"}, {"source": "file"}]}});
+    let configs = json!({"text": {"content": "a"}, "file": {"file": "/srv/shop/f"}});
+    let config = json!({"services": services, "configs": configs});
+    let project = attempt(config, &[("/srv/shop/f", "b")]).unwrap();
+    let pod = project.pod("a");
+    let mounts = &pod["containers"][0]["volumeMounts"];
+    assert!(mounts[0]["readOnly"].is_null() && mounts[1]["readOnly"] == true);
+    assert_eq!(
+        pod["volumes"][0],
+        json!({"name": mounts[0]["name"], "emptyDir": {}})
+    );
 }
 
 #[test]

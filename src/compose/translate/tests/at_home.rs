@@ -128,3 +128,20 @@ fn a_doubt_about_one_router_closes_all_of_the_service() {
         assert_eq!(sites(json!({format!("traefik.{key}"): value})), 0, "{key}");
     }
 }
+
+#[test]
+fn what_a_node_cannot_do_as_docker_does_is_warned_of() {
+    let services = json!({"a": {
+        "devices": [{"source": "/dev/net/tun"}, {"source": "/dev/ttyUSB0"}],
+        "volumes": [bind("/srv/shop/data", "/d", false), bind("/srv/shop/conf", "/c", true)],
+    }});
+    let mut given = given();
+    given.state.home.folders = [(".".to_owned(), "/srv/shop".into())].into();
+    let warnings = at_home(services, &[], &given).warnings;
+    assert_eq!(paths(&warnings), ["services", "services.a.devices[1]"]);
+    assert!(
+        warnings[0].text.contains("on the home: ./data. "),
+        "{}",
+        warnings[0]
+    );
+}
