@@ -34,6 +34,9 @@ pub(crate) struct Entry {
     /// The part of the set that answers for it, or "".
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) part: String,
+    /// The failing parts that it may have moved to, if it has left its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    heirs: Vec<String>,
 }
 
 #[derive(Default)]
@@ -86,9 +89,13 @@ impl<'a> Inventory<'a> {
             self.pages.len() - 1
         });
         let (object, part) = (object.clone(), self.part_of(object).to_owned());
-        self.pages[index]
-            .entries
-            .insert(identity, Entry { object, uid, part });
+        let entry = Entry {
+            object,
+            uid,
+            part,
+            heirs: Vec::new(),
+        };
+        self.pages[index].entries.insert(identity, entry);
     }
 
     /// "" also for an object without an entry.
@@ -106,6 +113,12 @@ impl<'a> Inventory<'a> {
                 part.clone_into(&mut entry.part);
             }
         }
+    }
+
+    pub(crate) fn heirs_of(&mut self, object: &Reference) -> Option<&mut Vec<String>> {
+        let identity = object.identity();
+        let mut pages = self.pages.iter_mut();
+        Some(&mut pages.find_map(|it| it.entries.get_mut(&identity))?.heirs)
     }
 
     pub(crate) fn forget(&mut self, object: &Reference) {

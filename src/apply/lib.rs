@@ -21,7 +21,6 @@ mod in_process;
 mod inventory;
 mod kinds;
 pub mod manifests;
-mod mentions;
 pub mod parts;
 mod pass;
 mod prune;

@@ -1,7 +1,11 @@
 //! A set whose *parts* succeed or fail on their own, as the folders of a repository do.
 //!
 //! The parts share one inventory and one field manager, so an object moves between them without a write. Each entry
-//! names the part that answers for it.
+//! names the part that answers for it. An object is pruned when that part is applied without it, no other declares it,
+//! and none of its `heirs` fails.
+
+pub(crate) mod heirs;
+mod needs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -9,11 +13,12 @@ use std::mem::take;
 use kagero_trust::ClusterSecret;
 use serde_json::json;
 
+use self::heirs::{HEIRS_MAX, Unread};
+use self::needs::Needs;
 use crate::annotations::Hook;
 use crate::api::Api;
 use crate::checks::{Checked, Rules, check_all};
 use crate::kinds::{Kinds, Stage};
-use crate::mentions::{Mentions, words};
 use crate::pass::Pass;
 use crate::prune::Data;
 use crate::report::{Action, Error, Identity, Problem, Reference, Report};
@@ -25,11 +30,9 @@ pub struct Part {
     /// Unique in the set.
     pub name: String,
     /// Its objects, each with its namespace; or what is known of a part that cannot be read.
-    pub content: Result<Vec<Object>, Mentions>,
-    /// Whether the last pass lacked it, so that it may be another part under a new name.
-    pub is_new: bool,
-    /// The last [`Outcome::is_heir`].
-    pub is_heir: bool,
+    pub content: Result<Vec<Object>, Unread>,
+    /// Whether it did not fail, or did not exist, when objects were last pruned.
+    pub was_sound: bool,
     /// Whether it stands for all folders below its name.
     pub covers_subfolders: bool,
     /// Whether it has ever been applied in full.
@@ -49,18 +52,8 @@ pub struct Outcome {
     pub withheld: Vec<Problem>,
     /// Whether a mistake has kept all its objects from being written.
     pub is_refused: bool,
-    /// Whether it may have replaced parts that are gone, whose objects stay for as long as it fails.
-    pub is_heir: bool,
-    /// What its objects may need, if all its problems are conflicts with the cluster's.
-    needs: Option<Needs>,
-}
-
-/// What stays, although it has left a part.
-enum Needs {
-    /// What the objects name that have kept their last version.
-    Named(BTreeSet<String>),
-    /// An object cannot be created, and may be the successor of any other.
-    All,
+    /// The objects that conflict with the cluster's, if it has no other problems.
+    conflicts: Option<Vec<Reference>>,
 }
 
 /// The whole set.
@@ -75,12 +68,7 @@ pub struct Parts {
     pub is_dry_run: bool,
     /// Whether objects may be pruned. Not while a part is about to be read, because they may have moved there.
     pub is_pruning_due: bool,
-    /// Files outside the parts that may be meant as objects.
-    pub doubts: Vec<(String, Mentions)>,
 }
-
-/// In place of a part, for the entries that wait for an heir. No part has this name.
-const ORPHANS: &str = "/";
 
 /// Each object, with the parts that declare it.
 type Declarations<'a> = BTreeMap<Identity, Vec<(&'a str, &'a Object)>>;
@@ -124,7 +112,6 @@ impl Parts {
             }
         }
         run.assign_entries();
-        run.hand_down_entries();
         if self.is_pruning_due {
             Box::pin(run.prune()).await;
         }
@@ -213,41 +200,11 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The entries of a vanished part become orphans if a failing part may have replaced it.
-    fn hand_down_entries(&mut self) {
-        let failing: Vec<_> = self
-            .set
-            .parts
-            .iter()
-            .filter(|it| self.is_failing(it))
-            .collect();
-        let mut heirs: BTreeSet<_> = failing
-            .iter()
-            .filter(|it| it.is_heir)
-            .map(|it| &it.name)
-            .collect();
-        for (object, holder) in self.entries() {
-            if self.set.find(&holder).is_some() || holder == ORPHANS {
-                continue;
-            }
-            for part in &failing {
-                let is_above = part.name == "." || holder.starts_with(&format!("{}/", part.name));
-                if part.is_new || (part.covers_subfolders && is_above) {
-                    self.pass.inventory.assign(&object, ORPHANS);
-                    heirs.insert(&part.name);
-                }
-            }
-        }
-        for heir in heirs {
-            self.outcomes.entry(heir.clone()).or_default().is_heir = true;
-        }
-    }
-
     /// Whether it has more than conflicts.
     fn is_failing(&self, part: &Part) -> bool {
         let outcome = self.outcomes.get(&part.name);
         part.content.is_err()
-            || outcome.is_some_and(|it| !it.problems.is_empty() && it.needs.is_none())
+            || outcome.is_some_and(|it| !it.problems.is_empty() && it.conflicts.is_none())
     }
 
     async fn apply_part(&mut self, part: &Part, objects: &[Object]) -> Outcome {
@@ -255,30 +212,16 @@ impl<'a> Run<'a> {
         let result = self.write_part(part, objects, &mut conflicts).await;
         let mut problems = take(&mut self.pass.problems);
         problems.extend_from_slice(result.as_ref().err().map_or(&[], Error::problems));
-        let needs = if problems.is_empty() {
-            Some(self.needs(&conflicts).await)
-        } else {
-            None
-        };
+        let objects = conflicts.iter().filter_map(|it| it.object.clone());
+        let only_conflicts = problems.is_empty().then(|| objects.collect());
         problems.extend(conflicts);
         Outcome {
             report: take(&mut self.pass.report),
             problems,
             is_refused: matches!(result, Err(Error::Refused(_))),
-            needs,
+            conflicts: only_conflicts,
             ..Outcome::default()
         }
-    }
-
-    async fn needs(&self, conflicts: &[Problem]) -> Needs {
-        let (mut kinds, mut names) = (Kinds::new(self.pass.api), BTreeSet::new());
-        for object in conflicts.iter().filter_map(|it| it.object.as_ref()) {
-            let Ok(Some((_, live))) = kinds.read(object).await else {
-                return Needs::All;
-            };
-            names.extend(words(&live["spec"].to_string()).map(str::to_owned));
-        }
-        Needs::Named(names)
     }
 
     async fn write_part(
@@ -360,63 +303,64 @@ impl<'a> Run<'a> {
 
     /// Part by part, so that an object which cannot be deleted holds up only its own.
     async fn prune(&mut self) {
-        let mut leaving = BTreeMap::<String, BTreeSet<Identity>>::new();
-        for (object, holder) in self.entries() {
-            let part = self.set.find(&holder);
-            let is_declared =
-                self.winner(&object).is_some() || self.spared.contains(&object.identity());
-            if is_declared || part.is_some_and(|it| self.is_failing(it)) {
-                continue;
-            }
-            if let Some(why) = self.reason_to_stay(&object, &holder) {
-                let outcome = self.outcomes.entry(holder).or_default();
-                outcome.withheld.push(Problem::new("", Some(&object), why));
-            } else {
-                leaving.entry(holder).or_default().insert(object.identity());
-            }
-        }
-        for (holder, objects) in leaving {
+        for (holder, mut objects) in self.leaving() {
+            let outcome = self.outcomes.entry(holder).or_default();
+            let conflicts = outcome.conflicts.as_deref().unwrap_or_default();
+            let needs = match Needs::find(self.pass.api, conflicts, &objects).await {
+                Ok(needs) => needs,
+                Err(problem) => {
+                    outcome.problems.push(problem);
+                    continue;
+                }
+            };
+            let why =
+                "an object of its folder is not applied, and that one's last version needs it";
+            let needed = objects.extract_if(.., |it| needs.include(it));
+            outcome
+                .withheld
+                .extend(needed.map(|it| Problem::new("", Some(&it), why)));
+            let objects: BTreeSet<_> = objects.iter().map(Reference::identity).collect();
             let all = self.pass.inventory.entries();
             let others = all.map(|entry| entry.object.identity());
             self.pass.staying = others.filter(|it| !objects.contains(it)).collect();
             self.pass.prune(Data::Keep).await;
-            let (outcome, report) = (
-                self.outcomes.entry(holder).or_default(),
-                &mut self.pass.report,
-            );
-            outcome.report.changes.append(&mut report.changes);
+            outcome.report.changes.append(&mut self.pass.report.changes);
             outcome.problems.append(&mut self.pass.problems);
         }
     }
 
-    fn reason_to_stay(&self, object: &Reference, holder: &str) -> Option<String> {
-        if holder == ORPHANS
-            && let Some((heir, _)) = self.outcomes.iter().find(|(_, it)| it.is_heir)
-        {
-            return Some(format!(
-                "its folder is gone, but may have become {heir}, which fails"
-            ));
+    /// The objects that have left each part and have no heir. Records the heirs of the others.
+    fn leaving(&mut self) -> BTreeMap<String, Vec<Reference>> {
+        let set = self.set;
+        let failing: Vec<_> = set.parts.iter().filter(|it| self.is_failing(it)).collect();
+        let mut leaving = BTreeMap::<_, Vec<_>>::new();
+        for (object, holder) in self.entries() {
+            let is_declared =
+                self.winner(&object).is_some() || self.spared.contains(&object.identity());
+            let Some(heirs) = self.pass.inventory.heirs_of(&object) else {
+                continue;
+            };
+            if is_declared {
+                heirs.clear();
+                continue;
+            }
+            if failing.iter().any(|it| it.name == holder) {
+                continue;
+            }
+            let gone = set.find(&holder).is_none().then_some(&*holder);
+            let found = failing
+                .iter()
+                .filter(|it| heirs.contains(&it.name) || it.may_have_got(&object, gone));
+            *heirs = found.take(HEIRS_MAX).map(|it| it.name.clone()).collect();
+            if let Some(heir) = heirs.first() {
+                let why = format!("it may have moved to {heir}, which fails");
+                let outcome = self.outcomes.entry(holder).or_default();
+                outcome.withheld.push(Problem::new("", Some(&object), why));
+            } else {
+                leaving.entry(holder).or_default().push(object);
+            }
         }
-        let is_needed = match self.outcomes.get(holder).and_then(|it| it.needs.as_ref()) {
-            // Whoever causes a conflict must not keep a right by it.
-            _ if object.group() == "rbac.authorization.k8s.io" => false,
-            Some(Needs::Named(names)) => names.contains(&object.name),
-            Some(Needs::All) => true,
-            None => false,
-        };
-        if is_needed {
-            return Some(format!(
-                "an object of {holder} is not applied, and its last version may need it"
-            ));
-        }
-        let unreadable = self
-            .set
-            .parts
-            .iter()
-            .filter_map(|it| Some((&it.name, it.content.as_ref().err()?)));
-        let mut all = unreadable.chain(self.set.doubts.iter().map(|(name, it)| (name, it)));
-        let (other, _) = all.find(|(_, it)| it.include(&object.kind, &object.name))?;
-        Some(format!("{other} names it, and cannot be read now"))
+        leaving
     }
 }
 

@@ -7,7 +7,7 @@ use kagero_resource::schema::document::yaml::{self, Scalars};
 use serde_json::Value;
 
 use super::tree::Tree;
-use crate::mentions::words;
+use crate::parts::heirs::words;
 
 pub(super) const KUSTOMIZATIONS: [&str; 3] =
     ["kustomization.yaml", "kustomization.yml", "Kustomization"];

@@ -17,7 +17,7 @@ use kagero_resource::{ReportedVersion, ResourceName, Status};
 use kagero_trust::ClusterSecret;
 use serde_json::{Value, json};
 
-use self::foreign::{Guess, guess, is_foreign};
+use self::foreign::{is_foreign, speaks_of_objects};
 use super::checkout::{CHART, Checkout, Files, Inputs, is_within, join};
 use super::layout::{self, Layout};
 use super::record::Record;
@@ -25,9 +25,9 @@ use super::rendering::{self, Rendering, Results};
 use super::tree::{self, LEAVE_OUT, NO_OBJECT, PARSED_BYTES_MAX};
 use super::{NAMESPACE_DEFAULT, file, helm_chart};
 use crate::annotations::Hook;
-use crate::mentions::Mentions;
+use crate::parts::heirs::Unread;
 use crate::parts::{Part, Parts};
-use crate::{Api, Object, items, sealed, text};
+use crate::{Api, Object, Reference, items, sealed, text};
 
 /// Other programs that apply a repository: the group and the kind with which they are told to.
 const DEPLOYERS: [(&str, &str, &str); 3] = [
@@ -38,6 +38,9 @@ const DEPLOYERS: [(&str, &str, &str); 3] = [
 
 /// Shorter words would garble each message.
 const HIDDEN_BYTES_MIN: usize = 4;
+
+/// The annotation of a Secret that stands in for a sealed one. Kustomize may change its name, but keeps this.
+const STAND_IN: &str = "apply.kagero.dev/stand-in";
 
 /// What reading depends on, beside the files.
 #[derive(Clone, Default)]
@@ -86,6 +89,8 @@ pub struct Folders {
     pub skipped: Vec<String>,
     /// About the repository as a whole.
     pub warnings: Vec<String>,
+    /// The sealed Secrets that a preview cannot open, and so cannot compare.
+    pub unopened: Vec<Reference>,
 }
 
 type Content = Result<Vec<Object>, Obstacle>;
@@ -97,8 +102,6 @@ struct Reader<'a> {
     renderings: BTreeSet<Arc<Rendering>>,
     manifests: Vec<String>,
     skipped: Vec<String>,
-    /// The skipped files that cannot be parsed.
-    doubts: Vec<(String, Mentions)>,
     /// The words of opened Secrets, which a tool may quote.
     hidden: BTreeSet<String>,
 }
@@ -167,7 +170,6 @@ impl Folders {
             bytes_left: 2 * PARSED_BYTES_MAX,
             renderings: BTreeSet::new(),
             manifests: Vec::new(),
-            doubts: Vec::new(),
             hidden: BTreeSet::new(),
             skipped: passed_over.into_iter().chain(unread.cloned()).collect(),
         };
@@ -183,8 +185,8 @@ impl Folders {
             }
         }
         let covering = reader.refuse_slips(&layouts, &mut contents);
-        let mentions = |path: &str| mentions_of(checkout, layouts.get(path));
-        reader.expand_charts(&mut contents, mentions);
+        let unread = |path: &str| unread_of(checkout, layouts.get(path));
+        reader.expand_charts(&mut contents, unread);
         if contents
             .values()
             .all(|it| it.as_ref().is_ok_and(Vec::is_empty))
@@ -193,6 +195,9 @@ impl Folders {
         }
         let warnings = deployers(&contents);
         let objects = contents.values().flatten().flatten();
+        let is_stand_in = |it: &&Object| it.value()["metadata"]["annotations"][STAND_IN] == "true";
+        let unopened = objects.clone().filter(is_stand_in);
+        let unopened = unopened.map(|it| it.reference.clone()).collect();
         let hooks = objects.filter(|it| matches!(Hook::of(it.value()), Some(Hook::Skipped(_))));
         reader
             .skipped
@@ -204,10 +209,9 @@ impl Folders {
             parts.push(Part {
                 content: content.map_err(|obstacle| {
                     obstacles.insert(path.clone(), obstacle);
-                    mentions(&path)
+                    unread(&path)
                 }),
-                is_new: before.is_none(),
-                is_heir: before.is_some_and(|it| it.heir),
+                was_sound: before.is_none_or(|it| it.problem.is_empty() || it.was_sound),
                 covers_subfolders: !is_plain || covering.contains(&path),
                 was_complete: before.is_some_and(|it| !it.time.is_empty()),
                 is_settled: false,
@@ -218,7 +222,6 @@ impl Folders {
             set: Parts {
                 id: tree::set_id(),
                 parts,
-                doubts: reader.doubts,
                 is_pruning_due: !obstacles.values().any(|it| *it == Obstacle::Unrendered),
                 secret: context.secret.clone().filter(|_| !context.is_preview),
                 is_dry_run: context.is_preview,
@@ -228,6 +231,7 @@ impl Folders {
             manifests: reader.manifests,
             skipped: reader.skipped,
             warnings,
+            unopened,
         })
     }
 }
@@ -244,8 +248,7 @@ impl Reader<'_> {
         }
         let content = match layout {
             Layout::Plain(files) => {
-                let is_manifest =
-                    |file: &&str| guess(&self.checkout.tree.files[*file]) == Guess::Manifest;
+                let is_manifest = |file: &&str| speaks_of_objects(&self.checkout.tree.files[*file]);
                 let has_manifests = files.iter().any(is_manifest);
                 let contents: Vec<_> = files
                     .iter()
@@ -303,15 +306,8 @@ impl Reader<'_> {
             {
                 Ok(values)
             }
-            Err(error) if is_among_manifests && guess(bytes) != Guess::Template => {
-                Err(format!("{path}: {error}. {LEAVE_OUT}"))
-            }
-            other => {
-                if other.is_err() {
-                    let mut mentions = Mentions::default();
-                    mentions.add(bytes);
-                    self.doubts.push((path.to_owned(), mentions));
-                }
+            Err(error) if is_among_manifests => Err(format!("{path}: {error}. {LEAVE_OUT}")),
+            _ => {
                 self.skipped.push(path.to_owned());
                 return Ok(Vec::new());
             }
@@ -354,8 +350,7 @@ impl Reader<'_> {
         {
             return value;
         }
-        let mut metadata =
-            json!({"annotations": {"kustomize.toolkit.fluxcd.io/ssa": "IfNotPresent"}});
+        let mut metadata = json!({"annotations": {"kustomize.toolkit.fluxcd.io/ssa": "IfNotPresent", STAND_IN: "true"}});
         for key in ["name", "namespace"] {
             metadata[key] = value["metadata"][key].clone();
         }
@@ -413,18 +408,18 @@ impl Reader<'_> {
     }
 }
 
-fn mentions_of(checkout: &Checkout, layout: Option<&Layout<'_>>) -> Mentions {
-    let mut mentions = Mentions::default();
+fn unread_of(checkout: &Checkout, layout: Option<&Layout<'_>>) -> Unread {
+    let mut unread = Unread::default();
     match layout {
         Some(Layout::Plain(paths)) => paths
             .iter()
-            .for_each(|it| mentions.add(&checkout.tree.files[*it])),
+            .for_each(|it| unread.add(&checkout.tree.files[*it])),
         Some(Layout::Kustomization(inputs) | Layout::Chart(inputs)) => {
-            inputs.files.values().for_each(|it| mentions.add(it));
+            inputs.files.values().for_each(|it| unread.add(it));
         }
         None => {}
     }
-    mentions
+    unread
 }
 
 fn deployers(contents: &BTreeMap<String, Content>) -> Vec<String> {

@@ -113,9 +113,9 @@ pub struct Folder {
     pub problem: String,
     /// Whether a tool is at work on it.
     pub rendering: bool,
-    /// Whether it may have replaced folders that are gone, and has failed ever since.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub heir: bool,
+    /// While pruning waits for a tool: whether it had no problem before.
+    #[serde(rename = "wasSound", skip_serializing_if = "std::ops::Not::not")]
+    pub was_sound: bool,
 }
 
 impl Record {

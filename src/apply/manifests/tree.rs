@@ -84,6 +84,12 @@ impl Contents {
     }
 }
 
+/// Whether a file of this name may hold objects.
+pub fn has_manifest_name(path: &str) -> bool {
+    let (_, ending) = path.rsplit_once('.').unwrap_or_default();
+    ["yaml", "yml", "json", "sealed"].contains(&&*ending.to_ascii_lowercase())
+}
+
 pub(super) fn set_id() -> SetId {
     SetId::new(MARKER_NAMESPACE, "kagero-manifests-inventory")
 }

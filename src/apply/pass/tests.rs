@@ -3,6 +3,7 @@
 mod annotations;
 mod applying;
 mod merging;
+mod parts;
 mod pruning;
 
 use std::cell::{Cell, RefCell};

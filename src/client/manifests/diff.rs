@@ -10,7 +10,7 @@ use kagero_apply::manifests::checkout::Checkout;
 use kagero_apply::manifests::folders::{Context, Folders, Obstacle, capabilities};
 use kagero_apply::manifests::jobs::{self, Jobs, Shell};
 use kagero_apply::manifests::record::{Mode, PATH, Record};
-use kagero_apply::{Action, Change, text};
+use kagero_apply::{Action, Change, Reference, text};
 use serde_json::Value;
 
 use super::files::check_out_folder;
@@ -45,6 +45,8 @@ pub struct DiffArgs {
 #[derive(Default)]
 struct Section {
     changes: Vec<Change>,
+    /// The sealed Secrets that the cluster has, and that may or may not change.
+    uncompared: Vec<Reference>,
     notes: Vec<String>,
     failures: Vec<String>,
 }
@@ -144,8 +146,13 @@ async fn by_folder(
             .withheld
             .iter()
             .map(|it| format!("not pruned yet: {it}"));
+        let (uncompared, changes): (Vec<_>, _) =
+            (outcome.report.changes.into_iter()).partition(|it| {
+                it.action == Action::Unchanged && folders.unopened.contains(&it.object)
+            });
         let section = Section {
-            changes: outcome.report.changes,
+            changes,
+            uncompared: uncompared.into_iter().map(|it| it.object).collect(),
             notes: withheld.collect(),
             failures: outcome.problems.iter().map(ToString::to_string).collect(),
         };
@@ -185,26 +192,27 @@ fn describe(sections: &[(String, Section)], notes: &[String]) -> String {
                 lines.extend((!verb.is_empty()).then(|| format!("  {verb:8}{object}{why}")));
             }
         }
+        let uncompared = section.uncompared.iter();
+        lines.extend(uncompared.map(|it| format!("  sealed  {it}: it may change")));
         lines.extend(section.notes.iter().map(|it| format!("  {it}")));
         lines.extend(section.failures.iter().map(|it| format!("  FAILS   {it}")));
         if lines.len() > start {
-            lines.insert(
-                start,
-                format!(
-                    "{}:",
-                    if matches!(&**path, "" | "/") {
-                        "of no folder"
-                    } else {
-                        path
-                    }
-                ),
-            );
+            let title = if path.is_empty() {
+                "of no folder"
+            } else {
+                path
+            };
+            lines.insert(start, format!("{title}:"));
         }
     }
     lines.extend_from_slice(notes);
     let count = |kinds: &[Action]| actions.iter().filter(|it| kinds.contains(it)).count();
+    let sealed = match sections.iter().map(|(_, it)| it.uncompared.len()).sum() {
+        0_usize => String::new(),
+        count => format!(", {count} not compared without --secret"),
+    };
     lines.push(format!(
-        "{} to create, {} to change, {} to prune, {} unchanged",
+        "{} to create, {} to change, {} to prune, {} unchanged{sealed}",
         count(&[Action::Created]),
         count(&[Action::Updated, Action::Replaced]),
         count(&[Action::Deleted]),

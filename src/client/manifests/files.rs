@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 use flate2::read::GzDecoder;
 use kagero_apply::manifests::checkout::Checkout;
-use kagero_apply::manifests::tree::Tree;
+use kagero_apply::manifests::tree::{Tree, has_manifest_name};
 
 use super::TOTAL_BYTES_MAX;
 use super::location::normal_path;
@@ -21,16 +21,6 @@ const PATH_BYTES_MAX: usize = 1_024;
 pub(super) const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 pub(super) const MAKE_SMALLER: &str =
     "mark what the cluster does not need export-ignore in .gitattributes";
-
-/// Whether a file of this name may hold objects.
-pub(super) fn has_manifest_name(path: &str) -> bool {
-    let extension = path
-        .rsplit_once('.')
-        .unwrap_or_default()
-        .1
-        .to_ascii_lowercase();
-    matches!(&*extension, "yaml" | "yml" | "json" | "sealed")
-}
 
 #[derive(Default)]
 struct Collector {

@@ -7,10 +7,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use kagero_apply::manifests::tree::has_manifest_name;
 use kagero_apply::manifests::{Manifest, file};
 
 use super::TOTAL_BYTES_MAX;
-use super::files::has_manifest_name;
 use crate::output::print_stderr;
 use crate::text_file;
 

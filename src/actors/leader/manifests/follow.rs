@@ -48,6 +48,9 @@ const NAMESPACES_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The record is for people to read, so its lists and texts are cut.
 const LISTED_MAX: usize = 20;
 const TEXT_BYTES_MAX: usize = 1_000;
+/// A rebuilt cluster cannot be told from a new one, so only a setting can carry the mode over.
+const MODE_IS_UNSET: &str = "only the cluster's state has the mode `whole`, so a cluster that is rebuilt without it gets `folders`. \
+    Give the nodes with the secret `manifests-mode: whole`, or `folders`";
 
 /// What the cluster follows.
 #[derive(Clone)]
@@ -192,6 +195,10 @@ impl Follower {
             record.images = Some(choices.images.clone()).filter(|it| *it != Images::default());
             if mode == Mode::Whole {
                 (record.folders, record.withheld) = Default::default();
+            }
+            record.warnings.retain(|it| it != MODE_IS_UNSET);
+            if mode == Mode::Whole && choices.mode.is_none() {
+                record.warnings.push(MODE_IS_UNSET.to_owned());
             }
             if record != before && !deps.save(&record, is_partial).await {
                 applied = None;

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use super::{Content, Obstacle, Reader};
 use crate::Object;
 use crate::manifests::helm_chart;
-use crate::mentions::Mentions;
+use crate::parts::heirs::Unread;
 
 impl Reader<'_> {
     /// Replaces each HelmChart by its objects, unless the cluster has a controller for it.
     pub(super) fn expand_charts(
         &mut self,
         contents: &mut BTreeMap<String, Content>,
-        mentions: impl Fn(&str) -> Mentions,
+        unread: impl Fn(&str) -> Unread,
     ) {
         let served = format!("{}/v1/{}", helm_chart::GROUP, helm_chart::CHART);
         let all = || contents.values().flatten().flatten();
@@ -25,7 +25,7 @@ impl Reader<'_> {
         }
         let unknown: Vec<_> = contents
             .iter()
-            .filter_map(|(path, it)| Some((path, it.as_ref().err()?, mentions(path))))
+            .filter_map(|(path, it)| Some((path, it.as_ref().err()?, unread(path))))
             .collect();
         let mut expanded = Vec::new();
         for (path, objects) in contents
@@ -48,7 +48,7 @@ impl Reader<'_> {
                     });
                     match unknown
                         .iter()
-                        .find(|(.., it)| found.is_none() && it.name(kind, name))
+                        .find(|(.., it)| found.is_none() && it.names(kind, name))
                     {
                         Some((_, Obstacle::Unrendered, _)) => Err(Obstacle::Unrendered),
                         Some((path, ..)) => Err(format!(

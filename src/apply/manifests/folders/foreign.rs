@@ -12,25 +12,9 @@ pub(super) fn is_foreign(value: &Value) -> bool {
         || (value["metadata"].is_null() && !is_built_in)
 }
 
-/// What a file seems to be by its words, for when it cannot be parsed.
-#[derive(PartialEq, Eq)]
-pub(super) enum Guess {
-    Template,
-    Manifest,
-    /// A manifest if its neighbours are.
-    Unknown,
-}
-
-pub(super) fn guess(bytes: &[u8]) -> Guess {
-    let Ok(text) = yaml::decode(bytes) else {
-        return Guess::Manifest;
-    };
-    let mut lines = text.lines().map(|line| line.trim_start_matches([' ', '-']));
-    if lines.any(|line| line.starts_with("{{") || line.starts_with("{%") || line.contains(": {{")) {
-        Guess::Template
-    } else if text.contains("apiVersion") || text.contains("metadata") {
-        Guess::Manifest
-    } else {
-        Guess::Unknown
-    }
+/// Whether a file is meant for a cluster, even if it cannot be parsed. A manifest with a slip may look like a template,
+/// so templates count too.
+pub(super) fn speaks_of_objects(bytes: &[u8]) -> bool {
+    let text = yaml::decode(bytes).ok();
+    text.is_none_or(|text| text.contains("apiVersion") || text.contains("metadata"))
 }

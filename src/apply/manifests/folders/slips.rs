@@ -6,6 +6,7 @@ use super::{Content, Reader};
 use crate::manifests::checkout::is_within;
 use crate::manifests::layout::Layout;
 use crate::manifests::record::path_hash;
+use crate::manifests::tree::has_manifest_name;
 
 /// Marks after a path, among those whose hashes the record keeps: a tool renders it; it is a part of another folder.
 const RENDERED: &str = "\0rendered";
@@ -80,9 +81,7 @@ impl Reader<'_> {
             let why = format!(
                 "{path} held objects, but would be skipped. Repair it, or delete it to prune its objects"
             );
-            let is_file = path.rsplit_once('.').is_some_and(|(_, ending)| {
-                ["yaml", "yml", "json", "sealed"].contains(&&*ending.to_lowercase())
-            });
+            let is_file = has_manifest_name(&path);
             let folder = path.rsplit_once('/').map_or(".", |(folder, _)| folder);
             contents.insert(
                 if is_file { folder } else { &path }.to_owned(),

@@ -102,17 +102,10 @@ fn foreign_files_are_skipped_unless_they_held_objects() {
             "a/list.yaml",
             "{apiVersion: v1, kind: ConfigMapList, items: [{metadata: {name: a}}]}",
         ),
-        (
-            "a/template.yaml",
-            "apiVersion: v1\n{% if a %}\nkind: {{ b }}",
-        ),
         ("a/values.yaml", "kind: Deployment\nreplicas: 2"),
     ];
     let folders = read(&files);
-    assert_eq!(
-        folders.skipped,
-        ["a/kind.yaml", "a/template.yaml", "a/values.yaml"]
-    );
+    assert_eq!(folders.skipped, ["a/kind.yaml", "a/values.yaml"]);
     let objects = folders.set.parts[0].content.as_ref().ok().unwrap();
     assert_eq!(objects[0].to_string(), "ConfigMap default/a");
 
@@ -258,4 +251,37 @@ fn a_file_that_cannot_be_parsed_is_a_mistake_only_among_manifests() {
     ]);
     assert!(folders.obstacles.keys().eq(["a"]));
     assert_eq!(folders.skipped, ["b/1.yaml"]);
+}
+
+#[test]
+fn a_broken_manifest_does_not_pass_for_a_template() {
+    for broken in [
+        "apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: b}",
+        "apiVersion: v1\nkind: ConfigMap\ndata:\n  a: |\n    {{ .Alert }}\nmetadata: [",
+    ] {
+        let folders = read(&[
+            ("a/1.yaml", MAP),
+            ("a/2.yaml", broken),
+            ("b/1.yaml", broken),
+        ]);
+        assert!(folders.obstacles.keys().eq(["a", "b"]), "{broken}");
+    }
+}
+
+#[test]
+fn a_preview_names_the_secrets_that_it_cannot_open() {
+    let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
+    let plain = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db"}, "data": {"a": "aHVzaA=="}});
+    let text = sealed::seal(&plain, &secret).unwrap().to_string();
+    let files = checkout("", &[("a.yaml", MAP), ("db.yaml", &text)]);
+    for (secret, expected) in [(None, &["Secret default/db"][..]), (Some(secret), &[])] {
+        let context = Context {
+            secret,
+            is_preview: true,
+            ..Context::default()
+        };
+        let unopened = Folders::read(&files, &context).unwrap().unopened;
+        let names: Vec<_> = unopened.iter().map(ToString::to_string).collect();
+        assert_eq!(names, expected);
+    }
 }

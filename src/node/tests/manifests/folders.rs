@@ -138,3 +138,21 @@ async fn a_folder_gets_its_kind_and_its_namespace_from_a_later_one() {
     let variables = &web["spec"]["template"]["spec"]["containers"][0]["env"];
     assert_eq!(*variables, json!([{"name": "A", "value": "last"}]));
 }
+
+#[actix::test]
+async fn a_mode_that_a_rebuild_would_lose_is_warned_of() {
+    let (_host, client, forge) = start(&TestNet::default()).await;
+    forge.push(&[MAP]);
+    assert!(settled(&client).await.warnings.is_empty());
+    for (mode, count) in [("whole", 1), ("folders", 0)] {
+        let patch = json!({"data": {"mode": mode}});
+        client.patch(PATH, Patch::Merge, &patch).await.unwrap();
+        let warnings = settled(&client).await.warnings;
+        assert_eq!(warnings.len(), count, "{warnings:?}");
+        assert!(
+            warnings
+                .iter()
+                .all(|it| it.contains("`manifests-mode: whole`"))
+        );
+    }
+}

@@ -7,7 +7,7 @@ use kagero_apply::Action;
 use kagero_apply::manifests::checkout::Checkout;
 use kagero_apply::manifests::folders::{Context, Folders, Obstacle, capabilities};
 use kagero_apply::manifests::record::{Folder, Record, path_hashes, version_name};
-use kagero_apply::parts::Outcome;
+use kagero_apply::parts::{Outcome, Part};
 use kagero_resource::limits::without_middle;
 use kagero_resource::request::{MANIFESTS_USER, time};
 
@@ -48,8 +48,10 @@ impl Pass<'_> {
         self.renderer.want(std::mem::take(&mut folders.renderings));
         for part in &mut folders.set.parts {
             let before = self.folder_before(&part.name);
-            part.is_settled =
-                self.is_retry && before.problem.is_empty() && !before.rendering && !part.is_new;
+            part.is_settled = self.is_retry
+                && before.problem.is_empty()
+                && !before.rendering
+                && part.was_complete;
         }
         let outcomes = folders.set.apply(&api).await;
         let outcomes = outcomes.map_err(|error| listed(error.problems()).join("; "))?;
@@ -152,7 +154,9 @@ impl Pass<'_> {
         let status = |(path, objects): (&String, Option<&Vec<_>>)| {
             let (mut folder, outcome) = (self.folder_before(path), outcomes.get(path));
             let obstacle = folders.obstacles.get(path);
-            folder.heir = outcome.is_some_and(|it| it.is_heir);
+            let is_sound = |it: &Part| it.name == *path && it.was_sound;
+            folder.was_sound =
+                !folders.set.is_pruning_due && folders.set.parts.iter().any(is_sound);
             folder.rendering = obstacle == Some(&Obstacle::Unrendered);
             let problem = match obstacle {
                 Some(Obstacle::Unrendered) => return folder,
