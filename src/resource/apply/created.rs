@@ -1,7 +1,7 @@
 //! Writes the `managedFields` of a new object, whose creator owns all of its fields.
 //!
-//! The text is the same as that of [`Managers::update`](super::Managers::update) for an object that did not exist. But
-//! it takes one pass, without a copy of the object or a tree of its fields, because each create needs it.
+//! [`Managers::update`](super::Managers::update) can do that for an object that did not exist. But this
+//! takes one pass, without a copy of the object or a tree of its fields, because each create needs it.
 
 use serde_json::{Map, Value};
 
@@ -36,7 +36,8 @@ pub(crate) fn creator_json(
                     })
                 }),
                 ("apiVersion" | "kind", _) => {}
-                (name, _) if unowned.contains(&name) => {}
+                (name, _)
+                    if unowned.contains(&name) || value_type.is_required_zero(name, value) => {}
                 _ => put_child(out, "f:", name, |out| {
                     let zero = value_type.zero_members().find(|(other, _)| other == name);
                     put_value(out, value, zero.map(|(_, zero)| zero), member_type)
@@ -79,7 +80,7 @@ fn put_members(
     is_new: bool,
 ) {
     let mut put = |name: &str, value: &Value, zero: Option<Value>| {
-        if !unowned.contains(&name) {
+        if !unowned.contains(&name) && (is_new || !value_type.is_required_zero(name, value)) {
             put_child(out, "f:", name, |out| {
                 put_value(out, value, zero, value_type.member(name))
             });

@@ -121,6 +121,13 @@ impl<'a> ValueType<'a> {
         })
     }
 
+    /// Whether `value` is what Go's clients send for a required text or number that they have not set.
+    pub(super) fn is_required_zero(self, name: &str, value: &Value) -> bool {
+        (value.as_i64() == Some(0) || value.as_str() == Some(""))
+            && matches!(self, Self::Object(object_type)
+                if object_type.field(name).is_some_and(|field| field.presence == Presence::Required))
+    }
+
     /// Adds the [`Self::zero_members`]. They are then present both before and after a write, so they do not count as
     /// changed, and no manager becomes their owner.
     pub(super) fn add_zero_values(self, value: &mut Value) {

@@ -14,6 +14,19 @@ const AFFINITY_TIMEOUT_SECONDS: i64 = 10_800;
 
 /// Sets the defaults of a Service.
 pub(crate) fn service(object: &mut Value) {
+    owned_by_writer(object);
+    let spec = &mut object["spec"];
+    // An old client sends only `clusterIP`, so derive `clusterIPs` from it.
+    if !is_non_empty_list(&spec["clusterIPs"]) {
+        match non_empty_str(&spec["clusterIP"]).map(str::to_owned) {
+            Some(address) => spec["clusterIPs"] = json!([address]),
+            None => remove(spec, "clusterIPs"),
+        }
+    }
+}
+
+/// Sets those defaults of a Service that belong to the field manager who has written it.
+pub(crate) fn owned_by_writer(object: &mut Value) {
     let spec = ensure_object(object, "spec");
     set_default(spec, "type", "ClusterIP");
     set_default(spec, "sessionAffinity", "None");
@@ -50,13 +63,6 @@ pub(crate) fn service(object: &mut Value) {
     }
     if spec["type"] == "LoadBalancer" {
         set_default(spec, "allocateLoadBalancerNodePorts", true);
-    }
-    // An old client sends only `clusterIP`, so derive `clusterIPs` from it.
-    if !is_non_empty_list(&spec["clusterIPs"]) {
-        match non_empty_str(&spec["clusterIP"]).map(str::to_owned) {
-            Some(address) => spec["clusterIPs"] = json!([address]),
-            None => remove(spec, "clusterIPs"),
-        }
     }
 }
 

@@ -46,8 +46,11 @@ pub(super) const KIND: Kind = Kind {
         name_format: names::dns_label_error,
         creates_on_update: true,
         returns_deleted_object: true,
-        set_defaults: defaults::service::service,
-        prepare_for_create: |object| object["status"] = json!({"loadBalancer": {}}),
+        set_defaults: defaults::service::owned_by_writer,
+        prepare_for_create: |object| {
+            defaults::service::service(object);
+            object["status"] = json!({"loadBalancer": {}});
+        },
         restore_fields: defaults::service::keep_allocated,
         validate: service::service,
         validate_update: service::service_update,

@@ -44,10 +44,16 @@ impl FirstOwners {
         {
             return Self::Nobody;
         }
-        let unowned = ctx.kind.subresource("status").map(|_| "status");
+        let unowned: &[&str] = match ctx.kind.subresource("status") {
+            // As in Kubernetes, because no update can change that spec.
+            Some(_) if ctx.kind.built_in_kind() == "CertificateSigningRequest" => {
+                &["spec", "status"]
+            }
+            Some(_) => &["status"],
+            None => &[],
+        };
         let (value_type, writer) = (value_type(ctx, object), writer(ctx, object, now));
-        apply::creator_json(object, unowned.as_slice(), value_type, writer)
-            .map_or(Self::Nobody, Self::Creator)
+        apply::creator_json(object, unowned, value_type, writer).map_or(Self::Nobody, Self::Creator)
     }
 
     /// Encodes the object with these owners. A custom object also gets them itself, because it may be converted.

@@ -11,7 +11,11 @@ INTENDED = {
     "cel-lenient": [r"accepts\tcel\tdefinition with (math\.greatest|cel\.bind)"],
     "claim-condition": [r"differs\tcontrollers\tclaims: PersistentVolumeClaim\t([^;]*kagero\.dev/Bound[^;]*(; |$))+$"],
     "daemon-template-generation": [
-        r"differs\t(controllers\tdaemon: \w+|defaults\tDaemonSet#\d)\t([^;]*template.generation[^;]*(; |$))+$"
+        r"differs\t(controllers\tdaemon: \w+|defaults\tDaemonSet#\d)\t([^;]*template.generation[^;]*(; |$))+$",
+        r"differs\tdefaults\tDaemonSet#\d\t[^;]*f:metadata(\.f:annotations\.\.)?: {} / absent$",
+    ],
+    "default-tolerations": [
+        r'differs\t\w+\t[^\t]*\t\.spec\.tolerations\[\d\]\.(tolerationSeconds: 300 / 5|value: absent / "")$'
     ],
     "definition-at-once": [r"differs\tdefaults\tCustomResourceDefinition#\d\t(\.status\.[^;]*(; |$))+$"],
     "empty-means-default": [
@@ -35,9 +39,15 @@ INTENDED = {
         r"refuses\tdiscovery\t/apis/apiregistration.k8s.io/v1/apiservices/v1.apps",
         r"differs\tdefaults\tAPIService#0\t(\.status\.conditions[^;]*(; |$))+$",
     ],
+    "managed-fields": [
+        r"differs\t\w+\t(Event#2|HorizontalPodAutoscaler#2)\b[^\t]*\t\.metadata\.managedFields\.judge Update [^;]*$"
+    ],
     "node-pod-range": [
-        r"differs\tdefaults\tNode#1\t(\.spec\.podCIDR[^;]*(; |$))+$",
+        r"differs\tdefaults\tNode#1\t[^;]*spec\.(f:)?podCIDR[^;]*$",
         r"\w+\t(updates|mistakes)\tNode#1 spec\.podCIDR",
+    ],
+    "node-taint-later": [
+        r'differs\t\w+\tNode#\d[^\t]*\t\.spec\.taints\[\d\]\.\w+: "(NoSchedule|node.kubernetes.io/not-ready)" / absent$'
     ],
     "refused-protections": [
         r'refuses\trequests\tPOST pods .*("type": "Localhost"|"supplementalGroupsPolicy": "Strict")'
@@ -62,7 +72,14 @@ INTENDED = {
 
 
 def name_of(line):
-    return next((name for name, patterns in INTENDED.items() if any(re.match(p, line) for p in patterns)), None)
+    """The name of the line's difference. A line with several has the name of the first, if each is intended."""
+
+    def find(text):
+        return next((name for name, patterns in INTENDED.items() if any(re.match(p, text) for p in patterns)), None)
+
+    head, _, answers = line.rpartition("\t")
+    names = [find(f"{head}\t{one}") for one in answers.split("; ")]
+    return find(line) or (names[0] if all(names) else None)
 
 
 def missing_from_page():
