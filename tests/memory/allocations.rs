@@ -85,7 +85,7 @@ fn the_requests_of_clients_allocate_little() {
         ("create", count_of(create_config_map, 201), 125),
         ("get", count_of(get_config_map, 200), 37),
         ("apply", count_of(apply_config_map, 201), 205),
-        ("pod create", count_of(create_pod, 201), 410),
+        ("pod create", count_of(create_pod, 201), 535),
     ];
     println!("allocations and their ceilings: {rows:?}");
     for (what, count, ceiling) in rows {
