@@ -139,6 +139,9 @@ fn apply_defaults(ctx: &Context<'_>, object: &mut Value) -> Vec<String> {
         remove(object, "status");
     }
     (rules.set_defaults)(object);
+    if ctx.kind.built_in_kind() == "StatefulSet" {
+        crate::defaults::max_unavailable(object, &Value::Null);
+    }
     field_warnings
 }
 

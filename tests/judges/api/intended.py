@@ -42,6 +42,7 @@ INTENDED = {
     "managed-fields": [
         r"differs\t\w+\t(Event#2|HorizontalPodAutoscaler#2)\b[^\t]*\t\.metadata\.managedFields\.judge Update [^;]*$"
     ],
+    "newer-fields": [r"differs\t\w+\tCSINode#\d[^\t]*\t\.status: absent / {}$"],
     "node-pod-range": [
         r"differs\tdefaults\tNode#1\t[^;]*spec\.(f:)?podCIDR[^;]*$",
         r"\w+\t(updates|mistakes)\tNode#1 spec\.podCIDR",

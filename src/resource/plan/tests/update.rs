@@ -247,10 +247,11 @@ fn a_pod_at_the_size_limit_can_get_a_status_and_be_deleted() {
         cluster.get("pods", "p").unwrap()["status"]["reason"],
         "node"
     );
+    // It adds more than the object saves by leaving out its owners.
     let growing_patch = merge(
         "pods",
         "p",
-        json!({"metadata": {"annotations": {"a": "b"}}}),
+        json!({"metadata": {"annotations": {"a": "b".repeat(2_000)}}}),
     );
     assert_eq!(cluster.send(&growing_patch).unwrap_err().code, 413);
     let shrinking_patch = merge("pods", "p/status", json!({"status": {"reason": null}}));
