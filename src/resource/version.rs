@@ -13,7 +13,7 @@ use crate::{Cache, ObjectKey};
 /// Kagero serves the API of Kubernetes 1.x, where x is this number.
 pub const KUBERNETES_MINOR: u32 = 37;
 
-/// The version of Kubernetes that a cluster reports, such as `1.37`. It changes nothing else.
+/// The version of Kubernetes that a cluster reports, such as `1.37`. Apart from the default tolerations, it changes nothing else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReportedVersion {
     minor: u32,

@@ -25,7 +25,8 @@ use crate::response::answer::{self, Answer};
 /// a kubectl binary.
 pub(crate) async fn version(context: web::Data<Context>) -> Answer {
     let view = (context.state.newest_view)();
-    let version = view.map_or_else(ReportedVersion::default, |it| ReportedVersion::in_view(&it));
+    // A node that lacks the state must not report more than its cluster may.
+    let version = view.map_or(ReportedVersion::OLDEST, |it| ReportedVersion::in_view(&it));
     Ok(answer::value(&json!({
         "major": "1",
         "minor": version.minor().to_string(),

@@ -58,6 +58,7 @@ pub(super) const V1: Kind = Kind {
         },
         validate: validate_v1,
         translate_stored: Some(to_v1),
+        translate_sent: Some(from_v1),
         ..V2.rules
     },
     ..V2

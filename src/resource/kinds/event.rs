@@ -92,13 +92,8 @@ pub(super) const EVENTS_GROUP_KIND: Kind = Kind {
     ],
     rules: Rules {
         stored_as: Some("events"),
-        // Translates a client's object to the format of the core group, in which Events are stored.
-        set_defaults: |object| {
-            object["apiVersion"] = "v1".into();
-            for (events_name, core_name) in RENAMED_FIELDS {
-                rename_field(object, events_name, core_name);
-            }
-        },
+        set_defaults: to_core_group,
+        translate_sent: Some(to_core_group),
         translate_stored: Some(|object| {
             object["apiVersion"] = "events.k8s.io/v1".into();
             for (events_name, core_name) in RENAMED_FIELDS {
@@ -110,6 +105,14 @@ pub(super) const EVENTS_GROUP_KIND: Kind = Kind {
     },
     ..KIND
 };
+
+/// Translates a client's object to the format of the core group, in which Events are stored.
+fn to_core_group(object: &mut Value) {
+    object["apiVersion"] = "v1".into();
+    for (events_name, core_name) in RENAMED_FIELDS {
+        rename_field(object, events_name, core_name);
+    }
+}
 
 fn rename_field(object: &mut Value, from: &str, to: &str) {
     if let Some(members) = object.as_object_mut()

@@ -130,6 +130,8 @@ pub(crate) struct Rules<'a> {
     pub restore_fields: fn(&mut Value, &Value),
     /// Translates a stored object to this resource's version, if it is stored in another version.
     pub translate_stored: Option<fn(&mut Value)>,
+    /// Its reverse, without any defaults.
+    pub translate_sent: Option<fn(&mut Value)>,
     /// Validates an object.
     pub validate: Check,
     /// Validates an update. The arguments are the new and the current object.
@@ -159,6 +161,7 @@ impl Rules<'_> {
         prepare_for_create: |_| {},
         restore_fields: |_, _| {},
         translate_stored: None,
+        translate_sent: None,
         validate: |_, _| {},
         validate_update: |_, _, _| {},
         warn: |_, _| Vec::new(),

@@ -80,9 +80,9 @@ fn merge(
     now: jiff::Timestamp,
 ) -> Result<Decoded, Status> {
     let rules = &ctx.kind.rules;
-    if rules.translate_stored.is_some() {
-        // This translates the configuration to the version in which objects and their owners are stored.
-        (rules.set_defaults)(&mut config);
+    // Owners are stored in the version in which their objects are.
+    if let Some(translate) = rules.translate_sent {
+        translate(&mut config);
     }
     let (value_type, writer) = (value_type(ctx, &config), writer(ctx, &config, now));
     let is_kubectl = writer.manager == KUBECTL;

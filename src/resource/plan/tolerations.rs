@@ -10,6 +10,7 @@ use super::Context;
 use crate::cache::taints::{DEFAULT_TOLERATION_SECONDS, HEALTH_TAINT_KEYS};
 use crate::schema::json::{items, items_mut, non_empty_str};
 use crate::validate::pod_counts::TOLERATIONS_MAX;
+use crate::version::ReportedVersion;
 
 /// For each of the [`HEALTH_TAINT_KEYS`], whether a pod has its default toleration.
 #[derive(Clone, Copy)]
@@ -57,7 +58,10 @@ impl Defaults {
 
 /// Adds a toleration for each of the two taints that a new pod has none for.
 pub(super) fn add_defaults(ctx: &Context<'_>, pod: &mut Value) {
-    if ctx.kind.built_in_kind() != "Pod" {
+    // A cluster that reports the oldest version may have nodes of a release that would take them for the pod's own.
+    if ctx.kind.built_in_kind() != "Pod"
+        || ReportedVersion::in_view(ctx.view) == ReportedVersion::OLDEST
+    {
         return;
     }
     for key in HEALTH_TAINT_KEYS {

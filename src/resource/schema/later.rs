@@ -169,7 +169,13 @@ pub(crate) fn restore(object: &mut Value) {
     let Some(spec) = pod_spec_mut(object) else {
         return;
     };
-    let Some(Value::Array(mut claims)) = spec.get_mut(PLACEHOLDERS).map(Value::take) else {
+    let is_placeholder =
+        |claim: &Value| claim["name"].as_str().is_some_and(|it| it.starts_with('/'));
+    let list = spec.get_mut(PLACEHOLDERS).filter(|list| {
+        list.as_array()
+            .is_some_and(|all| all.iter().any(is_placeholder))
+    });
+    let Some(Value::Array(mut claims)) = list.map(Value::take) else {
         return;
     };
     claims.retain(|claim| {

@@ -62,6 +62,7 @@ const HARMLESS_FIELDS: [(&str, &[&str]); 2] = [
             "deletionTimestamp",
             "finalizers",
             "generation",
+            "managedFields",
         ],
     ),
     (

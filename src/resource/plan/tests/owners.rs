@@ -153,4 +153,17 @@ fn an_autoscaler_can_be_applied_in_version_1() {
             percent
         );
     }
+    let before = cluster.get(plural, "a").unwrap()["spec"].clone();
+    let mut request = apply(
+        "other",
+        plural,
+        json!({"metadata": {"name": "a", "labels": {"a": "b"}}}),
+    );
+    request.resource.version = "v1".into();
+    cluster.send(&request).unwrap();
+    assert_eq!(
+        cluster.get(plural, "a").unwrap()["spec"],
+        before,
+        "no default is applied"
+    );
 }

@@ -57,3 +57,16 @@ fn defaults_stay_defaults_until_their_delay_is_changed() {
         [false, true, false]
     );
 }
+
+#[test]
+fn a_cluster_that_may_have_older_nodes_adds_none() {
+    let mut world = crate::world::World::new();
+    let holder = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.43.0.0/16"]}});
+    world.create("servicecidrs.networking.k8s.io", holder);
+    let spec = json!({"containers": [{"name": "c", "image": "i"}]});
+    world.create(
+        "pods",
+        json!({"metadata": {"name": "a", "namespace": "default"}, "spec": spec}),
+    );
+    assert!(defaults(&world.get("pods/default/a").unwrap()).is_empty());
+}

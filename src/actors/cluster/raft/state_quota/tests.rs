@@ -346,7 +346,7 @@ fn only_harmless_updates_and_the_counters_of_a_deletion_cannot_fill_memory() {
         cluster.write(put(key, stored.to_string())).unwrap();
     }
     let harmless =
-        json!({"metadata": {"finalizers": ["a/a"]}, "spec": {"replicas": 0}}).to_string();
+        json!({"metadata": {"finalizers": ["a/a"], "managedFields": [{"manager": "kubectl"}]}, "spec": {"replicas": 0}}).to_string();
     let other = json!({"metadata": {}, "spec": {"ports": [{}]}}).to_string();
     let delete = || Operation::Delete {
         key: "nodeports//30000".to_owned(),
