@@ -74,6 +74,7 @@ struct Inner {
     client_network: OnceCell<Rc<dyn Network>>,
     cloud: SimCloud,
     bucket: Bucket,
+    disks: edges::CloudDisks,
     phone: edges::Phone,
     requested_actions: RefCell<Vec<DriverAction>>,
     rng: RefCell<StdRng>,
@@ -128,6 +129,7 @@ impl World {
             client_network: OnceCell::new(),
             cloud: SimCloud::new(plan.seed, plan.machine_names(), plan.cloud_reports_state),
             bucket: Bucket::default(),
+            disks: edges::CloudDisks::default(),
             phone: edges::Phone::default(),
             requested_actions: RefCell::default(),
             rng: RefCell::new(StdRng::seed_from_u64(plan.seed ^ SCENARIO_SEED_SALT)),
@@ -338,6 +340,11 @@ impl World {
     /// The object store that holds the snapshots; it outlives all machines.
     pub fn bucket(&self) -> &Bucket {
         &self.inner.bucket
+    }
+
+    /// The cloud's disks.
+    pub fn disks(&self) -> &edges::CloudDisks {
+        &self.inner.disks
     }
 
     /// The receiver of the messages about problems.

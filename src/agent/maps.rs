@@ -128,6 +128,15 @@ impl From<PersistentVolume> for Data {
 }
 
 impl Data {
+    /// Packs names with their texts.
+    pub(super) fn of_texts(texts: impl Iterator<Item = (String, String)>) -> Self {
+        Self::new(
+            texts
+                .map(|(name, text)| (name, text.into_bytes(), false))
+                .collect(),
+        )
+    }
+
     /// The size of all values, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.values.len()
@@ -147,6 +156,8 @@ impl Data {
 /// The name under which a pod's service account tokens are stored among the pod's Secrets. No real Secret can have this
 /// name.
 pub const TOKENS: &str = "/tokens";
+/// The same for the folders of the volumes that storage drivers mount, by the volume's name.
+pub(super) const DRIVER_FOLDERS: &str = "/drivers";
 
 /// Data by the name of its ConfigMap, Secret or PersistentVolumeClaim.
 pub type DataByName = BTreeMap<String, Arc<Data>>;

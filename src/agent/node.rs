@@ -12,6 +12,7 @@ mod admission;
 mod claims;
 mod definitions;
 mod devices;
+mod drivers;
 mod fences;
 mod halt;
 mod pressure;
@@ -76,6 +77,7 @@ pub struct Agent {
     /// The same for the deadlines of the runtime's fence.
     inherited_deadlines: Leases,
     enforcement: Enforcement,
+    mounts: drivers::Mounts,
     /// Set once the node stops its pods.
     halt_deadline: Option<Duration>,
     /// For each resource: until when the node counts as under pressure.
@@ -118,6 +120,7 @@ impl Agent {
             inherited_ties: BTreeSet::new(),
             inherited_deadlines: Leases::new(),
             enforcement: Enforcement::Unsupported,
+            mounts: drivers::Mounts::default(),
             halt_deadline: None,
             pressure_until: BTreeMap::new(),
             disk_bytes: 0,
@@ -277,6 +280,7 @@ impl Agent {
             Input::Desired(desired) => {
                 let is_full = desired.full;
                 let uids = self.on_desired(desired, now, wall_time);
+                self.share_driver_volumes();
                 (!is_full).then_some(uids)
             }
             Input::Listed {
@@ -286,6 +290,7 @@ impl Agent {
                 if self.on_listed(ended_operation_count, inventory, now, wall_time) {
                     actions.push(Action::Relist);
                 }
+                self.share_driver_volumes();
                 None
             }
             Input::Performed {
@@ -548,6 +553,7 @@ impl Agent {
             .filter(|lease| Some(lease.leader_term) == self.leader_term);
         let others_requests = self.allocated_to_others(uid);
         let stopping_writer = self.stopping_writer(uid);
+        let halt_deadline = self.halt_deadline_of(uid, now);
         let Some(state) = self.pods.get_mut(uid) else {
             return;
         };
@@ -564,7 +570,7 @@ impl Agent {
             render_limiter: &mut self.render_limiter,
             stopping_writer,
         };
-        state.halt_deadline = self.halt_deadline;
+        state.halt_deadline = halt_deadline;
         state.update_fence(&self.enforcement);
         state.plan(may_kill, &mut step);
         state.emit_events(actions);

@@ -44,6 +44,9 @@ macro_rules! each_kind {
         visit!(k8s_openapi::api::core::v1::PersistentVolume);
         visit!(k8s_openapi::api::core::v1::PersistentVolumeClaim);
         visit!(k8s_openapi::api::storage::v1::StorageClass);
+        visit!(k8s_openapi::api::storage::v1::CSIDriver);
+        visit!(k8s_openapi::api::storage::v1::CSINode);
+        visit!(k8s_openapi::api::storage::v1::VolumeAttachment);
         visit!(k8s_openapi::api::scheduling::v1::PriorityClass);
         visit!(kagero_resource::cache::Partial<k8s_openapi::api::networking::v1::NetworkPolicy>);
         visit!(k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler);

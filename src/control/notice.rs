@@ -8,6 +8,8 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use kagero_csi::report::Report;
+use kagero_csi::volumes::{DriverVolume, registries_of};
 use kagero_resource::cache::controller_of;
 use kagero_resource::cache::nodes::{TerminationNotice, termination_notice_of};
 use kagero_resource::cache::pods::node_name;
@@ -31,6 +33,8 @@ pub(crate) struct Departure<'a> {
     notice: TerminationNotice,
     is_shutdown: bool,
     has_moving_volume: bool,
+    /// It is a storage driver, and the machine has volumes to unmount.
+    must_unmount: bool,
 }
 
 impl<'a> Departure<'a> {
@@ -48,14 +52,16 @@ impl<'a> Departure<'a> {
             notice,
             is_shutdown,
             has_moving_volume,
+            must_unmount: registries_of(pod).next().is_some()
+                && Report::of(node).is_some_and(|it| !it.in_use.is_empty()),
         })
     }
 
-    /// When the pod is deleted at the latest; `None` if only a ready replacement ends it.
+    /// When the pod is deleted at the latest; `None` if it waits for a ready replacement, or until the volumes are unmounted.
     pub(crate) fn deadline(&self) -> Option<Timestamp> {
         let awaits_replacement =
             self.is_shutdown && is_managed_by(self.pod, "ReplicaSet") && !self.has_moving_volume;
-        (!awaits_replacement)
+        (!awaits_replacement && !self.must_unmount)
             .then(|| deletion_deadline(self.pod, &self.notice, self.has_moving_volume))
     }
 
@@ -75,20 +81,23 @@ fn is_managed_by(pod: &Pod, kind: &str) -> bool {
 }
 
 /// Whether the pod has a volume that moves with the pod to another node. The node uploads such a volume to an object
-/// store, but only after the pod has ended. It does not matter whether the move has begun yet.
+/// store, or gives a driver's disk back, but only after the pod has ended. It does not matter whether the move has
+/// begun yet.
 fn has_moving_volume(cache: &Cache, pod: &Pod) -> bool {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let mut claims = claims_of(pod).filter(|claim_use| !claim_use.ephemeral);
-    claims.any(|claim_use| {
-        let key = ObjectKey::new(namespace, claim_use.claim);
-        let claim = cache.get::<PersistentVolumeClaim>(&key);
-        claim.is_some_and(|claim| {
-            let name = volume_name(claim).unwrap_or_default();
-            let volume = cache.get::<PersistentVolume>(&ObjectKey::new("", name));
-            let class = class_of(cache, claim).map(|class| &**class);
-            volume.is_some_and(|volume| follows_pods(claim, class, volume))
+    let is_disk = |volume: DriverVolume<'_>| volume.is_exclusive() && volume.needs_attaching(cache);
+    DriverVolume::of_pod(cache, pod).any(|(_, volume)| is_disk(volume))
+        || claims.any(|claim_use| {
+            let key = ObjectKey::new(namespace, claim_use.claim);
+            let claim = cache.get::<PersistentVolumeClaim>(&key);
+            claim.is_some_and(|claim| {
+                let name = volume_name(claim).unwrap_or_default();
+                let volume = cache.get::<PersistentVolume>(&ObjectKey::new("", name));
+                let class = class_of(cache, claim).map(|class| &**class);
+                volume.is_some_and(|volume| follows_pods(claim, class, volume))
+            })
         })
-    })
 }
 
 /// The latest time at which a pod is deleted. The "notice period" is the time from the notice until pods must end.

@@ -230,6 +230,8 @@ fn waiting_event(
         "WaitingForLease" if container.container_id.is_none() => {
             (Level::Normal, "WaitingForLease", current.message.clone()?)
         }
+        "WaitingForVolume" => (Level::Normal, "WaitingForVolume", current.message.clone()?),
+        "FailedMount" => (Level::Warning, "FailedMount", current.message.clone()?),
         // For any other reason, waiting is an error only if there is a message.
         _ => {
             let message = format!("Error: {}", current.message.as_deref()?);

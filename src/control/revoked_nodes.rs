@@ -6,6 +6,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
+use kagero_csi::attachment::Attachment;
 use kagero_resource::cache::nodes::join_token;
 use kagero_resource::cache::{Cached, Change, Partial, split_key};
 use kagero_resource::rbac::{REVOKED_KEY, Revoked};
@@ -65,6 +66,13 @@ impl Controller for RevokedNodes {
         let list = cache.get::<Partial<ConfigMap>>(&revocation_list_key());
         let revoked = Revoked::read(list.map(|list| &**list.json()));
         if !revoked.nodes.contains(&key.name) && !revoked.tokens.contains(&token) {
+            return Ok(outcome);
+        }
+        // Its containers run on.
+        for attachment in Attachment::on_node(cache, &key.name).filter(|it| !it.is_abandoned()) {
+            outcome.write(attachment.abandon());
+        }
+        if !outcome.writes.is_empty() {
             return Ok(outcome);
         }
         if node.metadata.deletion_timestamp.is_none() {

@@ -31,6 +31,7 @@ pub mod runtime;
 pub mod sealed;
 pub mod signer;
 pub mod state_files;
+pub mod storage_drivers;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod testing;

@@ -32,6 +32,7 @@ use tokio::sync::Semaphore;
 
 pub use self::disk::FolderDisk;
 pub use self::errors::{RemoveError, VolumeError};
+pub(crate) use self::folder::give_to_group;
 #[cfg(any(test, feature = "testing"))]
 pub use self::memory_disk::MemoryDisk;
 use super::trees;

@@ -43,6 +43,8 @@ pub struct Keeping {
     pub watching: Option<Watching>,
     /// Whether the node, while it leads, keeps the end of failed containers' logs in the state.
     pub keeps_last_words: bool,
+    /// With it, the node serves storage drivers.
+    pub storage_drivers: Option<Rc<dyn kagero_env::storage_drivers::StorageDrivers>>,
     /// Gets a line for each request to an Ingress.
     pub access_log: Option<AccessLog>,
     /// With it, the node serves device plug-ins.

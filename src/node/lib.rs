@@ -41,6 +41,7 @@ use kagero_machine::addresses::{AddressKeeper, AddressOptions, publish_settings}
 use kagero_machine::ingress;
 use kagero_machine::ingress::IngressOptions;
 use kagero_machine::worker::agent::NodeAgent;
+use kagero_machine::worker::agent::storage::ReportDrivers;
 use kagero_machine::worker::device_amounts;
 use kagero_machine::worker::node_warnings::NodeWarnings;
 use kagero_machine::worker::session::assigning::IsDrained;
@@ -188,7 +189,7 @@ pub struct Node {
     save_now: Option<Recipient<SaveNow>>,
     ingress: ingress::Handle,
     /// Returns whether this node still has to save a movable volume. Such a volume follows its pods: the old node saves
-    /// it to the archive, and the new node restores it from there.
+    /// it to the archive, and the new node restores it from there. A disk of a storage driver counts until the node has given it back.
     has_unsaved_volumes: Rc<dyn Fn() -> bool>,
 }
 
@@ -460,8 +461,16 @@ async fn start_parts(
         id,
         &wiring.registry,
     )?;
-    let has_unsaved_volumes =
+    let has_disks = Arc::<AtomicBool>::default();
+    actors.agent.do_send(ReportDrivers {
+        submit: submit.clone(),
+        has_disks: Arc::clone(&has_disks),
+    });
+    let has_unsaved_folders =
         volumes::start(&actors, &env, &options, (replica, submit), depots.clone());
+    let has_unsaved_volumes: Rc<dyn Fn() -> bool> = Rc::new(move || {
+        has_unsaved_folders() || has_disks.load(std::sync::atomic::Ordering::Relaxed)
+    });
     background::watch_termination(
         &actors,
         &env,

@@ -12,7 +12,7 @@ use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::raft::peer::{LeaderListener, RaftPeer};
 use kagero_cluster::rpc::RpcClient;
 use kagero_env::Env;
-use kagero_env::devices::Devices;
+
 use kagero_env::signer::Signer;
 use kagero_keeping::archive::Archive;
 use kagero_keeping::archive::ownership::ArchiveOwner;
@@ -69,8 +69,8 @@ fn start_agent(
     env: &Env,
     info: NodeInfo,
     reporter: Reporter,
-    (boot_id, devices): (String, Option<Rc<Devices>>),
-    id: PeerId,
+    boot_id: String,
+    (id, keeping): (PeerId, &Keeping),
     (joiner, rpc_client): (Addr<Joiner>, Addr<RpcClient>),
     (cluster_view, partial_view): (
         watch::Receiver<Option<ClusterView>>,
@@ -84,13 +84,14 @@ fn start_agent(
         let reports = ctx.address().recipient();
         let node_agent = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
         let node_agent = node_agent.with_leases(leases);
+        let node_agent = node_agent.with_storage(keeping.storage_drivers.clone(), id);
         let node_agent = if env.runtime.runs_pods() {
             node_agent.with_machine(env.machine.clone())
         } else {
             node_agent
         };
         let node_agent = node_agent.with_reporter(reporter);
-        let node_agent = node_agent.with_devices(devices);
+        let node_agent = node_agent.with_devices(keeping.devices.clone());
         let node_agent = node_agent.with_cloud(env.cloud.clone());
         let node_agent = node_agent.with_policy_wait(env.data_plane.clone());
         let pod_events = ctx.address().recipient();
@@ -221,9 +222,8 @@ impl NodeActors {
         // A pod may arrive before this lane's state has it.
         let views = (wiring.newest.clone(), partial_view.clone());
         let reporter = Reporter::new(env, api_port, wiring.registry.clone());
-        let inherited = (boot_id, keeping.devices.clone());
         let (leader_session, agent) =
-            start_agent(env, info, reporter, inherited, id, clients, views);
+            start_agent(env, info, reporter, boot_id, (id, keeping), clients, views);
         let recovery = Dependencies {
             id,
             contact: contact.clone(),

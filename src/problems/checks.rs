@@ -4,6 +4,7 @@ mod certificates;
 mod claims;
 mod cluster;
 mod devices;
+mod drivers;
 mod fleet;
 mod guards;
 mod jobs;
@@ -26,6 +27,7 @@ pub(crate) fn run(findings: &mut Findings<'_>, outages: &Outages) -> (Vec<Site>,
     machines::check(findings, outages);
     devices::check(findings);
     cluster::check(findings);
+    drivers::check(findings);
     let volumes = claims::check(findings);
     let census = pods::Census::take(findings);
     workloads::check(findings, &census);

@@ -32,8 +32,8 @@ macro_rules! reasons {
 }
 
 reasons! {
-    "pods": PodsCrashing, ImageNotPulled, PodsCannotStart, DevicePluginMissing, PodsUnschedulable, PodsNotReady, PodsMissing,
-        PodFailed, RolloutStuck;
+    "pods": PodsCrashing, ImageNotPulled, PodsCannotStart, DevicePluginMissing, StorageDriverMissing, PodsUnschedulable,
+        PodsNotReady, PodsMissing, PodFailed, RolloutStuck;
     "placement": PodsMisplaced;
     "result": JobFailed, JobOverdue, CronJobFailed;
     "schedule": CronJobMissed;
@@ -57,6 +57,7 @@ reasons! {
     "device-plugins": DevicePluginFailing;
     "devices": DevicesUnhealthy;
     "keeping": StateNotKept;
+    "storage-drivers": StorageDriverFailing;
     "vitals": NodeUnmeasured;
     "settings": NotifyUnset;
     "dns": DnsCommandFailing;

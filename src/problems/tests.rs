@@ -2,6 +2,7 @@
 
 mod cluster;
 mod devices;
+mod drivers;
 pub(crate) mod machines;
 pub(crate) mod sites;
 mod volumes;

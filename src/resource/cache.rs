@@ -8,6 +8,7 @@
 //! react to changes.
 
 pub mod addresses;
+pub mod attachments;
 pub mod crossings;
 mod custom;
 mod entry;
@@ -54,7 +55,7 @@ use k8s_openapi::api::networking::v1::{Ingress, IngressClass, NetworkPolicy, Ser
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
 use k8s_openapi::api::scheduling::v1::PriorityClass;
-use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, StorageClass, VolumeAttachment};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 
@@ -144,6 +145,8 @@ macro_rules! tables {
             pods_by_node: Index,
             unique_pods_by_node: Index,
             host_port_pods_by_node: Index,
+            attachments_by_node: Index,
+            attachments_by_volume: Index,
             /// By the value of one label that the selector requires; by "" if it requires none.
             replica_sets_by_label: Index,
             /// The Nodes on which this cache has ever seen a termination notice. A new cache may know fewer.
@@ -238,6 +241,9 @@ tables! {
     volumes: PersistentVolume = "persistentvolumes",
     claims: PersistentVolumeClaim = "persistentvolumeclaims",
     storage_classes: StorageClass = "storageclasses.storage.k8s.io",
+    storage_drivers: CSIDriver = "csidrivers.storage.k8s.io",
+    storage_nodes: CSINode = "csinodes.storage.k8s.io",
+    attachments: VolumeAttachment = "volumeattachments.storage.k8s.io",
     network_policies: Partial<NetworkPolicy> = "networkpolicies.networking.k8s.io",
     autoscalers: HorizontalPodAutoscaler = "horizontalpodautoscalers.autoscaling",
     limit_ranges: Partial<LimitRange> = "limitranges",
@@ -600,4 +606,5 @@ not_indexed! {
     IngressClass, PersistentVolume, PersistentVolumeClaim, StorageClass, PriorityClass, Partial<NetworkPolicy>,
     HorizontalPodAutoscaler, Partial<LimitRange>, ResourceQuota, Partial<Role>, Partial<RoleBinding>, ClusterRole,
     Partial<ClusterRoleBinding>, ServiceCIDR, APIService, FlowSchema, CustomDefinition, CustomObject,
+    CSIDriver, CSINode,
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
+use k8s_openapi::api::storage::v1::CSINode;
 use kagero_resource::cache::nodes::has_runtime;
 use kagero_resource::cache::pods::{is_terminated, is_terminating, node_name};
 use kagero_resource::cache::{Cached, Change};
@@ -111,7 +112,7 @@ impl Cluster {
             .placements
             .range(ObjectKey::new(&claim.namespace, "")..);
         let mut others = others.take_while(|(key, _)| key.namespace == claim.namespace);
-        others.any(|(key, placement)| key != pod && placement.demand.claims.contains(&claim.name))
+        others.any(|(key, placement)| key != pod && placement.demand.claims.contains(claim))
     }
 
     /// Applies one change to the view. Returns which of the waiting pods may fit now.
@@ -144,6 +145,8 @@ impl Cluster {
                 }
                 _ => Retry::None,
             }
+        } else if change.kind_prefix == CSINode::KIND_PREFIX {
+            Retry::All
         } else if change.kind_prefix == Namespace::KIND_PREFIX {
             // Pod affinity terms may select namespaces by their labels.
             retry_all_if(change.labels_before.is_some())

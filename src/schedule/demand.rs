@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::ObjectKey;
 use kagero_resource::cache::controller_of;
 use kagero_resource::cache::pods::{is_terminating, other_requests, requests};
 use kagero_resource::cache::storage::claims_of;
@@ -45,8 +46,8 @@ pub(crate) struct Demand {
     pub(crate) ports: Vec<HostPort>,
     /// The hashes of the pod's image names, sorted.
     pub(crate) images: Vec<u64>,
-    /// The names of the pod's PersistentVolumeClaims.
-    pub(crate) claims: Vec<String>,
+    /// The pod's PersistentVolumeClaims.
+    pub(crate) claims: Vec<ObjectKey>,
     /// The UID of the pod's controller. The scheduler avoids nodes that already have pods of the same controller. A pod
     /// that is being deleted should not count there, so for such a pod this field is `None`.
     pub controller_uid: Option<String>,
@@ -66,7 +67,14 @@ impl Demand {
             other_resources: other_requests(pod)?,
             ports: host_ports(pod),
             images: image_hashes(pod),
-            claims: claims_of(pod).map(|claim_use| claim_use.claim).collect(),
+            claims: claims_of(pod)
+                .map(|claim_use| {
+                    ObjectKey::new(
+                        pod.metadata.namespace.as_deref().unwrap_or_default(),
+                        claim_use.claim,
+                    )
+                })
+                .collect(),
             controller_uid: controller_uid(pod)
                 .filter(|_| !is_terminating(pod))
                 .map(str::to_owned),

@@ -181,8 +181,14 @@ fn resources(pod_info: PodInfo<'_>, node: &Node, state: &NodeState) -> Vec<Reaso
     reasons
 }
 
-fn volumes(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
-    pod_info.volume_needs.rejection(node).into_iter().collect()
+fn volumes(pod_info: PodInfo<'_>, node: &Node, state: &NodeState) -> Vec<Reason> {
+    let needs = pod_info.volume_needs;
+    let is_full = || {
+        needs
+            .exceeds_limit(node, state)
+            .then_some(Reason::VolumeLimit)
+    };
+    needs.rejection(node).or_else(is_full).into_iter().collect()
 }
 
 fn no_schedule_taint(key: &str) -> Taint {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::Node;
+use kagero_resource::ObjectKey;
 use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
 use kagero_resource::schema::quantity::Quantity;
 
@@ -38,6 +39,8 @@ pub(crate) struct NodeState {
     pub(crate) other_resources: OrdMap<String, u128>,
     /// Host ports in use, with the number of pods that use each.
     ports: OrdMap<HostPort, u32>,
+    /// The same for PersistentVolumeClaims.
+    pub(super) claims: OrdMap<ObjectKey, u32>,
     /// The number of pods on this node per controller, by the controller's UID.
     pub(crate) pods_per_controller: OrdMap<String, u32>,
     /// The hashes of the images that pods used on this node most recently, newest last. A pod starts faster on a node
@@ -69,6 +72,9 @@ impl NodeState {
         self.pod_count += 1;
         for (name, amount) in &demand.other_resources {
             *self.other_resources.entry(name.clone()).or_default() += u128::from(*amount);
+        }
+        for claim in &demand.claims {
+            *self.claims.entry(claim.clone()).or_default() += 1;
         }
         for port in &demand.ports {
             *self.ports.entry(port.clone()).or_default() += 1;
@@ -122,6 +128,9 @@ impl NodeState {
             if remaining > 0 {
                 self.other_resources.insert(name.clone(), remaining);
             }
+        }
+        for claim in &demand.claims {
+            count_down(&mut self.claims, claim);
         }
         for port in &demand.ports {
             count_down(&mut self.ports, port);

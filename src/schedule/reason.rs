@@ -25,6 +25,8 @@ pub(crate) enum Reason {
     VolumeElsewhere,
     /// The pod needs a new volume, and none exists or can be created on this node.
     NoVolume,
+    /// A storage driver cannot give the node so many volumes.
+    VolumeLimit,
     /// The pod would exceed the `maxSkew` of a topology spread constraint.
     Spread,
     /// The node lacks the topology label of a topology spread constraint.
@@ -39,12 +41,14 @@ impl Reason {
     /// Whether evicting pods from the node may solve this problem.
     pub(super) fn is_resolvable_by_preemption(&self) -> bool {
         use Reason::{
-            ExistingAntiAffinity, HostPortInUse, Insufficient, PodAntiAffinity, Spread, TooManyPods,
+            ExistingAntiAffinity, HostPortInUse, Insufficient, PodAntiAffinity, Spread,
+            TooManyPods, VolumeLimit,
         };
         matches!(
             self,
             HostPortInUse
                 | TooManyPods
+                | VolumeLimit
                 | Insufficient(_)
                 | Spread
                 | PodAntiAffinity
@@ -68,6 +72,7 @@ impl fmt::Display for Reason {
             Self::TooManyPods => Obstacle::TooManyPods.fmt(f),
             Self::VolumeElsewhere => Obstacle::VolumeElsewhere.fmt(f),
             Self::NoVolume => Obstacle::NoVolume.fmt(f),
+            Self::VolumeLimit => Obstacle::VolumeLimit.fmt(f),
             Self::Spread => Obstacle::Spread.fmt(f),
             Self::PodAffinity => Obstacle::PodAffinity.fmt(f),
             Self::PodAntiAffinity => Obstacle::PodAntiAffinity.fmt(f),

@@ -8,6 +8,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
 use kagero_resource::cache::nodes::join_token;
 use kagero_resource::cache::storage::{
     RESTORE, SELECTED_NODE, annotation, best_available_volume, bound_volume, claims_of, class_of,
@@ -16,6 +17,7 @@ use kagero_resource::cache::storage::{
 use kagero_resource::{Cache, ObjectKey, Request, Writer};
 use serde_json::json;
 
+use super::node_state::NodeState;
 use super::reason::Reason;
 
 const WRITER: Writer = Writer {
@@ -35,6 +37,8 @@ pub(super) struct VolumeNeeds<'a> {
     volumes: Vec<&'a PersistentVolume>,
     /// The claims without a volume. Their volumes will be created or found on the node that is chosen for the pod.
     unbound_claims: Vec<(ObjectKey, &'a PersistentVolumeClaim)>,
+    /// All claims, bound or not.
+    claims: Vec<ObjectKey>,
     /// Whether one of the claims is `ReadWriteOncePod`, so that only one pod at a time may use that claim.
     pub(super) has_exclusive_claim: bool,
     /// Used to look up storage classes and free volumes. `None` only in the `Default` value.
@@ -66,6 +70,7 @@ impl<'a> VolumeNeeds<'a> {
                 }
                 None => return Err(format!("persistentvolumeclaim {name:?} not found")),
             };
+            needs.claims.push(claim_key.clone());
             if claim.metadata.deletion_timestamp.is_some() {
                 return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
             }
@@ -124,7 +129,8 @@ impl<'a> VolumeNeeds<'a> {
                 return (Some(selected_node) != node_name).then_some(Reason::VolumeElsewhere);
             }
             let class = class_of(cache, claim)?;
-            let has_provisioner = class.provisioner != "kubernetes.io/no-provisioner";
+            let has_provisioner =
+                class.provisioner != "kubernetes.io/no-provisioner" && allows(class, node);
             let has_free_volume = |claim| {
                 volume_name(claim).is_none()
                     && best_available_volume(cache, claim, Some(node)).is_some()
@@ -134,6 +140,35 @@ impl<'a> VolumeNeeds<'a> {
             let cannot_provision = is_moving && join_token(node).is_some();
             ((!has_provisioner || cannot_provision) && !has_free_volume(claim))
                 .then_some(Reason::NoVolume)
+        })
+    }
+
+    /// Whether the node would have more volumes of one storage driver than that driver allows.
+    pub(super) fn exceeds_limit(&self, node: &Node, state: &NodeState) -> bool {
+        let Some(cache) = self.cache.filter(|_| !self.claims.is_empty()) else {
+            return false;
+        };
+        let key = ObjectKey::new("", node.metadata.name.as_deref().unwrap_or_default());
+        let mut drivers = cache
+            .get::<CSINode>(&key)
+            .into_iter()
+            .flat_map(|it| &it.spec.drivers);
+        drivers.any(|driver| {
+            let Some(limit) = driver
+                .allocatable
+                .as_ref()
+                .and_then(|it| usize::try_from(it.count?).ok())
+            else {
+                return false;
+            };
+            let is_its = |claim: &&ObjectKey| driver_of(cache, claim) == Some(&driver.name);
+            let added = self
+                .claims
+                .iter()
+                .filter(|claim| !state.claims.contains_key(*claim))
+                .filter(is_its);
+            let added = added.collect::<BTreeSet<_>>().len();
+            added > 0 && added + state.claims.keys().filter(is_its).count() > limit
         })
     }
 
@@ -151,6 +186,25 @@ impl<'a> VolumeNeeds<'a> {
             .filter(move |(_, claim)| !has_node(claim))
             .map(|(key, _)| key)
     }
+}
+
+/// The storage driver of a claim's volume, or the provisioner that will make it.
+fn driver_of<'a>(cache: &'a Cache, claim: &ObjectKey) -> Option<&'a String> {
+    match bound_volume(cache, claim) {
+        Some(volume) => Some(&volume.spec.as_ref()?.csi.as_ref()?.driver),
+        None => Some(&class_of(cache, cache.get::<PersistentVolumeClaim>(claim)?)?.provisioner),
+    }
+}
+
+/// Whether the class's `allowedTopologies` admit a volume for this node.
+fn allows(class: &StorageClass, node: &Node) -> bool {
+    let terms = class.allowed_topologies.as_deref().unwrap_or_default();
+    let label = |key: &str| node.metadata.labels.as_ref()?.get(key);
+    terms.is_empty()
+        || terms.iter().any(|term| {
+            let mut rules = term.match_label_expressions.iter().flatten();
+            rules.all(|rule| label(&rule.key).is_some_and(|value| rule.values.contains(value)))
+        })
 }
 
 /// The message of the claim's [`BOUND_CONDITION`].

@@ -1,5 +1,6 @@
 //! Tests the scheduler's choice of nodes, and the messages for pods that fit on no node.
 
+mod drivers;
 mod oracle;
 
 use std::collections::BTreeMap;

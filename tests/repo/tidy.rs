@@ -21,7 +21,7 @@ const ROOMS: [&[&str]; 15] = [
     &["raft", "backoff", "durable"],
     &["store", "outbound"],
     &["resource"],
-    &["records"],
+    &["records", "csi"],
     &["schedule", "control", "agent", "io", "apply", "problems"],
     &["protocol", "cloud"],
     &["env", "client"],
@@ -54,8 +54,9 @@ const ACTOR_MODULES: [&str; 9] = [
     "ingress",
 ];
 /// The rooms that must not use any of the `IMPURE_WORDS`, except in tests.
-const PURE_ROOMS: [&str; 9] = [
-    "backoff", "raft", "store", "resource", "records", "schedule", "control", "agent", "problems",
+const PURE_ROOMS: [&str; 10] = [
+    "backoff", "raft", "store", "resource", "records", "csi", "schedule", "control", "agent",
+    "problems",
 ];
 /// Words that make code impure: waiting, threads, clocks, random numbers, files and the environment.
 const IMPURE_WORDS: [&str; 16] = [

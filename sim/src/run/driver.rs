@@ -202,6 +202,14 @@ async fn run_node(
     };
     let keeping = node::Keeping {
         watching: plan.lists_problems.then(|| watching(&world)),
+        storage_drivers: plan.has_disk_driver.then(|| {
+            let (world, machine, entropy) = (world.clone(), name.clone(), env.entropy.clone());
+            Rc::new(crate::world::edges::SimDriver {
+                world,
+                machine,
+                entropy,
+            }) as Rc<_>
+        }),
         ..keeping.unwrap_or_default()
     };
     let mut node = node::start_keeping(env, options, setup, keeping).await?;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::World;
-use crate::world::edges::{VolumeWrite, VolumeWriter};
+use crate::world::edges::{MOUNTS, VolumeWrite, VolumeWriter};
 
 /// Something that happened to the data of a claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +66,11 @@ impl World {
             {
                 continue;
             }
-            let write = self.machine(name).folders().write(writer, number);
+            let write = if writer.folder.starts_with(MOUNTS) {
+                self.disks().write(name, writer, number)
+            } else {
+                self.machine(name).folders().write(writer, number)
+            };
             let event = VolumeEvent::Written(name.to_owned(), write);
             self.inner.volume_events.borrow_mut().push(event);
         }

@@ -71,6 +71,10 @@ pub struct Contents {
     pub volumes: BTreeMap<String, Vec<Volume>>,
     /// The containers that write to a claim's folder, by their id.
     pub writers: BTreeMap<String, VolumeWriter>,
+    /// The cloud's disk that is mounted at each path.
+    pub mounts: BTreeMap<String, String>,
+    /// The node's record of those mounts. It is on the machine's disk.
+    pub ledger: Option<Vec<u8>>,
     /// The UIDs of the pods that are frozen for a backup.
     pub frozen_pods: BTreeSet<String>,
     /// When the fence kills each pod.
@@ -164,6 +168,7 @@ impl Machine {
             contents.start_times.clear();
             contents.volumes.clear();
             contents.writers.clear();
+            contents.mounts.clear();
             contents.deadlines.clear();
             contents.stop_request = None;
             contents.services.clear();

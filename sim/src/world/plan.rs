@@ -32,6 +32,8 @@ pub struct Plan {
     pub spare_machine_count: usize,
     /// Whether nodes keep a journal, keep the state on their machines' disks, and stop as `kagero run` does.
     pub has_disks: bool,
+    /// Whether nodes serve the storage driver of `edges/disk_driver.rs`.
+    pub has_disk_driver: bool,
     /// The `sync-writes` of all nodes with disks.
     pub sync_writes: SyncWrites,
     /// A bug that the run plants in the simulated disks or runtimes.
@@ -90,6 +92,7 @@ impl Plan {
             machine_count,
             spare_machine_count: 0,
             has_disks: false,
+            has_disk_driver: false,
             sync_writes: SyncWrites::Auto,
             edge_bug: None,
             seed_nodes: machine_count.min(3),

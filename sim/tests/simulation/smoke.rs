@@ -79,6 +79,14 @@ fn a_volume_comes_back_from_its_backup_and_never_has_two_writers() {
 }
 
 #[test]
+fn a_disk_follows_its_pod_and_never_has_two_writers() {
+    assert_trace_contains(
+        &play_passing_seed("disks", SEED),
+        "seen: a writer for each disk",
+    );
+}
+
+#[test]
 fn each_index_of_a_job_ends_as_its_policy_says() {
     for seed in [SEED, SEED + 1] {
         play_passing_seed("indexed_job", seed);

@@ -42,6 +42,7 @@ use super::session::queues::Queues;
 
 mod adopt;
 mod count;
+mod drivers;
 mod failover;
 mod leases;
 mod readers;
@@ -51,6 +52,7 @@ mod term_writer;
 mod unique;
 
 use count::PodCounter;
+use drivers::Drivers;
 use failover::Failovers;
 use leases::Leases;
 use readers::{LoginSecrets, Readers, claim_of_volume};
@@ -68,6 +70,7 @@ struct PlacedPod {
     uid: String,
     /// The ConfigMaps, Secrets and PersistentVolumeClaims that the pod reads.
     reads: BTreeSet<ReadTarget>,
+    may_use_drivers: bool,
 }
 
 /// The state that exists only while this node leads.
@@ -95,6 +98,7 @@ struct LeaderState {
     /// The nodes' leases for *unique* pods, which must never run on two machines at once.
     leases: Leases,
     failovers: Failovers,
+    drivers: Drivers,
     /// UIDs of the unique pods that were bound when this node began to lead.
     inherited_pods: BTreeSet<String>,
     /// The nodes' replies to their sessions' regular polls. Once a quorum has confirmed that this node still leads, the
@@ -211,6 +215,7 @@ impl LeaderState {
             initial_state,
             leases: Leases::new(now),
             failovers: Failovers::default(),
+            drivers: Drivers::default(),
             inherited_pods: BTreeSet::new(),
             unacknowledged_replies: BTreeMap::new(),
             is_confirming: false,
@@ -224,6 +229,7 @@ impl LeaderState {
             match change.kind_prefix.as_str() {
                 "nodes" => drop(self.changed_nodes.insert(change.key.name.clone())),
                 "persistentvolumes" => self.update_volume(&change.key),
+                "volumeattachments.storage.k8s.io" => drop(self.follow_drivers(change)),
                 "pods" => {
                     self.update_placement(&change.key);
                     let pod = self.cache.get::<Pod>(&change.key);
@@ -252,13 +258,15 @@ impl LeaderState {
         }
         let reads: BTreeSet<ReadTarget> = reads.into_iter().cloned().collect();
         let poll = self.needs_lease(node);
+        let orders = self.orders_update(node, true);
         let Some(handle) = self.sessions.get_mut(node) else {
             return;
         };
         handle.sent_objects.clear();
-        let maps = handle
+        let mut maps = handle
             .sent_objects
             .updates(node, reads, &self.readers, &self.cache);
+        maps.extend(orders);
         handle.session.do_send(AssignAll {
             cache: self.cache.clone(),
             pods,
@@ -269,12 +277,18 @@ impl LeaderState {
 
     /// Sends a node the changes of its pods, and the objects that these pods read and the node lacks.
     fn send_update(&mut self, node: &str, update: NodeUpdate) {
+        let orders = update
+            .may_change_orders
+            .then(|| self.orders_update(node, false))
+            .flatten();
         let Some(handle) = self.sessions.get_mut(node) else {
             return;
         };
-        let objects = handle
-            .sent_objects
-            .updates(node, update.reads, &self.readers, &self.cache);
+        let mut objects =
+            handle
+                .sent_objects
+                .updates(node, update.reads, &self.readers, &self.cache);
+        objects.extend(orders);
         let has_pod_changes = !update.upsert.is_empty() || !update.remove.is_empty();
         if has_pod_changes || !objects.is_empty() {
             self.send_changes(node, objects, update.upsert, update.remove);
@@ -310,6 +324,9 @@ impl LeaderState {
         let mut updates: BTreeMap<String, NodeUpdate> = BTreeMap::new();
         let (mut pods, mut objects) = (BTreeSet::new(), BTreeSet::new());
         for change in changes {
+            for node in self.follow_drivers(change) {
+                updates.entry(node).or_default().may_change_orders = true;
+            }
             let key = || change.key.clone();
             match change.kind_prefix.as_str() {
                 "pods" => drop(pods.insert(key())),
@@ -328,6 +345,7 @@ impl LeaderState {
             if let Some(previous) = self.update_placement(&key) {
                 let update = updates.entry(previous.node).or_default();
                 update.remove.push(previous.uid);
+                update.may_change_orders |= previous.may_use_drivers;
                 update.reads.extend(previous.reads);
             }
             if let Some(placed_pod) = self.placed_pods.get(&key)
@@ -336,6 +354,7 @@ impl LeaderState {
                 let assignment = encode_pod(pod, self.has_never_run(&placed_pod.uid));
                 let update = updates.entry(placed_pod.node.clone()).or_default();
                 update.upsert.push(assignment);
+                update.may_change_orders |= placed_pod.may_use_drivers;
                 update.reads.extend(placed_pod.reads.iter().cloned());
             }
         }
@@ -346,6 +365,7 @@ impl LeaderState {
             for node in self.readers.nodes_reading(read) {
                 let update = updates.entry(node.clone()).or_default();
                 update.reads.insert(read.clone());
+                update.may_change_orders |= matches!(read, ReadTarget::Claim(_));
             }
         }
         for (name, update) in updates {
@@ -362,6 +382,8 @@ struct NodeUpdate {
     remove: Vec<String>,
     /// The objects, such as ConfigMaps, that the node's pods read and that may have changed.
     reads: BTreeSet<ReadTarget>,
+    /// Whether its orders for storage drivers must be worked out again.
+    may_change_orders: bool,
 }
 
 fn placement(pod: &Pod) -> Option<PlacedPod> {
@@ -370,6 +392,7 @@ fn placement(pod: &Pod) -> Option<PlacedPod> {
         node,
         uid: pod.metadata.uid.clone()?,
         reads: objects_read_by(pod),
+        may_use_drivers: kagero_csi::volumes::may_use_drivers(pod),
     })
 }
 
@@ -413,6 +436,7 @@ impl Handler<CacheCompleted> for Dispatcher {
                 leading.cluster = Some(cluster);
                 this.update_sessions(ctx);
                 this.follow_failovers(ctx);
+                this.watch_disk_leases(ctx);
             }
         }));
     }
@@ -431,6 +455,7 @@ impl Handler<CacheChanged> for Dispatcher {
         self.finish_adoptions();
         self.update_sessions(ctx);
         self.follow_failovers(ctx);
+        self.watch_disk_leases(ctx);
     }
 }
 

@@ -6,6 +6,7 @@
 //! starts once there is a leader again.
 
 mod calls;
+mod disks;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -152,6 +153,10 @@ impl LeaderState {
 }
 
 /// The actor that starts and stops machines.
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "the flags are independent of each other"
+)]
 pub struct MachineKeeper {
     deps: Dependencies,
     /// Incremented when leadership begins and ends, so that responses from an earlier leadership are recognised.
@@ -169,6 +174,7 @@ pub struct MachineKeeper {
     is_polling: bool,
     /// Whether the last request to the cloud failed.
     is_cloud_failing: bool,
+    is_freeing_disks: bool,
 }
 
 impl MachineKeeper {
@@ -184,11 +190,13 @@ impl MachineKeeper {
             ticks: 0,
             is_polling: false,
             is_cloud_failing: false,
+            is_freeing_disks: false,
         }
     }
 
     fn tick(&mut self, ctx: &mut Context<Self>) {
         self.ticks += 1;
+        self.free_disks(ctx);
         let mut sizes = self.deps.options.pools.values();
         let may_grow = sizes.any(|size| size.min < size.max);
         let is_urgent = self.leading.as_ref().is_some_and(|leading| {

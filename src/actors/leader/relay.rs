@@ -66,8 +66,11 @@ impl Relay<Writers> {
                     .pod_summary(&change.key)
                     .is_none_or(|pod| pod.node_name().is_some()),
             ),
-            "nodes" | "persistentvolumeclaims" | "persistentvolumes" => Some(true),
-            "configmaps" | "secrets" => Some(false),
+            "nodes"
+            | "persistentvolumeclaims"
+            | "persistentvolumes"
+            | "volumeattachments.storage.k8s.io" => Some(true),
+            "configmaps" | "secrets" | "csidrivers.storage.k8s.io" => Some(false),
             _ => None,
         };
         let writers = Writers {

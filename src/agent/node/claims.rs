@@ -3,6 +3,7 @@
 //! The leader cannot wait for that. It forgets a pod of a silent node at once, and a restored state may never have
 //! known the pod. Pods that the leader wants side by side are not affected.
 
+use kagero_csi::volumes::is_built_in;
 use kagero_resource::ObjectKey;
 
 use super::Agent;
@@ -22,9 +23,11 @@ impl Agent {
                 && claims.iter().any(|(name, volume)| {
                     // File servers are made for several writers.
                     other.may_use_claim(&ObjectKey::new(&state.pod.namespace, name))
-                        && volume
-                            .volume_spec()
-                            .is_some_and(|spec| spec.local.is_some() || spec.host_path.is_some())
+                        && volume.volume_spec().is_some_and(|spec| {
+                            spec.local.is_some()
+                                || spec.host_path.is_some()
+                                || spec.csi.is_some_and(|it| !is_built_in(&it.driver))
+                        })
                 })
         });
         writer.map(|writer| writer.pod.name.clone())

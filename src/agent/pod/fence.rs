@@ -57,16 +57,26 @@ impl PodState {
         volumes.filter_map(|volume| volume.volume_lease())
     }
 
+    /// The shortest lease of its storage drivers' disks.
+    fn disk_lease_seconds(&self) -> Option<u32> {
+        self.driver_volumes.as_ref()?.lease_seconds
+    }
+
     /// Whether the leader wants the pod, and lets it have all its volumes.
     fn has_all_volumes(&self) -> bool {
-        self.desired.as_ref().is_some_and(|wanted| {
-            claims_of(&wanted.pod).all(|used| wanted.claims.contains_key(&used.claim))
-        })
+        let is_recalled = self
+            .driver_volumes
+            .as_ref()
+            .is_some_and(|it| it.is_recalled);
+        !is_recalled
+            && self.desired.as_ref().is_some_and(|wanted| {
+                claims_of(&wanted.pod).all(|used| wanted.claims.contains_key(&used.claim))
+            })
     }
 
     /// Follows the volumes, which may have got or lost their leases.
     pub(crate) fn update_fence(&mut self, enforcement: &Enforcement) {
-        if self.volume_leases().next().is_some() {
+        if self.volume_leases().next().is_some() || self.disk_lease_seconds().is_some() {
             self.fence.get_or_insert_default();
         } else if self.fence.is_some() && self.has_all_volumes() {
             self.fence = None;
@@ -79,7 +89,11 @@ impl PodState {
     /// Renews the lease by a grant that ends at `grant_end`. Without `may_confirm`, the answer stays as it is.
     pub(crate) fn renew_fence(&mut self, grant_end: Duration, may_confirm: bool) {
         let leases: Vec<VolumeLease> = self.volume_leases().collect();
-        if let Some(seconds) = leases.iter().map(|lease| lease.seconds).min()
+        if let Some(seconds) = leases
+            .iter()
+            .map(|lease| lease.seconds)
+            .chain(self.disk_lease_seconds())
+            .min()
             && self.has_all_volumes()
         {
             let fence = self.fence.get_or_insert_default();
@@ -98,7 +112,13 @@ impl PodState {
 
     /// The time from which nothing of the pod may start.
     pub(super) fn fence_start_deadline(&self) -> Duration {
+        let has_disk_lease = self.disk_lease_seconds().is_some();
         match &self.fence {
+            // The leader counts on a disk's lease without asking again.
+            None if has_disk_lease => Duration::ZERO,
+            Some(fence) if has_disk_lease && fence.enforcement != Enforcement::Working => {
+                Duration::ZERO
+            }
             Some(fence) if fence.enforcement != Enforcement::Unsupported => {
                 fence.until.unwrap_or_default()
             }

@@ -3,6 +3,7 @@
 //! `on_inventory` and `on_performed` update the state from the runtime, `plan.rs` decides what to do next, and
 //! `../status.rs` turns the state into a `PodStatus`. An *inventory* is the runtime's list of sandboxes and containers.
 
+mod drivers;
 mod ended;
 mod ephemeral;
 mod evicted;
@@ -38,6 +39,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, ResourceRequirements};
+use kagero_csi::mounter::PodVolumes;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::pods::{Requests, ephemeral_containers};
 use kagero_resource::cache::reads::ReadTarget;
@@ -151,6 +153,8 @@ pub(super) struct PodState {
     pub(super) is_tied: bool,
     /// Set if one of its volumes has a lease.
     pub(super) fence: Option<Box<PodFence>>,
+    /// Set if storage drivers have volumes for it.
+    driver_volumes: Option<Box<PodVolumes>>,
     /// Set once the node stops its pods (see `halt.rs`): when the containers are killed at the latest.
     pub(super) halt_deadline: Option<Duration>,
     /// Events to write in the next step.
@@ -198,6 +202,7 @@ impl PodState {
             ran_nowhere_else: false,
             is_tied: false,
             fence: None,
+            driver_volumes: None,
             halt_deadline: None,
             pending_events: Vec::new(),
             next_kill_at: Duration::ZERO,
@@ -215,6 +220,7 @@ impl PodState {
         let is_admitted = |container: &Container| self.spec_hashes.contains_key(&container.name);
         assignment.ephemeral.retain(is_admitted);
         assignment.set_referenced(maps.lookup(&self.reads));
+        self.add_driver_folders(&mut assignment);
         self.store_assignment(assignment);
         self.definition_bytes = wanted.lack_of_room.is_none().then_some(wanted.bytes);
         if let Some((requested, used, capacity)) = wanted.lack_of_room

@@ -89,6 +89,7 @@ impl PodState {
             last_operation_number: self.last_operation_number,
             leased_until: self.leased_until,
             fence: self.fence.take(),
+            driver_volumes: self.driver_volumes.take(),
             halt_deadline: self.halt_deadline,
             reads: std::mem::take(&mut self.reads),
             spec_hashes: std::mem::take(&mut self.spec_hashes),
@@ -260,7 +261,7 @@ impl PodState {
         for id in &ids {
             self.remove_container(id.clone(), step);
         }
-        if ids.is_empty() && self.in_flight.is_empty() {
+        if ids.is_empty() && self.in_flight.is_empty() && !self.holds_driver_volumes() {
             let uid = self.pod.uid.clone();
             self.perform(InFlight::RemovePod, Operation::RemovePod { uid }, step);
         }
@@ -328,6 +329,7 @@ impl PodState {
     /// Starts the pod in stages: volumes and sandbox, init containers, main containers. Returns at the first stage that
     /// is not complete.
     fn run(&mut self, assignment: &Assignment, step: &mut StepContext<'_>) {
+        self.show_driver_obstacle(assignment);
         let has_volumes = self.ensure_volumes(assignment, step);
         let has_sandbox = self.ensure_sandbox(assignment, step);
         if !has_volumes || !has_sandbox {
@@ -441,7 +443,7 @@ impl PodState {
             self.remove_sandbox(dead_sandbox.id.clone(), step);
             return false;
         }
-        if self.volumes_hash.is_none() {
+        if self.volumes_hash.is_none() || self.driver_obstacle().is_some() {
             return false;
         }
         if let Some(name) = &step.stopping_writer {
@@ -538,7 +540,10 @@ impl PodState {
             .as_ref()
             .expect("the sandbox is started before any container");
         let slot = &self.slots[&container.name];
-        if slot.has_config_error || !step.render_limiter.may_render(&self.pod.uid) {
+        if slot.has_config_error
+            || self.driver_obstacle().is_some()
+            || !step.render_limiter.may_render(&self.pod.uid)
+        {
             return;
         }
         let attempt = slot.next_attempt();

@@ -35,7 +35,7 @@ use kagero_resource::schema::quantity::QuantityError;
 
 use super::bounds::{FILES_BYTES_MAX, PATH_PARTS_MAX, PROGRAM_BYTES_MAX, STRING_BYTES_MAX};
 use super::links::ServiceLinks;
-use super::maps::{Data, TOKENS};
+use super::maps::{DRIVER_FOLDERS, Data, TOKENS};
 use super::types::Assignment;
 
 /// What the agent knows about its node.
@@ -262,6 +262,12 @@ impl<'a> Context<'a> {
     fn node_generated_data(&self) -> Result<&'a Data, ConfigError> {
         let found = self.assignment.secrets.get(TOKENS);
         found.map(|data| &**data).ok_or(ConfigError::TokensNotReady)
+    }
+
+    /// Where a storage driver mounts the pod's volume with this name; `None` if no driver does.
+    fn driver_folder(&self, volume: &str) -> Option<String> {
+        let folder = self.assignment.secrets.get(DRIVER_FOLDERS)?.get(volume)?;
+        Some(String::from_utf8_lossy(folder.value).into_owned())
     }
 
     /// The spec of the PersistentVolume that a PersistentVolumeClaim is bound to.

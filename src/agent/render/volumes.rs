@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{
     ResourceRequirements, Volume as PodVolume, VolumeProjection,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
+use kagero_csi::volumes::{is_built_in, is_kubelet_folder};
 use kagero_resource::account_token::token_key;
 use kagero_resource::cache::pods::{AmountKind, pod_level_resources, totals};
 use kagero_resource::cache::storage::{self, ClaimReference};
@@ -74,6 +75,7 @@ fn render_all(
     let mounted: BTreeSet<&String> = mounts.map(|mount| &mount.name).collect();
     let volumes = context.spec().volumes.iter().flatten();
     let volumes = volumes.filter(|volume| volume.image.is_none() && mounted.contains(&volume.name));
+    let volumes = volumes.filter(|volume| context.driver_folder(&volume.name).is_none());
     let rendered = volumes.map(|volume| {
         let is_read_only = claim_reference(context, volume).is_some_and(|claim| claim.read_only);
         Ok(Volume {
@@ -148,13 +150,16 @@ fn content(
             }),
             (.., Some(source)) => Ok(file_servers::nfs(&source, options)),
             _ => {
-                let csi_content = spec
+                let source = spec
                     .csi
-                    .map(|source| file_servers::csi(&source, options, group));
-                let csi_content = csi_content.transpose()?.flatten();
-                csi_content.ok_or_else(|| ConfigError::Volume(volume.name.clone()))
+                    .ok_or_else(|| ConfigError::Volume(volume.name.clone()))?;
+                file_servers::csi(&source, options, group)?
+                    .ok_or_else(|| missing_driver(&source.driver))
             }
         };
+    }
+    if let Some(source) = &volume.csi {
+        return Err(missing_driver(&source.driver));
     }
     if let Some(empty) = &volume.empty_dir {
         return Ok(match empty.medium.as_deref() {
@@ -194,6 +199,13 @@ fn content(
         return Err(ConfigError::Volume(volume.name.clone()));
     }
     Ok(VolumeContent::Files(files.entries))
+}
+
+fn missing_driver(name: &str) -> ConfigError {
+    ConfigError::Missing {
+        kind: "on this node, the storage driver",
+        name: truncated(name),
+    }
 }
 
 /// The size of an `emptyDir` in memory. As in Kubernetes, this is the volume's `sizeLimit`, but at most `memory_max`.
@@ -493,7 +505,12 @@ pub(super) fn mounts(
             .ok_or_else(|| ConfigError::Volume(mount.name.clone()))?;
         budget.count_other_bytes(bound_volume_bytes(context, volume));
         let claim_reference = claim_reference(context, volume);
+        let driver_folder = context.driver_folder(&mount.name);
         let source = match (&volume.host_path, &claim_reference, &volume.image) {
+            _ if driver_folder.is_some() => MountSource::HostPath {
+                path: driver_folder.unwrap_or_default(),
+                create: false,
+            },
             (Some(path), ..) => host_path_source(path)?,
             (_, Some(reference), _) => {
                 bound_volume_source(context.bound_volume(&reference.claim)?, &mount.name)?
@@ -524,6 +541,10 @@ pub(super) fn mounts(
         let is_always_read_only = volume.empty_dir.is_none()
             && volume.host_path.is_none()
             && volume.nfs.is_none()
+            && volume
+                .csi
+                .as_ref()
+                .is_none_or(|source| source.read_only == Some(true))
             && claim_reference.is_none();
         let is_claim_read_only = claim_reference.is_some_and(|reference| reference.read_only);
         let mount = Mount {
@@ -564,7 +585,9 @@ fn bound_volume_source(
             create: false,
         }),
         (_, Some(source)) => host_path_source(source),
-        _ if spec.nfs.is_some() || spec.csi.is_some() => Ok(MountSource::Volume(volume.to_owned())),
+        _ if spec.nfs.is_some() || spec.csi.is_some_and(|it| is_built_in(&it.driver)) => {
+            Ok(MountSource::Volume(volume.to_owned()))
+        }
         _ => Err(ConfigError::Volume(volume.to_owned())),
     }
 }
@@ -581,6 +604,7 @@ fn host_path_type(source: &HostPathVolumeSource) -> Result<HostPathType, ConfigE
     Ok(match source.type_.as_deref().unwrap_or_default() {
         "" => HostPathType::Any,
         "DirectoryOrCreate" => HostPathType::DirectoryOrCreate,
+        "Directory" if is_kubelet_folder(&source.path) => HostPathType::DirectoryOrCreate,
         "Directory" => HostPathType::Directory,
         "FileOrCreate" => HostPathType::FileOrCreate,
         "File" => HostPathType::File,

@@ -11,6 +11,7 @@ use kagero_env::devices;
 use kagero_env::hook::HookFile;
 use kagero_env::lanes::Threads;
 use kagero_env::objects::Objects;
+use kagero_env::storage_drivers::DriverSockets;
 use kagero_env::worker_threads;
 use kagero_keeping::membership::joiner::precautions::Precautions;
 use kagero_leader::manifests::follow::Repository;
@@ -218,6 +219,7 @@ impl RunArgs {
         if env.runtime.runs_pods() {
             let settings = devices::Settings::new(run_dir, &runtime_options.data_dir);
             keeping.devices = Some(devices::Devices::open(settings, env.clock.clone()).await);
+            keeping.storage_drivers = Some(Rc::new(DriverSockets::new(&runtime_options.data_dir)));
         }
         keeping.following = self.following.choices();
         if let Some(store) = input.restore_from {

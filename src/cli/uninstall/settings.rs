@@ -31,7 +31,7 @@ const DIRECTORY_SETTINGS: [(&str, &str); 4] = [
 /// The node's folders whose entries all have generated names (see [`is_generated_name`]).
 const FOLDERS_WITH_GENERATED_NAMES: [&str; 4] = ["configurations", "layers", "pods", "users"];
 /// The entries that a node creates directly in its directories. Only their names are checked, not their content.
-const NODE_FILES: [&str; 9] = [
+const NODE_FILES: [&str; 10] = [
     "device-plugins",
     "devices.json",
     "devices.tmp",
@@ -41,6 +41,7 @@ const NODE_FILES: [&str; 9] = [
     "leases.tmp",
     "locks",
     "pod-range",
+    "storage-drivers.json",
 ];
 /// The folder with the state of Kagero's own container runtime. `RUNTIME_FOLDER_ENTRIES` lists the names in that folder.
 const RUNTIME_FOLDER: &str = "c";

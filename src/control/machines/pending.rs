@@ -18,8 +18,9 @@ use super::templates::{PoolTemplates, Room, Template};
 use crate::daemon_set::admits;
 
 /// An additional machine can solve these problems.
-const CAPACITY_PROBLEMS: [Obstacle; 6] = [
+const CAPACITY_PROBLEMS: [Obstacle; 7] = [
     Obstacle::NoNodes,
+    Obstacle::VolumeLimit,
     Obstacle::Insufficient,
     Obstacle::TooManyPods,
     Obstacle::HostPortInUse,

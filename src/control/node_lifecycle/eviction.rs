@@ -20,6 +20,7 @@ use rand::RngCore;
 use super::{EventSource, Health, Level, NO_EXECUTE, Outcome, WRITER, event, ties};
 use crate::lost_pods;
 use crate::mobility::{can_move, holding_volumes};
+use crate::volumes::drivers::OUT_OF_SERVICE;
 
 const COMPONENT: &str = "taint-eviction-controller";
 /// The time from a node becoming unready until its pods are evicted. A node becomes unready 10 s after its last
@@ -72,9 +73,9 @@ pub(super) fn evict(
             added_at
         };
         let elapsed = Duration::try_from(now.duration_since(tainted_since)).unwrap_or_default();
-        let is_affected = |pod: &Pod| {
-            !is_terminated(pod) || is_due_to_health && stays_until_node_confirms_removal(pod)
-        };
+        let is_lost = is_due_to_health || taint.key == OUT_OF_SERVICE && !health.is_ready();
+        let is_affected =
+            |pod: &Pod| !is_terminated(pod) || is_lost && stays_until_node_confirms_removal(pod);
         let pods = cache.pods_on(&key.name);
         for (pod_key, pod) in pods.filter(|(_, pod)| is_affected(pod)) {
             if outcome.is_full() {
@@ -91,7 +92,7 @@ pub(super) fn evict(
                 Some(duration) if duration > elapsed => {
                     outcome.requeue_within(duration.saturating_sub(elapsed));
                 }
-                Some(_) => evict_pod(cache, pod_key, pod, is_due_to_health, now, entropy, outcome),
+                Some(_) => evict_pod(cache, pod_key, pod, is_lost, now, entropy, outcome),
             }
         }
     }

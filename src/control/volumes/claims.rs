@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
-use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
+use kagero_csi::volumes::is_registered;
 use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
 use kagero_resource::cache::pods::{is_active, node_name};
 use kagero_resource::cache::storage::{
@@ -35,6 +36,8 @@ use super::{EventBuilder, WRITER, local_path, lost};
 const WAITING_CONDITION: &str = "kagero.dev/Bound";
 /// The provisioner of classes whose volumes are all created by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
+/// Older provisioners read this in place of [`STORAGE_PROVISIONER`].
+const BETA_STORAGE_PROVISIONER: &str = "volume.beta.kubernetes.io/storage-provisioner";
 /// How often to check whether the node of a claim's first pod has become ready.
 const CONSUMER_RETRY_DELAY: Duration = Duration::from_secs(5);
 
@@ -68,7 +71,9 @@ impl Controller for VolumeClaims {
                     }),
                 }
             }
-            StorageClass::KIND_PREFIX => keys_where(&|claim| phase(claim) != "Bound"),
+            StorageClass::KIND_PREFIX | CSINode::KIND_PREFIX => {
+                keys_where(&|claim| phase(claim) != "Bound")
+            }
             // The claims whose volume is on this node, or will be created there.
             Node::KIND_PREFIX => {
                 keys_where(&|claim| annotation(&claim.metadata, SELECTED_NODE) == Some(name))
@@ -237,7 +242,9 @@ impl ClaimReconciler<'_> {
         }
         let status = self.claim.status.as_ref();
         let reported_capacity = status.and_then(|status| status.capacity.as_ref());
-        if phase(self.claim) != "Bound" || reported_capacity != spec.capacity.as_ref() {
+        // A driver's volume has its new size only once its resizer, or its node, says so.
+        let has_other_size = reported_capacity != spec.capacity.as_ref() && spec.csi.is_none();
+        if phase(self.claim) != "Bound" || has_other_size {
             let mut status = json!({
                 "phase": "Bound",
                 "accessModes": spec.access_modes,
@@ -441,11 +448,17 @@ impl ClaimReconciler<'_> {
             return self.annotate(STORAGE_PROVISIONER, &json!(provisioner));
         }
         if provisioner != LOCAL_PATH {
-            let message = format!(
+            if annotation(&self.claim.metadata, BETA_STORAGE_PROVISIONER) != Some(provisioner) {
+                return self.annotate(BETA_STORAGE_PROVISIONER, &json!(provisioner));
+            }
+            let mut message = format!(
                 "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by \
                  the system administrator. If volume creation is delayed, please verify that the provisioner is \
                  running and correctly registered."
             );
+            if !is_registered(self.cache, provisioner) {
+                message += " No machine has a storage driver of that name: install it, or choose another class.";
+            }
             return self.report_waiting(Level::Normal, "ExternalProvisioning", &message);
         }
         match (selected_node_name, node) {

@@ -170,7 +170,7 @@ pub(super) fn has_lease_ended(cache: &Cache, claim: &PersistentVolumeClaim) -> b
 }
 
 /// The length of the lease that a claim asks for, in seconds.
-fn asked_seconds(claim: &ObjectMeta) -> Result<u32, Obstacle> {
+pub(super) fn lease_seconds(claim: &ObjectMeta) -> Result<u32, Obstacle> {
     let Some(text) = annotation(claim, FAILOVER_AFTER) else {
         return Err(Obstacle::Lasting(format!(
             "it lacks the annotation {FAILOVER_AFTER}"
@@ -178,16 +178,21 @@ fn asked_seconds(claim: &ObjectMeta) -> Result<u32, Obstacle> {
     };
     let time = text.parse::<SignedDuration>().ok();
     match time.and_then(|time| u32::try_from(time.as_secs()).ok()) {
-        Some(AFTER_SECONDS_MIN..=AFTER_SECONDS_MAX) if interval_of(claim).is_none() => {
-            Err(Obstacle::Lasting(format!(
-                "it gets no backups. Add an annotation such as {INTERVAL}=5m"
-            )))
-        }
         Some(seconds @ AFTER_SECONDS_MIN..=AFTER_SECONDS_MAX) => Ok(seconds),
         _ => Err(Obstacle::Lasting(format!(
             "{FAILOVER_AFTER}: {text:.40} is not a time from 1m to 24h, such as 5m"
         ))),
     }
+}
+
+/// Like [`lease_seconds`], for a folder, which goes on from a backup.
+fn asked_seconds(claim: &ObjectMeta) -> Result<u32, Obstacle> {
+    let seconds = lease_seconds(claim)?;
+    interval_of(claim).map(|_| seconds).ok_or_else(|| {
+        Obstacle::Lasting(format!(
+            "it gets no backups. Add an annotation such as {INTERVAL}=5m"
+        ))
+    })
 }
 
 impl<'a> Bound<'a> {

@@ -11,6 +11,7 @@ mod attach;
 #[cfg(test)]
 mod attach_tests;
 mod claims;
+pub(crate) mod drivers;
 mod ephemeral;
 pub mod failover;
 mod follow;

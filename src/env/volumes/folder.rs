@@ -89,23 +89,31 @@ pub(super) fn prepare(path: &Path, group: Option<u32>, sees_host: bool) -> io::R
         }
         metadata => metadata?,
     };
-    match group {
-        // As with `fsGroupChangePolicy: OnRootMismatch`: a large volume is walked only once, not at each pod start.
-        Some(group) if metadata.gid() != group && metadata.is_dir() => {
-            set_group_recursively(
-                &rustix::fs::open(path, DIR_FLAGS, Mode::empty())?,
-                Gid::from_raw(group),
-                0,
-            )?;
-            super::make_dir_with_group(
-                path,
-                metadata.mode() & 0o7777,
-                GROUP_WRITE_BITS,
-                Some(group),
-            )
-        }
-        _ => Ok(()),
+    // A large volume is walked only once, not at each pod start.
+    match group.filter(|_| metadata.is_dir()) {
+        Some(group) => give_to_group(path, group, true),
+        None => Ok(()),
     }
+}
+
+/// Assigns all in a folder to a pod's `fsGroup`. With `trusts_root`, as with `fsGroupChangePolicy: OnRootMismatch`, nothing
+/// is done if the folder itself has that group.
+pub(crate) fn give_to_group(path: &Path, group: u32, trusts_root: bool) -> io::Result<()> {
+    let metadata = fs::metadata(path)?;
+    if trusts_root && metadata.gid() == group {
+        return Ok(());
+    }
+    set_group_recursively(
+        &rustix::fs::open(path, DIR_FLAGS, Mode::empty())?,
+        Gid::from_raw(group),
+        0,
+    )?;
+    super::make_dir_with_group(
+        path,
+        metadata.mode() & 0o7777,
+        GROUP_WRITE_BITS,
+        Some(group),
+    )
 }
 
 const DIR_FLAGS: OFlags = OFlags::DIRECTORY

@@ -11,7 +11,7 @@ use kagero_resource::cache::storage::claims_of;
 use kagero_resource::cache::{PodSummary, controller_of};
 use kagero_resource::{Cache, ObjectKey};
 
-use super::devices;
+use super::{devices, drivers};
 use crate::evidence::last_warning;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
 use crate::reason::Reason;
@@ -265,8 +265,15 @@ impl Diagnosis<'_> {
             .as_deref()
             .filter(|it| !it.is_empty())
             .unwrap_or(reason);
+        if let Some(driver) = drivers::missing_for(&self.findings.facts.cache, self.pod) {
+            let finding = self.about(Reason::StorageDriverMissing, &format!("needs the storage driver {driver}"))
+.cause(format!("{driver} is not registered on node {}", node_name(self.pod)?))
+.remedy("install that driver, and see that its pod runs on each machine that may get these pods");
+            return Some(finding.because(drivers::cause_for(self.findings, self.pod)));
+        }
         match reason {
             "ContainerCreating" | "PodInitializing" => None,
+"WaitingForVolume" | "FailedMount" => Some(self.about(Reason::PodsCannotStart, "does not get its volume").cause(message).because(drivers::cause_for(self.findings, self.pod))),
             "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull" => Some(
                 self.about(Reason::ImageNotPulled, &format!("cannot get the image {}", container.image))
                     .cause(message)

@@ -47,6 +47,7 @@ pub(super) fn words(obstacle: Obstacle) -> &'static str {
         Obstacle::Insufficient => "Insufficient ",
         Obstacle::VolumeElsewhere => "had volume node affinity conflict",
         Obstacle::NoVolume => "didn't find available persistent volumes to bind",
+        Obstacle::VolumeLimit => "exceed max volume count",
         Obstacle::Spread => "didn't match pod topology spread constraints",
         Obstacle::PodAffinity => "didn't match pod affinity rules",
         Obstacle::PodAntiAffinity => "didn't match pod anti-affinity rules",

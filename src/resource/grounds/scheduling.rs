@@ -30,6 +30,8 @@ pub enum Obstacle {
     VolumeElsewhere,
     /// A node can get no new volume.
     NoVolume,
+    /// A node has all the volumes that one of its storage drivers can attach.
+    VolumeLimit,
     /// A topology spread constraint forbids a node.
     Spread,
     /// The pod's affinity forbids a node.
@@ -75,6 +77,7 @@ impl Obstacle {
             Self::Insufficient => "Insufficient ",
             Self::VolumeElsewhere => "node(s) had volume node affinity conflict",
             Self::NoVolume => "node(s) didn't find available persistent volumes to bind",
+            Self::VolumeLimit => "node(s) exceed max volume count",
             Self::Spread => "node(s) didn't match pod topology spread constraints",
             Self::PodAffinity => "node(s) didn't match pod affinity rules",
             Self::PodAntiAffinity => "node(s) didn't match pod anti-affinity rules",

@@ -94,6 +94,7 @@ fn each_obstacle_is_read_as_itself_in_its_present_and_former_words() {
         Insufficient,
         VolumeElsewhere,
         NoVolume,
+        VolumeLimit,
         Spread,
         PodAffinity,
         PodAntiAffinity,

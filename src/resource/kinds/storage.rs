@@ -138,9 +138,27 @@ pub(super) const STORAGE_CLASS: Kind = Kind {
         set_defaults: defaults::class,
         validate: storage::class,
         validate_update: storage::class_update,
+        warn: class_warnings,
         ..Rules::DEFAULT
     },
 };
+
+/// Names the fields that only the provisioner of a storage driver reads.
+fn class_warnings(class: &Value, current: Option<&Value>) -> Vec<String> {
+    let is_ignored = |field: &&str| {
+        class["provisioner"] == crate::cache::storage::LOCAL_PATH
+            && class[*field]
+                .as_array()
+                .is_some_and(|items| !items.is_empty())
+            && current.is_none_or(|current| current[*field] != class[*field])
+    };
+    let fields = ["allowedTopologies", "mountOptions"]
+        .into_iter()
+        .filter(is_ignored);
+    fields
+        .map(|field| format!("{field}: not served by Kagero yet; ignored"))
+        .collect()
+}
 
 /// Whether this is the default StorageClass, which is used for claims that do not name a class.
 fn is_default_class(class: &Value) -> bool {

@@ -1,5 +1,4 @@
-//! The API definitions of the objects that CSI storage drivers use. Kagero stores these objects but does not act on
-//! them. Drivers and tools must run their own controllers for that.
+//! The API definitions of the objects that storage drivers (CSI) use.
 
 use serde_json::{Value, json};
 
@@ -21,9 +20,7 @@ const BASE_STORAGE_KIND: Kind = Kind {
         expects_resource_version: true,
         metadata_through_status: &[],
         returns_deleted_object: true,
-        no_effect_reason: Some(
-            "Kagero only keeps it: nothing acts on it unless a storage driver does",
-        ),
+
         ..Rules::DEFAULT
     },
     ..BASE_KIND
@@ -129,6 +126,7 @@ pub(super) const CSI_STORAGE_CAPACITY: Kind = Kind {
     },
     rules: Rules {
         returns_deleted_object: false,
+        no_effect_reason: Some("Kagero only keeps it: the scheduler does not read it"),
         validate: |object, causes| {
             if object["storageClassName"]
                 .as_str()

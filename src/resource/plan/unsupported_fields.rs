@@ -41,6 +41,8 @@ enum Handling {
     Info(#[expect(dead_code, reason = "for readers of the table")] &'static str),
     /// The fields are ignored, and the client is warned.
     Warned(When),
+    /// Only a storage driver acts on the fields, and the object does not say whether it gets one. The client is told.
+    ForDrivers,
     /// The fields describe a volume that no node can create. The client is warned that the pod will not start.
     BlocksPod(When),
     /// The request is refused, because ignoring the fields would be unsafe. The string says what would go wrong with
@@ -56,7 +58,7 @@ type FieldRow = (&'static str, Handling);
 /// fields).
 type TypeEntry = (&'static str, &'static str, &'static [FieldRow]);
 
-use Handling::{BlocksPod, Info, Refused, Warned};
+use Handling::{BlocksPod, ForDrivers, Info, Refused, Warned};
 use When::{Is, IsNot, NonEmpty};
 
 /// The whole table, in several parts. Each part is sorted by type name.
@@ -79,7 +81,6 @@ const APP_PROTOCOL: FieldRow = (
     "appProtocol",
     Info("tells clients and proxies which protocol a port uses"),
 );
-const SPEC_FOR_STORAGE_DRIVERS: FieldRow = ("spec", Info("only storage drivers act on it"));
 
 /// The types that are not in one of the submodules. Sorted by name, for binary search.
 static OTHER_TYPES: &[TypeEntry] = &[
@@ -91,30 +92,40 @@ static OTHER_TYPES: &[TypeEntry] = &[
     ),
     ("Binding", "apiVersion kind metadata target", &[]),
     ("BoundObjectReference", "apiVersion kind name uid", &[]),
+    ("CSIDriver", "apiVersion kind metadata spec", &[]),
     (
-        "CSIDriver",
-        "apiVersion kind metadata",
-        &[SPEC_FOR_STORAGE_DRIVERS],
+        "CSIDriverSpec",
+        "attachRequired fsGroupPolicy podInfoOnMount volumeLifecycleModes",
+        &[
+            (
+                "nodeAllocatableUpdatePeriodSeconds preventPodSchedulingIfMissing requiresRepublish \
+                 serviceAccountTokenInSecrets storageCapacity tokenRequests",
+                Warned(NonEmpty),
+            ),
+            (
+                "seLinuxMount",
+                Info("Kagero's containers have no SELinux labels"),
+            ),
+        ],
     ),
     (
         "CSINode",
         "apiVersion kind metadata",
-        &[SPEC_FOR_STORAGE_DRIVERS, STATUS],
+        &[
+            (
+                "spec",
+                Info("written for the node, from what its drivers say"),
+            ),
+            STATUS,
+        ],
     ),
     (
         "CSIPersistentVolumeSource",
-        "nodeStageSecretRef readOnly volumeAttributes",
-        &[
-            (
-                "driver",
-                BlocksPod(IsNot(&["nfs.csi.k8s.io", "smb.csi.k8s.io"])),
-            ),
-            (
-                "controllerExpandSecretRef controllerPublishSecretRef fsType nodeExpandSecretRef nodePublishSecretRef \
-                 volumeHandle",
-                Info("for drivers that make or attach volumes"),
-            ),
-        ],
+        "driver fsType nodeExpandSecretRef nodePublishSecretRef nodeStageSecretRef readOnly volumeAttributes volumeHandle",
+        &[(
+            "controllerExpandSecretRef controllerPublishSecretRef",
+            Info("the driver's controllers read them"),
+        )],
     ),
     (
         "CSIStorageCapacity",
@@ -123,6 +134,11 @@ static OTHER_TYPES: &[TypeEntry] = &[
             "capacity maximumVolumeSize nodeTopology storageClassName",
             Info("storage drivers write these fields, and other tools read them"),
         )],
+    ),
+    (
+        "CSIVolumeSource",
+        "driver fsType nodePublishSecretRef readOnly volumeAttributes",
+        &[],
     ),
     ("Capabilities", "add drop", &[]),
     (
@@ -383,7 +399,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
         &[
             (
                 "dataSource dataSourceRef volumeAttributesClassName",
-                Warned(NonEmpty),
+                ForDrivers,
             ),
             ("volumeMode", Warned(IsNot(&["Filesystem"]))),
         ],
@@ -399,7 +415,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
         "accessModes capacity claimRef csi hostPath local mountOptions nfs nodeAffinity persistentVolumeReclaimPolicy \
          storageClassName",
         &[
-            ("volumeAttributesClassName", Warned(NonEmpty)),
+            ("volumeAttributesClassName", ForDrivers),
             ("volumeMode", Warned(IsNot(&["Filesystem"]))),
             (
                 "awsElasticBlockStore azureDisk azureFile cephfs cinder fc flexVolume flocker gcePersistentDisk \
@@ -556,7 +572,10 @@ static OTHER_TYPES: &[TypeEntry] = &[
     (
         "StorageClass",
         "allowVolumeExpansion apiVersion kind metadata parameters provisioner reclaimPolicy volumeBindingMode",
-        &[("allowedTopologies mountOptions", Warned(NonEmpty))],
+        &[(
+            "allowedTopologies mountOptions",
+            Info("for the class's provisioner; the kind's own rules warn if that is Kagero's"),
+        )],
     ),
     ("Subject", "apiGroup kind name namespace", &[]),
     ("Sysctl", "name value", &[]),
@@ -570,9 +589,9 @@ static OTHER_TYPES: &[TypeEntry] = &[
     ),
     (
         "Volume",
-        "configMap downwardAPI emptyDir ephemeral hostPath image name nfs persistentVolumeClaim projected secret",
+        "configMap csi downwardAPI emptyDir ephemeral hostPath image name nfs persistentVolumeClaim projected secret",
         &[(
-            "awsElasticBlockStore azureDisk azureFile cephfs cinder csi fc flexVolume flocker \
+            "awsElasticBlockStore azureDisk azureFile cephfs cinder fc flexVolume flocker \
              gcePersistentDisk gitRepo glusterfs iscsi photonPersistentDisk \
              portworxVolume quobyte rbd scaleIO storageos vsphereVolume",
             BlocksPod(NonEmpty),
@@ -581,7 +600,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
     (
         "VolumeAttachment",
         "apiVersion kind metadata",
-        &[SPEC_FOR_STORAGE_DRIVERS, STATUS],
+        &[("spec", Info("the driver's attacher acts on it")), STATUS],
     ),
     (
         "VolumeMount",

@@ -195,7 +195,7 @@ async fn server_side_apply_takes_over_the_fields_of_client_side_apply() {
     }
 }
 
-/// For some kinds, such as CSIDriver, Kagero stores the objects but does not act on them. `kubectl explain` says so.
+/// For some kinds, such as CSIStorageCapacity, Kagero stores the objects but does not act on them. `kubectl explain` says so.
 #[actix_web::test]
 async fn kubectl_approves_certificates_and_explains_kinds_that_are_only_stored() {
     let pem =
@@ -213,7 +213,7 @@ async fn kubectl_approves_certificates_and_explains_kinds_that_are_only_stored()
             .prints("alice approved");
         kubectl.run("get csr alice").await.prints("Approved");
         kubectl
-            .run("explain csidriver")
+            .run("explain csistoragecapacity")
             .await
             .prints("Kagero only keeps it");
     }

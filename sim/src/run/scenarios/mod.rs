@@ -11,6 +11,7 @@ mod abandoned_claim;
 mod cloud_tells;
 mod config_map;
 mod deleted_owners;
+mod disks;
 mod everything_lost;
 mod evict_in_turn;
 mod follower_lost;
@@ -377,6 +378,13 @@ pub const ALL: &[Scenario] = &[
         plan: spot_storm::plan_with_notices,
         required_coverage: spot_storm::NOTICES_REQUIRED_COVERAGE,
         play: |world| Box::pin(spot_storm::play(world)),
+    },
+    Scenario {
+        name: "disks",
+        description: "a storage driver's disks follow their pods through evictions and partitions, and never have two writers",
+        plan: disks::plan,
+        required_coverage: disks::REQUIRED_COVERAGE,
+        play: |world| Box::pin(disks::play(world)),
     },
     Scenario {
         name: "unique_pods",

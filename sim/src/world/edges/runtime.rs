@@ -12,8 +12,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use kagero_agent::{
-    ContainerRecord, ContainerSpec, ContainerState, Inventory, Leases, Limits, PodRef, PodUsage,
-    SandboxRecord, SandboxSpec, Volume, VolumeContent,
+    ContainerRecord, ContainerSpec, ContainerState, Inventory, Leases, Limits, MountSource, PodRef,
+    PodUsage, SandboxRecord, SandboxSpec, Volume, VolumeContent,
 };
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
@@ -29,7 +29,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use super::folders::STORAGE_DIR;
-use crate::world::edges::{EdgeBug, SimClock, VolumeWriter};
+use crate::world::edges::{EdgeBug, MOUNTS, SimClock, VolumeWriter};
 use crate::world::machine::{Machine, SIGKILL_EXIT_CODE};
 
 /// Minimum time to create a sandbox; the maximum is three times this (measured with Docker: 200–225 ms on two cores).
@@ -103,6 +103,16 @@ impl FakeRuntime {
 fn claimed_folder(volumes: &[Volume]) -> Option<(&str, &str)> {
     volumes.iter().find_map(|volume| match &volume.content {
         VolumeContent::Folder { path } => Some((&*volume.name, path.strip_prefix(STORAGE_DIR)?)),
+        _ => None,
+    })
+}
+
+/// The same for a mount of the storage driver. Scenarios mount a disk at `/NAME`.
+fn mounted_disk(spec: &ContainerSpec) -> Option<(&str, &str)> {
+    spec.mounts.iter().find_map(|mount| match &mount.source {
+        MountSource::HostPath { path, .. } if path.starts_with(MOUNTS) => {
+            Some((mount.target.strip_prefix('/')?, path.as_str()))
+        }
         _ => None,
     })
 }
@@ -244,6 +254,12 @@ impl ContainerRuntime for FakeRuntime {
             if !contents.sandboxes.contains_key(&spec.sandbox_id) {
                 return Err(StartError::NoSandbox(spec.sandbox_id.clone()));
             }
+            let disk = mounted_disk(spec);
+            assert!(
+                disk.is_none_or(|(_, folder)| contents.mounts.contains_key(folder)),
+                "{} starts without its disk",
+                spec.pod.name
+            );
             let id = contents.new_id("container");
             let record = ContainerRecord {
                 id: id.clone(),
@@ -262,7 +278,9 @@ impl ContainerRuntime for FakeRuntime {
             contents.start_times.insert(id.clone(), now);
             contents.environments.insert(id.clone(), spec.env.clone());
             let volumes = contents.volumes.get(&spec.pod.uid);
-            if let Some((claim, folder)) = volumes.and_then(|volumes| claimed_folder(volumes)) {
+            if let Some((claim, folder)) =
+                volumes.and_then(|volumes| claimed_folder(volumes)).or(disk)
+            {
                 let writer = VolumeWriter {
                     pod: spec.pod.clone(),
                     claim: claim.to_owned(),

@@ -7,7 +7,7 @@
 //! | PersistentVolume on the worker | set its generation; say whether its folder is missing; remove its folder's finalizer |
 //! | announcement of a found folder | create it for one of the worker's claims; delete it |
 //! | one of the worker's claims | ask for another node; remove the operator's choice of a folder; answer a request for a backup |
-//! | the worker's Node | list the resources of its device plug-ins; say whether it serves Ingresses, and offer to hold moving addresses, if its token allows that |
+//! | the worker's Node | report its storage drivers; list the resources of its device plug-ins; say whether it serves Ingresses, and offer to hold moving addresses, if its token allows that |
 //! | the status of the worker's Node | set and remove the counts of its device plug-ins |
 //! | Event | create it about the worker's Node, volumes or claims |
 //!
@@ -23,6 +23,7 @@ use kagero_control::volumes::found::{self, FoundFolder};
 use kagero_control::volumes::local_path::{should_provision, volume_name};
 use kagero_control::volumes::refill::{FOLDER_MISSING, former_nodes};
 use kagero_control::{EventSource, Level, event};
+use kagero_csi::report::{REPORT, REPORT_BYTES_MAX};
 use kagero_records::claim_backups::{Backup, ClaimBackups};
 use kagero_records::devices::PLUGIN_RESOURCES;
 use kagero_resource::cache::addresses::{OFFER, OFFER_BYTES_MAX};
@@ -129,12 +130,13 @@ pub(super) fn rebuild(
             check_patch(patch, &[], |name, value| {
                 let bytes_max = match name {
                     PLUGIN_RESOURCES => return devices::is_list_of_resources(value),
+                    REPORT => REPORT_BYTES_MAX,
                     SERVES_INGRESS | SERVES_OWN_ADDRESSES => 16,
                     OFFER => OFFER_BYTES_MAX,
                     _ => return false,
                 };
                 let fits = value.as_str().is_some_and(|text| text.len() <= bytes_max);
-                worker.may_serve_ingresses() && (fits || value.is_null())
+                (name == REPORT || worker.may_serve_ingresses()) && (fits || value.is_null())
             })?;
             (patch, revision)
         }

@@ -98,7 +98,7 @@ fn stored<'a>(cache: &'a Cache, refill: &Refill) -> Option<&'a ObjectMeta> {
     (meta.uid == refill.volume.metadata.uid).then_some(meta)
 }
 
-fn has_ended(lease: Duration, silence: Duration) -> bool {
+pub(super) fn has_ended(lease: Duration, silence: Duration) -> bool {
     silence > lease + lease / CLOCK_MARGIN_DIVISOR + KILL_MARGIN
 }
 

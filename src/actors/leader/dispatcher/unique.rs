@@ -20,6 +20,7 @@ use kagero_raft::Term;
 use kagero_resource::cache::pods::{is_unique, node_name};
 use kagero_resource::{Cache, ObjectKey, Reply, Request, Status, Verb};
 
+use super::drivers::has_leased_disk;
 use super::{Dispatcher, LeaderState};
 use crate::session::notifications::NodeReplied;
 use crate::session::{Assign, GrantLease};
@@ -60,7 +61,9 @@ struct Release {
 impl LeaderState {
     /// Whether the node has a unique pod, or a volume that may fail over.
     pub(super) fn needs_lease(&self, node: &str) -> bool {
-        self.cache.has_unique_pods_on(node) || self.failovers.concern(node)
+        self.cache.has_unique_pods_on(node)
+            || self.failovers.concern(node)
+            || has_leased_disk(&self.cache, node)
     }
 
     /// Whether it is certain that no node has run this pod before. That is the case if this leader bound the pod in

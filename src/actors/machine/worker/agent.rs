@@ -72,6 +72,7 @@ pub mod pushed_images;
 mod services;
 mod slow_queue;
 pub mod space;
+pub mod storage;
 mod streams;
 mod tokens;
 
@@ -171,6 +172,8 @@ pub struct NodeAgent {
     tokens: Tokens,
     /// The sandbox starts that wait for the NetworkPolicies; `None` once the policies are enforced.
     held_starts: Option<policies::HeldStarts>,
+    /// `None` on a node that serves no storage drivers.
+    storage: Option<storage::Storage>,
 }
 
 impl NodeAgent {
@@ -212,6 +215,7 @@ impl NodeAgent {
             devices: None,
             tokens: Tokens::default(),
             held_starts: None,
+            storage: None,
         }
     }
 
@@ -275,6 +279,7 @@ impl Actor for NodeAgent {
         };
         ctx.spawn(watch.into_actor(self));
         every(ctx, TICK_INTERVAL, |agent, ctx| {
+            agent.scan_registries(ctx);
             agent.step(Input::Tick, ctx);
             agent.follow_devices();
         });
@@ -368,10 +373,15 @@ impl NodeAgent {
         // This clock keeps counting while the machine is suspended, because leases expire meanwhile.
         let now = self.clock.since_boot();
         self.open_fence();
+        let may_change_pods = matches!(input, Input::Desired(_));
         let actions = self.agent.step(input, now, self.clock.wall_time());
+        if may_change_pods {
+            self.find_registries();
+        }
         self.save_leases();
         self.update_fence();
         self.perform(actions, ctx);
+        self.follow_storage(ctx);
     }
 
     fn perform(&mut self, actions: Vec<Action>, ctx: &mut Context<Self>) {

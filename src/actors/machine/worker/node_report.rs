@@ -29,7 +29,8 @@ use prometheus::{Registry, TextEncoder};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{sleep, timeout};
 
-use self::volumes::{ClaimStats, ClaimUse, VolumeMeter};
+pub(super) use self::volumes::Measuring;
+use self::volumes::{ClaimStats, ClaimUse, Gauges, VolumeMeter};
 
 /// How long a report may take, with the wait for earlier ones. The node that asks waits 20 s.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -107,6 +108,7 @@ impl Reporter {
         self: Rc<Self>,
         report: NodeReport,
         agent: &Agent,
+        gauges: Gauges<'_>,
     ) -> impl Future<Output = Result<Exec, Status>> + use<> {
         let sample = Sample {
             node: agent.node().name.clone(),
@@ -116,7 +118,7 @@ impl Reporter {
         };
         let claims = match report {
             NodeReport::Metrics | NodeReport::Summary => {
-                volumes::claims_of(agent.running_pods(), self.runtime.volume_store())
+                volumes::claims_of(agent.running_pods(), self.runtime.volume_store(), gauges)
             }
             NodeReport::Cadvisor | NodeReport::Resource => Vec::new(),
         };
@@ -144,8 +146,9 @@ impl Reporter {
     pub(super) fn space(
         self: Rc<Self>,
         agent: &Agent,
+        gauges: Gauges<'_>,
     ) -> impl Future<Output = (Option<Supply>, Vec<VolumeSpace>)> + use<> {
-        let claims = volumes::claims_of(agent.running_pods(), self.runtime.volume_store());
+        let claims = volumes::claims_of(agent.running_pods(), self.runtime.volume_store(), gauges);
         async move {
             let ((disk, _), claims) =
                 futures::join!(self.runtime.disk_usage(&[]), self.volumes.measure(claims));

@@ -2,18 +2,21 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::storage::v1::VolumeAttachment;
+use kagero_csi::attachment::Attachment;
+use kagero_csi::volumes::DriverVolume;
 use kagero_records::claim_backups::NAME_PREFIX;
 use kagero_records::volume_leases::FAILOVER_CONDITION as CONDITION;
 use kagero_records::volume_leases::{FAILOVER_AFTER, LEASE, VolumeLease};
 use kagero_resource::cache::nodes::is_ready;
-use kagero_resource::cache::storage::{annotation, claims_of};
+use kagero_resource::cache::storage::{LOCAL_PATH, annotation, claims_of, class_of};
 use kagero_resource::cache::{Cached, Change, PodSummary};
 use kagero_resource::request::time;
 use kagero_resource::{Cache, ObjectKey};
 use rand::RngCore;
 use serde_json::json;
 
-use super::{Bound, Obstacle, asked_seconds, plan};
+use super::{Bound, Obstacle, asked_seconds, lease_seconds, plan};
 use crate::patches::version_precondition;
 use crate::volumes::{EventBuilder, WRITER};
 use crate::{Controller, Level, Outcome, ReconcileError};
@@ -81,8 +84,16 @@ impl Controller for Failovers {
                     .list::<PersistentVolumeClaim>()
                     .filter(|(key, claim)| {
                         asks(claim)
-                            && Bound::of(cache, key).is_some_and(|bound| bound.node() == name)
+                            && Bound::of(cache, key).is_some_and(|bound| {
+                                bound.node() == name || DriverVolume::of(bound.volume).is_some()
+                            })
                     });
+                claims.map(|(key, _)| key.clone()).collect()
+            }
+            VolumeAttachment::KIND_PREFIX => {
+                let claims = cache
+                    .list::<PersistentVolumeClaim>()
+                    .filter(|(_, claim)| asks(claim));
                 claims.map(|(key, _)| key.clone()).collect()
             }
             "configmaps" => {
@@ -135,7 +146,7 @@ impl Controller for Failovers {
         let write = |condition| {
             WRITER.merge_status::<PersistentVolumeClaim>(key, json!({ "conditions": [condition] }))
         };
-        match verdict(claim, bound) {
+        match verdict(cache, claim, bound) {
             None if told.is_some() => {
                 outcome.write(write(json!({"type": CONDITION, "$patch": "delete"})));
             }
@@ -161,6 +172,7 @@ impl Controller for Failovers {
 
 /// The level, the reason and the message of what the user must know.
 fn verdict(
+    cache: &Cache,
     claim: &PersistentVolumeClaim,
     bound: Option<Bound<'_>>,
 ) -> Option<(Level, &'static str, String)> {
@@ -175,8 +187,23 @@ fn verdict(
         )
     };
     let Some(bound) = bound else {
-        return asked_seconds(&claim.metadata).err().map(impossible);
+        let is_folder = class_of(cache, claim).is_none_or(|class| class.provisioner == LOCAL_PATH);
+        let seconds = if is_folder {
+            asked_seconds
+        } else {
+            lease_seconds
+        };
+        return seconds(&claim.metadata).err().map(impossible);
     };
+    if let Some(disk) = DriverVolume::of(bound.volume).filter(|it| it.needs_attaching(cache)) {
+        return match disk_lease(cache, claim, disk) {
+Ok(lease) => lease.map(|time| {
+let message = format!("If the disk's machine is without a leader for {time:#}, the pods are killed, and the disk follows them");
+(Level::Normal, READY, message)
+}),
+Err(why) => Some(impossible(why)),
+};
+    }
     let name = bound.node();
     let node = bound.cache.get::<Node>(&ObjectKey::new("", name));
     Some(match plan(bound.cache, bound.key) {
@@ -195,4 +222,27 @@ fn verdict(
         ),
         Err(why) => impossible(why),
     })
+}
+
+/// The lease of a storage driver's disk; `None` while no machine has it.
+fn disk_lease(
+    cache: &Cache,
+    claim: &PersistentVolumeClaim,
+    disk: DriverVolume<'_>,
+) -> Result<Option<SignedDuration>, Obstacle> {
+    let seconds = lease_seconds(&claim.metadata)?;
+    let mut lease = None;
+    for attachment in
+        Attachment::of_volume(cache, &disk.unique_name()).filter(|it| !it.is_leaving())
+    {
+        if attachment.lease_seconds() != Some(seconds) {
+            return Err(Obstacle::Lasting(format!(
+                "node {} has its disk without that lease. The lease is set when the disk is attached, so stop its pods \
+                 until the VolumeAttachment is gone. It also needs the runtime `kagero` or `process`",
+                attachment.node()
+            )));
+        }
+        lease = Some(SignedDuration::from_secs(seconds.into()));
+    }
+    Ok(lease)
 }

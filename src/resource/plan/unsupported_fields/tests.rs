@@ -284,9 +284,12 @@ fn the_number_of_warnings_is_limited() {
 
 #[test]
 fn creating_an_object_that_has_no_effect_gives_a_warning() {
-    let kind = find("storage.k8s.io", "v1", "csidrivers").unwrap();
-    let object = json!({"spec": {}});
-    let why = format!("CSIDriver: {}", kind.rules.no_effect_reason.unwrap());
+    let kind = find("storage.k8s.io", "v1", "csistoragecapacities").unwrap();
+    let object = json!({"storageClassName": "c"});
+    let why = format!(
+        "CSIStorageCapacity: {}",
+        kind.rules.no_effect_reason.unwrap()
+    );
     assert_eq!(warnings(kind, &object, None), [why]);
     assert_eq!(warnings(kind, &object, Some(&object)), [""; 0]);
 }

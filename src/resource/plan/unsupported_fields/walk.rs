@@ -17,6 +17,7 @@ use crate::validate::pod_warnings;
 /// warnings, a client can fix the reported fields and send the object again.
 const WARNINGS_MAX: usize = 100;
 const IGNORED_WARNING: &str = "not served by Kagero yet; ignored";
+const FOR_DRIVERS_WARNING: &str = "only a storage driver acts on it; ignored for other volumes";
 const BLOCKS_POD_WARNING: &str = "not served by Kagero yet; the pod will not start";
 
 /// The types that can contain an unsupported field, directly or in a nested object. All other types are skipped, which
@@ -193,6 +194,7 @@ impl Walk<'_> {
         match handling {
             Handling::Info(_) => {}
             Handling::Warned(_) => self.warn(format!("{path}: {IGNORED_WARNING}")),
+            Handling::ForDrivers => self.warn(format!("{path}: {FOR_DRIVERS_WARNING}")),
             Handling::BlocksPod(_) => self.warn(format!("{path}: {BLOCKS_POD_WARNING}")),
             Handling::Refused(_, why) => {
                 let detail = format!("not served by Kagero yet, and not ignored: {why}");
@@ -213,6 +215,7 @@ impl Handling {
     fn is_triggered_by(self, value: &Value) -> bool {
         match self {
             Self::Info(_) => false,
+            Self::ForDrivers => When::NonEmpty.matches(value),
             Self::Warned(when) | Self::BlocksPod(when) | Self::Refused(when, _) => {
                 when.matches(value)
             }

@@ -26,6 +26,7 @@ impl Handler<AssignPods> for NodeAgent {
         if let Err(refused) = self.check_assignment(leader_term, full) {
             return Box::pin(fut::ready(Err(refused)));
         }
+        let orders = super::storage::take_orders(&mut assign);
         let is_compact = |uid: &str| self.agent.is_compact(uid);
         let (upsert, skipped) = self.known_pods.split(&assign, is_compact);
         let uids: Vec<Uid> = upsert.iter().map(|pod| pod.uid.clone()).collect();
@@ -44,6 +45,7 @@ impl Handler<AssignPods> for NodeAgent {
             desired.unreadable.extend(skipped);
             let now = agent.clock.wall_time();
             agent.tokens.add_pod_data_to(&mut desired, now);
+            agent.set_orders(orders, ctx);
             agent.step(Input::Desired(desired), ctx);
             agent.ask_for_tokens(ctx);
             Ok(())

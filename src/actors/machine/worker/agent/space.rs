@@ -18,7 +18,7 @@ impl Handler<MeasureSpace> for NodeAgent {
         let measuring = self
             .reporter
             .clone()
-            .map(|reporter| reporter.space(&self.agent));
+            .map(|reporter| reporter.space(&self.agent, &self.driver_gauges()));
         Box::pin(async move {
             match measuring {
                 Some(measuring) => measuring.await,

@@ -81,7 +81,8 @@ impl Handler<ConnectStream> for NodeAgent {
         match request.target {
             StreamTarget::Node(report) => {
                 let reporter = self.reporter.clone();
-                let computing = reporter.map(|reporter| reporter.report(report, &self.agent));
+                let computing = reporter
+                    .map(|reporter| reporter.report(report, &self.agent, &self.driver_gauges()));
                 let no_reports = || Status::unavailable("this node serves no metrics");
                 Cancellable::new(async move { computing.ok_or_else(no_reports)?.await })
             }

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{LocalBoxFuture, join_all};
 use kagero_agent::{Assignment, Data};
 use kagero_env::runtime::stats::FileSystemStats;
 use kagero_env::volumes::{VolumeStore, run_blocking};
@@ -34,9 +34,15 @@ pub(super) struct PodClaim {
 /// A claim in a pod, and the figures of its file system.
 pub(super) type ClaimStats = (PodClaim, FileSystemStats);
 
+/// A storage driver's measurement. It begins when it is awaited.
+pub(crate) type Measuring = LocalBoxFuture<'static, Option<FileSystemStats>>;
+/// Given a pod's UID and a volume's name, returns the measurement if the volume is a driver's.
+pub(super) type Gauges<'a> = &'a dyn Fn(&str, &str) -> Option<Measuring>;
+
 /// A claim in a pod, and what tells where its files are.
 pub(super) struct ClaimUse {
     claim: PodClaim,
+    by_driver: Option<Measuring>,
     /// The PersistentVolume.
     volume: Arc<Data>,
     /// Where the volume is mounted, if it is on a file server.
@@ -47,6 +53,7 @@ pub(super) struct ClaimUse {
 pub(super) fn claims_of<'a>(
     pods: impl Iterator<Item = &'a Assignment>,
     store: Option<&VolumeStore>,
+    gauges: Gauges<'_>,
 ) -> Vec<ClaimUse> {
     let mut claims = Vec::new();
     for assignment in pods.filter(|assignment| !assignment.claims.is_empty()) {
@@ -58,6 +65,7 @@ pub(super) fn claims_of<'a>(
             Some(ClaimUse {
                 volume: Arc::clone(assignment.claims.get(&claim)?),
                 mount_point: store?.path(&pod_uid, &volume.name),
+                by_driver: gauges(&pod_uid, &volume.name),
                 claim: PodClaim {
                     namespace: metadata.namespace.clone()?,
                     claim,
@@ -71,12 +79,15 @@ pub(super) fn claims_of<'a>(
 }
 
 impl ClaimUse {
-    fn measure(&self) -> Option<FileSystemStats> {
+    async fn measure(self) -> Option<FileSystemStats> {
+        if let Some(measuring) = self.by_driver {
+            return measuring.await;
+        }
         let spec = self.volume.volume_spec()?;
         let folder = spec.local.map(|source| source.path);
         let folder = folder.or(spec.host_path.map(|source| source.path));
         let path = folder.map_or_else(|| self.mount_point.clone(), PathBuf::from);
-        FileSystemStats::read(&path).ok()
+        run_blocking(move || FileSystemStats::read(&path).ok()).await
     }
 }
 
@@ -115,7 +126,7 @@ impl VolumeMeter {
         let (sender, stats) = oneshot::channel();
         let (hanging, measured_key) = (Rc::clone(&self.hanging), key.clone());
         kagero_env::task::spawn(async move {
-            let stats = run_blocking(move || claim.measure()).await;
+            let stats = claim.measure().await;
             hanging.borrow_mut().remove(&measured_key);
             // An error means that the measurement came too late.
             let _ = sender.send(stats);
