@@ -65,7 +65,7 @@ class Server:
         data = body if body is None or isinstance(body, bytes) else json.dumps(body, separators=(",", ":")).encode()
         for _ in range(2):
             if not getattr(self.local, "connection", None):
-                self.local.connection = http.client.HTTPSConnection(self.address, context=self.tls, timeout=20)
+                self.local.connection = http.client.HTTPSConnection(self.address, context=self.tls, timeout=90)
             try:
                 self.local.connection.request(method, path, data, headers)
                 answer = self.local.connection.getresponse()

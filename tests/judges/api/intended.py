@@ -28,6 +28,7 @@ INTENDED = {
         r"differs\tupdates\tCSIDriver#1 .*\t\.metadata\.generation[^;]*$",
     ],
     "lenient-requests": [
+        r"accepts\t(mistakes|updates)\tHorizontalPodAutoscaler#\d spec\.scaleTargetRef\.apiVersion .*specify API group",
         r"accepts\tlists\t(limit=|ReplicaSet by status\.replicas)\t",
         r"accepts\trequests\tAccept: application/\*",
         r"accepts\t(mistakes|updates)\tHorizontalPodAutoscaler#1 spec\.behavior\.scaleDown\.(policies|selectPolicy)",
@@ -40,7 +41,11 @@ INTENDED = {
         r"differs\tdefaults\tAPIService#0\t(\.status\.conditions[^;]*(; |$))+$",
     ],
     "managed-fields": [
-        r"differs\t\w+\t(Event#2|HorizontalPodAutoscaler#2)\b[^\t]*\t\.metadata\.managedFields\.judge Update [^;]*$"
+        r"differs\t\w+\t(Event#2|HorizontalPodAutoscaler#2)\b[^\t]*\t\.metadata\.managedFields\.judge Update [^;]*$",
+        r"differs\t\w+\t[^\t]*\t[^;]*managedFields[^;]*\.f:(topologyKeys|dataSourceRef\.f:apiGroup): {} / absent$",
+        r"differs\t\w+\tEndpointSlice#1 ports (= \[\]|removed)\t[^;]*managedFields[^;]*\.f:ports: {} / absent$",
+        r"differs\t\w+\tIPAddress#\d\t[^;]*managedFields[^;]*\.f:parentRef\.\.: {} / absent$",
+        r"differs\tupdates\tNamespace#1 spec\.finalizers[^\t]*\t[^;]*managedFields[^;]*: absent / {}$",
     ],
     "newer-fields": [r"differs\t\w+\tCSINode#\d[^\t]*\t\.status: absent / {}$"],
     "node-pod-range": [
