@@ -117,7 +117,7 @@ class Machine:
 
     def power_off(self) -> None:
         """Also removes what the real machine's kernel would keep: the cgroups."""
-        if not self.first:
+        if not self.first or self.first.poll() is not None:
             return
         cgroups = set()
         for file in Path("/proc").glob("[0-9]*/cgroup"):

@@ -43,12 +43,11 @@ def explain(story: Story) -> None:
 
 def main(side: str, case: str, folder: str) -> None:
     os.umask(0o022)
-    files = Path(os.environ["TMPDIR"])
     if case == "nfs":
         nfs.prepare_host(Path(folder, "packages"))
     else:
-        prepare_host(files)
-    machine = {"kubelet": Kubelet, "kagero": Kagero}[side](files, Path(folder))
+        prepare_host(Path(os.environ["TMPDIR"]))
+    machine = {"kubelet": Kubelet, "kagero": Kagero}[side](Path(os.environ["TMPDIR"]), Path(folder))
     story, failure = Story(machine), None
     try:
         story.boot()
