@@ -14,13 +14,16 @@ RULES: dict[str, Callable[[Difference], bool]] = {
     ),
     "driver-tokens": lambda each: (
         (each.key.endswith("csi.storage.k8s.io/serviceAccount.tokens") and each.kagero is None)
-        or (each.key == "warnings" and each.kubelet is None and is_about_tokens(json.loads(each.kagero)))
+        or (each.key == "warnings" and each.kubelet is None and are_about("spec.tokenRequests", each.kagero))
+    ),
+    "port-name-warning": lambda each: (
+        each.key == "warnings" and each.kagero is None and are_about("duplicate port name", each.kubelet)
     ),
 }
 
 
-def is_about_tokens(warnings: list[str]) -> bool:
-    return all("spec.tokenRequests" in each for each in warnings)
+def are_about(topic: str, warnings: str) -> bool:
+    return all(topic in each for each in json.loads(warnings))
 
 
 def name_of(difference: Difference) -> str | None:
