@@ -11,8 +11,10 @@ use kagero_io::tcp::Tcp;
 use kagero_io::tls::TlsClient;
 use kagero_trust::{
     ADMINS, Authorities, CertificateUsage, ClusterSecret, LeafSpec, Realm, SERVER_NAME,
-    certificate_pem, key_pem,
+    certificate_pem,
 };
+use p256::pkcs8::DecodePrivateKey;
+use x509_cert::der::pem::{LineEnding, encode_string};
 
 /// How far in the past the validity of a new certificate begins. A node's clock may be a day behind.
 const BACKDATE_PERIOD: Duration = Duration::from_secs(2 * 24 * 3_600);
@@ -62,7 +64,7 @@ impl Credentials {
                     .iter()
                     .map(|der| certificate_pem(der))
                     .collect(),
-                key_pem(&certificate.key),
+                sec1_pem(&certificate.key).context("encoding the certificate's key")?,
             )),
         })
     }
@@ -95,4 +97,10 @@ impl Credentials {
         let authorities = self.authorities.as_bytes();
         TlsClient::new(Rc::new(Tcp), authorities, identity, self.name_of(address))
     }
+}
+
+/// Converts a P-256 key from PKCS #8 to SEC 1. Java's client fabric8 takes a key in any other form for an RSA key.
+fn sec1_pem(der: &[u8]) -> Option<String> {
+    let key = p256::SecretKey::from_pkcs8_der(der).ok()?;
+    encode_string("EC PRIVATE KEY", LineEnding::LF, &key.to_sec1_der().ok()?).ok()
 }
