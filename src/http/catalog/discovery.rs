@@ -1,11 +1,13 @@
 //! Discovery: the server's version, and its API groups, versions and resources.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use actix_web::http::Method;
 use actix_web::http::header::ACCEPT;
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use bytes::Bytes;
+use kagero_protocol::messages::Consistency;
 use kagero_resource::custom::{self, Resource};
 use kagero_resource::discovery;
 use kagero_resource::discovery::extensions::{self, Extension};
@@ -21,10 +23,17 @@ use crate::request::accept::{self, DiscoveryForm};
 use crate::request::call::header;
 use crate::response::answer::{self, Answer};
 
+/// How long `/version` waits for the state. It must also answer on a node that has not joined.
+const VERSION_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// `/version`. Clients compare the server's version with their own. Google's kubectl wrapper uses the version to select
 /// a kubectl binary.
 pub(crate) async fn version(context: web::Data<Context>) -> Answer {
-    let view = (context.state.newest_view)();
+    let reading = context.view(Consistency::AtLeast(0));
+    let view = tokio::time::timeout(VERSION_TIMEOUT, reading)
+        .await
+        .ok()
+        .and_then(Result::ok);
     // A node that lacks the state must not report more than its cluster may.
     let version = view.map_or(ReportedVersion::OLDEST, |it| ReportedVersion::in_view(&it));
     Ok(answer::value(&json!({

@@ -434,7 +434,7 @@ fn an_annotation_silences_an_object_or_its_namespace() {
 fn a_stored_probe_with_a_host_is_named_where_a_new_one_would_be_refused() {
     let mut lab = Lab::new();
     lab.workload("deployments.apps", "web", Some(0));
-    let container = json!({"name": "c", "image": "i", "livenessProbe": {"tcpSocket": {"host": "127.0.0.1", "port": 22}}});
+    let container = json!({"name": "c", "image": "i", "resources": {}, "livenessProbe": {"tcpSocket": {"host": "127.0.0.1", "port": 22}}});
     lab.world.merge(
         "deployments.apps/default/web",
         json!({"spec": {"template": {"spec": {"containers": [container]}}}}),

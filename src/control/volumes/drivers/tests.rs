@@ -558,8 +558,7 @@ fn a_lease_holds_from_the_next_attachment_and_the_claim_says_so() {
 #[test]
 fn a_revoked_worker_keeps_its_disk_and_its_word_counts_only_for_its_own_pods() {
     let mut lab = Lab::new(json!({}));
-    let contact =
-        json!({"metadata": {"annotations": {CONTACT: json!({"token": "t"}).to_string()}}});
+    let contact = json!({"metadata": {"annotations": {CONTACT: json!({"api": "", "token": "t"}).to_string()}}});
     lab.world.merge("nodes//n1", contact);
     lab.add_pod("old", "n1");
     assert_eq!(
@@ -598,7 +597,7 @@ fn after_a_reboot_a_refused_mount_renews_the_attachment_unless_a_pod_runs() {
             lab.world
                 .cache
                 .list::<VolumeAttachment>()
-                .map(|(_, it)| it.metadata.clone())
+                .map(|(_, it)| it.metadata.uid.clone())
                 .collect::<Vec<_>>()
         };
         let before = attachment(&lab);
