@@ -66,5 +66,5 @@ fn a_second_holder_of_an_address_is_found() {
 
 #[test]
 fn a_pod_that_outlives_the_lease_of_its_disk_is_found() {
-    assert_found("disks", EdgeBug::FenceKillsNothing, "under a writer");
+    assert_found("disks", EdgeBug::FenceKillsNothing, "a pod sees old data");
 }

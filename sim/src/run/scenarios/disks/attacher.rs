@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use kagero_client::client::{Client, ClientError, Patch};
 use serde_json::{Value, json};
 
-use crate::run::scenarios::steps::{leader, list_items};
+use crate::run::scenarios::steps::list_items;
 use crate::world::World;
 
 const ATTACHMENTS: &str = "/apis/storage.k8s.io/v1/volumeattachments";
@@ -15,13 +15,22 @@ pub(super) async fn run(world: &World) -> Infallible {
     loop {
         world.sleep_random(200..=1_000).await;
         // The state tells when a request is worth its cost.
-        let Some(leader) = leader(world).filter(|leader| has_work(world, leader)) else {
+        let Some(leader) = newest_leader(world).filter(|leader| has_work(world, leader)) else {
             continue;
         };
         if let Err(error) = serve(world, &world.client(&leader)).await {
             world.trace_line(&format!("the attacher tries again: {error}"));
         }
     }
+}
+
+/// A process that hangs may still take itself for the leader.
+fn newest_leader(world: &World) -> Option<String> {
+    let leaders = world
+        .cluster_views()
+        .into_iter()
+        .filter(|(_, state)| state.soft_state.is_leading);
+    Some(leaders.max_by_key(|(_, state)| state.view.revision())?.0)
 }
 
 fn is_deleted(attachment: &Value) -> bool {
