@@ -92,16 +92,19 @@ pub struct Attachment<'a>(pub &'a VolumeAttachment);
 impl<'a> Attachment<'a> {
     /// `None` also if somebody else has made the object.
     pub fn get(cache: &'a Cache, key: &ObjectKey) -> Option<Self> {
-        let object = cache.get::<VolumeAttachment>(key)?;
+        Self::of(cache.get::<VolumeAttachment>(key)?)
+    }
+
+    /// `None` if somebody else has made the object.
+    pub fn of(object: &'a VolumeAttachment) -> Option<Self> {
         annotation(&object.metadata, VOLUME).map(|_| Self(object))
     }
 
     /// All of the cluster.
     pub fn all(cache: &'a Cache) -> impl Iterator<Item = Self> {
-        let objects = cache
+        cache
             .list::<VolumeAttachment>()
-            .map(|(_, object)| Self(object));
-        objects.filter(|it| annotation(&it.0.metadata, VOLUME).is_some())
+            .filter_map(|(_, object)| Self::of(object))
     }
 
     /// Those of a node.

@@ -136,6 +136,8 @@ pub enum Step {
         mounting: Mounting,
         read_only: bool,
         group_change: Option<GroupChange>,
+        /// The volume is the pod's own, so its driver may fill the folder in place of a mount.
+        is_inline: bool,
     },
     Expand {
         target: String,

@@ -40,6 +40,8 @@ pub struct Settings {
     pub run_dir: PathBuf,
     /// The node's folder on disk.
     pub data_dir: PathBuf,
+    /// Differs for each boot of the machine.
+    pub boot_id: String,
     /// [`FOLDER`], except in tests.
     pub shared_folder: PathBuf,
     /// [`cdi::FOLDERS`], except in tests.
@@ -54,6 +56,7 @@ impl Settings {
         Self {
             run_dir: run_dir.to_owned(),
             data_dir: data_dir.to_owned(),
+            boot_id: std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default(),
             shared_folder: FOLDER.into(),
             cdi_folders: cdi::FOLDERS.map(PathBuf::from).to_vec(),
             // The kubelet's limit for `PreStartContainer`. It has none for the other calls.
@@ -62,14 +65,16 @@ impl Settings {
     }
 }
 
+type ResourceTest = Box<dyn Fn(&str) -> bool>;
+
 /// A node's side of its device plug-ins. Its tasks run on the lane that opens it.
 pub struct Devices {
     settings: Settings,
     clock: Rc<dyn Clock>,
     records: Records,
     ledger: RefCell<Ledger>,
-    /// Whether [`Self::expect_plugins`] has been called.
-    knows_resources: watch::Sender<bool>,
+    /// Set by [`Self::expect_plugins`].
+    is_added_by_hand: OnceCell<ResourceTest>,
     /// Set once the node listens.
     folder: OnceCell<Folder>,
     /// The plug-in that has last registered for each resource.
@@ -90,7 +95,7 @@ impl Devices {
             settings,
             clock,
             records,
-            knows_resources: watch::Sender::new(false),
+            is_added_by_hand: OnceCell::new(),
             folder: OnceCell::new(),
             plugins: RefCell::default(),
             turns: RefCell::default(),
@@ -133,11 +138,19 @@ impl Devices {
         Ok(())
     }
 
-    /// Takes the resources that plug-ins have offered on this node before. Until then, a container that asks for an
-    /// unknown resource waits: its plug-in may just be slower.
-    pub fn expect_plugins<'a>(&self, names: impl Iterator<Item = &'a str>) {
+    /// Takes the resources that plug-ins have offered on this node before. A container waits for the plug-in of any
+    /// resource, unless `is_added_by_hand` says that an operator has added it to the Node.
+    pub fn expect_plugins<'a>(
+        &self,
+        names: impl Iterator<Item = &'a str>,
+        is_added_by_hand: impl Fn(&str) -> bool + 'static,
+    ) {
         self.update(|ledger, now| ledger.expect_plugins(names, now));
-        self.knows_resources.send_replace(true);
+        let is_first = self
+            .is_added_by_hand
+            .set(Box::new(is_added_by_hand))
+            .is_ok();
+        assert!(is_first, "a node reads its resources once");
     }
 
     /// What the Node's status should say.

@@ -74,10 +74,13 @@ pub(super) fn stateful_set(object: &mut Value) {
     set_default(spec, "revisionHistoryLimit", 10);
     set_default(spec, "podManagementPolicy", "OrderedReady");
     let strategy = ensure_object(spec, "updateStrategy");
-    set_default(strategy, "type", "RollingUpdate");
-    if strategy["type"] == "RollingUpdate" {
+    // As in Kubernetes, a strategy that names only its type stays so.
+    if strategy["type"].is_null()
+        || strategy["type"] == "RollingUpdate" && strategy["rollingUpdate"].is_object()
+    {
         set_default(ensure_object(strategy, "rollingUpdate"), "partition", 0);
     }
+    set_default(strategy, "type", "RollingUpdate");
     let retention = ensure_object(spec, "persistentVolumeClaimRetentionPolicy");
     set_default(retention, "whenDeleted", "Retain");
     set_default(retention, "whenScaled", "Retain");
@@ -103,7 +106,7 @@ pub(super) fn max_unavailable(object: &mut Value, stored: &Value) {
         return;
     }
     let strategy = ensure_object(ensure_object(object, "spec"), "updateStrategy");
-    if strategy["type"].is_null() || strategy["type"] == "RollingUpdate" {
+    if strategy["type"] == "RollingUpdate" && strategy["rollingUpdate"].is_object() {
         set_default(
             ensure_object(strategy, "rollingUpdate"),
             "maxUnavailable",

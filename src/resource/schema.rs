@@ -162,8 +162,12 @@ impl FieldSet {
         self.0 == 0
     }
 
-    fn indexes(self) -> impl Iterator<Item = usize> {
-        (0..Self::CAPACITY).filter(move |index| self.has(*index))
+    fn indexes(mut self) -> impl Iterator<Item = usize> {
+        std::iter::from_fn(move || {
+            let index = (!self.is_empty()).then(|| self.0.trailing_zeros() as usize)?;
+            self.remove(index);
+            Some(index)
+        })
     }
 }
 

@@ -4,6 +4,7 @@
 //! containers that would get it, and no others.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use kagero_resource::schema::document::from_yaml;
 use serde::Deserialize;
@@ -95,7 +96,7 @@ pub fn resolve(names: &[&str], files: &[SpecFile]) -> Result<Edits, String> {
     for file in files {
         match parse(file) {
             Ok(spec) => specs.push((file, spec)),
-            Err(error) => unreadable.push(format!("; {} cannot be read: {error}", file.path)),
+            Err(error) => unreadable.push((file, format!("{} cannot be read: {error}", file.path))),
         }
     }
     let (mut edits, mut used_names, mut used_files) =
@@ -115,10 +116,14 @@ pub fn resolve(names: &[&str], files: &[SpecFile]) -> Result<Edits, String> {
         found.sort_by_key(|(file, ..)| file.priority);
         let (file, spec, device) = match found[..] {
             [] => {
+                let errors: Vec<String> = unreadable
+                    .iter()
+                    .map(|(_, error)| format!("; {error}"))
+                    .collect();
                 return Err(format!(
                     "no file in {} describes the CDI device {name}: write one with the vendor's tool{}",
                     FOLDERS.join(" or "),
-                    unreadable.concat()
+                    errors.concat()
                 ));
             }
             [.., (one, ..), (other, ..)] if one.priority == other.priority => {
@@ -129,6 +134,13 @@ pub fn resolve(names: &[&str], files: &[SpecFile]) -> Result<Edits, String> {
             }
             [.., last] => last,
         };
+        let replaces_it = |other: &SpecFile| {
+            other.priority > file.priority
+                && Path::new(&other.path).file_stem() == Path::new(&file.path).file_stem()
+        };
+        if let Some((_, error)) = unreadable.iter().find(|(other, _)| replaces_it(other)) {
+            return Err(format!("the CDI device {name}: {error}"));
+        }
         let common = used_files
             .insert(&file.path)
             .then_some(&spec.container_edits);

@@ -1,6 +1,7 @@
 //! What devices add to a container.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
@@ -193,6 +194,31 @@ impl Attachments {
     pub fn add_device(&mut self, device: DeviceFile) {
         self.devices.retain(|it| it.path != device.path);
         self.devices.push(device);
+    }
+
+    /// Fails if one of the container's `mounts` hides a device, and does not show the same file of the host.
+    pub fn check_visible(&self, mounts: &[Mount]) -> Result<(), String> {
+        for device in &self.devices {
+            let above = mounts.iter().filter_map(|mount| {
+                Some((
+                    mount,
+                    Path::new(&device.path).strip_prefix(&mount.target).ok()?,
+                ))
+            });
+            let Some((mount, rest)) = above.min_by_key(|(_, rest)| rest.components().count())
+            else {
+                continue;
+            };
+            let is_same_file = matches!(&mount.source, MountSource::HostPath { path, .. }
+                if Path::new(path).join(&mount.sub_path).join(rest) == Path::new(&device.host_path));
+            if !is_same_file {
+                return Err(format!(
+                    "the volume at {} would hide the device {}: mount the volume elsewhere",
+                    mount.target, device.path
+                ));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -92,8 +92,8 @@ struct Resource {
     devices: Option<BTreeMap<String, bool>>,
     /// Since when, and why, there is no valid list from a plug-in that is still there.
     absence: Option<(Duration, String)>,
-    /// Why the last call of each method has failed.
-    failures: BTreeMap<String, String>,
+    /// For which pod, and why, the last call of each method has failed.
+    failures: BTreeMap<String, (Uid, String)>,
     link: Link,
 }
 
@@ -257,17 +257,22 @@ impl Ledger {
     }
 
     /// A call for a container has ended, with this failure or with none.
-    pub fn on_called(&mut self, name: &str, method: &str, failure: Option<String>) {
+    pub fn on_called(&mut self, uid: &str, name: &str, method: &str, failure: Option<String>) {
         if let Some(resource) = self.resources.get_mut(name) {
             resource.failures.remove(method);
             resource
                 .failures
-                .extend(failure.map(|why| (method.to_owned(), why)));
+                .extend(failure.map(|why| (method.to_owned(), (uid.to_owned(), why))));
         }
     }
 
     /// Frees the devices of the pods that cannot use them any more. Returns whether there were any.
     pub fn release(&mut self, may_use_devices: impl Fn(&str) -> bool) -> bool {
+        for resource in self.resources.values_mut() {
+            // No further call may show that the plug-in works again.
+            resource.failures.retain(|_, (uid, _)| may_use_devices(uid));
+        }
+        self.former.retain(|uid, _| may_use_devices(uid));
         let count = self.holdings.len();
         self.holdings.retain(|uid, _| may_use_devices(uid));
         self.holdings.len() < count
@@ -275,9 +280,7 @@ impl Ledger {
 
     /// Whether [`Self::on_wanted`] could change anything.
     pub fn has_failures(&self) -> bool {
-        self.resources
-            .values()
-            .any(|it| it.absence.is_some() || !it.failures.is_empty())
+        self.resources.values().any(|it| it.absence.is_some())
     }
 
     /// Takes the resources that the node's pods ask for, and forgets the others whose plug-ins have long been away.
@@ -286,8 +289,7 @@ impl Ledger {
         let count = self.resources.len();
         self.resources.retain(|name, resource| {
             let is_wanted = wanted.contains(name);
-            // No further call would show that the plug-in works again.
-            resource.failures.retain(|_, _| is_wanted);
+
             let is_recent = resource
                 .absence
                 .as_ref()
@@ -310,6 +312,25 @@ impl Ledger {
             .difference(&choice.reused)
             .all(|id| choice.free.contains(id));
         are_free.then(|| ids.iter().cloned().collect())
+    }
+
+    /// Enough free devices for `choice`, as far as no pod waits to have them again after a reboot.
+    pub fn unawaited(&self, resource: &str, choice: &Choice) -> Vec<String> {
+        let former = self
+            .former
+            .values()
+            .flatten()
+            .filter(|it| it.resource == resource);
+        let awaited: BTreeSet<&String> = former.flat_map(|it| &it.ids).collect();
+        let free = choice.free.iter().filter(|id| !awaited.contains(id));
+        free.take(choice.count).cloned().collect()
+    }
+
+    /// What each pod should have again after a reboot.
+    pub fn for_next_boot(&self) -> Holdings {
+        let mut all = self.former.clone();
+        all.extend(self.holdings.clone());
+        all
     }
 
     /// Fails unless the resource's plug-in is there.
@@ -394,7 +415,9 @@ impl Ledger {
                 .as_ref()
                 .filter(|_| is_missed)
                 .map(|(_, why)| why);
-            let (kind, message) = if let Some(why) = absence.or(resource.failures.values().next()) {
+            let (kind, message) = if let Some(why) =
+                absence.or(resource.failures.values().map(|(_, why)| why).next())
+            {
                 (
                     DeviceTroubleKind::Plugin,
                     format!("the device plug-in of {name}: {why}"),

@@ -203,6 +203,10 @@ fn a_cdi_device_that_is_absent_ambiguous_or_unsupported_is_named() {
     for (files, words) in [
         (vec![file("torn.json", 0, "{")], "torn.json cannot be read"),
         (
+            vec![with("etc/v.yaml", 0, "{}"), file("run/v.yaml", 1, "{")],
+            "run/v.yaml cannot be read",
+        ),
+        (
             vec![with("a", 0, "{}"), with("b", 0, "{}")],
             "a and b both describe",
         ),
@@ -248,4 +252,66 @@ fn an_annotation_names_cdi_devices_too() {
             .all_cdi_devices()
             .eq(["a.io/gpu=0", "a.io/gpu=1", "a.io/gpu=2"])
     );
+}
+
+#[test]
+fn after_a_reboot_a_pod_gets_no_device_that_another_still_awaits() {
+    let wish = |uid: &str| Wish {
+        uid: uid.to_owned(),
+        container: "c".to_owned(),
+        is_init: false,
+        counts: [(GPU.to_owned(), 1)].into(),
+    };
+    let holding = |id: &str| Holding {
+        container: "c".to_owned(),
+        is_init: false,
+        resource: GPU.to_owned(),
+        ids: [id.to_owned()].into(),
+        grant: Grant::default(),
+        needs_pre_start: false,
+    };
+    let former = Holdings::from([("p".to_owned(), vec![holding("a")])]);
+    let mut ledger = Ledger::restored(Holdings::new(), former, minutes(0));
+    ledger.register(GPU, minutes(0)).unwrap();
+    ledger.on_listed(
+        GPU,
+        vec![("a".into(), true), ("b".into(), true)],
+        minutes(0),
+    );
+    let unawaited =
+        |ledger: &Ledger| ledger.unawaited(GPU, &ledger.choice(&wish("r"), GPU).unwrap());
+    assert_eq!(unawaited(&ledger), ["b"]);
+    ledger.record("q", holding("b"));
+    assert_eq!(
+        Vec::from_iter(ledger.for_next_boot().into_keys()),
+        ["p", "q"]
+    );
+    ledger.on_called("p", GPU, "Allocate", Some("no".into()));
+    assert_eq!((unawaited(&ledger).len(), ledger.troubles().len()), (0, 1));
+    ledger.release(|uid| uid == "q");
+    assert_eq!(
+        (unawaited(&ledger), ledger.troubles()),
+        (vec!["a".to_owned()], Vec::new())
+    );
+}
+
+#[test]
+fn a_volume_may_cover_a_device_only_with_the_same_file() {
+    let mut edits = Edits::default();
+    edits
+        .add_mount("/dev", "/dev", false, crate::Propagation::None)
+        .unwrap();
+    for (path, is_visible) in [
+        ("/dev/ttyUSB3", true),
+        ("/dev/meter", false),
+        ("/meter", true),
+    ] {
+        let mut attachments = Attachments::default();
+        attachments.add_device(DeviceFile::new(path, "/dev/ttyUSB3", "rw").unwrap());
+        assert_eq!(
+            attachments.check_visible(&edits.mounts).is_ok(),
+            is_visible,
+            "{path}"
+        );
+    }
 }

@@ -55,6 +55,7 @@ impl StatefulPods<'_> {
             return;
         }
         let patch = json!({
+            "collisionCount": status.collision_count.unwrap_or_default(),
             "replicas": replicas,
             "readyReplicas": omit_zero(ready_count),
             "availableReplicas": omit_zero(available_count),

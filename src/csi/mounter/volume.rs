@@ -299,6 +299,7 @@ impl Volume {
                     mounting,
                     read_only: wish.read_only,
                     group_change,
+                    is_inline: order?.is_inline,
                 }
             }
             Task::Expand => Step::Expand {

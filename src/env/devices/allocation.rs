@@ -24,23 +24,21 @@ impl Devices {
         wish: &Wish,
         spec: &mut ContainerSpec,
     ) -> Result<Attachments, String> {
-        let has_plugin = |name: &&String| self.ledger.borrow().knows(name);
-        if let Some(name) = wish.counts.keys().find(|name| !has_plugin(name))
-            && !*self.knows_resources.borrow()
-        {
-            return Err(format!(
-                "waiting for this node to read from its Node whether {name} needs a device plug-in"
-            ));
-        }
+        let is_added_by_hand = |name: &str| {
+            !self.ledger.borrow().knows(name)
+                && self.is_added_by_hand.get().is_some_and(|test| test(name))
+        };
         let (mut of_plugins, mut cdi_names) = (Edits::default(), Vec::new());
-        for resource in wish.counts.keys().filter(has_plugin) {
+        for resource in wish.counts.keys().filter(|name| !is_added_by_hand(name)) {
             let holding = self.hold(wish, resource).await?;
             if holding.needs_pre_start {
                 let request = DeviceIds {
                     ids: holding.ids.into_iter().collect(),
                 };
-                self.call(resource, PRE_START_CONTAINER, &request, |(): ()| Ok(()))
-                    .await?;
+                self.call(wish, resource, PRE_START_CONTAINER, &request, |(): ()| {
+                    Ok(())
+                })
+                .await?;
             }
             cdi_names.extend(holding.grant.all_cdi_devices().map(str::to_owned));
             of_plugins.append(holding.grant.edits);
@@ -59,7 +57,9 @@ impl Devices {
             };
             run_blocking(resolve).await?
         };
-        Ok(Edits::apply(spec, of_plugins, of_cdi))
+        let attachments = Edits::apply(spec, of_plugins, of_cdi);
+        attachments.check_visible(&spec.mounts)?;
+        Ok(attachments)
     }
 
     /// What the container has of `resource`. Allocates it, if it has nothing yet.
@@ -67,6 +67,10 @@ impl Devices {
         if let Some(holding) = self.ledger.borrow().holding(wish, resource) {
             return Ok(holding.clone());
         }
+        self.ledger
+            .borrow()
+            .check_plugin(resource)
+            .map_err(|shortage| shortage.to_string())?;
         let turns = Rc::clone(
             self.turns
                 .borrow_mut()
@@ -90,19 +94,20 @@ impl Devices {
             .map(|plugin| plugin.options)
             .unwrap_or_default();
         let former = self.ledger.borrow().former(wish, resource, &choice);
-        let preferred = match former {
+        let mut preferred = match former {
             Some(ids) => ids,
             None if options.get_preferred_allocation_available && choice.is_open() => {
-                self.preferred(resource, &choice).await?
+                self.preferred(wish, resource, &choice).await?
             }
             None => Vec::new(),
         };
+        preferred.extend(self.ledger.borrow().unawaited(resource, &choice));
         let ids = choice.settle(&preferred);
         let holding = Holding {
             container: wish.container.clone(),
             is_init: wish.is_init,
             resource: resource.to_owned(),
-            grant: self.allocate(resource, &ids).await?,
+            grant: self.allocate(wish, resource, &ids).await?,
             ids,
             needs_pre_start: options.pre_start_required,
         };
@@ -112,7 +117,12 @@ impl Devices {
         Ok(holding)
     }
 
-    async fn preferred(&self, resource: &str, choice: &Choice) -> Result<Vec<String>, String> {
+    async fn preferred(
+        &self,
+        wish: &Wish,
+        resource: &str,
+        choice: &Choice,
+    ) -> Result<Vec<String>, String> {
         let request = PreferredAllocationRequest {
             container_requests: vec![ContainerPreferredAllocationRequest {
                 available_device_ids: choice.free.union(&choice.reused).cloned().collect(),
@@ -128,22 +138,28 @@ impl Devices {
                 .unwrap_or_default()
                 .ids)
         };
-        self.call(resource, GET_PREFERRED_ALLOCATION, &request, first)
+        self.call(wish, resource, GET_PREFERRED_ALLOCATION, &request, first)
             .await
     }
 
-    async fn allocate(&self, resource: &str, ids: &BTreeSet<String>) -> Result<Grant, String> {
+    async fn allocate(
+        &self,
+        wish: &Wish,
+        resource: &str,
+        ids: &BTreeSet<String>,
+    ) -> Result<Grant, String> {
         let request = AllocateRequest {
             container_requests: vec![DeviceIds {
                 ids: ids.iter().cloned().collect(),
             }],
         };
-        self.call(resource, ALLOCATE, &request, grant).await
+        self.call(wish, resource, ALLOCATE, &request, grant).await
     }
 
     /// Calls the resource's plug-in, and tells the ledger whether that has worked. `read` checks the answer.
     async fn call<A: Message + Default, T>(
         &self,
+        wish: &Wish,
         resource: &str,
         method: &str,
         request: &impl Message,
@@ -163,9 +179,12 @@ impl Devices {
         let outcome = answer.and_then(|answer| read(answer).map_err(grpc::Error::Nonsense));
         let name = method.rsplit('/').next().unwrap_or(method);
         let outcome = outcome.map_err(|error| format!("{name} has failed: {error}"));
-        self.ledger
-            .borrow_mut()
-            .on_called(resource, name, outcome.as_ref().err().cloned());
+        self.ledger.borrow_mut().on_called(
+            &wish.uid,
+            resource,
+            name,
+            outcome.as_ref().err().cloned(),
+        );
         outcome.map_err(|why| format!("the device plug-in of {resource}: {why}"))
     }
 }

@@ -21,6 +21,7 @@ const GPU: &str = "a.io/gpu";
 struct Machine {
     root: TempDir,
     call_limit: Duration,
+    boot_id: &'static str,
 }
 
 impl Machine {
@@ -28,6 +29,7 @@ impl Machine {
         Self {
             root: tempfile::tempdir().unwrap(),
             call_limit: Duration::from_secs(20),
+            boot_id: "first",
         }
     }
 
@@ -40,6 +42,7 @@ impl Machine {
         let settings = Settings {
             run_dir: self.path("run").join(name),
             data_dir: self.path("data").join(name),
+            boot_id: self.boot_id.to_owned(),
             shared_folder: self.path("shared"),
             cdi_folders: vec![self.path("cdi")],
             call_limit: self.call_limit,
@@ -135,9 +138,13 @@ async fn a_node_without_plugins_makes_no_file_and_lets_other_resources_pass() {
     node.redirect(&mut path).await.unwrap();
     assert_has(
         &equip(&node, "p", "a.io/by-hand", 1).await.unwrap_err(),
-        "to read from its Node",
+        "none has registered",
     );
-    node.expect_plugins(std::iter::empty());
+    node.expect_plugins(std::iter::empty(), |name| name == "a.io/by-hand");
+    assert_has(
+        &equip(&node, "p", "a.io/misspelt", 1).await.unwrap_err(),
+        "none has registered",
+    );
     assert_eq!(
         equip(&node, "p", "a.io/by-hand", 1).await.unwrap().1,
         Attachments::default()
@@ -227,9 +234,12 @@ async fn allocations_outlive_the_process_and_are_made_again_after_a_reboot() {
     assert_eq!(plugin.take_calls(), ["Allocate c"]);
     stop(node).await;
 
-    fs::remove_dir_all(machine.path("run")).unwrap();
+    let machine = Machine {
+        boot_id: "second",
+        ..machine
+    };
     let node = machine.node("n1").await;
-    node.expect_plugins([GPU].into_iter());
+    node.expect_plugins([GPU].into_iter(), |_| false);
     assert_has(
         &ids(&node, "q", 1).await.unwrap_err(),
         "waiting for the device plug-in of a.io/gpu",

@@ -43,13 +43,13 @@ pub(super) fn prepare(call: &Call) -> Result<(), Fault> {
 /// Checks what a driver has done, and completes it.
 pub(super) fn finish(call: &Call) -> Result<(), Fault> {
     match &call.step {
-Step::Publish { target, .. } => check_mount(target).map_err(|why| {
-let message = format!(
-"the driver reports a mount at {target}, which the machine does not have: {why}. Its pod must mount that \
-                 folder from the same path of the machine, with mountPropagation: Bidirectional"
-);
-fault(FaultKind::Broken, message)
-}),
+        Step::Publish { target, is_inline, .. } => check_mount(target, *is_inline).map_err(|why| {
+            let message = format!(
+                "the driver reports a mount at {target}, which the machine does not have: {why}. Its pod must mount \
+                 that folder from the same path of the machine, with mountPropagation: Bidirectional"
+            );
+            fault(FaultKind::Broken, message)
+        }),
         Step::Unpublish { target } => remove_empty(target, TARGET_DEPTH),
         Step::Unstage => call
             .staging
@@ -59,15 +59,15 @@ fault(FaultKind::Broken, message)
     }
 }
 
-/// A driver may link or fill the folder, but a plain empty one is no volume.
-fn check_mount(target: &str) -> io::Result<()> {
+/// A driver may link the folder, or fill that of an inline volume. What a pod writes to a plain folder would not last.
+fn check_mount(target: &str, is_inline: bool) -> io::Result<()> {
     let found = statx(CWD, target, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::TYPE)?;
     let is_folder = FileType::from_raw_mode(found.stx_mode.into()) == FileType::Directory;
     if is_folder
         && !found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)
-        && std::fs::read_dir(target)?.next().is_none()
+        && (!is_inline || std::fs::read_dir(target)?.next().is_none())
     {
-        return Err(io::Error::other("it is an empty folder"));
+        return Err(io::Error::other("it is a plain folder"));
     }
     Ok(())
 }

@@ -121,7 +121,7 @@ async fn a_failed_call_says_whether_it_may_have_had_an_effect() {
         let play = async |_| match code {
             // It has mounted only in its own namespace.
             Some(Code::Ok) => {
-                fs::create_dir(folder.path().join("v/mount")).unwrap();
+                fs::create_dir_all(folder.path().join("v/mount/left")).unwrap();
                 Ok(Bytes::new())
             }
             Some(code) => Err(Error::status(code, "no")),
@@ -144,6 +144,7 @@ async fn a_failed_call_says_whether_it_may_have_had_an_effect() {
                 mounting,
                 read_only: false,
                 group_change: None,
+                is_inline: false,
             }),
         );
         let fault = with_driver(folder.path(), play, drivers.call(&driver, publish))

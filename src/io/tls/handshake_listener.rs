@@ -24,8 +24,8 @@ use crate::connection_limiter::ConnectionLimiter;
 use crate::frames::ConnectionError;
 use crate::network::{BoxStream, Certificate, Listener, PeerRole, Remote};
 
-/// How long a handshake may take.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a handshake may take. A JVM that has just started on a busy machine needs more than 5 s.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The listener is full when this many handshakes run.
 const HANDSHAKES_MAX: usize = 256;
 /// How many more handshakes may run before one is aborted. So a client from another address can start at once, and does

@@ -36,8 +36,7 @@ pub(crate) fn creator_json(
                     })
                 }),
                 ("apiVersion" | "kind", _) => {}
-                (name, _)
-                    if unowned.contains(&name) || value_type.is_required_zero(name, value) => {}
+                (name, _) if unowned.contains(&name) => {}
                 _ => put_child(out, "f:", name, |out| {
                     let zero = value_type.zero_members().find(|(other, _)| other == name);
                     put_value(out, value, zero.map(|(_, zero)| zero), member_type)
@@ -80,7 +79,7 @@ fn put_members(
     is_new: bool,
 ) {
     let mut put = |name: &str, value: &Value, zero: Option<Value>| {
-        if !unowned.contains(&name) && (is_new || !value_type.is_required_zero(name, value)) {
+        if !unowned.contains(&name) {
             put_child(out, "f:", name, |out| {
                 put_value(out, value, zero, value_type.member(name))
             });

@@ -1,12 +1,12 @@
 //! [`ValueType`]: the type information that server-side apply needs, for built-in kinds and custom resources. The type
 //! of a value says whether managers own the value as a whole (it is atomic), or own its fields or items separately.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::custom::structure::{self, Schema};
 use crate::kinds::info::KindInfo;
 use crate::schema::json::without_zero_fraction;
-use crate::schema::{self, Leaf, Ownership, Presence, Shape, Type};
+use crate::schema::{self, Ownership, Shape, Type};
 
 /// The type of a value, as far as server-side apply needs it.
 #[derive(Clone, Copy, Debug)]
@@ -103,29 +103,13 @@ impl<'a> ValueType<'a> {
         }
     }
 
-    /// The members that Kubernetes' Go types always have, sorted by name: `{}` for a struct field that is not a pointer,
-    /// and null for a required list or map.
+    /// The members that Kubernetes' Go types always have, sorted by name, with their zero values.
     pub(super) fn zero_members(self) -> impl Iterator<Item = (&'static str, Value)> {
-        let fields = match self {
-            Self::Object(object_type) => object_type.fields(),
-            _ => &[],
+        let object_type = match self {
+            Self::Object(object_type) => Some(object_type),
+            _ => None,
         };
-        fields.iter().filter_map(|field| {
-            let zero = match (field.presence, field.shape) {
-                (Presence::Pointer, _) => return None,
-                (_, Shape::One(Leaf::Object(_))) => json!({}),
-                (Presence::Required, shape) if !matches!(shape, Shape::One(_)) => Value::Null,
-                _ => return None,
-            };
-            Some((field.name, zero))
-        })
-    }
-
-    /// Whether `value` is what Go's clients send for a required text or number that they have not set.
-    pub(super) fn is_required_zero(self, name: &str, value: &Value) -> bool {
-        (value.as_i64() == Some(0) || value.as_str() == Some(""))
-            && matches!(self, Self::Object(object_type)
-                if object_type.field(name).is_some_and(|field| field.presence == Presence::Required))
+        object_type.into_iter().flat_map(schema::always::zeros)
     }
 
     /// Adds the [`Self::zero_members`]. They are then present both before and after a write, so they do not count as

@@ -7,6 +7,7 @@ mod format;
 mod named_formats;
 mod net;
 mod strings;
+mod versions;
 
 use std::cmp::Ordering;
 use std::rc::Rc;
@@ -42,7 +43,7 @@ pub(super) fn call<'a>(name: &str, arguments: &[Val<'a>], steps: &mut Steps<'_>)
             None => (name == "optional.none").then_some(Ok(Val::Optional(None))),
         },
         [Val::Text(text), rest @ ..] => call_on_text(name, text, rest, steps)
-            .or_else(|| parse_from_text(name, text))
+            .or_else(|| parse_from_text(name, text, rest))
             .or_else(|| call_on_time_string(name, text, rest)),
         [Val::AuthzValue(authz), rest @ ..] => authz.call(name, rest, steps),
         [target, rest @ ..] => {
@@ -184,7 +185,8 @@ pub(super) fn parse_timestamp(text: &str) -> Option<Timestamp> {
 }
 
 /// Functions that parse a value from a string.
-fn parse_from_text<'a>(name: &str, text: &Text<'a>) -> Option<EvalResult<'a>> {
+fn parse_from_text<'a>(name: &str, text: &Text<'a>, rest: &[Val<'a>]) -> Option<EvalResult<'a>> {
+    let version = || versions::parse(text, matches!(rest, [Val::Bool(true)]));
     let value = match name {
         "string" => Some(Val::Text(text.clone())),
         "bytes" => Some(Val::Bytes(Rc::new(text.as_bytes().to_vec()))),
@@ -207,6 +209,8 @@ fn parse_from_text<'a>(name: &str, text: &Text<'a>) -> Option<EvalResult<'a>> {
         "isCIDR" => Some(Val::Bool(parse_cidr(text).is_some())),
         "url" => Uri::parse(text).map(|_| Val::Uri(text.clone())),
         "isURL" => Some(Val::Bool(Uri::parse(text).is_some())),
+        "semver" => version(),
+        "isSemver" => Some(Val::Bool(version().is_some())),
         "format.named" => Some(Val::Optional(named_formats::find(text).map(Rc::new))),
         _ => return None,
     };
@@ -279,7 +283,7 @@ fn call_on_list<'a>(name: &str, target: &Val<'a>, rest: &[Val<'a>]) -> Option<Ev
     }))
 }
 
-/// Functions for quantities, IP addresses, CIDR ranges, URLs, times, durations and optional values.
+/// Functions for quantities, versions, IP addresses, CIDR ranges, URLs, times, durations and optional values.
 fn call_on_other<'a>(name: &str, target: &Val<'a>, rest: &[Val<'a>]) -> Option<EvalResult<'a>> {
     let order = || target.order(rest.first()?);
     Some(Ok(match (target, name) {
@@ -306,6 +310,7 @@ fn call_on_other<'a>(name: &str, target: &Val<'a>, rest: &[Val<'a>]) -> Option<E
             let nanos = if name == "add" { nanos } else { -nanos };
             Val::Quantity(Quantity::from_nanos(quantity.nanos() + nanos))
         }
+        (Val::Map(_), _) => versions::call(name, target, rest)?,
         (Val::Ip(address), _) => call_on_ip(name, *address)?,
         (Val::Format(format), "validate") => {
             named_formats::validate(format, rest.first()?.as_text()?)?

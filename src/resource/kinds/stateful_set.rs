@@ -34,7 +34,7 @@ pub(super) const KIND: Kind = Kind {
         has_generation: true,
         pod_spec_pointer: Some("/spec/template/spec"),
         set_defaults: defaults::stateful_set,
-        restore_fields: defaults::max_unavailable,
+
         validate: workload::stateful_set,
         validate_update: workload::stateful_set_update,
         ..Rules::DEFAULT

@@ -138,11 +138,16 @@ fn apply_defaults(ctx: &Context<'_>, object: &mut Value) -> Vec<String> {
     if !rules.allows_status_on_create {
         remove(object, "status");
     }
-    (rules.set_defaults)(object);
-    if ctx.kind.built_in_kind() == "StatefulSet" {
-        crate::defaults::max_unavailable(object, &Value::Null);
-    }
+    set_defaults(ctx, object, &Value::Null);
     field_warnings
+}
+
+/// Sets the defaults of the object's kind. `stored` is null for a new object.
+pub(super) fn set_defaults(ctx: &Context<'_>, object: &mut Value, stored: &Value) {
+    (ctx.kind.rules.set_defaults)(object);
+    if ctx.kind.built_in_kind() == "StatefulSet" {
+        crate::defaults::max_unavailable(object, stored);
+    }
 }
 
 /// Sets the initial values of a new object. As in Kubernetes, missing status fields get zero values, such as 0 or "".
@@ -180,6 +185,7 @@ fn run_admission_plugins(
     admission::set_defaults(ctx, object)?;
     prepare(ctx, object);
     tolerations::add_defaults(ctx, object);
+    tolerations::taint_new_node(ctx, object);
     set_default_ingress_class(ctx, object);
     account::apply_service_account(ctx, object, inputs);
     claims::set_default_storage_class(ctx, object);

@@ -7,7 +7,7 @@
 use serde_json::{Value, json};
 
 use super::Context;
-use crate::cache::taints::{DEFAULT_TOLERATION_SECONDS, HEALTH_TAINT_KEYS};
+use crate::cache::taints::{DEFAULT_TOLERATION_SECONDS, HEALTH_TAINT_KEYS, NOT_READY};
 use crate::schema::json::{items, items_mut, non_empty_str};
 use crate::validate::pod_counts::TOLERATIONS_MAX;
 use crate::version::ReportedVersion;
@@ -73,6 +73,21 @@ pub(super) fn add_defaults(ctx: &Context<'_>, pod: &mut Value) {
         if tolerations.len() < TOLERATIONS_MAX && !tolerations.iter().any(is_for_taint) {
             push(pod, key);
         }
+    }
+}
+
+/// Like the plug-in `TaintNodesByCondition`, keeps pods off a client's Node until it is ready.
+pub(super) fn taint_new_node(ctx: &Context<'_>, node: &mut Value) {
+    if ctx.kind.built_in_kind() != "Node" || ctx.request.is_internal() {
+        return;
+    }
+    let taint = json!({"key": NOT_READY, "effect": "NoSchedule"});
+    let is_ready = |it: &Value| it["type"] == "Ready" && it["status"] == "True";
+    let is_same = |it: &Value| it["key"] == taint["key"] && it["effect"] == taint["effect"];
+    let mut taints = items(&node["spec"]["taints"]).to_vec();
+    if !items(&node["status"]["conditions"]).iter().any(is_ready) && !taints.iter().any(is_same) {
+        taints.push(taint);
+        node["spec"]["taints"] = taints.into();
     }
 }
 

@@ -114,12 +114,27 @@ pub(super) fn replace(
     let mut object = decoded.object;
     let rules = &ctx.kind.rules;
     let current = &stored.object;
-    let reset_warnings = restore_and_set_defaults(ctx, &mut object, current);
+    let reset_warnings = reset_protected(ctx, &mut object, current);
+    let sent_spec = has_owners(ctx, current).then(|| object["spec"].clone());
+    (rules.restore_fields)(&mut object, current);
+    // As in Kubernetes, a field that the client omits loses its owner, even if it keeps its value.
+    let as_sent = sent_spec
+        .filter(|spec| *spec != object["spec"])
+        .map(|spec| {
+            let mut as_sent = object.clone();
+            as_sent["spec"] = spec;
+            set_defaults(ctx, &mut as_sent, current);
+            as_sent
+        });
+    set_defaults(ctx, &mut object, current);
+    let written = as_sent.as_ref().unwrap_or(&object);
     let owners =
-        managed_fields::after_update(ctx, &object, current, decoded.managed_fields, inputs.now);
+        managed_fields::after_update(ctx, written, current, decoded.managed_fields, inputs.now);
     let mut object = webhooks::mutate(ctx, object, current, &mut |patched| {
         let mut object = ctx.decode_patched(patched)?;
-        restore_and_set_defaults(ctx, &mut object, current);
+        reset_protected(ctx, &mut object, current);
+        (rules.restore_fields)(&mut object, current);
+        set_defaults(ctx, &mut object, current);
         Ok(object)
     })?;
     super::host_places::record(ctx, &mut object, Some(current));
@@ -163,27 +178,32 @@ pub(super) fn replace(
     Ok(plan)
 }
 
-/// Resets the fields that a client may not change to their stored values, and adds defaults. Returns warnings about the
-/// ignored changes.
-fn restore_and_set_defaults(ctx: &Context<'_>, object: &mut Value, current: &Value) -> Vec<String> {
-    let rules = &ctx.kind.rules;
+fn has_owners(ctx: &Context<'_>, current: &Value) -> bool {
+    ctx.kind.rules.custom.is_none() && is_non_empty_list(&current["metadata"]["managedFields"])
+}
+
+/// Resets the fields that a client may not change to their stored values. Returns warnings about the ignored changes.
+fn reset_protected(ctx: &Context<'_>, object: &mut Value, current: &Value) -> Vec<String> {
     restore_metadata(object, current);
     // Some fields of Nodes and PersistentVolumeClaims may be changed only by the control plane.
     let reset_warnings = registration::reset_protected_fields(ctx, object, Some(current));
     if ctx.kind.subresource("status").is_some() {
         copy_field(object, current, "status");
     }
-    (rules.restore_fields)(object, current);
+    reset_warnings
+}
+
+fn set_defaults(ctx: &Context<'_>, object: &mut Value, current: &Value) {
+    let rules = &ctx.kind.rules;
     tolerations::Defaults::of(ctx, current).keep(object);
-    (rules.set_defaults)(object);
     always::keep_stored_form(object, current);
+    create::set_defaults(ctx, object, current);
     if let Some(pointer) = rules.pod_spec_pointer.filter(|pointer| *pointer != "/spec")
         && let (Some(template), Some(stored)) =
             (object.pointer_mut(pointer), current.pointer(pointer))
     {
         defaults::pod::keep_host_ports(template, stored);
     }
-    reset_warnings
 }
 
 /// Validates the new version of an object. If `current` has all of its errors too, they become warnings: an object that

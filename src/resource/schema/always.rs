@@ -131,6 +131,19 @@ fn zero_of(ty: &Type, index: usize) -> Zero {
     }
 }
 
+/// The keys that a type always has, sorted, each with its zero. That of an object is `{}`.
+pub(crate) fn zeros(ty: &'static Type) -> impl Iterator<Item = (&'static str, Value)> {
+    ty.flags.always.indexes().map(|index| {
+        let zero = match zero_of(ty, index) {
+            Zero::Text("null") => Value::Null,
+            Zero::Text(r#""""#) => "".into(),
+            Zero::Text(text) => serde_json::from_str(text).expect("a zero is JSON"),
+            Zero::Object(_) => serde_json::Map::new().into(),
+        };
+        (ty.fields[index].name, zero)
+    })
+}
+
 /// Whether the field is always written, and `value` is its zero.
 fn is_zero(ty: &Type, index: usize, value: &Value) -> bool {
     ty.flags.always.has(index)

@@ -161,6 +161,7 @@ pub fn stateful_set(object: &Value, causes: &mut Causes) {
                 names::dns_label_error,
             );
         }
+        super::storage::check_pvc_spec(&claim["spec"], &format!("{path}.spec"), causes);
     }
 }
 

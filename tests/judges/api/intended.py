@@ -18,12 +18,13 @@ INTENDED = {
         r'differs\t\w+\t[^\t]*\t\.spec\.tolerations\[\d\]\.(tolerationSeconds: 300 / 5|value: absent / "")$'
     ],
     "definition-at-once": [r"differs\tdefaults\tCustomResourceDefinition#\d\t(\.status\.[^;]*(; |$))+$"],
+    "empty-lists": [r"differs\t\w+\t[^\t]*( = \[\]|\.0 removed)\t[^;]*: null / \[\]$"],
     "empty-means-default": [
         r'(accepts|differs)\tmistakes\t\S+ \S*(Policy|protocol|Mode|scope) = ""\t',
         r"accepts\t(mistakes|updates)\tPriorityLevelConfiguration#1 spec\.limited\.limitResponse\.queuing",
     ],
     "kept-as-sent": [
-        r"differs\tmistakes\tPersistentVolumeClaim#1 spec\.dataSource\.kind",
+        r"differs\tmistakes\tPersistentVolumeClaim#1 spec\.dataSource(\.kind| = {})",
         r"differs\tdefaults\tPod#1\t\.metadata\.annotations\.container\.apparmor[^;]*$",
         r"differs\tupdates\tCSIDriver#1 .*\t\.metadata\.generation[^;]*$",
     ],
@@ -42,19 +43,15 @@ INTENDED = {
     ],
     "managed-fields": [
         r"differs\t\w+\t(Event#2|HorizontalPodAutoscaler#2)\b[^\t]*\t\.metadata\.managedFields\.judge Update [^;]*$",
-        r"differs\t\w+\t[^\t]*\t[^;]*managedFields[^;]*\.f:(topologyKeys|dataSourceRef\.f:apiGroup): {} / absent$",
-        r"differs\t\w+\tEndpointSlice#1 ports (= \[\]|removed)\t[^;]*managedFields[^;]*\.f:ports: {} / absent$",
-        r"differs\t\w+\tIPAddress#\d\t[^;]*managedFields[^;]*\.f:parentRef\.\.: {} / absent$",
-        r"differs\tupdates\tNamespace#1 spec\.finalizers[^\t]*\t[^;]*managedFields[^;]*: absent / {}$",
+        r"differs\t\w+\t\S+ (rules|ports)( = \[\]|\.0 removed)\t[^;]*managedFields[^;]*\.f:(rules|ports): {} / absent$",
+        r"differs\t\w+\tServiceAccount#1 secrets\.0[^\t]*\t[^;]*managedFields[^;]*: absent / {}$",
     ],
     "newer-fields": [r"differs\t\w+\tCSINode#\d[^\t]*\t\.status: absent / {}$"],
     "node-pod-range": [
         r"differs\tdefaults\tNode#1\t[^;]*spec\.(f:)?podCIDR[^;]*$",
         r"\w+\t(updates|mistakes)\tNode#1 spec\.podCIDR",
     ],
-    "node-taint-later": [
-        r'differs\t\w+\tNode#\d[^\t]*\t\.spec\.taints\[\d\]\.\w+: "(NoSchedule|node.kubernetes.io/not-ready)" / absent$'
-    ],
+    "node-stays-tainted": [r"differs\tupdates\tNode#1 spec\.taints\.0 removed\t(\.spec\.taints[^;]*(; |$))+$"],
     "refused-protections": [
         r'refuses\trequests\tPOST pods .*("type": "Localhost"|"supplementalGroupsPolicy": "Strict")'
     ],

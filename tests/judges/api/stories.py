@@ -6,7 +6,7 @@ import threading
 import time
 
 from clusters import RUN, collection, each, load, make, read, servers, wait
-from verdicts import same
+from verdicts import IGNORED, same
 
 STORIES = read("stories.yaml")
 DERIVED = {
@@ -67,7 +67,7 @@ def summary(thing):
     view = {
         "exists": True,
         "labels": hide(meta.get("labels", {})),
-        "annotations": meta.get("annotations"),
+        "annotations": {key: value for key, value in meta.get("annotations", {}).items() if key not in IGNORED},
         "finalizers": meta.get("finalizers"),
         "deleted": "deletionTimestamp" in meta,
         "owners": [{**owner, "name": None} for owner in meta.get("ownerReferences", [])],

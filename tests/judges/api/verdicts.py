@@ -86,4 +86,8 @@ def nothing(_):
 
 
 def without_status(body):
-    return {key: value for key, value in body.items() if key != "status"}
+    """Also without its owners: a controller writes the status at any time."""
+    metadata = dict(body.get("metadata", {}))
+    if entries := [it for it in metadata.pop("managedFields", []) if it.get("subresource") != "status"]:
+        metadata["managedFields"] = entries
+    return {key: value for key, value in body.items() if key != "status"} | {"metadata": metadata}

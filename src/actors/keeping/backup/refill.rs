@@ -4,9 +4,11 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kagero_cluster::task_budget::spend;
 use kagero_control::volumes::found::{claim_generation, volume_generation};
 use kagero_control::volumes::refill::{backup_for, named_backup};
+use kagero_csi::attachment::Attachment;
 use kagero_records::claim_backups::{Backup, ClaimBackups, REFILL_FROM};
 use kagero_records::volume_leases::FAILOVER_AFTER;
 use kagero_resource::cache::nodes::is_ready;
@@ -285,6 +287,7 @@ impl Refill<'_> {
         if let Some(node) = read_object::<Node>(view, &format!("nodes//{name}"))
             && is_left_behind(view, &node)
         {
+            Box::pin(self.abandon_disks(view, name)).await?;
             match self
                 .reporter
                 .write(WRITER.delete::<Node>(&key_of(&node.metadata), &node.metadata))
@@ -292,6 +295,28 @@ impl Refill<'_> {
             {
                 Ok(_) => self.progress.tell(format!(
                     "deleted the Node {name}, which has not joined the restored cluster"
+                )),
+                Err(Status { code: 404, .. }) => {}
+                Err(status) => return Err(status),
+            }
+        }
+        Ok(())
+    }
+
+    /// The machine may run on, so the deletion of its Node must not free the disks of storage drivers.
+    async fn abandon_disks(&self, view: &View, node: &str) -> Result<(), Status> {
+        for (key, stored) in view.range("volumeattachments.storage.k8s.io/") {
+            spend(stored.value.len()).await;
+            let object = read_object::<VolumeAttachment>(view, key);
+            let attachment = object.as_ref().and_then(Attachment::of);
+            let Some(attachment) = attachment.filter(|it| it.node() == node && !it.is_deleted())
+            else {
+                continue;
+            };
+            match self.reporter.write(attachment.abandon()).await {
+                Ok(_) => self.progress.tell(format!(
+                    "node {node} keeps a storage driver's disk. Once its machine is off: kubectl delete volumeattachment {}",
+                    attachment.key().name
                 )),
                 Err(Status { code: 404, .. }) => {}
                 Err(status) => return Err(status),

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::Recipient;
+use futures::FutureExt;
 use k8s_openapi::api::core::v1::Node;
 use kagero_agent::devices::Amounts;
 use kagero_cluster::replica::Replica;
@@ -27,7 +28,7 @@ const WRITER: Writer = Writer {
 /// The pause after a write of counts, or a failed one. A plug-in whose list keeps changing must not flood the cluster.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs until the node stops. While the node has no plug-in, it reads its Node only once.
+/// Runs until the node stops. While the node has no plug-in, it does not watch its Node.
 pub async fn publish(
     node: String,
     devices: Rc<Devices>,
@@ -39,7 +40,12 @@ pub async fn publish(
     let Some(stored) = first.map(|update| decode(update.view.get(&key))) else {
         return;
     };
-    devices.expect_plugins(listed(&stored));
+    let source = replica.clone();
+    devices.expect_plugins(listed(&stored), move |name| {
+        let update = source.clone().next().now_or_never().flatten();
+        let node = decode(update.as_ref().and_then(|it| it.view.get(&key)));
+        !node["status"]["capacity"][name].is_null() && listed(&node).all(|other| other != name)
+    });
     drop(stored);
     let mut amounts = devices.amounts();
     while amounts.wait_for(|all| !all.is_empty()).await.is_ok() {

@@ -551,6 +551,15 @@ fn a_lease_holds_from_the_next_attachment_and_the_claim_says_so() {
         .unwrap()
         .running
         .insert(uid.clone());
+    for (has_fence, expected) in [(false, "FailoverImpossible"), (true, "FailoverReady")] {
+        lab.machines
+            .get_mut("n1")
+            .unwrap()
+            .mounter
+            .set_fence(has_fence);
+        lab.settle();
+        assert_eq!(condition(&lab), expected);
+    }
     lab.remove_pod("p");
     assert!(lab.machines["n1"].mounter.pod_volumes()[&uid].is_recalled);
 }

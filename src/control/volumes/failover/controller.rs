@@ -4,6 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kagero_csi::attachment::Attachment;
+use kagero_csi::report::Report;
 use kagero_csi::volumes::DriverVolume;
 use kagero_records::claim_backups::NAME_PREFIX;
 use kagero_records::volume_leases::FAILOVER_CONDITION as CONDITION;
@@ -195,27 +196,27 @@ fn verdict(
         };
         return seconds(&claim.metadata).err().map(impossible);
     };
-    if let Some(disk) = DriverVolume::of(bound.volume).filter(|it| it.needs_attaching(cache)) {
-        return match disk_lease(cache, claim, disk) {
-Ok(lease) => lease.map(|time| {
-let message = format!("If the disk's machine is without a leader for {time:#}, the pods are killed, and the disk follows them");
-(Level::Normal, READY, message)
-}),
-Err(why) => Some(impossible(why)),
-};
-    }
     let name = bound.node();
-    let node = bound.cache.get::<Node>(&ObjectKey::new("", name));
-    Some(match plan(bound.cache, bound.key) {
-        Ok(plan) => {
+    let disk = DriverVolume::of(bound.volume).filter(|it| it.needs_attaching(cache));
+    let promise = match disk {
+        Some(disk) => disk_lease(cache, claim, disk).transpose()?.map(|time| {
+            format!(
+                "If the disk's machine is without a leader for {time:#}, the pods are killed, and the disk follows them"
+            )
+        }),
+        None => plan(bound.cache, bound.key).map(|plan| {
             let time = SignedDuration::try_from(plan.lease).unwrap_or_default();
-            let message = format!(
+            format!(
                 "If node {name} is without a leader for {time:#}, the pods are killed. They go on from the newest \
                  backup if another node can take them"
-            );
-            (Level::Normal, READY, message)
-        }
-        Err(Obstacle::Passing(why)) if node.is_some_and(|node| is_ready(node)) => (
+            )
+        }),
+    };
+    let node = bound.cache.get::<Node>(&ObjectKey::new("", name));
+    let may_pass = disk.is_some() || node.is_some_and(|node| is_ready(node));
+    Some(match promise {
+        Ok(message) => (Level::Normal, READY, message),
+        Err(Obstacle::Passing(why)) if may_pass => (
             Level::Normal,
             "FailoverNotReady",
             format!("The claim cannot fail over yet: {why}"),
@@ -241,6 +242,21 @@ fn disk_lease(
                  until the VolumeAttachment is gone. It also needs the runtime `kagero` or `process`",
                 attachment.node()
             )));
+        }
+        if attachment.enforced_lease(cache).is_none() {
+            let name = attachment.node();
+            let node = cache
+                .get::<Node>(&ObjectKey::new("", name))
+                .filter(|node| is_ready(node));
+            let why = format!(
+                "the process of node {name} has not confirmed that it kills pods at the end of a lease"
+            );
+            return Err(match node.map(|node| Report::current(node)) {
+                Some(None) => Obstacle::Passing(why),
+                _ => Obstacle::Lasting(format!(
+                    "{why}. That needs the runtime `kagero` or `process`"
+                )),
+            });
         }
         lease = Some(SignedDuration::from_secs(seconds.into()));
     }
