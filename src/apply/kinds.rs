@@ -47,7 +47,7 @@ impl Reference {
     }
 
     pub(crate) fn is_data(&self) -> bool {
-        DATA.contains(&(self.group(), &self.kind))
+        DATA.contains(&(self.group(), &self.kind)) || self.built_in_kind() == "Tenant"
     }
 
     pub(crate) fn stage(&self) -> Stage {
@@ -65,7 +65,8 @@ impl Reference {
             | "Pod"
             | "ReplicaSet"
             | "ReplicationController"
-            | "StatefulSet" => Stage::Workloads,
+            | "StatefulSet"
+            | "Tenant" => Stage::Workloads,
             "" => Stage::Custom,
             "APIService" => Stage::Hooks,
             _ if self.group() == "admissionregistration.k8s.io" => Stage::Hooks,

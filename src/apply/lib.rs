@@ -17,6 +17,8 @@
 mod annotations;
 mod api;
 mod checks;
+#[doc(hidden)]
+pub mod duty;
 mod in_process;
 mod inventory;
 mod kinds;

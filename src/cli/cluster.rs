@@ -536,7 +536,7 @@ fn write_new_secret(file: &Path, entropy: &Entropy) -> anyhow::Result<Credential
         .open(file);
     let written = options.and_then(|mut file| file.write_all(text.as_bytes()));
     written.context("writing the cluster's secret")?;
-    Credentials::administrator(&ClusterSecret::parse(&text)?)
+    Credentials::local_administrator(&ClusterSecret::parse(&text)?)
 }
 
 /// A random id in the format of the kernel's boot id.

@@ -33,6 +33,17 @@ mod tests {
     use super::ThisProgram;
 
     #[test]
+    fn each_setting_says_whom_it_is_for() {
+        let command =
+            <super::super::run::RunArgs as clap::Args>::augment_args(clap::Command::new("run"));
+        let flags = command.get_arguments().filter_map(clap::Arg::get_long);
+        let open: Vec<_> = flags
+            .filter(|flag| kagero_tenant::Scope::of(flag).is_none())
+            .collect();
+        assert_eq!(open, ["config"]);
+    }
+
+    #[test]
     fn a_members_settings_are_checked_as_a_node_would() {
         let check = |key: &str, value: &str| {
             ThisProgram.check_settings(json!({"cloud": "none", key: value}).as_object().unwrap())

@@ -69,14 +69,32 @@ impl Credentials {
         })
     }
 
-    /// Creates an administrator's credentials, for a command or a local cluster.
+    /// Creates an administrator's credentials for a command. No revocation locks out the holder of the secret.
     pub fn administrator(secret: &ClusterSecret) -> anyhow::Result<Self> {
+        Self::issue(
+            secret,
+            &Self::new_administrator_name(),
+            &[ADMINS.to_owned()],
+            ADMIN_CERTIFICATE_VALIDITY,
+        )
+    }
+
+    /// The user `admin` of a local cluster.
+    #[doc(hidden)]
+    pub fn local_administrator(secret: &ClusterSecret) -> anyhow::Result<Self> {
         Self::issue(
             secret,
             "admin",
             &[ADMINS.to_owned()],
             ADMIN_CERTIFICATE_VALIDITY,
         )
+    }
+
+    /// A user name that nobody has had, so that it can be revoked alone and has not been.
+    #[doc(hidden)]
+    pub fn new_administrator_name() -> String {
+        let [a, b, c, d, ..]: [u8; 32] = Entropy::from_system().bytes();
+        format!("admin-{:08x}", u32::from_be_bytes([a, b, c, d]))
     }
 
     /// A network that connects to the API at `address` over TLS, with these credentials.

@@ -9,10 +9,12 @@
 //! only after a successful handshake in which the node shows that it trusts only the new secret.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use async_trait::async_trait;
 use clap::Args;
 use futures::{StreamExt, stream};
 use kagero_apply::sealed::SEALED_WITH_LABEL;
@@ -102,10 +104,76 @@ struct SecretCheck {
     network: Rc<dyn Network>,
 }
 
+/// Where a cluster's nodes get their secret. It is shown in messages.
+#[doc(hidden)]
+#[async_trait(?Send)]
+pub trait Keyring: fmt::Display {
+    /// The secret, and its text as it is stored.
+    async fn read_with_text(&self) -> anyhow::Result<(ClusterSecret, String)>;
+    /// Replaces that text.
+    async fn write(&self, text: &str) -> anyhow::Result<()>;
+    /// Says how a change gets to the nodes.
+    fn explain(&self, nodes: &BTreeMap<String, Contact>);
+    /// What `--secret` takes for it.
+    fn argument(&self) -> String;
+    /// The command that removes the old secret.
+    fn finishing_command(&self, api: &str) -> String;
+    /// Whether somebody else makes sure that this node has the new secret.
+    fn vouches_for(&self, _node: &Contact) -> bool {
+        false
+    }
+}
+
+#[async_trait(?Send)]
+impl Keyring for SecretStore {
+    async fn read_with_text(&self) -> anyhow::Result<(ClusterSecret, String)> {
+        Self::read_with_text(self).await
+    }
+
+    async fn write(&self, text: &str) -> anyhow::Result<()> {
+        Self::write(self, text).await
+    }
+
+    fn explain(&self, nodes: &BTreeMap<String, Contact>) {
+        print_how_nodes_get_secret(self, nodes);
+    }
+
+    fn argument(&self) -> String {
+        self.to_string()
+    }
+
+    fn finishing_command(&self, api: &str) -> String {
+        format!("kagero secret rotate --secret {self} --api {api} --finish")
+    }
+}
+
+/// One of the two steps of a rotation.
+#[doc(hidden)]
+pub struct Rotation<'a> {
+    /// Where the secret is.
+    pub store: &'a dyn Keyring,
+    /// The API of any node.
+    pub api: &'a str,
+    /// Whether the old secret is removed.
+    pub finish: bool,
+}
+
 impl RotateArgs {
     /// Begins, continues or finishes a rotation.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let store = self.secret.open()?;
+        let rotation = Rotation {
+            store: &self.secret.open()?,
+            api: &self.api,
+            finish: self.finish,
+        };
+        rotation.run().await
+    }
+}
+
+impl Rotation<'_> {
+    /// Returns once all nodes have made the step.
+    pub async fn run(&self) -> anyhow::Result<()> {
+        let store = self.store;
         let (secret, stored_text) = store.read_with_text().await?;
         // During a rotation, the store holds two secrets: the new one, then the old one.
         let (new_text, checks) = match (&secret.split()[..], self.finish) {
@@ -123,7 +191,7 @@ impl RotateArgs {
             }
             _ => bail!("{store} has no secret"),
         };
-        let client_with = |check: &SecretCheck| administrator_client(&check.secret, &self.api);
+        let client_with = |check: &SecretCheck| administrator_client(&check.secret, self.api);
         let (old_client, new_client) = (client_with(&checks.old)?, client_with(&checks.new)?);
         // The secret that stays valid during this command comes first, so that its client learns the other members.
         let clients = if self.finish {
@@ -131,7 +199,7 @@ impl RotateArgs {
         } else {
             [&old_client, &new_client]
         };
-        let nodes = Self::list_nodes(clients).await?;
+        let nodes = self.list_nodes(clients).await?;
         if self.finish {
             let lagging_names = checks
                 .lagging_nodes(&nodes, &[AcceptedSecrets::Both, AcceptedSecrets::New])
@@ -148,10 +216,11 @@ impl RotateArgs {
                 bail!(
                     "the files of these Secrets are sealed with the old secret: {}. Without it, the cluster could not apply its \
                      manifests, nor be rebuilt from them. Seal each file again, and wait until it is applied:\n  \
-                     kagero seal --secret {store} --in-place FILE\n\
+                     kagero seal --secret {} --in-place FILE\n\
                      If the file is gone, or you have replaced it in a folder that is applied only once:\n  \
                      kubectl label secret -n NAMESPACE NAME {SEALED_WITH_LABEL}-",
-                    format_names(&sealed)
+                    format_names(&sealed),
+                    store.argument()
                 );
             }
             if let Err(reason) = await_former_key(&new_client, &checks).await {
@@ -171,19 +240,21 @@ impl RotateArgs {
                 "{store} has a new secret now, above the old one."
             ));
         }
-        print_how_nodes_get_secret(&store, &nodes);
+        store.explain(&nodes);
         let expected_states = if self.finish {
             &[AcceptedSecrets::New][..]
         } else {
             &[AcceptedSecrets::Both, AcceptedSecrets::New]
         };
-        Self::wait_for_nodes(clients, &checks, expected_states).await?;
-        self.print_result(&store);
+        self.wait_for_nodes(clients, &checks, expected_states)
+            .await?;
+        self.print_result();
         Ok(())
     }
 
     /// Returns the [`Contact`] (name and address) of each registered node. The key is the node's name.
     async fn list_nodes(
+        &self,
         [client, fallback]: [&Client; 2],
     ) -> anyhow::Result<BTreeMap<String, Contact>> {
         let mut nodes = client.get(ALL_NODES_PATH).await;
@@ -195,19 +266,21 @@ impl RotateArgs {
         let nodes = items(&nodes).iter().cloned();
         let nodes = nodes.filter_map(|node| read_registration(&serde_json::from_value(node).ok()?));
         Ok(nodes
+            .filter(|(_, contact)| !self.store.vouches_for(contact))
             .map(|(_, contact)| (contact.name.clone(), contact))
             .collect())
     }
 
     /// Waits until every node is in one of the `expected_states`.
     async fn wait_for_nodes(
+        &self,
         clients: [&Client; 2],
         checks: &SecretChecks,
         expected_states: &[AcceptedSecrets],
     ) -> anyhow::Result<()> {
         let mut last_line = String::new();
         loop {
-            let nodes = Self::list_nodes(clients).await;
+            let nodes = self.list_nodes(clients).await;
             let line = match &nodes {
                 Ok(nodes) => {
                     let lagging_names = checks.lagging_nodes(nodes, expected_states).await;
@@ -232,7 +305,7 @@ impl RotateArgs {
         }
     }
 
-    fn print_result(&self, store: &SecretStore) {
+    fn print_result(&self) {
         if self.finish {
             crate::output::print("The old secret is not accepted any more, by any node.\n");
             return;
@@ -240,8 +313,8 @@ impl RotateArgs {
         crate::output::print("All nodes accept the new secret.\n");
         print_stderr(format_args!(
             "Now make new kubeconfigs (kagero kubeconfig) and join tokens (kagero token) with it, because the old ones end with the \
-             old secret. Seal your sealed files again (kagero seal --in-place). Then remove the old secret:\n  kagero secret rotate --secret {store} --api {} --finish",
-            self.api
+             old secret. Seal your sealed files again (kagero seal --in-place). Then remove the old secret:\n  {}",
+            self.store.finishing_command(self.api)
         ));
     }
 }

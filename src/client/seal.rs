@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
+use kagero_apply::manifests::tree::PARSED_BYTES_MAX;
 use kagero_apply::sealed::{self, SEALED_WITH_LABEL, SealError};
 use kagero_resource::schema::document::DocumentError;
 use kagero_resource::schema::document::yaml::{self, Scalars};
@@ -125,7 +126,14 @@ fn convert(
     );
     let mut outputs = Vec::new();
     // Read as text, the password `007` keeps its zeros.
-    for (number, document) in (1..).zip(yaml::documents(&yaml::decode(&bytes)?, Scalars::Text)) {
+    let mut bytes_left = PARSED_BYTES_MAX;
+    let documents = yaml::documents_within(&yaml::decode(&bytes)?, Scalars::Text, &mut bytes_left);
+    ensure!(
+        bytes_left > 0,
+        "its values need more than {} MiB of memory, which no repository may; split the file",
+        PARSED_BYTES_MAX >> 20
+    );
+    for (number, document) in (1..).zip(documents) {
         let document = document.map_err(|error| without_content(&error))?;
         if let Some(duplicate) = document.duplicate_lines.first() {
             anyhow::bail!("{duplicate}; remove one of them");

@@ -49,6 +49,8 @@ pub struct Keeping {
     pub access_log: Option<AccessLog>,
     /// With it, the node serves device plug-ins.
     pub devices: Option<Rc<kagero_env::devices::Devices>>,
+    /// What the node also does while it leads.
+    pub duty: Option<Rc<dyn kagero_apply::duty::Duty>>,
     /// How the repository of [`Setup`](super::Setup) is applied.
     pub following: kagero_leader::manifests::follow::Choices,
 }

@@ -13,6 +13,7 @@ use kagero_cluster::raft::peer::{LeaderListener, RaftPeer};
 use kagero_cluster::rpc::RpcClient;
 use kagero_env::Env;
 
+use kagero_apply::duty::Duty;
 use kagero_env::signer::Signer;
 use kagero_keeping::archive::Archive;
 use kagero_keeping::archive::ownership::ArchiveOwner;
@@ -25,6 +26,7 @@ use kagero_keeping::membership::joiner::restore::RestoreState;
 use kagero_keeping::membership::joiner::{Joiner, JoinerConfig};
 use kagero_keeping::membership::voters::Membership;
 use kagero_keeping::recovery::{Dependencies, RecoveryCoordinator, unaided};
+use kagero_leader::duty::DutyHost;
 use kagero_leader::machines::MachineKeeper;
 use kagero_leader::manifests::follow::{Choices, Repository};
 use kagero_machine::worker::agent::{LeaseStore, NodeAgent, TokenIssuer};
@@ -166,7 +168,14 @@ impl NodeActors {
             submit,
             membership,
             save_now,
-        } = Duties::start(env, options, &wiring, archive_owner.clone(), following)?;
+        } = Duties::start(
+            env,
+            options,
+            &wiring,
+            archive_owner.clone(),
+            following,
+            keeping.duty.clone(),
+        )?;
         let writers = (&submit, store_service.clone().recipient());
         let inputs = (wiring.machine_metrics.clone(), cluster_view.clone());
         let machines = background::machine_keeper(env, options, writers, inputs).start();
@@ -281,6 +290,7 @@ impl Duties {
         wiring: &Wiring,
         archive_owner: Option<ArchiveOwner>,
         following: Option<(Repository, Choices)>,
+        duty: Option<std::rc::Rc<dyn Duty>>,
     ) -> Result<Self, StartError> {
         let (store, mailbox) = Mailbox::<StoreService>::open();
         let (submit, peer, rpc_client) = (
@@ -302,6 +312,10 @@ impl Duties {
             background::start_manifests(env, options, wiring, &store, following),
             background::start_quota_alarm(env, &submit, wiring.raft_metrics.quota_metrics()),
         ];
+        listeners.extend(duty.map(|duty| {
+            let (_, admission) = wiring.start_outbound(&env.into(), &store);
+            LeaderListener::of(&DutyHost::new(duty, store.clone().recipient(), admission).start())
+        }));
         let reporting = (
             SnapshotMetrics::new(&wiring.registry)?,
             wiring.snapshot_status.clone(),

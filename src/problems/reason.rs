@@ -40,6 +40,7 @@ reasons! {
     "scaling": AutoscalerStuck, AutoscalerAtMaximum;
     "disruptions": DisruptionBudgetUnmet;
     "members": TenantDown, TenantDegraded;
+    "tenant": TenantFailing;
     "serving": SiteDown, ServiceDown, ApiServiceDown;
     "answers": SiteFailing;
     "rules": SiteMisconfigured;

@@ -12,6 +12,7 @@ pub mod machines;
 pub mod pod_network;
 pub mod problems;
 pub mod site_traffic;
+pub mod tenants;
 pub mod traffic;
 pub mod usage;
 pub mod vitals;

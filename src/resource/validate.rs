@@ -37,6 +37,7 @@ mod restart_rules;
 pub(crate) mod service;
 pub(crate) mod service_range;
 pub(crate) mod storage;
+pub mod tenant;
 mod volume;
 pub(crate) mod webhook;
 pub mod workload;

@@ -13,6 +13,7 @@ use kagero_apply::manifests::tree::Tree;
 use kagero_client::manifests::{Location, read_folder, without_secrets};
 use kagero_client::output::print_stderr;
 use kagero_resource::schema::document::yaml;
+use kagero_trust::ClusterSecret;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -29,6 +30,11 @@ pub type Files = BTreeMap<String, String>;
 /// Where members find the files. The name follows the content, so the tenant's status tells which files it is about.
 pub fn folder(files: &Files) -> String {
     format!("/manifests/{}", crate::digest(&json!(files)))
+}
+
+/// The setting `manifests` for these files.
+pub fn url_of(files: &Files) -> String {
+    format!("file://{}/", folder(files))
 }
 
 /// The members' setting `manifests`, and a folder's files.
@@ -59,14 +65,14 @@ pub fn read(place: &Path) -> anyhow::Result<(String, Files)> {
                 "{} has no .yaml, .yml or .json file",
                 root.display()
             );
-            Ok((format!("file://{}/", folder(&files)), files))
+            Ok((url_of(&files), files))
         }
     }
 }
 
 /// Parses a folder's files as the tenant's leader will.
-pub fn check(tenant: &Tenant) -> anyhow::Result<()> {
-    let files = tenant.plan.manifests.clone().into_iter();
+pub fn check(files: &Files, secret: &ClusterSecret) -> anyhow::Result<()> {
+    let files = files.clone().into_iter();
     let tree = Tree {
         files: files.map(|(path, text)| (path, text.into())).collect(),
         ..Tree::default()
@@ -76,7 +82,7 @@ pub fn check(tenant: &Tenant) -> anyhow::Result<()> {
         "--manifests: Kustomize and Helm need a repository's URL, not a folder of this machine; or give a folder with their output"
     );
     if !tree.files.is_empty() {
-        let contents = tree.parse(Some(&tenant.secret));
+        let contents = tree.parse(Some(secret));
         contents.map_err(|problem| anyhow!("--manifests: {problem}"))?;
     }
     Ok(())
@@ -116,10 +122,10 @@ fn outcome(record: &Record, source: &str) -> Result<(), Pending> {
 }
 
 /// Waits until the tenant has tried all folders of its manifests, and fails if it has refused them.
-pub async fn await_outcome(tenant: &Tenant, timeout: Duration) -> anyhow::Result<()> {
+pub async fn await_outcome(tenant: &Tenant, server: &str, timeout: Duration) -> anyhow::Result<()> {
     let name = &tenant.name;
     let source = without_secrets(&crate::text(&tenant.plan.settings["manifests"]).parse()?);
-    let client = address::client(&tenant.secret, &tenant.record.server)?;
+    let client = address::client(&tenant.secret, server)?;
     let deadline = Instant::now() + timeout;
     let mut has_told = false;
     let (record, config_map) = loop {

@@ -3,21 +3,23 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use anyhow::Context;
 use kagero_client::access::Credentials;
 use kagero_client::client::Client;
-use kagero_client::output::print_stderr;
+
 use kagero_trust::ClusterSecret;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use crate::host::Host;
 use crate::network::{API, Port, Ports};
+use crate::objects::{Objects, SERVICES};
 use crate::pods::POLL_INTERVAL;
-use crate::record::{Name, Record};
+use crate::record::{Record, Tenant};
 use crate::text;
 
 /// A LoadBalancer gets its address within about a second, and a Service its rules sooner.
-const ADDRESS_WAIT: Duration = Duration::from_secs(10);
+pub const ADDRESS_WAIT: Duration = Duration::from_secs(10);
 /// A firewall may drop the packets to one of the addresses.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -46,14 +48,18 @@ impl Door {
         }
     }
 
+    pub fn awaits_address(self) -> bool {
+        matches!(self, Self::Own(_))
+    }
+
     /// Waits for the LoadBalancer's address. A tenant that gets none uses the machines' addresses.
-    pub async fn settle(self, client: &Client, name: &Name) -> anyhow::Result<Self> {
+    pub async fn settle(self, own: &Objects<'_>) -> anyhow::Result<Self> {
         let Self::Own(former) = self else {
             return Ok(self);
         };
         let deadline = Instant::now() + ADDRESS_WAIT;
         loop {
-            let service = client.get(&name.path("services/address")).await?;
+            let service = own.get(SERVICES, "address").await?.unwrap_or_default();
             let address = text(&service["status"]["loadBalancer"]["ingress"][0]["ip"]);
             if let Some(address) = address.parse().ok().or(former) {
                 return Ok(Self::Own(Some(address)));
@@ -61,9 +67,11 @@ impl Door {
             let problem = service["metadata"]["annotations"]["kagero.dev/address-problem"].as_str();
             if problem.is_some() || Instant::now() >= deadline {
                 let problem = problem.unwrap_or("no node took one in time");
-                print_stderr(format_args!(
-                    "warning: {name} gets no address of its own: {problem}"
-                ));
+                tracing::warn!(
+                    namespace = own.namespace,
+                    problem,
+                    "a tenant gets no address of its own"
+                );
                 return Ok(Self::Machines);
             }
             sleep(POLL_INTERVAL).await;
@@ -82,17 +90,22 @@ pub fn lasting(record: &Record, ports: &Ports, port: Port) -> Option<SocketAddr>
     }
 }
 
-/// The servers that a kubeconfig could name, the best first; at least one. `host_server` is the host's API.
-pub fn candidates(record: &Record, host: &Host, ports: &Ports, host_server: &str) -> Vec<String> {
+/// The servers that a kubeconfig could name, the best first. `host_server` is where a command reaches the host's API.
+pub fn candidates(
+    record: &Record,
+    host: &Host,
+    ports: &Ports,
+    host_server: Option<&str>,
+) -> Vec<String> {
     if let Some(address) = lasting(record, ports, API) {
         return vec![address.to_string()];
     }
     let port = ports.shared(API);
-    let known = host_server.rsplit_once(':').map_or(host_server, |it| it.0);
+    let known = host_server.map(|server| server.rsplit_once(':').map_or(server, |it| it.0));
     let machines = ["ExternalIP", "InternalIP"]
         .into_iter()
         .filter_map(|kind| host.addresses(kind).next());
-    let mut servers = vec![format!("{known}:{port}")];
+    let mut servers = Vec::from_iter(known.map(|it| format!("{it}:{port}")));
     servers.extend(machines.map(|address| SocketAddr::new(address, port).to_string()));
     servers.dedup();
     servers
@@ -104,9 +117,36 @@ pub fn client(secret: &ClusterSecret, server: &str) -> anyhow::Result<Client> {
     Ok(Client::new(network, server).with_timeout(ANSWER_TIMEOUT))
 }
 
+/// The server for this machine's kubeconfig, and whether the tenant has answered there.
+pub async fn reach(
+    host_client: &Client,
+    tenant: &Tenant,
+    patience: Duration,
+) -> anyhow::Result<(String, anyhow::Result<()>)> {
+    let (name, own) = (&tenant.name, tenant.name.objects(host_client));
+    let (host, ports) = futures::try_join!(Host::read(host_client), Ports::read(&own, name))?;
+    let ports = ports.with_context(|| name.lost_services())?;
+    let mut servers = candidates(
+        &tenant.record,
+        &host,
+        &ports,
+        Some(&host_client.current_address()),
+    );
+    Ok(
+        match find_server(&tenant.secret, &servers, patience).await {
+            Ok(server) => (server, Ok(())),
+            Err(error) => (servers.swap_remove(0), Err(error)),
+        },
+    )
+}
+
 /// The first of `servers` at which the tenant answers.
-pub async fn find_server(secret: &ClusterSecret, servers: &[String]) -> anyhow::Result<String> {
-    let deadline = Instant::now() + ADDRESS_WAIT;
+async fn find_server(
+    secret: &ClusterSecret,
+    servers: &[String],
+    patience: Duration,
+) -> anyhow::Result<String> {
+    let deadline = Instant::now() + patience;
     loop {
         let mut errors = Vec::new();
         for server in servers {

@@ -1,48 +1,80 @@
-//! `kagero tenant create` and `upgrade`.
+//! `kagero tenant create`, `upgrade` and `image`.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use kagero_client::access::Credentials;
 use kagero_client::client::Client;
 use kagero_client::output::{print, print_stderr};
-use kagero_client::{kubeconfig, push, status, text_file};
+use kagero_client::{push, status, text_file};
 use kagero_io::entropy::Entropy;
-use kagero_trust::{ADMINS, ClusterSecret};
+use kagero_records::tenants::{Spec, State, TenantStatus};
+use kagero_trust::ClusterSecret;
 use serde_json::json;
 
 use crate::address::{self, Door};
+use crate::credentials::print_kubeconfig;
 use crate::host::Host;
-use crate::network::Ports;
+use crate::objects::{NAMESPACES, Objects, SECRETS};
 use crate::options::{Options, parse_image};
-use crate::pods::{Pods, Progress};
-use crate::record::{Name, Record, SECRET, Tenant};
-use crate::rollout::Rollout;
-use crate::{Program, add_ons, delete, template};
+use crate::order::{Order, check_host};
+use crate::plan::Plan;
+use crate::pods::Pods;
+use crate::record::{Name, Record, SECRET, Stored, Tenant};
+use crate::resolve::{adopt, resolve};
+use crate::rollout::check_replacement;
+use crate::template::{self, INPUTS};
+use crate::{Program, TIMEOUT_SECONDS_DEFAULT, add_ons, delete, is_deleted};
 
-/// As for `kagero kubeconfig`.
-const KUBECONFIG_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3_600);
+/// The namespace of the image that all tenants can name.
+const SHARED_IMAGES: &str = "kube-system";
 
-/// The arguments that both commands have.
+/// The arguments of the commands that change a tenant.
 #[derive(Args, Debug)]
-struct Target {
+pub struct Target {
     /// The tenant
-    name: Name,
+    pub name: Name,
     /// How long a pod may take to become ready, and a member may wait for the others
-    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_SECONDS_DEFAULT, value_parser = clap::value_parser!(u32).range(1..=i32::MAX.into()))]
     timeout: u32,
 }
 
 impl Target {
-    fn rollout<'a>(&'a self, client: &'a Client, host: &'a Host) -> Rollout<'a> {
-        Rollout {
+    pub fn order<'a>(&'a self, client: &'a Client) -> Order<'a> {
+        Order {
             client,
-            host,
             name: &self.name,
-            timeout: Duration::from_secs(self.timeout.into()),
+            timeout_seconds: self.timeout,
         }
+    }
+}
+
+/// What the host has of a tenant.
+struct Before {
+    /// That of its Tenant, or what its record means.
+    spec: Option<Spec>,
+    stored: Option<(Record, Plan)>,
+}
+
+impl Before {
+    async fn read(order: &Order<'_>) -> anyhow::Result<Self> {
+        let own = order.name.objects(order.client);
+        let (object, stored, ()) =
+            futures::try_join!(order.read(), Stored::read(&own), check_host(order.client))?;
+        let stored = match stored {
+            Some(Stored { record, .. }) => Some((Plan::read(&own, &record.plan).await?, record)),
+            None => None,
+        };
+        let adopted = || {
+            stored
+                .as_ref()
+                .map(|(plan, record)| adopt(Spec::default(), record, plan))
+        };
+        Ok(Self {
+            spec: object.map(|it| it.1.spec).or_else(adopted),
+            stored: stored.map(|(plan, record)| (record, plan)),
+        })
     }
 }
 
@@ -59,76 +91,99 @@ pub struct CreateArgs {
 
 impl CreateArgs {
     pub async fn execute(self, client: &Client, program: &dyn Program) -> anyhow::Result<()> {
-        let name = &self.target.name;
-        let (namespace, host) = futures::try_join!(name.find(client), Host::read(client))?;
+        let (name, order) = (&self.target.name, self.target.order(client));
+        let (cluster, own) = (Objects::of_cluster(client), name.objects(client));
+        let (namespace, host, before, stored_secret) = futures::try_join!(
+            name.find(client),
+            Host::read(client),
+            Box::pin(Before::read(&order)),
+            name.secret(&own)
+        )?;
         ensure!(
-            namespace
-                .iter()
-                .all(|it| it["metadata"]["deletionTimestamp"].is_null()),
+            !namespace.iter().any(is_deleted),
             "{name} is being deleted: `kagero tenant delete {name}` waits for that"
         );
-        let stored = name.record(client).await?;
-        let (record, plan) = self.options.merge(stored.clone(), &host)?;
-        if stored
-            .as_ref()
-            .is_none_or(|it| it.1.settings != plan.settings)
-        {
+        let mut spec = before.spec.clone().unwrap_or_default();
+        let old_inputs = Plan::read_inputs(&own, &spec).await?;
+        let (mut inputs, stored) = (
+            old_inputs.clone(),
+            before.stored.as_ref().map(|it| (&it.0, &it.1)),
+        );
+        self.options.merge(
+            &mut spec,
+            &mut inputs,
+            stored.map_or(&[], |it| &it.0.members),
+        )?;
+        // The leader checks the same, but only after something was written.
+        let resolved = resolve(&spec, &inputs, stored, &host)?;
+        if stored.is_none_or(|it| it.1.settings != resolved.plan.settings) {
             program
-                .check_settings(&plan.settings)
+                .check_settings(&resolved.plan.settings)
                 .map_err(|problem| anyhow!("the members' settings: {problem}"))?;
-            check_store_is_free(client, name, &record).await?;
+            name.check_store_is_free(&cluster, &resolved.record).await?;
         }
-        let (secret, new_secret) =
-            self.choose_secret(name.secret(client).await?, record.is_founded)?;
-        let mut tenant = Tenant {
-            name: name.clone(),
-            secret,
-            record,
-            plan,
-        };
+        if let Some((record, _)) = stored {
+            check_replacement(record, &Pods::read(&own).await?, &resolved.replaced())?;
+        }
+        let (secret, new_secret) = self.choose_secret(stored_secret, stored.is_some())?;
         if self.options.manifests.is_some() {
-            add_ons::check(&tenant)?;
+            add_ons::check(&inputs.manifests, &secret)?;
         }
 
+        let is_new = namespace.is_none() && before.spec.is_none();
         if namespace.is_none() {
             // Of two commands at once, the second fails here.
-            let created = client
-                .post("/api/v1/namespaces", &template::namespace(name))
-                .await;
+            let created = cluster.create(NAMESPACES, template::namespace(name)).await;
             created.with_context(|| format!("creating the namespace {}", name.namespace()))?;
         }
-        let rollout = self.target.rollout(client, &host);
         let start = async {
             if let Some(text) = new_secret {
-                let secret = template::secret(name, SECRET, json!({SECRET: text}));
-                client.post(&name.path("secrets"), &secret).await?;
+                own.create(
+                    SECRETS,
+                    template::secret(name, SECRET, json!({SECRET: text})),
+                )
+                .await?;
             }
-            if tenant.record.image.is_empty() {
-                tenant.record.image = push_program(client, name, program).await?;
+            if spec.image.is_empty() {
+                spec.image = push_program(client, &name.namespace(), program).await?;
             }
-            let mut current = tenant.clone();
-            if let Some(stored) = stored {
-                (current.record, current.plan) = stored;
+            if inputs != old_inputs {
+                spec.secret_name = store_inputs(&own, name, &inputs).await?;
             }
-            rollout
-                .run(current, &mut tenant, &self.options.replace)
-                .await
+            Box::pin(order.carry_out(before.spec.as_ref(), spec.clone())).await
         };
-        let ports = match start.await {
-            Err(error) if namespace.is_none() => {
+        let status = match Box::pin(start).await {
+            Err(error) if is_new => {
                 let removed = delete::remove(client, name).await;
                 removed.with_context(|| format!("{error:#}; cleaning up failed too"))?;
                 return Err(error.context(format!("{name} was not created")));
             }
             result => result?,
         };
-        hand_over(&rollout, &mut tenant, &ports).await?;
-        if namespace.is_none() && self.tenant_secret.is_some() {
-            warn_if_not_restored(&tenant, rollout.timeout).await?;
+        if inputs != old_inputs {
+            own.delete_unused(
+                SECRETS,
+                INPUTS,
+                &[spec.secret_name.as_deref().unwrap_or_default()],
+            )
+            .await?;
         }
-        rollout.wait_for_nested(&tenant, &ports).await?;
+        // Only now: nobody must store anything while a member may found a cluster.
+        let tenant = Tenant::load(client, name).await?;
+        let server = hand_over(client, &tenant, &status).await?;
+        if stored.is_some_and(|it| it.1.worker_settings() != tenant.plan.worker_settings()) {
+            print_stderr(format_args!(
+                "warning: joined machines keep their settings until you run the line of `kagero tenant token {name}` there, with --restart"
+            ));
+        }
+        if is_new && self.tenant_secret.is_some() {
+            warn_if_not_restored(&tenant, &server, order.timeout()).await?;
+        }
+        if tenant.record.nested > 0 {
+            order.wait_for_nested().await?;
+        }
         if self.options.manifests.is_some() {
-            add_ons::await_outcome(&tenant, rollout.timeout).await?;
+            add_ons::await_outcome(&tenant, &server, order.timeout()).await?;
         }
         Ok(())
     }
@@ -163,54 +218,55 @@ impl CreateArgs {
     }
 }
 
-/// Ends the rollout, and only then prints the kubeconfig: nobody must store anything while a member may found a cluster.
-async fn hand_over(
-    rollout: &Rollout<'_>,
-    tenant: &mut Tenant,
-    ports: &Ports,
-) -> anyhow::Result<()> {
-    let Rollout {
-        client, host, name, ..
-    } = *rollout;
-    let servers = address::candidates(&tenant.record, host, ports, &client.current_address());
-    let server = address::find_server(&tenant.secret, &servers).await;
-    tenant
-        .record
-        .server
-        .clone_from(server.as_ref().unwrap_or(&servers[0]));
-    rollout.commit(tenant, ports).await?;
+/// Returns the name of their Secret.
+async fn store_inputs(
+    own: &Objects<'_>,
+    name: &Name,
+    inputs: &Plan,
+) -> anyhow::Result<Option<String>> {
+    if !inputs.has_inputs() {
+        return Ok(None);
+    }
+    let own_name = format!("{INPUTS}-{}", crate::digest(&json!(inputs.to_data())));
+    let secret = template::with_role(INPUTS, template::plan(name, &own_name, inputs));
+    own.ensure(SECRETS, secret)
+        .await
+        .context("storing the files and variables")?;
+    Ok(Some(own_name))
+}
 
-    let record = &tenant.record;
-    let credentials = Credentials::issue(
-        &tenant.secret,
-        "admin",
-        &[ADMINS.to_owned()],
-        KUBECONFIG_VALIDITY,
-    )?;
-    print(kubeconfig::render(
-        &name.namespace(),
-        &record.server,
-        &credentials,
-    ));
-    let members: Vec<_> = record.members.iter().map(|it| &it.pod).collect();
-    let progress = Pods::read(client, name)
-        .await?
-        .progress(&members, members.len());
-    if let Progress::Waiting(cause) | Progress::Failed(cause) = progress {
+/// Prints the kubeconfig, and returns its server.
+async fn hand_over(
+    client: &Client,
+    tenant: &Tenant,
+    status: &TenantStatus,
+) -> anyhow::Result<String> {
+    let name = &tenant.name;
+    let (server, answer) = address::reach(client, tenant, address::ADDRESS_WAIT).await?;
+    print_kubeconfig(tenant, &server)?;
+    if status.ready_members < status.members {
+        let (ready, all) = (status.ready_members, status.members);
         print_stderr(format_args!(
-            "warning: {cause}. If its machine is lost, use --replace"
+            "warning: {ready} of {all} members are ready. If a machine is lost, use --replace"
         ));
     }
-    for warning in warnings(record) {
+    let health = status
+        .health
+        .as_ref()
+        .filter(|it| matches!(it.state, State::StateFull | State::BackupsFail));
+    let all = status
+        .warnings
+        .iter()
+        .chain(health.map(|it| &it.detail))
+        .map(String::as_str);
+    for warning in all.chain(warnings(&tenant.record).map(|it| -> &str { it })) {
         print_stderr(format_args!("warning: {warning}"));
     }
-    let server = server.with_context(|| {
-        format!("{name} exists, but does not answer this machine. Open its port in the host's firewall, or repeat with --address IP")
-    })?;
+    answer.with_context(|| name.unreachable())?;
     print_stderr(format_args!(
         "{name} answers at https://{server}. To add a machine: kagero tenant token {name}"
     ));
-    Ok(())
+    Ok(server)
 }
 
 pub fn warnings(record: &Record) -> impl Iterator<Item = &'static str> {
@@ -238,12 +294,16 @@ pub fn warnings(record: &Record) -> impl Iterator<Item = &'static str> {
 }
 
 /// A mistyped path is an empty store, which gives an empty tenant.
-async fn warn_if_not_restored(tenant: &Tenant, timeout: Duration) -> anyhow::Result<()> {
+async fn warn_if_not_restored(
+    tenant: &Tenant,
+    server: &str,
+    timeout: Duration,
+) -> anyhow::Result<()> {
     let Some(url) = &tenant.record.snapshots else {
         return Ok(());
     };
     let name = &tenant.name;
-    let client = address::client(&tenant.secret, &tenant.record.server)?.with_timeout(timeout);
+    let client = address::client(&tenant.secret, server)?.with_timeout(timeout);
     if client.get(status::PATH).await?["epoch"] == 0 {
         print_stderr(format_args!(
             "warning: {url} had no snapshot, so {name} is empty"
@@ -252,31 +312,21 @@ async fn warn_if_not_restored(tenant: &Tenant, timeout: Duration) -> anyhow::Res
     Ok(())
 }
 
-/// A second cluster at one URL would save nothing.
-async fn check_store_is_free(client: &Client, name: &Name, record: &Record) -> anyhow::Result<()> {
-    let Some(url) = &record.snapshots else {
-        return Ok(());
-    };
-    for (namespace, other) in Record::all(client).await? {
-        ensure!(
-            namespace == name.namespace()
-                || !other.is_ok_and(|it| it.snapshots == record.snapshots),
-            "--snapshots {url} belongs to {namespace}: give each tenant a path of its own"
-        );
-    }
+pub async fn print_image(client: &Client, program: &dyn Program) -> anyhow::Result<()> {
+    print(push_program(client, SHARED_IMAGES, program).await? + "\n");
     Ok(())
 }
 
 async fn push_program(
     client: &Client,
-    name: &Name,
+    namespace: &str,
     program: &dyn Program,
 ) -> anyhow::Result<String> {
     let package = program
         .package()
         .context("making an image of this program")?;
     let image = concat!("kagero:", env!("CARGO_PKG_VERSION"));
-    push::push(client, &name.namespace(), image, &package).await
+    push::push(client, namespace, image, &package).await
 }
 
 #[derive(Args, Debug)]
@@ -291,17 +341,17 @@ pub struct UpgradeArgs {
 impl UpgradeArgs {
     pub async fn execute(self, client: &Client, program: &dyn Program) -> anyhow::Result<()> {
         let name = &self.target.name;
-        let (current, host) = futures::try_join!(Tenant::load(client, name), Host::read(client))?;
-        let mut tenant = current.clone();
-        tenant.record.image = match &self.image {
+        let order = self.target.order(client);
+        let (current, before) =
+            futures::try_join!(Tenant::load(client, name), Box::pin(Before::read(&order)))?;
+        let mut spec = before.spec.clone().with_context(|| name.unknown())?;
+        spec.image = match &self.image {
             Some(image) => image.clone(),
-            None => push_program(client, name, program).await?,
+            None => push_program(client, &name.namespace(), program).await?,
         };
-        let rollout = self.target.rollout(client, &host);
-        let ports = rollout.run(current.clone(), &mut tenant, &[]).await?;
-        rollout.commit(&tenant, &ports).await?;
-        rollout.wait_for_nested(&tenant, &ports).await?;
-        let (old, new) = (&current.record.image, &tenant.record.image);
+        let status = Box::pin(order.carry_out(before.spec.as_ref(), spec)).await?;
+        order.wait_for_nested().await?;
+        let (old, new) = (&current.record.image, &status.image);
         print(if old == new {
             format!("{name} already runs {new}\n")
         } else {

@@ -10,9 +10,10 @@ use kagero_client::output::{print, print_stderr};
 use kagero_client::recover::ask_confirmation;
 use tokio::time::{Instant, sleep};
 
+use crate::objects::{NAMESPACES, Objects, TENANTS};
 use crate::pods::POLL_INTERVAL;
-use crate::record::{Name, Tenant, found};
-use crate::{address, items, text};
+use crate::record::{Name, Tenant};
+use crate::{address, is_deleted, items, text};
 
 /// Twice the pods' grace period.
 const REMOVAL_WAIT: Duration = Duration::from_secs(90);
@@ -30,7 +31,7 @@ impl DeleteArgs {
     pub async fn execute(self, client: &Client) -> anyhow::Result<()> {
         let name = &self.name;
         let namespace = name.find(client).await?.with_context(|| name.unknown())?;
-        if namespace["metadata"]["deletionTimestamp"].is_null() {
+        if !is_deleted(&namespace) {
             if let Err(error) = say_what_stays(client, name).await {
                 print_stderr(format_args!(
                     "warning: cannot list the machines that have joined {name}: {error:#}"
@@ -55,13 +56,15 @@ impl DeleteArgs {
 }
 
 async fn say_what_stays(client: &Client, name: &Name) -> anyhow::Result<()> {
-    let Tenant { secret, record, .. } = Tenant::load(client, name).await?;
-    if let Some(url) = &record.snapshots {
+    let tenant = Tenant::load(client, name).await?;
+    if let Some(url) = &tenant.record.snapshots {
         print_stderr(format_args!(
             "The backups in {url} stay, but only a copy of the tenant's secret opens them."
         ));
     }
-    let nodes = address::client(&secret, &record.server)?
+    let (server, answer) = address::reach(client, &tenant, Duration::ZERO).await?;
+    answer?;
+    let nodes = address::client(&tenant.secret, &server)?
         .get("/api/v1/nodes")
         .await?;
     let nodes = items(&nodes["items"]).iter();
@@ -78,13 +81,25 @@ async fn say_what_stays(client: &Client, name: &Name) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Deletes the tenant's namespace, and waits until its name is free.
+/// Deletes the tenant's namespace and its Tenant, and waits until its name is free.
 pub async fn remove(client: &Client, name: &Name) -> anyhow::Result<()> {
-    let path = name.namespace_path();
-    let deadline = Instant::now() + REMOVAL_WAIT;
-    while let Some(namespace) = found(client.get(&path).await)? {
-        if namespace["metadata"]["deletionTimestamp"].is_null() {
-            found(client.delete(&path).await)?;
+    let (cluster, deadline) = (Objects::of_cluster(client), Instant::now() + REMOVAL_WAIT);
+    let mut left = Vec::new();
+    for (kind, own_name) in [(TENANTS, name.to_string()), (NAMESPACES, name.namespace())] {
+        if let Some(object) = cluster.get(kind, &own_name).await? {
+            cluster.delete(kind, &object).await?;
+            left.push((kind, own_name, object["metadata"]["uid"].clone()));
+        }
+    }
+    while let Some((kind, own_name, uid)) = left.last() {
+        // A repository that still has the Tenant makes it anew.
+        if cluster
+            .get(*kind, own_name)
+            .await?
+            .is_none_or(|it| it["metadata"]["uid"] != *uid)
+        {
+            left.pop();
+            continue;
         }
         ensure!(
             Instant::now() < deadline,

@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use anyhow::Context;
-use kagero_client::client::Client;
+use k8s_openapi::api::core::v1::{Pod, PodSpec, Taint, Toleration};
+use kagero_apply::Api;
 use kagero_resource::cache::addresses::{OFFER, Offer, Settings, Span};
 use kagero_resource::cache::nodes::CONTACT;
-use serde_json::Value;
+use kagero_resource::cache::taints::tolerations;
+use serde_json::{Value, json};
 
-use crate::{is_ready, items, text};
+use crate::objects::{NODES, Objects, SERVICE_CIDRS};
+use crate::{is_ready, items, name_of, text};
 
 #[derive(Debug, Default)]
 pub struct Host {
@@ -21,16 +24,11 @@ pub struct Host {
 }
 
 impl Host {
-    pub async fn read(client: &Client) -> anyhow::Result<Self> {
-        let lists = futures::try_join!(
-            client.get("/api/v1/nodes"),
-            client.get("/apis/networking.k8s.io/v1/servicecidrs")
-        );
+    pub async fn read(api: &dyn Api) -> anyhow::Result<Self> {
+        let cluster = Objects::of_cluster(api);
+        let lists = futures::try_join!(cluster.list(NODES), cluster.list(SERVICE_CIDRS));
         let (nodes, service_cidrs) = lists.context("reading the host's nodes and ranges")?;
-        Ok(Self::new(
-            items(&nodes["items"]),
-            items(&service_cidrs["items"]),
-        ))
+        Ok(Self::new(&nodes, &service_cidrs))
     }
 
     pub fn new(nodes: &[Value], service_cidrs: &[Value]) -> Self {
@@ -59,18 +57,13 @@ impl Host {
     }
 
     /// How many machines can take a new member. Nodes with one address share a machine.
-    pub fn machines(&self, selector: &BTreeMap<String, String>) -> usize {
-        let is_fit = |node: &&Value| {
-            is_ready(node)
-                && node["spec"]["unschedulable"] != true
-                && node["status"]["allocatable"]["pods"] != "0"
-                && items(&node["spec"]["taints"])
-                    .iter()
-                    .all(|it| it["effect"] == "PreferNoSchedule")
-                && selector
-                    .iter()
-                    .all(|(key, value)| node["metadata"]["labels"][key] == *value)
-        };
+    pub fn machines(
+        &self,
+        selector: &BTreeMap<String, String>,
+        tolerations: &[Toleration],
+    ) -> usize {
+        let pod = json!({"spec": {"nodeSelector": selector, "tolerations": tolerations}});
+        let is_fit = |node: &&Value| is_ready(node) && Self::check_takes(node, &pod).is_ok();
         let fit = self.nodes.iter().filter(is_fit);
         let machines = fit.map(|node| {
             addresses(node, "InternalIP")
@@ -78,6 +71,50 @@ impl Host {
                 .filter(|it| !it.is_loopback())
         });
         machines.collect::<BTreeSet<_>>().len()
+    }
+
+    pub fn node(&self, name: &str) -> Option<&Value> {
+        self.nodes.iter().find(|it| name_of(it) == name)
+    }
+
+    /// Says why the node would not take the pod, apart from room.
+    pub fn check_takes(node: &Value, pod: &Value) -> Result<(), String> {
+        let name = name_of(node);
+        if node["spec"]["unschedulable"] == true || node["status"]["allocatable"]["pods"] == "0" {
+            return Err(format!("its node {name} takes no new pods; uncordon it"));
+        }
+        let mut selector = pod["spec"]["nodeSelector"]
+            .as_object()
+            .into_iter()
+            .flatten();
+        if let Some((key, value)) =
+            selector.find(|(key, value)| node["metadata"]["labels"][key] != **value)
+        {
+            return Err(format!(
+                "its disk is on node {name}, which lacks the label {key}={}; add it, or also --replace the member",
+                text(value)
+            ));
+        }
+        let spec = PodSpec {
+            tolerations: serde_json::from_value(pod["spec"]["tolerations"].clone()).ok(),
+            ..PodSpec::default()
+        };
+        let pod = Pod {
+            spec: Some(spec),
+            ..Pod::default()
+        };
+        let mut taints = items(&node["spec"]["taints"])
+            .iter()
+            .filter_map(|it| serde_json::from_value::<Taint>(it.clone()).ok());
+        match taints
+            .find(|it| it.effect != "PreferNoSchedule" && tolerations(&pod, it).next().is_none())
+        {
+            Some(taint) => Err(format!(
+                "its node {name} has the taint {}; use --tolerate",
+                taint.key
+            )),
+            None => Ok(()),
+        }
     }
 
     pub fn runs_only_processes(&self) -> bool {

@@ -1,26 +1,34 @@
 //! `kagero tenant`: gives each tenant a cluster whose control plane runs in pods of another cluster, the *host*.
 //!
-//! There is no controller. A command reads the tenant's `record` and the `host`, merges its `options` into the `plan`,
-//! and applies the `template` and the `network`. `rollout` replaces the members one at a time, when the `gate` allows it,
-//! and watches their `pods`.
+//! A command turns its `options` into a Tenant's spec, and places an `order`. On the host's leader, the `keeper` does the
+//! rest: it has the spec `resolve`d into a `record` and a `plan`, and applies the `template` and the `network`. `rollout`,
+//! `turns`, `fit` and `health` are its pure decisions. `src/docs/tenants.md` says why a change is safe.
 
 mod add_ons;
 mod address;
 mod create;
+mod credentials;
 mod delete;
-mod gate;
+mod fit;
+mod health;
 mod host;
+mod keeper;
 mod list;
 mod network;
+mod objects;
 mod options;
+mod order;
 mod plan;
 mod pods;
 mod record;
+mod resolve;
 mod rollout;
+mod scope;
 mod template;
 #[cfg(test)]
 mod tests;
 mod token;
+mod turns;
 
 use clap::{Args, Subcommand};
 use kagero_apply::{items, text};
@@ -28,12 +36,20 @@ use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::push::Package;
 use serde_json::{Map, Value};
 
+pub use self::keeper::Keeper;
+#[doc(hidden)]
+pub use self::scope::Scope;
+
+/// How long one step of a change may take.
+const TIMEOUT_SECONDS_DEFAULT: u32 = 120;
+
 /// The end of `--help`.
 pub const EXAMPLES: &str = "Examples:
   kagero tenant create shop > shop.kubeconfig
   kagero tenant token shop                       prints the line that joins a machine
   kagero tenant create ci --nested 2 --manifests add-ons > ci.kubeconfig
   kagero tenant upgrade shop                     to this program's version
+  kagero tenant image                            prints an image of this program, for Tenants in Git
   kagero tenant delete ci";
 
 /// What the commands need of the program that runs them.
@@ -60,6 +76,12 @@ enum TenantCommand {
     Create(Box<create::CreateArgs>),
     /// Print the line that makes a machine a worker of a tenant
     Token(token::TokenArgs),
+    /// Print another administrator's kubeconfig, which can be revoked alone
+    Kubeconfig(credentials::KubeconfigArgs),
+    /// Replace a tenant's secret, in two steps
+    Rotate(credentials::RotateArgs),
+    /// Push this program to the host as an image, and print its name for a Tenant's spec
+    Image,
     /// List the tenants
     List(list::ListArgs),
     /// Give a tenant this program's version, one member at a time
@@ -75,9 +97,12 @@ impl TenantArgs {
         match self.command {
             TenantCommand::Create(create) => Box::pin(create.execute(&client, program)).await,
             TenantCommand::Token(token) => token.execute(&client).await,
+            TenantCommand::Kubeconfig(kubeconfig) => Box::pin(kubeconfig.execute(&client)).await,
+            TenantCommand::Rotate(rotate) => Box::pin(rotate.execute(&client)).await,
+            TenantCommand::Image => create::print_image(&client, program).await,
             TenantCommand::List(list) => list.execute(&client).await,
             TenantCommand::Upgrade(upgrade) => Box::pin(upgrade.execute(&client, program)).await,
-            TenantCommand::Delete(delete) => delete.execute(&client).await,
+            TenantCommand::Delete(delete) => Box::pin(delete.execute(&client)).await,
         }
     }
 }
@@ -86,6 +111,14 @@ impl TenantArgs {
 fn is_ready(object: &Value) -> bool {
     let mut conditions = items(&object["status"]["conditions"]).iter();
     conditions.any(|it| it["type"] == "Ready" && it["status"] == "True")
+}
+
+fn name_of(object: &Value) -> &str {
+    text(&object["metadata"]["name"])
+}
+
+fn is_deleted(object: &Value) -> bool {
+    !object["metadata"]["deletionTimestamp"].is_null()
 }
 
 /// A short name for this content.

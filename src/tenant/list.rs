@@ -1,15 +1,19 @@
 //! `kagero tenant list`. It asks only the host, and reads no Secret.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use kagero_client::client::Client;
 use kagero_client::output::{OutputFormat, print, print_stderr, table};
+use kagero_records::tenants::{Health, Phase, State, TenantObject, TenantStatus};
+use kagero_resource::request::time;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::pods::Pods;
-use crate::record::{ROLE_LABEL, Record, TENANT_LABEL};
+use crate::record::{NAMESPACE_PREFIX, RECORD, ROLE_LABEL, Record, TENANT_LABEL, found};
 use crate::template::{MEMBER, member_name};
-use crate::{items, text};
+use crate::{is_deleted, items, name_of, text};
 
 #[derive(Args, Debug)]
 pub struct ListArgs {
@@ -29,30 +33,66 @@ pub struct Row {
     image: String,
     address: String,
     snapshots: Option<String>,
+    phase: Option<Phase>,
+    message: String,
+    warnings: Vec<String>,
+    health: Option<Health>,
 }
 
 impl ListArgs {
     pub async fn execute(self, client: &Client) -> anyhow::Result<()> {
-        let namespaces = client
-            .get(&format!("/api/v1/namespaces?labelSelector={TENANT_LABEL}"))
-            .await?;
-        let pods = client
-            .get(&format!(
-                "/api/v1/pods?labelSelector={ROLE_LABEL}%3D{MEMBER}"
-            ))
-            .await?;
-        let mut records = Record::all(client).await?;
-        let mut rows = Vec::new();
+        let paths = [
+            format!("/api/v1/namespaces?labelSelector={TENANT_LABEL}"),
+            format!("/api/v1/pods?labelSelector={ROLE_LABEL}%3D{MEMBER}"),
+            format!("/api/v1/configmaps?labelSelector={ROLE_LABEL}%3D{RECORD}"),
+        ];
+        let [namespaces, pods, records] = paths.each_ref().map(|path| client.get(path));
+        let (namespaces, pods, records) = futures::try_join!(namespaces, pods, records)?;
+        // A host of an earlier release has none.
+        let objects = found(client.get("/apis/kagero.dev/v1/tenants").await)?.unwrap_or_default();
+        let mut tenants = BTreeMap::<&str, (bool, TenantStatus)>::new();
+        for object in items(&objects["items"]) {
+            let TenantObject {
+                metadata,
+                mut status,
+                ..
+            } = serde_json::from_value(object.clone())?;
+            if status.phase == Some(Phase::Applied)
+                && metadata.generation != Some(status.observed_generation)
+            {
+                status.phase = Some(Phase::Waiting);
+            }
+            tenants.insert(name_of(object), (is_deleted(object), status));
+        }
         for namespace in items(&namespaces["items"]) {
-            let name = &namespace["metadata"]["name"];
-            let own = items(&pods["items"])
+            tenants
+                .entry(text(&namespace["metadata"]["labels"][TENANT_LABEL]))
+                .or_default()
+                .0 |= is_deleted(namespace);
+        }
+        let mut rows = Vec::new();
+        for (name, (is_deleted, status)) in tenants {
+            let namespace = format!("{NAMESPACE_PREFIX}{name}");
+            let is_own = |object: &&Value| object["metadata"]["namespace"] == *namespace;
+            let pods = Pods(
+                items(&pods["items"])
+                    .iter()
+                    .filter(is_own)
+                    .cloned()
+                    .collect(),
+            );
+            match items(&records["items"])
                 .iter()
-                .filter(|it| it["metadata"]["namespace"] == *name);
-            match records.remove(text(name)).transpose() {
+                .find(is_own)
+                .map(Record::of)
+                .transpose()
+            {
                 Ok(record) => rows.push(Row::new(
-                    namespace,
+                    name,
+                    is_deleted,
                     record.unwrap_or_default(),
-                    &Pods(own.cloned().collect()),
+                    &pods,
+                    status,
                 )),
                 Err(error) => print_stderr(format_args!("warning: {error:#}")),
             }
@@ -67,11 +107,18 @@ impl ListArgs {
 }
 
 impl Row {
-    pub fn new(namespace: &Value, record: Record, pods: &Pods) -> Self {
+    pub fn new(
+        name: &str,
+        is_deleted: bool,
+        record: Record,
+        pods: &Pods,
+        told: TenantStatus,
+    ) -> Self {
         let members = &record.members;
         let down = (0..members.len()).filter(|index| !pods.is_ready(&members[*index].pod));
         let down: Vec<_> = down.map(member_name).collect();
-        let status = if !namespace["metadata"]["deletionTimestamp"].is_null() {
+        let trouble = told.health.as_ref().filter(|it| it.state != State::Ready);
+        let status = if is_deleted {
             "deleting".into()
         } else if !record.is_founded {
             "unfinished".into()
@@ -80,13 +127,27 @@ impl Row {
             .any(|it| it.pod["spec"]["containers"][0]["image"] != record.image)
         {
             "partly upgraded".into()
-        } else if down.is_empty() {
-            "ready".into()
-        } else {
+        } else if told.phase == Some(Phase::Changing) {
+            "changing".into()
+        } else if !down.is_empty() {
             format!("{} down", down.join(","))
+        } else if let Some(health) = trouble {
+            health
+                .detail
+                .split(':')
+                .next()
+                .unwrap_or_default()
+                .to_owned()
+        } else {
+            match told.phase {
+                Some(Phase::Failed) => "change failed",
+                Some(Phase::Waiting) => "change waits",
+                _ => "ready",
+            }
+            .into()
         };
         Self {
-            name: text(&namespace["metadata"]["labels"][TENANT_LABEL]).to_owned(),
+            name: name.to_owned(),
             members: record.size,
             ready: members.len() - down.len(),
             status,
@@ -95,16 +156,41 @@ impl Row {
             image: record.image,
             address: record.server,
             snapshots: record.snapshots,
+            phase: told.phase,
+            message: told.message,
+            warnings: told.warnings,
+            health: told.health,
         }
     }
 }
 
 fn render(rows: Vec<Row>) -> String {
     let mut table = table(&[
-        "NAME", "MEMBERS", "STATUS", "NESTED", "VERSION", "ADDRESS", "BACKUPS",
+        "NAME", "MEMBERS", "STATUS", "NESTED", "VERSION", "ADDRESS", "BACKUPS", "SAVED", "LEADER",
+        "FULL", "PROBLEMS",
     ]);
+    let mut notes = Vec::new();
     for row in rows {
-        table.add_row([
+        let health = row.health.unwrap_or_default();
+        let told = [&row.message]
+            .into_iter()
+            .chain(&row.warnings)
+            .chain(&health.problems);
+        let told = told.chain((health.state == State::BackupsFail).then_some(&health.detail));
+        notes.extend(
+            told.filter(|it| !it.is_empty())
+                .map(|it| format!("\n{}: {}", row.name, it.replace(char::is_control, " "))),
+        );
+        let saved = health.last_backup.parse::<jiff::Timestamp>().ok();
+        let cells = [
+            saved.map(|at| {
+                time::duration(jiff::Timestamp::now().duration_since(at).as_secs()) + " ago"
+            }),
+            Some(health.leader).filter(|it| !it.is_empty()),
+            health.state_percent.map(|it| format!("{it}%")),
+            health.problem_count.map(|it| it.to_string()),
+        ];
+        let own = [
             row.name,
             format!("{}/{}", row.ready, row.members),
             row.status,
@@ -112,7 +198,11 @@ fn render(rows: Vec<Row>) -> String {
             row.version,
             row.address,
             row.snapshots.unwrap_or_else(|| "none".into()),
-        ]);
+        ];
+        table.add_row(
+            own.into_iter()
+                .chain(cells.map(|it| it.unwrap_or_else(|| "-".into()))),
+        );
     }
-    table.trim_fmt()
+    table.trim_fmt() + if notes.is_empty() { "" } else { "\n" } + &notes.concat()
 }

@@ -10,11 +10,12 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use anyhow::Context;
-use kagero_client::client::Client;
+
 use serde_json::{Value, json};
 
 use crate::address::Door;
 use crate::host::Host;
+use crate::objects::{Objects, SERVICES};
 use crate::record::{Name, ROLE_LABEL, Record};
 use crate::template::{MEMBER, MEMBERS_MAX, object};
 use crate::{items, text};
@@ -66,11 +67,11 @@ pub struct Ports {
 
 impl Ports {
     /// `None` if one of the Services is missing or incomplete.
-    pub async fn read(client: &Client, name: &Name) -> anyhow::Result<Option<Self>> {
-        let list = client.get(&name.path("services")).await;
+    pub async fn read(own: &Objects<'_>, name: &Name) -> anyhow::Result<Option<Self>> {
+        let list = own.list(SERVICES).await;
         Ok(Self::of(
             name,
-            items(&list.context("reading the tenant's Services")?["items"]),
+            &list.context("reading the tenant's Services")?,
         ))
     }
 

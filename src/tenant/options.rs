@@ -4,58 +4,23 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use clap::Args;
+use k8s_openapi::api::core::v1::Toleration;
 use kagero_client::text_file;
+use kagero_records::tenants::Spec;
 use kagero_resource::request::names;
 use kagero_resource::schema::document::yaml::{self, Scalars};
 use kagero_resource::schema::quantity::Quantity;
+use kagero_resource::validate::tenant::{MEMORY_BYTES_MIN, NESTED_MAX, image_error};
 use serde_json::{Map, Value, json};
 
 use crate::add_ons;
-use crate::host::Host;
 use crate::plan::{CONFIG, Plan};
-use crate::record::{Record, SECRET};
+use crate::record::{Member, SECRET};
+use crate::resolve::{PLAN_BYTES_MAX, parse_store};
+use crate::scope::Scope;
 use crate::template::{MEMBERS_MAX, member_name};
-
-/// A twelfth of it is about the smallest quota for a cluster's state.
-const MEMORY_BYTES_MIN: u64 = 256 << 20;
-/// The size of a Secret.
-const PLAN_BYTES_MAX: usize = 1 << 20;
-/// The settings on which the template depends.
-const FIXED_SETTINGS: [&str; 20] = [
-    "name",
-    "machine-id",
-    "secret",
-    "token",
-    "listen",
-    "api",
-    "advertise",
-    "advertise-api",
-    "api-address",
-    "node-ip",
-    "seeds",
-    "init",
-    "require-init",
-    "voter",
-    "voters",
-    "runtime",
-    "run-dir",
-    "data-dir",
-    "local-snapshots",
-    "dns-command",
-];
-/// Each takes the first of its ranges that the host does not use.
-const RANGES: [(&str, [&str; 3]); 2] = [
-    (
-        "pod-cidr",
-        ["10.52.0.0/16", "10.62.0.0/16", "172.26.0.0/16"],
-    ),
-    (
-        "service-cidr",
-        ["10.53.0.0/16", "10.63.0.0/16", "172.27.0.0/16"],
-    ),
-];
 
 #[derive(Args, Debug, Default)]
 pub struct Options {
@@ -65,18 +30,24 @@ pub struct Options {
     /// Memory limit of each member; the tenant's state may take a twelfth of it [default: 1Gi]
     #[arg(long, value_name = "QUANTITY", value_parser = parse_memory)]
     memory: Option<String>,
+    /// What each member requests of its machine [default: cpu=25m,memory=32Mi]
+    #[arg(long, value_name = "RESOURCE=QUANTITY,…", value_delimiter = ',', value_parser = parse_request)]
+    requests: Vec<(String, String)>,
+    /// Taints of the host's nodes that the tenant's pods tolerate, or `none`
+    #[arg(long = "tolerate", value_name = "KEY[=VALUE][:EFFECT],…", value_delimiter = ',', value_parser = parse_toleration)]
+    tolerations: Vec<Option<Toleration>>,
     /// Labels of the host's nodes on which the tenant's pods may run
     #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = parse_label)]
     node_selector: Vec<(String, String)>,
     /// Nodes in privileged pods. Only for trusted teams: they can take over the host [default: 0]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=100))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=NESTED_MAX))]
     nested: Option<u16>,
     /// Memory of each nested node [default: 2Gi]
     #[arg(long, value_name = "QUANTITY", value_parser = parse_memory)]
     nested_memory: Option<String>,
     /// Image whose entry point is Kagero [default: this program, pushed to the host]
     #[arg(long, value_name = "IMAGE", value_parser = parse_image)]
-    pub image: Option<String>,
+    image: Option<String>,
     /// Object store for the tenant's backups: s3://, az:// or gs://BUCKET/PATH. Needs --env-file
     #[arg(long, value_name = "URL", value_parser = parse_store)]
     snapshots: Option<String>,
@@ -89,7 +60,7 @@ pub struct Options {
     /// The tenant's add-ons: a folder of manifests, or the URL of a repository's archive
     #[arg(long, value_name = "DIR|URL")]
     pub manifests: Option<PathBuf>,
-    /// A setting of `kagero run` for the members; may be repeated. `KEY:` removes it
+    /// A setting of `kagero run` for its members or its workers; may be repeated. `KEY:` removes it
     #[arg(long = "set", value_name = "'KEY: VALUE'", value_parser = parse_settings)]
     settings: Vec<Map<String, Value>>,
     /// Address at which users reach the host's node ports [default: one that moves, otherwise a machine's]
@@ -97,99 +68,51 @@ pub struct Options {
     address: Option<IpAddr>,
     /// Members that give up their disks and start anew, as after the loss of their machines
     #[arg(long, value_name = "MEMBER,…", value_delimiter = ',', value_parser = parse_member)]
-    pub replace: Vec<usize>,
+    replace: Vec<usize>,
 }
 
 impl Options {
-    /// The record and the plan with these options. `members` stays as it is, and a new tenant may have no image yet.
+    /// Changes a spec, and the variables, files and manifests that it names. A new tenant may have no image yet.
     pub fn merge(
         &self,
-        stored: Option<(Record, Plan)>,
-        host: &Host,
-    ) -> anyhow::Result<(Record, Plan)> {
-        ensure!(
-            !host.runs_only_processes(),
-            "the host has --runtime process, which has neither images nor Services: start it as root, or with Docker"
-        );
-        let (mut record, old_plan) = stored.unwrap_or_else(|| {
-            let record = Record {
-                memory: "1Gi".into(),
-                nested_memory: "2Gi".into(),
-                ..Record::default()
-            };
-            (record, Plan::default())
-        });
-        let mut plan = self.merge_plan(old_plan.clone())?;
-        choose_ranges(&mut plan, &old_plan, host)?;
-        let bytes: usize = plan.to_data().values().map(String::len).sum();
-        ensure!(
-            bytes <= PLAN_BYTES_MAX,
-            "--manifests, --file and --env-file have {bytes} bytes, and at most 1 MiB fits: give --manifests the URL of a repository"
-        );
-        record.plan = plan.name();
-        record.snapshots = plan
-            .settings
-            .get("snapshots")
-            .map(|it| crate::text(it).to_owned());
-        ensure!(
-            record.snapshots.is_none() || !plan.variables.is_empty(),
-            "--snapshots needs --env-file with credentials for this path only: a tenant cannot use the identity of the host's machines"
-        );
-        record.image = self.image.clone().unwrap_or(record.image);
-        record.memory = self.memory.clone().unwrap_or(record.memory);
-        record.nested = self.nested.unwrap_or(record.nested);
-        record.nested_memory = self.nested_memory.clone().unwrap_or(record.nested_memory);
-        record.address = self.address.or(record.address);
+        spec: &mut Spec,
+        plan: &mut Plan,
+        members: &[Member],
+    ) -> anyhow::Result<()> {
+        spec.image = self.image.clone().unwrap_or(spec.image.clone());
+        spec.members = self.members.or(spec.members);
+        spec.memory = self.memory.clone().or(spec.memory.take());
+        spec.nested = self.nested.unwrap_or(spec.nested);
+        spec.nested_memory = self.nested_memory.clone().or(spec.nested_memory.take());
+        spec.address = self.address.or(spec.address);
+        spec.requests.extend(self.requests.iter().cloned());
         if !self.node_selector.is_empty() {
-            record.node_selector = self.node_selector.iter().cloned().collect();
+            spec.node_selector = self.node_selector.iter().cloned().collect();
         }
-        self.place(&mut record, host)?;
-        Ok((record, plan))
-    }
-
-    fn place(&self, record: &mut Record, host: &Host) -> anyhow::Result<()> {
-        let machines = host.machines(&record.node_selector);
-        let can_spread = machines >= MEMBERS_MAX;
-        let size = self.members.unwrap_or(match record.size {
-            0 if can_spread => MEMBERS_MAX,
-            size => size.max(1),
-        });
-        ensure!(
-            size >= record.size,
-            "--members {size}: a tenant can grow to three members, but not shrink"
-        );
-        if size > record.size {
-            ensure!(
-                machines > 0,
-                "no node of the host is ready, has no taint and matches --node-selector: see `kubectl get nodes --show-labels`"
-            );
-            (record.size, record.is_spread) = (size, can_spread);
+        if !self.tolerations.is_empty() {
+            spec.tolerations = self.tolerations.iter().flatten().cloned().collect();
         }
         for &index in &self.replace {
-            ensure!(
-                index < record.members.len(),
-                "--replace: the tenant has no {}",
-                member_name(index)
-            );
-            ensure!(
-                machines >= size || !record.is_spread,
-                "--replace: each member needs a machine of its own, and only {machines} take pods: add one to the host first"
-            );
+            let name = member_name(index);
+            let member = members
+                .get(index)
+                .with_context(|| format!("--replace: the tenant has no {name}"))?;
+            spec.disks.insert(name, member.disk + 1);
         }
-        Ok(())
-    }
-
-    fn merge_plan(&self, mut plan: Plan) -> anyhow::Result<Plan> {
-        plan.settings
-            .extend(self.settings.iter().flat_map(Clone::clone));
-        plan.settings.retain(|_, value| !value.is_null());
-        plan.settings.entry("cloud").or_insert(json!("none"));
+        let settings = &mut spec.settings;
+        let is_removed = |key: &str| {
+            self.settings
+                .iter()
+                .any(|it| it.get(key).is_some_and(Value::is_null))
+        };
+        settings.extend(self.settings.iter().flat_map(Clone::clone));
+        settings.retain(|_, value| !value.is_null());
         if let Some(url) = &self.snapshots {
-            plan.settings.insert("snapshots".into(), json!(url));
-            plan.settings.entry("auto-recover").or_insert(json!("true"));
-        }
-        if self.settings.iter().any(|it| it.contains_key("snapshots")) && self.snapshots.is_none() {
-            plan.settings.remove("auto-recover");
+            settings.insert("snapshots".into(), json!(url));
+        } else if is_removed("snapshots") {
+            settings.remove("auto-recover");
+        } else if is_removed("auto-recover") && settings.contains_key("snapshots") {
+            settings.insert("auto-recover".into(), json!("false"));
         }
         if let Some(path) = &self.env_file {
             let variables = read(path).and_then(|text| parse_variables(&text));
@@ -207,46 +130,19 @@ impl Options {
         }
         if let Some(place) = &self.manifests {
             let (url, files) = add_ons::read(place).context("--manifests")?;
-            plan.settings.insert("manifests".into(), json!(url));
+            settings.insert("manifests".into(), json!(url));
             plan.manifests = files;
-        }
-        if !plan.settings.contains_key("manifests") {
+        } else if is_removed("manifests") {
             plan.manifests.clear();
         }
-        Ok(plan)
+        Ok(())
     }
-}
-
-fn choose_ranges(plan: &mut Plan, old: &Plan, host: &Host) -> anyhow::Result<()> {
-    let overlap = |range: &str| host.overlap(range.parse().ok()?);
-    for (key, defaults) in RANGES {
-        if old.settings.contains_key(key) {
-            ensure!(
-                plan.list(key) == old.list(key),
-                "--set {key}: it is {}, and cannot change in a cluster that exists",
-                old.list(key).join(",")
-            );
-            continue;
-        }
-        let free = defaults.into_iter().find(|range| overlap(range).is_none());
-        plan.settings
-            .entry(key)
-            .or_insert(json!(free.unwrap_or(defaults[0])));
-        for range in plan.list(key) {
-            if let Some(used) = overlap(range) {
-                bail!(
-                    "{key} {range} overlaps the host's {used}: choose another with --set '{key}: RANGE'"
-                );
-            }
-        }
-    }
-    Ok(())
 }
 
 fn read(path: &Path) -> anyhow::Result<String> {
-    Ok(text_file::read(path)?
-        .trim_start_matches('\u{feff}')
-        .to_owned())
+    // A file in UTF-16 has two bytes for each.
+    let text = text_file::read_at_most(path, 2 * PLAN_BYTES_MAX as u64)?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 /// Errors never show a line, which may hold a password.
@@ -278,7 +174,7 @@ fn parse_settings(text: &str) -> Result<Map<String, Value>, String> {
         return Err("expected 'KEY: VALUE', with a space after the colon".into());
     };
     for (key, value) in &settings {
-        if FIXED_SETTINGS.contains(&key.as_str()) {
+        if Scope::of(key) == Some(Scope::Fixed) {
             return Err(format!("`{key}` cannot be chosen for members in pods"));
         }
         if ["snapshots", "manifests"].contains(&key.as_str()) && !value.is_null() {
@@ -314,19 +210,41 @@ fn parse_label(text: &str) -> Result<(String, String), String> {
 }
 
 pub fn parse_image(text: &str) -> Result<String, &'static str> {
-    if text.is_empty() || text.contains(char::is_whitespace) {
-        return Err("expected a name such as registry.example/kagero:1.0");
-    }
-    if text.trim_end_matches(":latest") == "kagero.dev/self" {
-        return Err("this image changes with each upgrade of the host; leave out --image");
-    }
-    Ok(text.to_owned())
+    image_error(text).map_or(Ok(text.to_owned()), Err)
 }
 
-fn parse_store(text: &str) -> Result<String, &'static str> {
-    let is_bucket = ["s3://", "az://", "gs://"]
-        .iter()
-        .any(|it| text.starts_with(it));
-    let url = is_bucket.then(|| text.trim_end_matches('/').to_owned());
-    url.ok_or("expected s3://, az:// or gs://BUCKET/PATH; members in pods share no folder")
+fn parse_request(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text
+        .split_once('=')
+        .filter(|(key, amount)| ["cpu", "memory"].contains(key) && !amount.starts_with('-'));
+    let pair = pair.and_then(|(key, amount)| Some((key.to_owned(), Quantity::canonical(amount)?)));
+    pair.ok_or("expected cpu=QUANTITY or memory=QUANTITY, such as cpu=100m")
+}
+
+/// `None` for `none`.
+fn parse_toleration(text: &str) -> Result<Option<Toleration>, String> {
+    if text == "none" {
+        return Ok(None);
+    }
+    let (taint, effect) = text
+        .split_once(':')
+        .map_or((text, None), |(taint, effect)| (taint, Some(effect)));
+    let (key, value) = taint
+        .split_once('=')
+        .map_or((taint, None), |(key, value)| (key, Some(value)));
+    if let Some(problem) =
+        names::qualified_name_error(key).or_else(|| names::label_value_error(value?))
+    {
+        return Err(problem);
+    }
+    if effect.is_some_and(|it| !["NoSchedule", "PreferNoSchedule", "NoExecute"].contains(&it)) {
+        return Err("expected the effect NoSchedule, PreferNoSchedule or NoExecute".into());
+    }
+    Ok(Some(Toleration {
+        key: Some(key.to_owned()),
+        operator: Some(if value.is_some() { "Equal" } else { "Exists" }.to_owned()),
+        value: value.filter(|it| !it.is_empty()).map(str::to_owned),
+        effect: effect.map(str::to_owned),
+        toleration_seconds: None,
+    }))
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use kagero_client::client::{Client, ClientError};
+use kagero_resource::Status;
 use serde_json::Value;
 
-use crate::record::Name;
+use crate::objects::{Objects, PODS};
 use crate::template::REVISION_LABEL;
 use crate::{is_ready, items, text};
 
@@ -25,10 +25,8 @@ pub enum Progress {
 pub struct Pods(pub Vec<Value>);
 
 impl Pods {
-    pub async fn read(client: &Client, name: &Name) -> Result<Self, ClientError> {
-        Ok(Self(
-            items(&client.get(&name.path("pods")).await?["items"]).to_vec(),
-        ))
+    pub async fn read(own: &Objects<'_>) -> Result<Self, Status> {
+        own.list(PODS).await.map(Self)
     }
 
     /// The pods that were made from this template, and are neither being deleted nor evicted.

@@ -8,16 +8,22 @@ use std::str::FromStr;
 use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kagero_client::client::{Client, ClientError};
-use kagero_resource::request::names;
+use k8s_openapi::api::core::v1::Toleration;
+use kagero_apply::Api;
+use kagero_client::client::ClientError;
+use kagero_resource::validate::tenant::name_error;
 use kagero_trust::ClusterSecret;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::address::Door;
+use crate::objects::{CONFIG_MAPS, NAMESPACES, Objects, SECRETS};
 use crate::plan::Plan;
-use crate::{items, text};
+use crate::rollout::Rollout;
+use crate::{digest, name_of, text};
 
+pub const NAMESPACE_PREFIX: &str = "tenant-";
+pub const PSA_LABEL: &str = "pod-security.kubernetes.io/enforce";
 /// The label with the tenant's name, on all its objects.
 pub const TENANT_LABEL: &str = "kagero.dev/tenant";
 /// The label that says what an object is for.
@@ -26,8 +32,8 @@ pub const ROLE_LABEL: &str = "kagero.dev/tenant-role";
 pub const RECORD: &str = "record";
 /// The name of the Secret with the tenant's secret, and its key.
 pub const SECRET: &str = "secret";
-/// With its prefix, a name must fit a namespace's 63 characters.
-const NAME_CHARS_MAX: usize = 56;
+/// The key of [`Keeping`] in the record's ConfigMap.
+const KEEPING: &str = "keeping";
 
 /// The name of a tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,12 +43,7 @@ impl FromStr for Name {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        if name.len() > NAME_CHARS_MAX || names::dns_label_error(name).is_some() {
-            return Err(format!(
-                "expected a name of up to {NAME_CHARS_MAX} lower-case letters and digits, with - between them"
-            ));
-        }
-        Ok(Self(name.to_owned()))
+        name_error(name).map_or(Ok(Self(name.to_owned())), Err)
     }
 }
 
@@ -53,22 +54,31 @@ impl fmt::Display for Name {
 }
 
 impl Name {
-    pub fn namespace(&self) -> String {
-        format!("tenant-{self}")
+    pub fn as_str(&self) -> &str {
+        &self.0
     }
 
-    pub fn namespace_path(&self) -> String {
-        format!("/api/v1/namespaces/{}", self.namespace())
+    pub fn namespace(&self) -> String {
+        format!("{NAMESPACE_PREFIX}{self}")
     }
 
     /// The path of something in the namespace, such as `pods`.
     pub fn path(&self, rest: &str) -> String {
-        format!("{}/{rest}", self.namespace_path())
+        format!("/api/v1/namespaces/{}/{rest}", self.namespace())
+    }
+
+    pub fn objects<'a>(&self, api: &'a dyn Api) -> Objects<'a> {
+        Objects {
+            api,
+            namespace: self.namespace(),
+        }
     }
 
     /// The tenant's Namespace. Fails if a namespace of that name belongs to someone else.
-    pub async fn find(&self, client: &Client) -> anyhow::Result<Option<Value>> {
-        let namespace = found(client.get(&self.namespace_path()).await)?;
+    pub async fn find(&self, api: &dyn Api) -> anyhow::Result<Option<Value>> {
+        let namespace = Objects::of_cluster(api)
+            .get(NAMESPACES, &self.namespace())
+            .await?;
         namespace.iter().try_for_each(|it| self.check_owns(it))?;
         Ok(namespace)
     }
@@ -76,9 +86,46 @@ impl Name {
     pub fn check_owns(&self, namespace: &Value) -> anyhow::Result<()> {
         ensure!(
             namespace["metadata"]["labels"][TENANT_LABEL] == self.0,
-            "the namespace {} was not made by `kagero tenant create`: choose another name",
+            "the namespace {} was not made for this tenant: choose another name, or give it the label {TENANT_LABEL}={self}",
             self.namespace()
         );
+        Ok(())
+    }
+
+    pub async fn secret(&self, own: &Objects<'_>) -> anyhow::Result<Option<ClusterSecret>> {
+        let Some(mut data) = secret_data(own, SECRET).await? else {
+            return Ok(None);
+        };
+        let secret = ClusterSecret::parse(&data.remove(SECRET).unwrap_or_default());
+        let origin = || format!("the Secret {}/{SECRET}", self.namespace());
+        Ok(Some(secret.with_context(origin)?))
+    }
+
+    /// A second cluster at one URL would save nothing.
+    pub async fn check_store_is_free(
+        &self,
+        cluster: &Objects<'_>,
+        record: &Record,
+    ) -> anyhow::Result<()> {
+        let Some(url) = &record.snapshots else {
+            return Ok(());
+        };
+        for namespace in cluster.list(NAMESPACES).await? {
+            let other = Objects {
+                api: cluster.api,
+                namespace: name_of(&namespace).to_owned(),
+            };
+            if other.namespace != self.namespace()
+                && namespace["metadata"]["labels"][TENANT_LABEL].is_string()
+            {
+                let config_map = other.get(CONFIG_MAPS, RECORD).await?.unwrap_or_default();
+                ensure!(
+                    !Record::of(&config_map).is_ok_and(|it| it.snapshots == record.snapshots),
+                    "--snapshots {url} belongs to {}: give each tenant a path of its own",
+                    other.namespace
+                );
+            }
+        }
         Ok(())
     }
 
@@ -86,13 +133,14 @@ impl Name {
         format!("there is no tenant {self}: see `kagero tenant list`")
     }
 
-    pub async fn secret(&self, client: &Client) -> anyhow::Result<Option<ClusterSecret>> {
-        let Some(mut data) = self.secret_data(client, SECRET).await? else {
-            return Ok(None);
-        };
-        let secret = ClusterSecret::parse(&data.remove(SECRET).unwrap_or_default());
-        let origin = || format!("the Secret {}/{SECRET}", self.namespace());
-        Ok(Some(secret.with_context(origin)?))
+    pub fn unfinished(&self) -> String {
+        format!("{self} is unfinished: repeat `kagero tenant create {self}`")
+    }
+
+    pub fn unreachable(&self) -> String {
+        format!(
+            "{self} exists, but does not answer this machine. Open its port in the host's firewall, or give `create` an --address"
+        )
     }
 
     pub fn lost_secret(&self) -> String {
@@ -101,37 +149,27 @@ impl Name {
         )
     }
 
-    /// `None` until a `create` has come far enough.
-    pub async fn record(&self, client: &Client) -> anyhow::Result<Option<(Record, Plan)>> {
-        let path = self.path(&format!("configmaps/{RECORD}"));
-        let Some(config_map) = found(client.get(&path).await)? else {
-            return Ok(None);
-        };
-        let record = Record::of(&config_map)?;
-        let origin = || format!("the Secret {}/{}", self.namespace(), record.plan);
-        let data = self.secret_data(client, &record.plan).await?;
-        let plan = data.context("it is gone: restore it from the host's backup");
-        let plan = plan.and_then(Plan::from_data).with_context(origin)?;
-        Ok(Some((record, plan)))
+    pub fn lost_services(&self) -> String {
+        format!("the Services of {self} are gone: repeat `kagero tenant create {self}`")
     }
+}
 
-    async fn secret_data(
-        &self,
-        client: &Client,
-        name: &str,
-    ) -> anyhow::Result<Option<BTreeMap<String, String>>> {
-        let Some(secret) = found(client.get(&self.path(&format!("secrets/{name}"))).await)? else {
-            return Ok(None);
-        };
-        let mut data = BTreeMap::new();
-        for (key, value) in secret["data"].as_object().into_iter().flatten() {
-            data.insert(
-                key.clone(),
-                String::from_utf8(STANDARD.decode(text(value))?)?,
-            );
-        }
-        Ok(Some(data))
+pub async fn secret_data(
+    own: &Objects<'_>,
+    name: &str,
+) -> anyhow::Result<Option<BTreeMap<String, String>>> {
+    let Some(secret) = own.get(SECRETS, name).await? else {
+        return Ok(None);
+    };
+    let mut data = BTreeMap::new();
+    for (key, value) in secret["data"].as_object().into_iter().flatten() {
+        let value = String::from_utf8(STANDARD.decode(text(value))?);
+        data.insert(
+            key.clone(),
+            value.with_context(|| format!("the key {key} of the Secret {name} is no text"))?,
+        );
     }
+    Ok(Some(data))
 }
 
 /// Turns 404 into `None`.
@@ -142,7 +180,8 @@ pub fn found(answer: Result<Value, ClientError>) -> Result<Option<Value>, Client
     }
 }
 
-/// What is no secret about a tenant. While a command replaces members, only `members` has the change.
+/// What is no secret about a tenant. During a rollout, only `members` has the change. Earlier releases
+/// read it, so it gets no further field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Record {
@@ -160,12 +199,12 @@ pub struct Record {
     /// `--address`.
     pub address: Option<IpAddr>,
     pub door: Door,
-    /// The `host:port` in the last kubeconfig.
+    /// The `host:port` of its API.
     pub server: String,
     /// Whether the tenant has ever served. From then on, no member may found a cluster.
     pub is_founded: bool,
     pub members: Vec<Member>,
-    /// The members at the end of the last command that succeeded.
+    /// The members at the end of the last rollout that succeeded.
     pub settled: Vec<Member>,
 }
 
@@ -185,15 +224,7 @@ impl Record {
         })
     }
 
-    /// The records of all tenants, by their namespaces.
-    pub async fn all(client: &Client) -> anyhow::Result<BTreeMap<String, anyhow::Result<Self>>> {
-        let path = format!("/api/v1/configmaps?labelSelector={ROLE_LABEL}%3D{RECORD}");
-        let list = client.get(&path).await?;
-        let entry = |it: &Value| (text(&it["metadata"]["namespace"]).to_owned(), Self::of(it));
-        Ok(items(&list["items"]).iter().map(entry).collect())
-    }
-
-    /// The members to which a failed command goes back. Disks that an interrupted command has added stay, because they
+    /// The members to which a failed rollout goes back. Disks that an interrupted one has added stay, because they
     /// may have the newest state.
     pub fn fallback(&self) -> &[Member] {
         let disks = self.members.iter().map(|it| it.disk);
@@ -211,6 +242,76 @@ impl Record {
     }
 }
 
+/// The options that [`Record`] has no fields for.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Placement {
+    pub requests: BTreeMap<String, String>,
+    pub tolerations: Vec<Toleration>,
+}
+
+/// What the host's leader stores beside the record.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Keeping {
+    /// The revision that the record means, or "".
+    pub applied: String,
+    pub placement: Placement,
+    pub rollout: Option<Rollout>,
+}
+
+/// The content of the record's ConfigMap.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Stored {
+    pub record: Record,
+    /// `None` if an earlier release was the last to write the record.
+    pub keeping: Option<Keeping>,
+}
+
+impl Stored {
+    /// `None` until a creation has come far enough.
+    pub async fn read(own: &Objects<'_>) -> anyhow::Result<Option<Self>> {
+        own.get(CONFIG_MAPS, RECORD)
+            .await?
+            .as_ref()
+            .map(Self::of)
+            .transpose()
+    }
+
+    pub fn of(config_map: &Value) -> anyhow::Result<Self> {
+        let record = Record::of(config_map)?;
+        let pair = config_map["data"][KEEPING]
+            .as_str()
+            .map(serde_json::from_str::<(String, Keeping)>);
+        let pair = pair.transpose().with_context(|| {
+            format!("cannot read the key {KEEPING} of the ConfigMap {RECORD}; remove it")
+        })?;
+        let keeping = pair
+            .filter(|(of, _)| *of == digest(&json!(record)))
+            .map(|it| it.1);
+        Ok(Self { record, keeping })
+    }
+
+    pub fn to_data(&self) -> Value {
+        let record = json!(self.record);
+        let mut data =
+            json!({RECORD: record.to_string(), "init": (!self.record.is_founded).to_string()});
+        if let Some(keeping) = &self.keeping {
+            data[KEEPING] = json!([digest(&record), keeping]).to_string().into();
+        }
+        data
+    }
+
+    pub fn rollout(&self) -> Option<&Rollout> {
+        self.keeping.as_ref()?.rollout.as_ref()
+    }
+
+    /// Whether it has served, and no change is halfway.
+    pub fn is_settled(&self) -> bool {
+        self.record.is_founded && self.record.members == self.record.settled
+    }
+}
+
 /// All that a tenant's objects are made from.
 #[derive(Clone)]
 pub struct Tenant {
@@ -218,22 +319,25 @@ pub struct Tenant {
     pub secret: ClusterSecret,
     pub record: Record,
     pub plan: Plan,
+    pub placement: Placement,
 }
 
 impl Tenant {
     /// Reads a tenant that has served.
-    pub async fn load(client: &Client, name: &Name) -> anyhow::Result<Self> {
-        name.find(client).await?.with_context(|| name.unknown())?;
-        let stored = name.record(client).await?.filter(|it| it.0.is_founded);
-        let (record, plan) = stored.with_context(|| {
-            format!("{name} is unfinished: repeat `kagero tenant create {name}`")
-        })?;
-        let secret = name.secret(client).await?;
+    pub async fn load(api: &dyn Api, name: &Name) -> anyhow::Result<Self> {
+        let own = name.objects(api);
+        let (namespace, stored, secret) =
+            futures::try_join!(name.find(api), Stored::read(&own), name.secret(&own))?;
+        namespace.with_context(|| name.unknown())?;
+        let Stored { record, keeping } = stored
+            .filter(|it| it.record.is_founded)
+            .with_context(|| name.unfinished())?;
         Ok(Self {
             name: name.clone(),
             secret: secret.with_context(|| name.lost_secret())?,
+            plan: Plan::read(&own, &record.plan).await?,
+            placement: keeping.unwrap_or_default().placement,
             record,
-            plan,
         })
     }
 }

@@ -3,12 +3,13 @@
 //! Each member is a Deployment with a claim. The pods of a StatefulSet are killed when the host has no leader for 10 s,
 //! which would stop all tenants with it; and they cannot have ports of their own.
 
+use kagero_records::tenants::{ATTEMPT, Spec};
 use serde_json::{Value, json};
 
 use crate::host::Host;
 use crate::network::{self, API, PEER, Ports, with_port};
-use crate::plan::{CONFIG, FILE_PREFIX, VARIABLE_PREFIX, manifest_key};
-use crate::record::{Member, Name, RECORD, ROLE_LABEL, SECRET, TENANT_LABEL, Tenant};
+use crate::plan::{CONFIG, FILE_PREFIX, Plan, VARIABLE_PREFIX, manifest_key};
+use crate::record::{Member, Name, RECORD, ROLE_LABEL, SECRET, Stored, TENANT_LABEL, Tenant};
 use crate::{address, digest, token};
 
 const IMAGE_QUOTA: &str = "KAGERO_IMAGE_QUOTA";
@@ -17,6 +18,7 @@ pub const MEMBERS_MAX: usize = 3;
 pub const MEMBER: &str = "member";
 pub const NESTED: &str = "nested";
 pub const PLAN: &str = "plan";
+pub const INPUTS: &str = "inputs";
 pub const TRIAL: &str = "trial";
 /// The label with a member's name.
 pub const MEMBER_LABEL: &str = "kagero.dev/tenant-member";
@@ -24,23 +26,22 @@ pub const MEMBER_LABEL: &str = "kagero.dev/tenant-member";
 pub const REVISION_LABEL: &str = "kagero.dev/tenant-revision";
 const SETTINGS_FOLDER: &str = "/etc/kagero";
 const USER: u32 = 65_532;
+const PRIORITY_CLASS: &str = "kagero-tenant";
+/// Above the usual classes of workloads, and below those of the system.
+pub const PRIORITY: i64 = 1_000_000;
+/// Enough for a member with a small state, also while it starts.
+const REQUESTS_DEFAULT: [(&str, &str); 2] = [("cpu", "25m"), ("memory", "32Mi")];
 
-/// All objects but the secret and the plans. Until the host has assigned the ports, there are no pods.
-pub fn objects(tenant: &Tenant, host: &Host, ports: Option<&Ports>) -> Vec<Value> {
+/// All objects in its namespace but the secret and the plans. Until the host has assigned the ports, there are no pods.
+pub fn objects(tenant: &Tenant, stored: &Stored, host: &Host, ports: Option<&Ports>) -> Vec<Value> {
     let Tenant { name, record, .. } = tenant;
-    let mut namespace = namespace(name);
-    let level = if record.nested > 0 {
-        "privileged"
-    } else {
-        "restricted"
-    };
-    namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"] = json!(level);
-    let data = json!({RECORD: json!(record).to_string(), "init": (!record.is_founded).to_string()});
-    let stored = with_role(
+    let stored = object(
+        name,
+        "v1/ConfigMap",
         RECORD,
-        object(name, "v1/ConfigMap", RECORD, json!({"data": data})),
+        json!({"data": stored.to_data()}),
     );
-    let mut objects = vec![namespace, stored];
+    let mut objects = vec![with_role(RECORD, stored)];
     objects.extend(network::services(name));
     let Some(ports) = ports else {
         return objects;
@@ -80,7 +81,7 @@ pub fn objects(tenant: &Tenant, host: &Host, ports: Option<&Ports>) -> Vec<Value
         ));
     }
     if record.nested > 0 && record.is_founded {
-        let token = token::sign(&tenant.secret, NESTED, "nested-*");
+        let token = token::sign(tenant, NESTED, "nested-*");
         objects.push(secret(
             name,
             NESTED,
@@ -115,6 +116,38 @@ pub fn claim_name(index: usize, disk: u32) -> String {
 pub fn namespace(name: &Name) -> Value {
     let metadata = json!({"name": name.namespace(), "labels": {TENANT_LABEL: name.to_string()}});
     json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
+}
+
+pub fn tenant(name: &Name, spec: &Spec) -> Value {
+    json!({"apiVersion": "kagero.dev/v1", "kind": "Tenant", "metadata": {"name": name.as_str()}, "spec": spec})
+}
+
+pub fn priority_class() -> Value {
+    json!({
+        "apiVersion": "scheduling.k8s.io/v1",
+        "kind": "PriorityClass",
+        "metadata": {"name": PRIORITY_CLASS},
+        "description": "For the members of tenants.",
+        "value": PRIORITY,
+    })
+}
+
+pub fn plan(tenant: &Name, name: &str, plan: &Plan) -> Value {
+    let mut secret = secret(tenant, name, json!(plan.to_data()));
+    secret["immutable"] = json!(true);
+    with_role(PLAN, secret)
+}
+
+/// Where a member is reached, and where it looks for the others.
+pub fn addresses(member: &Member) -> Vec<&str> {
+    let arguments = crate::items(&member.pod["spec"]["containers"][0]["args"])
+        .iter()
+        .map(crate::text);
+    let own = arguments.filter(|it| it.starts_with("--advertise") || it.starts_with("--seeds"));
+    own.chain([crate::text(
+        &member.pod["metadata"]["annotations"]["kagero.dev/tenant-address"],
+    )])
+    .collect()
 }
 
 pub fn secret(tenant: &Name, name: &str, data: Value) -> Value {
@@ -194,6 +227,10 @@ pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u
         volumes.push((&add_ons, json!({"name": "manifests", "secret": source})));
     }
 
+    let mut requests: Value = REQUESTS_DEFAULT.into_iter().collect();
+    for (resource, amount) in &tenant.placement.requests {
+        requests[resource] = json!(amount);
+    }
     let named_ports =
         [API, PEER].map(|port| json!({"name": port.name_for(index), "containerPort": port.number}));
     let container = json!({
@@ -217,7 +254,7 @@ pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u
         ],
         "env": variables,
         "ports": named_ports,
-        "resources": {"requests": {"cpu": "10m", "memory": "16Mi"}, "limits": {"memory": record.memory}},
+        "resources": {"requests": requests, "limits": {"memory": record.memory}},
         "startupProbe": startup_probe(),
     });
     let mut pod = confine(pod(tenant, MEMBER, container, &volumes));
@@ -227,6 +264,15 @@ pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u
     } else {
         json!({"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "podAffinityTerm": others}]})
     };
+    pod["spec"]["priorityClassName"] = json!(PRIORITY_CLASS);
+    if record.size > 1 {
+        pod["spec"]["topologySpreadConstraints"] = json!([{
+            "topologyKey": "topology.kubernetes.io/zone",
+            "maxSkew": 1,
+            "whenUnsatisfiable": "ScheduleAnyway",
+            "labelSelector": {"matchLabels": {ROLE_LABEL: MEMBER}},
+        }]);
+    }
     let address = address::lasting(record, ports, API);
     pod["metadata"]["labels"][MEMBER_LABEL] = json!(member_name(index));
     pod["metadata"]["annotations"] = json!({
@@ -242,14 +288,18 @@ pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u
 }
 
 /// A pod that succeeds if the image can be pulled, runs here, and knows the flags of a member.
-pub fn trial(tenant: &Tenant) -> Value {
-    let container = json!({"args": ["run", "--runtime=none", "--require-init", "--help"]});
+pub fn trial(tenant: &Tenant, attempt: &str) -> Value {
+    let container = json!({
+        "args": ["run", "--runtime=none", "--require-init", "--help"],
+        "resources": {"requests": {"cpu": "1m", "memory": "1Mi"}, "limits": {"memory": "128Mi"}},
+    });
     let mut pod = confine(pod(tenant, TRIAL, container, &[]));
     pod["spec"]["restartPolicy"] = json!("Never");
+    pod["metadata"]["annotations"] = json!({ATTEMPT: attempt});
     object(&tenant.name, "v1/Pod", TRIAL, with_revision(pod))
 }
 
-pub fn nested_pod(tenant: &Tenant, ports: &Ports) -> Value {
+fn nested_pod(tenant: &Tenant, ports: &Ports) -> Value {
     let own = |port| with_port("$(POD_IP)", ports.cluster_ip, port);
     let container = json!({
         "args": [
@@ -305,7 +355,7 @@ fn pod(tenant: &Tenant, role: &str, mut container: Value, volumes: &[(&str, Valu
         .map(|(path, it)| json!({"name": it["name"], "mountPath": path}))
         .collect();
     let volumes: Vec<_> = volumes.iter().map(|it| &it.1).collect();
-    json!({
+    let mut pod = json!({
         "metadata": {"labels": {TENANT_LABEL: tenant.name.to_string(), ROLE_LABEL: role}},
         "spec": {
             "automountServiceAccountToken": false,
@@ -315,7 +365,11 @@ fn pod(tenant: &Tenant, role: &str, mut container: Value, volumes: &[(&str, Valu
             "containers": [container],
             "volumes": volumes,
         },
-    })
+    });
+    if !tenant.placement.tolerations.is_empty() {
+        pod["spec"]["tolerations"] = json!(tenant.placement.tolerations);
+    }
+    pod
 }
 
 /// Makes a pod meet the Pod Security level `restricted`.
@@ -335,7 +389,7 @@ fn confine(mut pod: Value) -> Value {
     pod
 }
 
-/// The only probe: an idle tenant costs the host nothing, and `kagero recover` reaches members without a leader. A member
+/// The only probe: the host's leader asks a tenant itself, and `kagero recover` reaches members without a leader. A member
 /// may wait for the others for a day before it is restarted.
 fn startup_probe() -> Value {
     let request = json!({"scheme": "HTTPS", "port": API.number, "path": "/readyz"});

@@ -3,6 +3,7 @@
 use std::fs;
 
 use clap::Parser;
+use kagero_records::tenants::{Spec, TenantStatus};
 use kagero_resource::cache::addresses::Span;
 use kagero_trust::ClusterSecret;
 use serde_json::{Value, json};
@@ -10,14 +11,17 @@ use serde_json::{Value, json};
 use crate::address::{self, Door};
 use crate::create::{CreateArgs, warnings};
 use crate::host::Host;
+use crate::keeper::beginning::wanted_record;
 use crate::list::Row;
 use crate::network::{self, API, PEER, Ports};
 use crate::options::Options;
-use crate::plan::Plan;
+use crate::plan::{Plan, list};
 use crate::pods::{Pods, Progress};
-use crate::record::{Member, Name, Tenant};
-use crate::rollout::{check_replacement, steps};
+use crate::record::{Name, Stored, Tenant};
+use crate::resolve::{adopt, resolve};
 use crate::{items, template, text, token};
+
+mod changes;
 
 const THREE: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
 
@@ -71,22 +75,28 @@ fn ports() -> Ports {
 }
 
 fn create(host: &Host, before: Option<&Tenant>, words: &[&str]) -> anyhow::Result<Tenant> {
-    let stored = before.map(|it| {
-        (
-            it.record.clone(),
-            Plan::from_data(it.plan.to_data()).unwrap(),
-        )
-    });
-    let (record, plan) = parse::<Options>(words)?.merge(stored, host)?;
+    let old_plan = before.map(|it| Plan::from_data(it.plan.to_data()).unwrap());
+    let stored = before.map(|it| &it.record).zip(old_plan.as_ref());
+    let mut spec = stored
+        .map(|(record, plan)| adopt(Spec::default(), record, plan))
+        .unwrap_or_default();
+    let mut inputs = Plan::from_inputs(old_plan.clone().unwrap_or_default().to_data())?;
+    parse::<Options>(words)?.merge(
+        &mut spec,
+        &mut inputs,
+        before.map_or(&[], |it| &it.record.members),
+    )?;
+    let resolved = resolve(&spec, &inputs, stored, host)?;
+    let has_same_options = before
+        .is_some_and(|it| (&it.record, &it.placement) == (&resolved.record, &resolved.placement));
     let mut tenant = Tenant {
         name: shop(),
         secret: secret(0),
-        record,
-        plan,
+        record: resolved.record.clone(),
+        plan: resolved.plan.clone(),
+        placement: resolved.placement.clone(),
     };
-    let members =
-        (0..tenant.record.size).map(|index| template::member(&tenant, host, &ports(), index, 1));
-    tenant.record.members = members.collect();
+    tenant.record = wanted_record(&tenant, resolved, has_same_options, host, &ports());
     Ok(tenant)
 }
 
@@ -95,9 +105,17 @@ fn refusal<T>(result: anyhow::Result<T>) -> String {
 }
 
 fn find(tenant: &Tenant, kind: &str) -> Option<Value> {
-    template::objects(tenant, &host(&THREE), Some(&ports()))
-        .into_iter()
-        .find(|it| it["kind"] == kind)
+    template::objects(
+        tenant,
+        &Stored {
+            record: tenant.record.clone(),
+            keeping: None,
+        },
+        &host(&THREE),
+        Some(&ports()),
+    )
+    .into_iter()
+    .find(|it| it["kind"] == kind)
 }
 
 #[test]
@@ -134,6 +152,10 @@ fn bad_options_are_refused_with_their_cause() {
         (["--manifests", "file:///srv"], "leave out file://"),
         (["--file", "secret"], "rename it"),
         (["--replace", "member-1"], "has no member-1"),
+        (["--requests", "gpu=1"], "cpu=QUANTITY"),
+        (["--requests", "memory=2Gi"], "more than its limit"),
+        (["--tolerate", "a:Never"], "NoSchedule"),
+        (["--file", "/dev/zero"], "more than 2097152 bytes"),
     ] {
         let error = refusal(create(&host(&THREE), None, &words));
         assert!(error.contains(cause), "{words:?}: {error}");
@@ -160,7 +182,7 @@ fn the_defaults_fit_the_host() {
         let host = host(addresses);
         let tenant = create(&host, None, &[]).unwrap();
         assert_eq!(tenant.record.size, size);
-        assert_eq!(tenant.plan.list("pod-cidr"), [pod_range]);
+        assert_eq!(list(&tenant.plan.settings, "pod-cidr"), [pod_range]);
         assert_eq!(
             ports().advertised(&tenant.record, &host, PEER, 0, "HOST"),
             advertised
@@ -281,7 +303,7 @@ fn a_tenant_takes_an_address_that_moves_and_keeps_it() {
     let mut host = host(&THREE);
     let mut record = create(&host, None, &[]).unwrap().record;
     assert_eq!(
-        address::candidates(&record, &host, &ports(), "vps.example:6443"),
+        address::candidates(&record, &host, &ports(), Some("vps.example:6443")),
         ["vps.example:30006", "10.0.0.1:30006"]
     );
     host.moving.ranges.insert("10.0.0.64/28".parse().unwrap());
@@ -300,25 +322,6 @@ fn a_tenant_takes_an_address_that_moves_and_keeps_it() {
 }
 
 #[test]
-fn members_that_serve_restart_one_at_a_time_after_the_others() {
-    let members = |disks: &[u32]| -> Vec<_> {
-        disks
-            .iter()
-            .map(|&disk| Member {
-                disk,
-                pod: Value::Null,
-            })
-            .collect()
-    };
-    let order = |old: &[u32], ready: &[bool]| json!(steps(&members(old), &members(&[2; 3]), ready));
-    assert_eq!(order(&[], &[]), json!([[0, 1, 2]]));
-    assert_eq!(order(&[2; 3], &[true; 3]), json!([]));
-    assert_eq!(order(&[1; 3], &[true, true, false]), json!([[2], [0], [1]]));
-    assert_eq!(order(&[1; 3], &[false; 3]), json!([[0, 1, 2]]));
-    assert_eq!(order(&[1], &[true]), json!([[0], [1, 2]]));
-}
-
-#[test]
 fn a_failure_also_takes_back_an_interrupted_upgrade_but_no_disk() {
     let mut record = create(&host(&THREE), None, &[]).unwrap().record;
     record.settled.clone_from(&record.members);
@@ -326,14 +329,6 @@ fn a_failure_also_takes_back_an_interrupted_upgrade_but_no_disk() {
     assert_eq!(record.fallback(), record.settled.as_slice());
     record.members[1].disk += 1;
     assert_eq!(record.fallback(), record.members.as_slice());
-}
-
-#[test]
-fn the_last_copy_of_the_state_is_not_replaced() {
-    assert!(check_replacement(&[true, true, false], &[2], false).is_ok());
-    assert!(check_replacement(&[true, false, false], &[0], false).is_err());
-    assert!(check_replacement(&[false], &[0], false).is_err());
-    assert!(check_replacement(&[false], &[0], true).is_ok());
 }
 
 #[test]
@@ -356,7 +351,7 @@ fn a_member_that_crashes_is_named_with_its_last_words() {
         Progress::Failed("pod member-2-x: error: no such file".into())
     );
     assert_eq!(
-        Row::new(&template::namespace(&shop()), record, &pods).status,
+        Row::new("shop", false, record, &pods, TenantStatus::default()).status,
         "member-2 down"
     );
 }
@@ -364,6 +359,7 @@ fn a_member_that_crashes_is_named_with_its_last_words() {
 #[test]
 fn the_printed_line_passes_the_workers_settings_as_text() {
     let words = [
+        "--set=max-pods: 20",
         "--set=audit: all",
         "--set=registry-mirrors: a=http://b/'$(c)",
     ];
@@ -389,7 +385,7 @@ fn the_printed_line_passes_the_workers_settings_as_text() {
         "{output}"
     );
     assert!(
-        output.contains("pod-cidr") && !output.contains("audit"),
+        output.contains("max-pods") && output.contains("pod-cidr") && !output.contains("audit"),
         "{output}"
     );
 }

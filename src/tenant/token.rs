@@ -6,12 +6,12 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use kagero_client::client::Client;
 use kagero_client::output::{print, print_stderr};
-use kagero_trust::{ClusterSecret, JoinTokenIssuer, TokenScope};
+use kagero_trust::{JoinTokenIssuer, TokenScope};
 
 use crate::address;
 use crate::host::Host;
 use crate::network::{PEER, Ports};
-use crate::plan::Plan;
+use crate::plan::{Plan, list};
 use crate::pods::Pods;
 use crate::record::{Name, Tenant};
 
@@ -28,11 +28,9 @@ impl TokenArgs {
     pub async fn execute(self, client: &Client) -> anyhow::Result<()> {
         let name = &self.name;
         let (tenant, host) = futures::try_join!(Tenant::load(client, name), Host::read(client))?;
-        let ports = Ports::read(client, name).await?;
-        let ports = ports.with_context(|| {
-            format!("the Services of {name} are gone: repeat `kagero tenant create {name}`")
-        })?;
-        let pods = Pods::read(client, name).await?;
+        let ports = Ports::read(&name.objects(client), name).await?;
+        let ports = ports.with_context(|| name.lost_services())?;
+        let pods = Pods::read(&name.objects(client)).await?;
         let record = &tenant.record;
         let mut seeds = Vec::new();
         for (index, member) in record.members.iter().enumerate() {
@@ -56,22 +54,40 @@ impl TokenArgs {
         print_stderr(
             "Run this as root on the machine, in a folder with kagero, install.sh and kagero.service:",
         );
-        let token = sign(&tenant.secret, &self.token_name.to_string(), "*");
+        let token = sign(&tenant, &self.token_name.to_string(), "*");
         print(install_line(&token, &seeds, &tenant.plan) + "\n");
         Ok(())
     }
 }
 
 /// A join token for the nodes whose names match `pattern`. They serve Ingresses, because members cannot.
-pub fn sign(secret: &ClusterSecret, name: &str, pattern: &str) -> String {
+pub fn sign(tenant: &Tenant, name: &str, pattern: &str) -> String {
     let mut scope = TokenScope {
         token: name.to_owned(),
         nodes: vec![pattern.to_owned()],
-        labels: BTreeMap::new(),
+        labels: node_labels(&tenant.plan),
         expires_at: None,
     };
     scope.allow_ingresses();
-    JoinTokenIssuer::new(secret).sign(&scope)
+    JoinTokenIssuer::new(&tenant.secret).sign(&scope)
+}
+
+/// A worker may have only the labels of its token.
+fn node_labels(plan: &Plan) -> BTreeMap<String, String> {
+    const KEY: &str = "node-labels";
+    let map = plan
+        .settings
+        .get(KEY)
+        .and_then(serde_json::Value::as_object)
+        .into_iter()
+        .flatten();
+    let pairs = list(&plan.settings, KEY)
+        .into_iter()
+        .filter_map(|it| it.split_once('='));
+    let pairs = pairs.chain(map.map(|(key, value)| (key.as_str(), crate::text(value))));
+    pairs
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
 }
 
 /// `echo` is part of the shell, so the token is in the arguments of no process.

@@ -7,6 +7,8 @@ pub mod certificates;
 pub mod clocks;
 pub mod controllers;
 pub mod dispatcher;
+#[doc(hidden)]
+pub mod duty;
 pub mod informer;
 pub mod last_words;
 pub mod machines;

@@ -10,7 +10,8 @@ use super::{MARKER_NAMESPACE, NAMESPACE_DEFAULT, file};
 use crate::{Object, Set, SetId, sealed};
 
 /// The memory for the parsed objects of a commit. Whatever is pushed, a small leader must survive it.
-pub(super) const PARSED_BYTES_MAX: usize = 64 << 20;
+#[doc(hidden)]
+pub const PARSED_BYTES_MAX: usize = 64 << 20;
 pub(super) const LEAVE_OUT: &str = "If the file is not meant for the cluster, end the URL with #FOLDER, or mark the file export-ignore in .gitattributes";
 
 pub(super) const NO_OBJECT: &str =

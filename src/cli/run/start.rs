@@ -133,6 +133,7 @@ impl RunArgs {
         };
         keeping.engine = Some(Rc::new(kagero_restic::Restic::default()));
         keeping.keeps_last_words = true;
+        keeping.duty = Some(Rc::new(kagero_tenant::Keeper));
         let interval = &self.secret.state.backup_volumes;
         keeping.backup_volumes.clone_from(interval);
         keeping.image_bytes_max = self.secret.state.image_quota;

@@ -28,6 +28,7 @@ static COMMON_DESCRIPTIONS: LazyLock<String> = LazyLock::new(|| {
 /// Adds the descriptions to the schemas of an OpenAPI v3 document.
 pub(crate) fn add(document: &mut Value) {
     add_from(&unpack(), document);
+    add_from(include_str!("own_descriptions.txt"), document);
 }
 
 /// Like [`add`], but quicker, for a document of custom resources.

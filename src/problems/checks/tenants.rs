@@ -1,10 +1,11 @@
-//! Tenants, by the Deployments of their members. What goes on inside a tenant is on that tenant's own list.
+//! Tenants, by the Deployments of their members and by what they say of themselves. Their workloads are on their own lists.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Namespace;
-use kagero_records::problems::Severity;
+use kagero_records::problems::{Object, Severity};
+use kagero_records::tenants::{KEY_PREFIX, Phase, State, TenantObject};
 use kagero_resource::ObjectKey;
 
 use crate::finding::{Finding, Findings, minutes, object_of};
@@ -23,6 +24,65 @@ struct Members {
 }
 
 pub(super) fn check(findings: &mut Findings<'_>) {
+    check_members(findings);
+    for (_, record) in findings.facts.view.range(KEY_PREFIX) {
+        if let Ok(tenant) = serde_json::from_slice(&record.value) {
+            check_status(findings, tenant);
+        }
+    }
+}
+
+fn check_status(
+    findings: &mut Findings<'_>,
+    TenantObject {
+        metadata, status, ..
+    }: TenantObject,
+) {
+    let name = metadata.name.as_deref().unwrap_or_default();
+    let (object, namespace) = (
+        Object::new("Tenant", "", name),
+        Object::new("Namespace", "", &format!("tenant-{name}")),
+    );
+    let since = status
+        .conditions
+        .first()
+        .map(|it| it.last_transition_time.0);
+    if status.phase == Some(Phase::Failed) && !status.message.is_empty() {
+        let finding = Finding::new(
+            object.clone(),
+            Reason::TenantFailing,
+            format!("Tenant {name} is not what its spec says"),
+        )
+        .cause(status.message)
+        .remedy(format!(
+            "correct the spec, or mend the cause and repeat `kagero tenant create {name}`"
+        ));
+        findings.add(Some(&metadata), finding.since(since).patience(minutes(2)));
+    }
+    let Some(health) = status.health.filter(|it| !it.detail.is_empty()) else {
+        return;
+    };
+    let (reason, what) = match health.state {
+        State::Ready => return,
+        State::NoAnswer | State::NoLeader => (Reason::TenantDown, "is down"),
+        State::MemberSilent => (Reason::TenantDegraded, "lacks a member"),
+        State::StateFull => (Reason::TenantFailing, "refuses writes"),
+        State::BackupsFail => (Reason::TenantFailing, "has no new backups"),
+    };
+    // The pods tell more.
+    if findings.find(&namespace, reason).is_none() {
+        let finding = Finding::new(object, reason, format!("Tenant {name} {what}"))
+            .cause(health.detail)
+            .remedy(format!(
+                "see `kagero status` with its kubeconfig, and the logs of the pods in {}",
+                namespace.name
+            ))
+            .critical_if(reason == Reason::TenantDown || health.state == State::StateFull);
+        findings.add(Some(&metadata), finding.since(since).patience(minutes(2)));
+    }
+}
+
+fn check_members(findings: &mut Findings<'_>) {
     let cache = &findings.facts.cache;
     let mut tenants: BTreeMap<(&str, &str), Members> = BTreeMap::new();
     for (key, deployment) in cache.list::<Deployment>() {

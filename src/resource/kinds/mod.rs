@@ -42,6 +42,7 @@ mod stateful_set;
 mod storage;
 mod storage_drivers;
 pub mod table;
+mod tenant;
 mod unstored;
 mod webhook;
 mod workload;
@@ -114,6 +115,7 @@ pub(super) static ALL: &[Kind] = &[
     admission_policy::MUTATING_BINDING,
     admission_policy::VALIDATING,
     admission_policy::VALIDATING_BINDING,
+    tenant::KIND,
 ];
 
 /// The default values of a kind: cluster-scoped, with the usual verbs and columns. A definition sets its own names, and

@@ -79,6 +79,7 @@ pub(super) fn plan(ctx: &Context<'_>, deletion: &Deletion, now: Timestamp) -> Re
         return Err(Status::forbidden(ctx.kind, name, why));
     }
     refuse_if_address_in_use(ctx, name, &stored.object)?;
+    super::escalation::check_deletion(ctx, &stored.object)?;
     // An eviction (a subresource) skips the webhooks here, because they have already admitted the Eviction
     // object.
     if ctx.request.subresource.is_none() {
@@ -152,6 +153,7 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         check_preconditions(ctx.kind, name, &object, record.mod_revision, deletion)?;
         refuse_if_address_in_use(ctx, name, &object)?;
+        super::escalation::check_deletion(ctx, &object)?;
         webhooks::admit_delete(ctx, &object)?;
         selected.push(record);
         let key = key.to_owned();

@@ -13,7 +13,18 @@ use crate::rbac::{self, Access, GROUP, Policy, RoleRef, Rule, User};
 use crate::request::Status;
 use crate::schema::json::remove;
 
-/// Checks a role, a binding or a Service before it is written. `stored` is the stored version of the object, if any.
+/// The verb, group and resource of what the leader does for a Tenant. A namespace's labels can allow privileged pods.
+const TENANT_WRITES: [(&str, &str, &str); 7] = [
+    ("create", "", "namespaces"),
+    ("patch", "", "namespaces"),
+    ("get", "", "secrets"),
+    ("patch", "", "secrets"),
+    ("patch", "", "services"),
+    ("patch", "apps", "deployments"),
+    ("patch", "networking.k8s.io", "networkpolicies"),
+];
+
+/// Checks a role, a binding, a Service or a Tenant before it is written. `stored` is the stored version of the object, if any.
 pub(super) fn check(
     ctx: &Context<'_>,
     object: &Value,
@@ -22,6 +33,9 @@ pub(super) fn check(
     let Some(user) = ctx.unprivileged_user() else {
         return Ok(());
     };
+    if ctx.kind.built_in_kind() == "Tenant" {
+        return check_tenant(ctx, &user, object, &TENANT_WRITES);
+    }
     if ctx.kind.built_in_kind() == "Service" {
         check_external_ips(ctx, &user, object, stored)?;
         return check_load_balancer_ports(ctx, &user, object, stored);
@@ -82,6 +96,44 @@ pub(super) fn check(
     policy
         .check_has_permissions(&user, namespace, rules)
         .map_err(forbidden)
+}
+
+/// Refuses the deletion of a Tenant unless the user may delete its namespace.
+pub(super) fn check_deletion(ctx: &Context<'_>, object: &Value) -> Result<(), Status> {
+    let user = (ctx.kind.built_in_kind() == "Tenant").then(|| ctx.unprivileged_user());
+    user.flatten().map_or(Ok(()), |user| {
+        check_tenant(ctx, &user, object, &[("delete", "", "namespaces")])
+    })
+}
+
+/// The leader acts on a Tenant with all rights, so its writer must be allowed to do the same by hand.
+fn check_tenant(
+    ctx: &Context<'_>,
+    user: &User,
+    tenant: &Value,
+    needs: &[(&str, &str, &str)],
+) -> Result<(), Status> {
+    let name = tenant["metadata"]["name"].as_str().unwrap_or_default();
+    let own_namespace = format!("tenant-{name}");
+    for (verb, group, resource) in needs {
+        let namespace = if *resource == "namespaces" {
+            ""
+        } else {
+            &own_namespace
+        };
+        let (policy, access) = (
+            Policy::in_namespace(ctx.view, namespace),
+            Access::to(verb, group, resource, namespace),
+        );
+        if !policy.allows(user, &access) {
+            let why = format!(
+                "the host would {verb} {resource} for this tenant, and {} may not do that",
+                user.name
+            );
+            return Err(Status::forbidden(ctx.kind, name, &why));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses a new address in a Service's `externalIPs`, unless the user may update `services/status`.

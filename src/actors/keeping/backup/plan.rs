@@ -182,7 +182,8 @@ impl Planner<'_> {
             return None;
         }
         let stage = match (kind, built_in) {
-            (_, None) => Stage::Custom,
+            // The leader would found a tenant anew whose record is not back yet.
+            (_, None) | ("Tenant", _) => Stage::Custom,
             ("ServiceAccount", _) => Stage::Accounts,
             ("PersistentVolumeClaim", _) => Stage::Claims,
             ("ResourceQuota" | "APIService", _) => Stage::Limits,

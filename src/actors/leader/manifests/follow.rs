@@ -7,14 +7,13 @@
 mod folders;
 mod renderer;
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Recipient;
-use async_trait::async_trait;
+
 use kagero_api::admission::Admission;
 use kagero_apply::manifests::checkout::Checkout;
 use kagero_apply::manifests::jobs::Jobs;
@@ -23,21 +22,22 @@ use kagero_apply::manifests::rendering::Images;
 pub use kagero_apply::manifests::source::{FetchError, Source};
 use kagero_apply::manifests::tree::Tree;
 use kagero_apply::manifests::{MARKER_NAMESPACE, NAMESPACE_DEFAULT};
-use kagero_apply::{Action, InProcess, Member};
+use kagero_apply::{Action, InProcess};
 use kagero_backoff::Backoff;
 use kagero_control::Level;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_protocol::messages::{Consistency, GetView};
 use kagero_protocol::streams::OpenStream;
+use kagero_resource::Status;
 use kagero_resource::limits::without_middle;
 use kagero_resource::request::{MANIFESTS_USER, time};
-use kagero_resource::{Reply, Request, Status};
-use kagero_store::{Revision, View};
+use kagero_store::View;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::folders::Pass;
 use self::renderer::{Pods, Renderer};
 use super::Dependencies;
+use crate::duty::Administrator;
 
 /// How often an unchanged commit is applied again, to undo changes by hand.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
@@ -220,8 +220,9 @@ impl Follower {
 
     fn api(&self) -> InProcess<Administrator<'_>> {
         InProcess(Administrator {
-            follower: self,
-            revision: Cell::new(0),
+            reader: &self.reader,
+            admission: &self.admission,
+            revision: Rc::default(),
         })
     }
 
@@ -362,30 +363,5 @@ impl Dependencies {
         };
         self.write_event(&manifest, level, reason, &message);
         true
-    }
-}
-
-/// Writes through admission, and reads its own writes.
-struct Administrator<'a> {
-    follower: &'a Follower,
-    revision: Cell<Revision>,
-}
-
-#[async_trait(?Send)]
-impl Member for Administrator<'_> {
-    async fn view(&self) -> Result<View, Status> {
-        self.follower
-            .view(Consistency::AtLeast(self.revision.get()))
-            .await
-    }
-
-    async fn submit(&self, request: Request) -> Result<Reply, Status> {
-        let reply = self
-            .follower
-            .admission
-            .write(request, async || Ok(()))
-            .await?;
-        self.revision.set(self.revision.get().max(reply.revision));
-        Ok(reply)
     }
 }

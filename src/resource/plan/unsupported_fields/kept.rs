@@ -110,6 +110,13 @@ pub(super) static TYPES: &[TypeEntry] = &[
         "apiVersion kind metadata",
         &[IGNORED_SPEC, STATUS],
     ),
+    ("Tenant", "apiVersion kind metadata spec", &[STATUS]),
+    (
+        "TenantSpec",
+        "address awaitSecret disks image members memory nested nestedMemory nodeSelector requests secretName settings \
+         timeoutSeconds tolerations",
+        &[],
+    ),
     (
         "VolumeAttributesClass",
         "apiVersion kind metadata",

@@ -75,7 +75,7 @@ pub fn documents(text: &str, scalars: Scalars) -> Vec<Result<Document, DocumentE
     documents_within(text, scalars, &mut no_limit)
 }
 
-/// Like [`documents`], but takes their estimated memory from `bytes_left`, and fails when that is used up.
+/// Like [`documents`], but takes their estimated memory from `bytes_left`, and fails when that is used up. It is 0 then.
 pub fn documents_within(
     text: &str,
     scalars: Scalars,
@@ -165,11 +165,11 @@ impl<'a> Reader<'a> {
 
     fn take_memory(&mut self, bytes: usize) -> Result<(), DocumentError> {
         let left = self.bytes_left.checked_sub(VALUE_BYTES + bytes);
-        self.bytes_left = left.ok_or_else(|| {
+        self.bytes_left = left.unwrap_or_default();
+        left.map(drop).ok_or_else(|| {
             self.events
                 .error("the values up to here need too much memory")
-        })?;
-        Ok(())
+        })
     }
 
     /// Reads the value that begins with `first`. `depth` is the number of lists and objects around it.

@@ -1,0 +1,153 @@
+//! [`Keeper`]: the host's leader makes each tenant what its Tenant says.
+//!
+//! Each tenant has a task, which `tending` describes. Without tenants there is none, and no timer.
+
+pub(crate) mod beginning;
+mod inquiry;
+mod stepping;
+mod tending;
+mod writing;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use kagero_apply::Api;
+use kagero_apply::duty::{Changes, Duty};
+use kagero_records::tenants::{KEY_PREFIX, Phase, TenantObject, TenantStatus};
+use kagero_resource::cache::addresses::Span;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use self::tending::Tending;
+use crate::objects::{NAMESPACES, Objects, TENANTS};
+use crate::record::{NAMESPACE_PREFIX, Name, TENANT_LABEL};
+use crate::{resolve, text};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Changes that come together are seen together.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// The leader's duty towards tenants.
+#[doc(hidden)]
+pub struct Keeper;
+
+/// What the tasks know of each other.
+#[derive(Default)]
+struct Board {
+    /// A task writes its phase here before it awaits anything, so two never take the last turn.
+    statuses: RefCell<BTreeMap<String, TenantStatus>>,
+    balancer_ranges: RefCell<BTreeMap<String, Vec<Span>>>,
+    alarms: RefCell<BTreeMap<String, Rc<Notify>>>,
+}
+
+impl Board {
+    fn post(&self, name: &str, status: Option<&TenantStatus>) {
+        let mut statuses = self.statuses.borrow_mut();
+        let former = match status {
+            Some(status) => statuses.insert(name.to_owned(), status.clone()),
+            None => statuses.remove(name),
+        };
+        let turn = |it: &TenantStatus| (it.phase, it.next_image.clone());
+        if former.as_ref().map(turn) != status.map(turn) {
+            let waiting = statuses
+                .iter()
+                .filter(|(_, it)| it.phase == Some(Phase::Waiting));
+            let alarms = self.alarms.borrow();
+            waiting
+                .filter_map(|(name, _)| alarms.get(name))
+                .for_each(|it| it.notify_one());
+        }
+    }
+
+    /// Reads all Tenants, and returns their names and those of the tenants that an earlier release has made.
+    async fn fill(&self, api: &dyn Api) -> anyhow::Result<Vec<String>> {
+        let (cluster, mut names) = (Objects::of_cluster(api), Vec::new());
+        for object in cluster.list(TENANTS).await? {
+            let tenant: TenantObject = serde_json::from_value(object)?;
+            let name = tenant.metadata.name.unwrap_or_default();
+            self.post(&name, Some(&tenant.status));
+            self.balancer_ranges
+                .borrow_mut()
+                .insert(name.clone(), resolve::balancer_ranges(&tenant.spec));
+            names.push(name);
+        }
+        let namespaces = cluster.list(NAMESPACES).await?;
+        names.extend(
+            namespaces
+                .iter()
+                .map(|it| text(&it["metadata"]["labels"][TENANT_LABEL]).to_owned()),
+        );
+        Ok(names)
+    }
+}
+
+#[async_trait(?Send)]
+impl Duty for Keeper {
+    fn subject_of<'a>(&self, key: &'a str) -> Option<&'a str> {
+        if let Some(name) = key.strip_prefix(KEY_PREFIX) {
+            return Some(name);
+        }
+        let namespace = match key.split_once('/')? {
+            ("namespaces", rest) => rest.strip_prefix('/')?,
+            ("configmaps" | "pods" | "secrets" | "services", rest) => rest.split_once('/')?.0,
+            _ => return None,
+        };
+        namespace.strip_prefix(NAMESPACE_PREFIX)
+    }
+
+    async fn run(&self, api: &dyn Api, changes: &Changes) {
+        let board = Board::default();
+        let mut changed = loop {
+            match board.fill(api).await {
+                Ok(names) => break names,
+                Err(error) => tracing::warn!("cannot read the tenants: {error:#}"),
+            }
+            sleep(RETRY_INTERVAL).await;
+        };
+        let mut tasks = FuturesUnordered::new();
+        loop {
+            for name in changed
+                .drain(..)
+                .filter_map(|name| name.parse::<Name>().ok())
+            {
+                let mut alarms = board.alarms.borrow_mut();
+                if let Some(alarm) = alarms.get(name.as_str()) {
+                    alarm.notify_one();
+                } else {
+                    let alarm = Rc::new(Notify::new());
+                    alarms.insert(name.to_string(), alarm.clone());
+                    tasks.push(Box::pin(tend(api, &board, name, alarm)));
+                }
+            }
+            tokio::select! {
+                biased;
+                names = changes.take() => changed.extend(names),
+                Some((name, alarm)) = tasks.next() => {
+                    board.alarms.borrow_mut().remove(name.as_str());
+                    // The tenant may have appeared after the task's last look.
+                    if futures::FutureExt::now_or_never(alarm.notified()).is_some() {
+                        changed.push(name.to_string());
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns once there is no such tenant.
+async fn tend(api: &dyn Api, board: &Board, name: Name, alarm: Rc<Notify>) -> (Name, Rc<Notify>) {
+    let mut tending = Tending::new(api, board, name.clone());
+    while let Some(rest) = Box::pin(tending.pass()).await {
+        // Either ends the rest.
+        _ = timeout(rest, alarm.notified()).await;
+        sleep(PAUSE).await;
+    }
+    board.post(name.as_str(), None);
+    board.balancer_ranges.borrow_mut().remove(name.as_str());
+    (name, alarm)
+}

@@ -1,0 +1,231 @@
+//! Begins a rollout when a Tenant asks for something else than the tenant is. Until then, no member is touched.
+
+use anyhow::{Context, ensure};
+use kagero_io::entropy::Entropy;
+use kagero_records::tenants::Phase;
+use kagero_trust::ClusterSecret;
+use serde_json::json;
+
+use super::tending::{Seen, Tending};
+use crate::host::Host;
+use crate::network::Ports;
+use crate::objects::{PRIORITY_CLASSES, SECRETS};
+use crate::plan::Plan;
+use crate::record::{Keeping, Record, SECRET, Stored, Tenant};
+use crate::resolve::{Resolved, resolve};
+use crate::rollout::{Rollout, Wish, check_replacement};
+use crate::{address, digest, template, turns};
+
+impl Tending<'_> {
+    /// Gives `wish` its revision. Unless a rollout runs afterwards, the status says why not.
+    pub(super) async fn begin_if_due(
+        &mut self,
+        seen: &mut Seen,
+        wish: &mut Wish,
+    ) -> anyhow::Result<()> {
+        let secret = self.secret(seen).await?;
+        let inputs = Plan::read_inputs(&self.own, &seen.spec).await?;
+        let mut spec = seen.spec.clone();
+        spec.timeout_seconds = None;
+        wish.revision = digest(&json!([spec, inputs.name(), secret.fingerprint()]));
+        let keeping = seen.stored.as_ref().and_then(|it| it.keeping.as_ref());
+        match keeping.map(|it| (&it.rollout, &it.applied)) {
+            Some((Some(rollout), _))
+                if (&rollout.wish.revision, &rollout.wish.attempt)
+                    == (&wish.revision, &wish.attempt) =>
+            {
+                return Ok(());
+            }
+            Some((None, applied)) if seen.status.attempt == wish.attempt => {
+                if seen.status.failed_revision == wish.revision {
+                    seen.status.observed_generation = wish.generation;
+                    return Ok(());
+                }
+                if *applied == wish.revision && Ports::read(&self.own, &self.name).await?.is_some()
+                {
+                    Self::succeed(seen, wish);
+                    return Ok(());
+                }
+            }
+            _ => {}
+        }
+        Box::pin(self.begin(seen, wish, secret, &inputs)).await
+    }
+
+    pub(super) fn succeed(seen: &mut Seen, wish: &Wish) {
+        seen.tell(wish, Phase::Applied, "");
+        (seen.status.failed_revision, seen.status.next_image) = Default::default();
+    }
+
+    async fn secret(&self, seen: &Seen) -> anyhow::Result<ClusterSecret> {
+        let name = &self.name;
+        if let Some(secret) = name.secret(&self.own).await? {
+            return Ok(secret);
+        }
+        ensure!(seen.stored.is_none(), name.lost_secret());
+        ensure!(
+            !seen.spec.await_secret,
+            "awaitSecret: the Secret {}/{SECRET} does not exist yet",
+            name.namespace()
+        );
+        let text = ClusterSecret::generate(Entropy::from_system().bytes()) + "\n";
+        self.own
+            .create(
+                SECRETS,
+                template::secret(name, SECRET, json!({SECRET: text})),
+            )
+            .await?;
+        Ok(ClusterSecret::parse(&text)?)
+    }
+
+    async fn begin(
+        &mut self,
+        seen: &mut Seen,
+        wish: &Wish,
+        secret: ClusterSecret,
+        inputs: &Plan,
+    ) -> anyhow::Result<()> {
+        let host = Host::read(self.cluster.api).await?;
+        let old_plan = match &seen.stored {
+            Some(stored) => Some(Plan::read(&self.own, &stored.record.plan).await?),
+            None => None,
+        };
+        let old_record = seen.stored.as_ref().map(|it| &it.record);
+        let resolved = resolve(&seen.spec, inputs, old_record.zip(old_plan.as_ref()), &host)?;
+        let mut stored = seen.stored.clone().unwrap_or_else(|| Stored {
+            record: resolved.record.clone(),
+            keeping: None,
+        });
+        let mut keeping = stored.keeping.clone().unwrap_or_default();
+        let has_same_options =
+            resolved.record == stored.record && resolved.placement == keeping.placement;
+        let replaced = resolved.replaced();
+        if stored.keeping.is_none()
+            && stored.is_settled()
+            && has_same_options
+            && replaced.is_empty()
+            && wish.attempt == seen.status.attempt
+        {
+            keeping.applied.clone_from(&wish.revision);
+            self.take_charge(&mut stored, keeping).await?;
+            seen.stored = Some(stored);
+            Self::succeed(seen, wish);
+            return Ok(());
+        }
+        check_replacement(&stored.record, &seen.pods, &replaced)?;
+        if resolved.record.snapshots != old_record.and_then(|it| it.snapshots.clone()) {
+            self.name
+                .check_store_is_free(&self.cluster, &resolved.record)
+                .await?;
+        }
+        let needs_turn = stored.record.is_founded && !has_same_options;
+        let new_image = Some(resolved.record.image.clone()).filter(|it| *it != stored.record.image);
+        if needs_turn && !self.has_turn(seen, wish, new_image.as_deref()) {
+            return Ok(());
+        }
+
+        let mut current = Tenant {
+            name: self.name.clone(),
+            secret,
+            plan: old_plan.unwrap_or_else(|| resolved.plan.clone()),
+            placement: keeping.placement.clone(),
+            record: stored.record.clone(),
+        };
+        self.set_security_level(seen, seen.spec.nested > 0, current.record.nested > 0)
+            .await?;
+        self.cluster
+            .ensure(PRIORITY_CLASSES, template::priority_class())
+            .await?;
+        self.own
+            .ensure(
+                SECRETS,
+                template::plan(&self.name, &resolved.record.plan, &resolved.plan),
+            )
+            .await
+            .context("storing the settings")?;
+        let ports = Box::pin(self.open_ports(&mut current, &keeping, &host)).await?;
+        stored = Stored {
+            record: current.record.clone(),
+            keeping: Some(keeping.clone()),
+        };
+        seen.stored = Some(stored.clone());
+        let placement = resolved.placement.clone();
+        let wanted = wanted_record(&current, resolved, has_same_options, &host, &ports);
+        for (index, member) in wanted.members.iter().enumerate() {
+            let fits = self
+                .check_fit(&current.record, &seen.pods, index, member, &host)
+                .await;
+            fits.context("nothing was changed")?;
+        }
+        if needs_turn && !self.has_turn(seen, wish, new_image.as_deref()) {
+            return Ok(());
+        }
+        let phase = if current.record.is_founded {
+            Phase::Changing
+        } else {
+            Phase::Creating
+        };
+        seen.tell(wish, phase, "");
+        (seen.status.failed_revision, seen.status.next_image) =
+            (String::new(), new_image.unwrap_or_default());
+        // Before the rollout, so that the next leader knows who has a turn.
+        self.report(seen).await?;
+        keeping.rollout = Some(Rollout::new(
+            wish.clone(),
+            &current.record,
+            &seen.pods,
+            wanted,
+            placement,
+        ));
+        stored.keeping = Some(keeping);
+        (seen.stored, self.waiting) = (Some(stored), None);
+        Ok(())
+    }
+
+    fn has_turn(&self, seen: &mut Seen, wish: &Wish, new_image: Option<&str>) -> bool {
+        let turn = turns::check(self.name.as_str(), new_image, &self.board.statuses.borrow());
+        turn.map_err(|cause| seen.tell(wish, Phase::Waiting, cause))
+            .is_ok()
+    }
+}
+
+/// The record with the new members. One whose options, disk and addresses stay keeps its pod, even of an earlier template.
+pub(crate) fn wanted_record(
+    current: &Tenant,
+    resolved: Resolved,
+    has_same_options: bool,
+    host: &Host,
+    ports: &Ports,
+) -> Record {
+    let Resolved {
+        mut record,
+        plan,
+        placement,
+        disks,
+    } = resolved;
+    record.door = current.record.door;
+    record.server = address::candidates(&record, host, ports, None)
+        .into_iter()
+        .next()
+        .unwrap_or_default();
+    let wanted = Tenant {
+        record,
+        plan,
+        placement,
+        ..current.clone()
+    };
+    let member = |(index, disk): (usize, u32)| {
+        let new = template::member(&wanted, host, ports, index, disk);
+        let old = current.record.settled.get(index);
+        let kept = old.filter(|old| {
+            has_same_options
+                && old.disk == disk
+                && template::addresses(old) == template::addresses(&new)
+        });
+        kept.cloned().unwrap_or(new)
+    };
+    Record {
+        members: disks.into_iter().enumerate().map(member).collect(),
+        ..wanted.record.clone()
+    }
+}

@@ -1,0 +1,410 @@
+//! [`Tending`]: one tenant's task. Each pass reads its objects, does what is due, and writes the status.
+//!
+//! All that must outlive a leader is in the record's ConfigMap. The status only reports.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use kagero_apply::Api;
+use kagero_records::tenants::{ATTEMPT, Phase, Spec, State, TenantObject, TenantStatus};
+use kagero_resource::request::time::whole_second;
+use kagero_resource::{PatchType, Verb};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::inquiry::Inquiry;
+use super::{Board, RETRY_INTERVAL};
+use crate::host::Host;
+use crate::objects::{CONFIG_MAPS, NAMESPACES, Objects, TENANTS};
+use crate::plan::Plan;
+use crate::pods::Pods;
+use crate::record::{Keeping, Name, PSA_LABEL, RECORD, Stored};
+use crate::rollout::Wish;
+use crate::{is_deleted, items, resolve, template};
+
+const FINALIZER: &str = "kagero.dev/tenant";
+/// How often a tenant is asked how it is, and a change that could not begin is tried again.
+pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(15);
+/// The same while it is not well.
+const WORRIED_INTERVAL: Duration = Duration::from_secs(3);
+
+pub(super) struct Tending<'a> {
+    pub name: Name,
+    pub cluster: Objects<'a>,
+    pub own: Objects<'a>,
+    pub board: &'a Board,
+    pub inquiry: Inquiry,
+    /// What this leader has last applied. The one before may have written only the record.
+    pub applied: Option<Stored>,
+    /// Since when the present step waits, and how far it has come.
+    pub waiting: Option<(Instant, u8)>,
+    /// When the tenant was last asked, and how many members were ready then.
+    asked: Option<(Instant, usize)>,
+}
+
+/// What one pass has read, and its status so far.
+pub(super) struct Seen {
+    pub spec: Spec,
+    pub namespace: Value,
+    pub stored: Option<Stored>,
+    pub pods: Pods,
+    pub status: TenantStatus,
+    /// The Tenant, with the status that it has.
+    object: Value,
+}
+
+impl Seen {
+    pub fn tell(&mut self, wish: &Wish, phase: Phase, message: impl Into<String>) {
+        let status = &mut self.status;
+        (status.observed_generation, status.attempt) = (wish.generation, wish.attempt.clone());
+        (status.phase, status.message) = (Some(phase), message.into());
+    }
+}
+
+impl<'a> Tending<'a> {
+    pub fn new(api: &'a dyn Api, board: &'a Board, name: Name) -> Self {
+        Self {
+            cluster: Objects::of_cluster(api),
+            own: name.objects(api),
+            name,
+            board,
+            inquiry: Inquiry::default(),
+            applied: None,
+            waiting: None,
+            asked: None,
+        }
+    }
+
+    /// Returns the longest time until the next pass; `None` if there is nothing to tend.
+    pub async fn pass(&mut self) -> Option<Duration> {
+        Box::pin(self.try_pass()).await.unwrap_or_else(|error| {
+            tracing::warn!(tenant = %self.name, "trying again: {error:#}");
+            Some(RETRY_INTERVAL)
+        })
+    }
+
+    async fn try_pass(&mut self) -> anyhow::Result<Option<Duration>> {
+        let object = self.cluster.get(TENANTS, self.name.as_str()).await?;
+        let namespace = self.cluster.get(NAMESPACES, &self.name.namespace()).await?;
+        let own_namespace = namespace
+            .as_ref()
+            .filter(|it| self.name.check_owns(it).is_ok());
+        let Some(object) = object else {
+            if let Some(namespace) = own_namespace.filter(|it| !is_deleted(it)) {
+                self.adopt(namespace).await?;
+            }
+            return Ok(None);
+        };
+        let tenant: TenantObject = serde_json::from_value(object.clone())?;
+        let has_finalizer = tenant
+            .metadata
+            .finalizers
+            .iter()
+            .flatten()
+            .any(|it| it == FINALIZER);
+        if is_deleted(&object) {
+            match own_namespace {
+                Some(namespace) if has_finalizer => {
+                    self.cluster.delete(NAMESPACES, namespace).await?
+                }
+                _ if has_finalizer => self.set_finalizer(&object, false).await?,
+                _ => {}
+            }
+            self.board.post(self.name.as_str(), None);
+            return Ok(Some(IDLE_INTERVAL));
+        }
+        // To delete its namespace is to delete the tenant. It must not come back empty.
+        if has_finalizer && tenant.status.members > 0 && namespace.as_ref().is_none_or(is_deleted) {
+            self.cluster.delete(TENANTS, &object).await?;
+            return Ok(Some(IDLE_INTERVAL));
+        }
+        let annotations = tenant.metadata.annotations.unwrap_or_default();
+        let wish = Wish {
+            revision: String::new(),
+            generation: tenant.metadata.generation.unwrap_or_default(),
+            attempt: annotations.get(ATTEMPT).cloned().unwrap_or_default(),
+        };
+        let mut seen = Seen {
+            spec: tenant.spec,
+            namespace: namespace.unwrap_or_default(),
+            stored: None,
+            pods: Pods(Vec::new()),
+            status: tenant.status,
+            object,
+        };
+        let rest = match Box::pin(self.reconcile(&mut seen, wish.clone(), has_finalizer)).await {
+            Ok(rest) => rest,
+            Err(error) if is_temporary(&error) => return Err(error),
+            Err(error) => {
+                seen.tell(&wish, Phase::Failed, format!("{error:#}"));
+                IDLE_INTERVAL
+            }
+        };
+        let rest = rest.min(self.observe(&mut seen).await?);
+        self.report(&mut seen).await?;
+        Ok(Some(rest))
+    }
+
+    async fn reconcile(
+        &mut self,
+        seen: &mut Seen,
+        mut wish: Wish,
+        has_finalizer: bool,
+    ) -> anyhow::Result<Duration> {
+        if seen.namespace.is_null() {
+            seen.namespace = self
+                .cluster
+                .create(NAMESPACES, template::namespace(&self.name))
+                .await?;
+        }
+        self.name.check_owns(&seen.namespace)?;
+        if is_deleted(&seen.namespace) {
+            seen.tell(
+                &wish,
+                Phase::Waiting,
+                "an earlier namespace of this name is being deleted",
+            );
+            return Ok(IDLE_INTERVAL);
+        }
+        if !has_finalizer {
+            self.set_finalizer(&seen.object, true).await?;
+        }
+        seen.stored = Stored::read(&self.own).await?;
+        seen.pods = Pods::read(&self.own).await?;
+        let is_old_wish = (seen.status.observed_generation, &seen.status.attempt)
+            == (wish.generation, &wish.attempt);
+        if is_old_wish && self.follow_earlier_release(seen, &wish).await? {
+            return Ok(IDLE_INTERVAL);
+        }
+
+        let begun = Box::pin(self.begin_if_due(seen, &mut wish)).await;
+        if seen.stored.as_ref().is_none_or(|it| it.rollout().is_none()) {
+            return begun.map(|()| IDLE_INTERVAL);
+        }
+        // The rollout that runs comes to its end, and the next pass then tells why the newer one cannot begin.
+        Box::pin(self.step(seen)).await
+    }
+
+    /// Makes the Tenant of a namespace that an earlier release has filled.
+    async fn adopt(&self, namespace: &Value) -> anyhow::Result<()> {
+        let stored = match Stored::read(&self.own).await {
+            Err(error) if !is_temporary(&error) => {
+                tracing::warn!(tenant = %self.name, "it gets no Tenant: {error:#}");
+                None
+            }
+            result => result?,
+        };
+        let Some(stored) = stored.filter(Stored::is_settled) else {
+            return Ok(());
+        };
+        let spec = self.adopted(Spec::default(), &stored, namespace).await?;
+        self.cluster
+            .ensure(TENANTS, template::tenant(&self.name, &spec))
+            .await?;
+        Ok(())
+    }
+
+    async fn adopted(
+        &self,
+        mut spec: Spec,
+        stored: &Stored,
+        namespace: &Value,
+    ) -> anyhow::Result<Spec> {
+        if let Some(Keeping { placement, .. }) = stored.keeping.clone() {
+            (spec.requests, spec.tolerations) = (placement.requests, placement.tolerations);
+        }
+        let mut spec = resolve::adopt(
+            spec,
+            &stored.record,
+            &Plan::read(&self.own, &stored.record.plan).await?,
+        );
+        // Whoever may edit the record must not gain privileged pods by that.
+        if namespace["metadata"]["labels"][PSA_LABEL] != "privileged" {
+            spec.nested = 0;
+        }
+        Ok(spec)
+    }
+
+    /// If the command of an earlier release has written the record since the last change, the spec follows it. Returns
+    /// whether that ends the pass.
+    async fn follow_earlier_release(&self, seen: &mut Seen, wish: &Wish) -> anyhow::Result<bool> {
+        let stored = seen
+            .stored
+            .as_ref()
+            .filter(|it| it.keeping.is_none() && !seen.status.image.is_empty());
+        let Some(stored) = stored.filter(|_| seen.status.phase != Some(Phase::Failed)) else {
+            return Ok(false);
+        };
+        if !stored.is_settled() {
+            seen.tell(wish, Phase::Waiting, "the command of an earlier release is changing it; repeat that if it was interrupted");
+            return Ok(true);
+        }
+        let spec = self
+            .adopted(seen.spec.clone(), stored, &seen.namespace)
+            .await?;
+        if spec == seen.spec {
+            return Ok(false);
+        }
+        let patch = json!([
+            {"op": "test", "path": "/metadata/generation", "value": wish.generation},
+            {"op": "add", "path": "/spec", "value": spec},
+        ]);
+        self.cluster
+            .write(
+                TENANTS,
+                Some(self.name.as_str()),
+                Verb::Patch(PatchType::Json, patch),
+            )
+            .await?;
+        Ok(true)
+    }
+
+    /// Takes charge of a record that is what the spec says, and touches nothing else.
+    pub async fn take_charge(&self, stored: &mut Stored, keeping: Keeping) -> anyhow::Result<()> {
+        stored.keeping = Some(keeping);
+        self.own
+            .merge(CONFIG_MAPS, RECORD, json!({"data": stored.to_data()}))
+            .await?;
+        Ok(())
+    }
+
+    async fn set_finalizer(&self, object: &Value, is_set: bool) -> anyhow::Result<()> {
+        let metadata = &object["metadata"];
+        let mut finalizers = items(&metadata["finalizers"]).to_vec();
+        finalizers.retain(|it| it != FINALIZER);
+        finalizers.extend(is_set.then(|| json!(FINALIZER)));
+        let patch = json!({"metadata": {"resourceVersion": metadata["resourceVersion"], "finalizers": finalizers}});
+        self.cluster
+            .merge(TENANTS, self.name.as_str(), patch)
+            .await?;
+        Ok(())
+    }
+
+    /// Completes the status, and returns the time until the tenant is to be asked again.
+    async fn observe(&mut self, seen: &mut Seen) -> anyhow::Result<Duration> {
+        let ranges = resolve::balancer_ranges(&seen.spec);
+        let mut others = self.board.balancer_ranges.borrow().clone();
+        others.remove(self.name.as_str());
+        seen.status.warnings.clear();
+        if !ranges.is_empty() {
+            seen.status.warnings =
+                resolve::overlaps(&ranges, &others, &Host::read(self.cluster.api).await?);
+        }
+        self.board
+            .balancer_ranges
+            .borrow_mut()
+            .insert(self.name.to_string(), ranges);
+
+        let (Some(Stored { record, .. }), status) = (&seen.stored, &mut seen.status) else {
+            return Ok(IDLE_INTERVAL);
+        };
+        let ready = record
+            .members
+            .iter()
+            .filter(|it| seen.pods.is_ready(&it.pod))
+            .count();
+        (status.members, status.ready_members) = (record.size, ready);
+        if !record.is_founded {
+            return Ok(IDLE_INTERVAL);
+        }
+        (status.image, status.address) = (record.image.clone(), record.server.clone());
+        let interval = |status: &TenantStatus| match &status.health {
+            Some(health) if health.state == State::Ready => IDLE_INTERVAL,
+            _ => WORRIED_INTERVAL,
+        };
+        if let Some((at, _)) = self
+            .asked
+            .filter(|(at, then)| *then == ready && at.elapsed() < interval(status))
+        {
+            return Ok(interval(status).saturating_sub(at.elapsed()));
+        }
+        let health = match self
+            .inquiry
+            .find(&self.name, &self.own, record, &seen.pods)
+            .await
+        {
+            Ok(()) => self.inquiry.health(record.size).await,
+            Err(error) if is_temporary(&error) => return Err(error),
+            Err(error) => kagero_records::tenants::Health {
+                detail: format!("{error:#}"),
+                ..Default::default()
+            },
+        };
+        (status.health, self.asked) = (Some(health), Some((Instant::now(), ready)));
+        Ok(interval(status))
+    }
+
+    /// Has the tenant asked anew at the end of this pass.
+    pub fn forget_health(&mut self) {
+        self.asked = None;
+    }
+
+    /// Writes the status, if it has changed.
+    pub async fn report(&self, seen: &mut Seen) -> anyhow::Result<()> {
+        let status = &mut seen.status;
+        status.conditions = vec![readiness(status, whole_second(jiff::Timestamp::now()))];
+        self.board.post(self.name.as_str(), Some(&*status));
+        let former: TenantStatus =
+            serde_json::from_value(seen.object["status"].clone()).unwrap_or_default();
+        if former == *status {
+            return Ok(());
+        }
+        if former.phase != status.phase {
+            tracing::info!(tenant = %self.name, phase = ?status.phase, note = status.message, "a tenant's phase has changed");
+        }
+        let patch = json!([
+            {"op": "test", "path": "/metadata/uid", "value": seen.object["metadata"]["uid"]},
+            {"op": "add", "path": "/status", "value": status},
+        ]);
+        let request = self.cluster.request(
+            TENANTS,
+            Some(self.name.as_str()),
+            Verb::Patch(PatchType::Json, patch),
+        );
+        let written = self
+            .cluster
+            .api
+            .write(request.on("status"))
+            .await
+            .context("writing its status")?;
+        ensure!(
+            written.object["status"].is_object(),
+            "its status was not stored"
+        );
+        seen.object = written.object;
+        Ok(())
+    }
+}
+
+/// Whether the same may succeed a moment later.
+pub(super) fn is_temporary(error: &anyhow::Error) -> bool {
+    error
+        .downcast_ref()
+        .is_some_and(kagero_apply::Error::is_temporary)
+        || error
+            .downcast_ref::<kagero_resource::Status>()
+            .is_some_and(|it| matches!(it.code, 409 | 429 | 500..))
+}
+
+fn readiness(status: &TenantStatus, now: jiff::Timestamp) -> Condition {
+    let health = status.health.clone().unwrap_or_default();
+    let (reason, message) = match status.phase {
+        Some(Phase::Applied) => (format!("{:?}", health.state), health.detail),
+        phase => (
+            format!("{:?}", phase.unwrap_or(Phase::Creating)),
+            String::new(),
+        ),
+    };
+    let is_ready = status.phase == Some(Phase::Applied) && health.state == State::Ready;
+    let text = if is_ready { "True" } else { "False" };
+    let former = status.conditions.first().filter(|it| it.status == text);
+    Condition {
+        type_: "Ready".to_owned(),
+        status: text.to_owned(),
+        reason,
+        message,
+        observed_generation: Some(status.observed_generation),
+        last_transition_time: former.map_or(Time(now), |it| it.last_transition_time.clone()),
+    }
+}

@@ -1,0 +1,42 @@
+//! Which tenant may begin to restart its members. No I/O.
+
+use std::collections::BTreeMap;
+
+use kagero_records::tenants::{Phase, TenantStatus};
+
+/// So many tenants change at once.
+const CHANGING_MAX: usize = 3;
+
+/// Says why the tenant `name` must wait. `new_image` is set if its image changes.
+pub fn check(
+    name: &str,
+    new_image: Option<&str>,
+    all: &BTreeMap<String, TenantStatus>,
+) -> Result<(), String> {
+    let others = |phase| {
+        all.iter()
+            .filter(move |(other, it)| *other != name && it.phase == Some(phase))
+    };
+    if let Some(image) = new_image {
+        let with_image = |phase| {
+            others(phase)
+                .find(|(_, it)| it.next_image == image)
+                .map(|it| it.0)
+        };
+        // Two that have failed must not hold each other up.
+        let has_tried = all.get(name).is_some_and(|own| own.next_image == image);
+        if let Some(other) = with_image(Phase::Failed).filter(|_| !has_tried) {
+            return Err(format!(
+                "{image} has not started in the tenant {other}; mend that one first, or give it another image"
+            ));
+        }
+        let is_proven = all.values().any(|it| it.image == image);
+        if let Some(other) = with_image(Phase::Changing).filter(|_| !is_proven) {
+            return Err(format!("the tenant {other} tries {image} first"));
+        }
+    }
+    if others(Phase::Changing).count() >= CHANGING_MAX {
+        return Err(format!("{CHANGING_MAX} other tenants are changing"));
+    }
+    Ok(())
+}
