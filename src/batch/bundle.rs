@@ -69,9 +69,9 @@ impl Bundle {
     }
 }
 
-/// Unpacks into an absolute folder. The files become read-only, because cases share them. A C library works only with
+/// Unpacks into a folder, which must be absolute if a loader was sent. The files become read-only, because cases share them. A C library works only with
 /// its own loader, so programs get the one that came with them.
-pub fn unpack(packed: File, folder: &Path) -> io::Result<()> {
+pub fn unpack(packed: impl Read, folder: &Path) -> io::Result<()> {
     for name in [FILES, BIN, LIB] {
         fs::create_dir_all(folder.join(name))?;
     }
@@ -93,6 +93,22 @@ pub fn unpack(packed: File, folder: &Path) -> io::Result<()> {
             elf::set_loader(&path, &sent_loader)?;
         }
         fs::set_permissions(&path, Permissions::from_mode(mode & 0o555))?;
+    }
+    Ok(())
+}
+
+/// Lets a build change the files in a folder, or protects them from the cases again.
+pub fn set_writable(folder: &Path, is_writable: bool) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let metadata = entry.metadata()?;
+        if metadata.is_dir() {
+            set_writable(&entry.path(), is_writable)?;
+        } else if metadata.is_file() {
+            let mode = metadata.permissions().mode() & 0o555;
+            let mode = if is_writable { mode | 0o200 } else { mode };
+            fs::set_permissions(entry.path(), Permissions::from_mode(mode))?;
+        }
     }
     Ok(())
 }

@@ -1,219 +1,242 @@
-//! `kagero batch compare`: a paired t-test on the cases that have a score in both runs.
+//! `kagero batch compare`: judges runs against the first, by what they earn in the cases that all have finished.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+mod estimate;
+mod groups;
+mod standings;
 
-use anyhow::ensure;
+use std::path::PathBuf;
+
+use anyhow::{Context, ensure};
 use clap::Args;
-use kagero_client::output::{print, print_stderr};
-use serde::Serialize;
-use serde_json::json;
+use kagero_client::output::{print, print_stderr, table};
+use serde_json::{Value, json};
 
-use crate::cases::Source;
-use crate::plan::Plan;
-use crate::results;
-use crate::summary::{Summary, rounded};
+use self::estimate::{Change, Verdict};
+use self::groups::{Key, parse_key};
+use self::standings::{Standing, Standings};
+use crate::rules::{Direction, RuleArgs, Rules};
+use crate::sheet::{self, Sheet};
+use crate::summary::{printable, rounded};
 
 #[derive(Args, Debug)]
 pub struct CompareArgs {
-    /// The folder of the earlier run
-    a: PathBuf,
-    /// The folder of the run to judge
-    b: PathBuf,
-    /// Lower scores are better
-    #[arg(long)]
-    minimize: bool,
+    /// The folders of two or more runs; each is judged against the first
+    #[arg(required = true, num_args = 1.., value_name = "RUN")]
+    runs: Vec<PathBuf>,
+    #[command(flatten)]
+    rules: RuleArgs,
+    /// Group the cases by the Nth word of their input, or by what a regular expression captures there or else in the log
+    #[arg(long, value_name = "N|PATTERN", value_parser = parse_key)]
+    group_by: Option<Key>,
     /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
 struct Comparison {
-    pairs: usize,
-    /// The cases in which B is better.
-    wins: usize,
-    losses: usize,
-    /// `percent` if all scores are positive, so that each case weighs the same. Otherwise `points`.
-    unit: &'static str,
-    /// From A to B.
-    change: f64,
-    /// The 95 % confidence interval of `change`.
-    interval: [f64; 2],
-    /// For A and B: the mean score in percent of the better of the two.
-    relative_to_best: Option<[f64; 2]>,
-    /// `better`, `worse` or `noise`.
-    verdict: &'static str,
-}
-
-impl Comparison {
-    /// Needs at least two pairs.
-    fn of(pairs: &[[f64; 2]], minimize: bool) -> Self {
-        let count = pairs.len() as f64;
-        let mean_of =
-            |value: &dyn Fn(&[f64; 2]) -> f64| pairs.iter().map(value).sum::<f64>() / count;
-        let is_relative = pairs.iter().flatten().all(|score| *score > 0.0);
-        let difference = |[a, b]: &[f64; 2]| if is_relative { (b / a).ln() } else { b - a };
-        let in_unit = |value: f64| {
-            if is_relative {
-                value.exp_m1() * 100.0
-            } else {
-                value
-            }
-        };
-        let mean = mean_of(&difference);
-        let standard_error =
-            (mean_of(&|pair| (difference(pair) - mean).powi(2)) / (count - 1.0)).sqrt();
-        let margin = t_quantile(pairs.len() - 1) * standard_error;
-        let sign = if minimize { -1.0 } else { 1.0 };
-        let count_with = |sign: f64| pairs.iter().filter(|[a, b]| (b - a) * sign > 0.0).count();
-        let share = |sign: f64| 100.0 * mean_of(&|pair| (difference(pair) * sign).min(0.0).exp());
-        Self {
-            pairs: pairs.len(),
-            wins: count_with(sign),
-            losses: count_with(-sign),
-            unit: if is_relative { "percent" } else { "points" },
-            change: in_unit(mean),
-            interval: [mean - margin, mean + margin].map(in_unit),
-            relative_to_best: is_relative.then(|| [-sign, sign].map(share)),
-            verdict: match mean * sign {
-                gain if gain > margin => "better",
-                gain if gain < -margin => "worse",
-                _ => "noise",
-            },
-        }
-    }
-
-    fn lines(&self, minimize: bool) -> Vec<String> {
-        let Self {
-            pairs,
-            wins,
-            losses,
-            unit,
-            ..
-        } = self;
-        let signed = |number: f64| {
-            format!(
-                "{}{}",
-                if number > 0.0 { "+" } else { "" },
-                rounded(number, 3)
-            )
-        };
-        let ([low, high], change) = (self.interval.map(signed), signed(self.change));
-        let mut lines = vec![
-            format!(
-                "{pairs} cases have both scores: B wins {wins}, loses {losses}, ties {}",
-                pairs - wins - losses
-            ),
-            format!("from A to B: {change} {unit}; with 95 % confidence between {low} and {high}"),
-        ];
-        lines.extend(
-            self.relative_to_best
-                .map(|[a, b]| format!("relative to the best: A {a:.3} %, B {b:.3} %")),
-        );
-        let direction = if minimize {
-            "lower is better"
-        } else {
-            "higher is better; see --minimize"
-        };
-        lines.push(match self.verdict {
-            "noise" if wins + losses == 0 => "The scores are the same.".to_owned(),
-            "noise" => {
-                "The difference is within the noise. Four times the cases would halve the interval."
-                    .to_owned()
-            }
-            verdict => format!("B is {verdict}, by more than the noise ({direction})."),
-        });
-        lines
-    }
-}
-
-/// The 97.5 % quantile of Student's distribution: a table, then the series of Abramowitz and Stegun, 26.7.5.
-fn t_quantile(degrees: usize) -> f64 {
-    let x = 1.0 / degrees as f64;
-    let series = 1.959_964 + x * (2.372_271 + x * (2.822_499 + x * (2.555_85 + x * 1.589_534)));
-    *[12.706, 4.303, 3.182].get(degrees - 1).unwrap_or(&series)
-}
-
-fn read_run(folder: &Path) -> anyhow::Result<(Summary, BTreeMap<String, f64>)> {
-    let (mut summary, mut scores) = (Summary::default(), BTreeMap::new());
-    results::read(folder, &mut |record| {
-        summary.add(&record);
-        scores.extend(record.score().map(|score| (record.case, score)));
-        Ok(())
-    })?;
-    Ok((summary, scores))
+    sheets: Vec<Sheet>,
+    rules: Rules,
+    /// For each run and case.
+    scores: Vec<Vec<Option<f64>>>,
+    standings: Standings,
+    overall: Vec<Standing>,
+    groups: Vec<(String, Vec<usize>)>,
 }
 
 impl CompareArgs {
     pub fn execute(&self) -> anyhow::Result<()> {
-        let ((a, a_scores), (b, b_scores)) = (read_run(&self.a)?, read_run(&self.b)?);
-        let pair = |(case, score): (&String, &f64)| Some([*score, *b_scores.get(case)?]);
-        let pairs: Vec<_> = a_scores.iter().filter_map(pair).collect();
-        ensure!(
-            pairs.len() >= 2,
-            "fewer than two cases have a score in both runs: run both with the same --each or --seeds"
-        );
-        // Results that were copied without their plans can be compared too.
-        if let (Ok(one), Ok(other)) = (Plan::read(&self.a), Plan::read(&self.b))
-            && matches!(one.cases, Source::Each(_))
-            && one.input_digest != other.input_digest
-        {
-            print_stderr("warning: the runs' inputs differ; cases are paired by their names");
-        }
-        let comparison = Comparison::of(&pairs, self.minimize);
+        let comparison = self.compare()?;
         if self.json {
-            let mut output = json!(comparison);
-            (output["a"], output["b"]) = (a.to_json(), b.to_json());
-            print(format_args!("{output:#}\n"));
-            return Ok(());
+            print(format_args!("{:#}\n", comparison.to_json()));
+        } else {
+            print(comparison.lines().join("\n") + "\n");
         }
-        for (letter, folder, summary) in [('A', &self.a, &a), ('B', &self.b, &b)] {
-            let figures = summary.figures().collect::<Vec<_>>().join(", ");
-            print(format_args!(
-                "{letter} {}: {} cases, {} failed, {figures}\n",
-                folder.display(),
-                summary.done,
-                summary.failed
+        Ok(())
+    }
+
+    fn compare(&self) -> anyhow::Result<Comparison> {
+        ensure!(self.runs.len() >= 2, "name at least two runs");
+        let sheets = self.runs.iter().map(|run| Sheet::read(run));
+        let sheets = sheets.collect::<anyhow::Result<Vec<_>>>()?;
+        let rules = self.rules.or(&sheet::recorded_rules(&sheets))?;
+        let is_shared = |case: &&String| sheets.iter().all(|one| one.scores.contains_key(*case));
+        let names: Vec<_> = sheets[0].scores.keys().filter(is_shared).collect();
+        let scores: Vec<Vec<_>> = sheets
+            .iter()
+            .map(|sheet| names.iter().map(|name| sheet.scores[*name]).collect())
+            .collect();
+        ensure!(
+            names.len() >= 2 && scores.iter().flatten().any(Option::is_some),
+            "fewer than two cases are in all runs, or none has a score: run all with the same --each or --seeds"
+        );
+        if let Some(plan) = sheet::plans(&sheets).next() {
+            sheet::warn_of_other_inputs(plan, &sheets);
+        }
+        if sheets.iter().any(|sheet| sheet.scores.len() > names.len()) {
+            print_stderr(format_args!(
+                "warning: only the {} cases that all runs have finished count",
+                names.len()
             ));
         }
-        let caveat = match (a.failed, b.failed) {
-            (0, 0) => String::new(),
-            (a, b) => format!(" But that leaves out the failed cases: {a} of A, {b} of B."),
+        for sheet in &sheets {
+            if let Some(warning) = sheet.summary.crowding() {
+                print_stderr(format_args!("warning: in {}, {warning}", name(sheet)));
+            }
+        }
+        let groups = match &self.group_by {
+            Some(key) => groups::find(key, &sheets[0], &names).context("--group-by")?,
+            None => Vec::new(),
         };
-        print(comparison.lines(self.minimize).join("\n") + &caveat + "\n");
-        Ok(())
+        let standings = Standings::new(&scores, rules);
+        Ok(Comparison {
+            overall: standings.among(&(0..names.len()).collect::<Vec<_>>()),
+            sheets,
+            rules,
+            scores,
+            standings,
+            groups,
+        })
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Student's own data (1908), for which R's paired `t.test` gives 0.7001 to 2.4599.
-    #[test]
-    fn the_interval_is_that_of_a_paired_t_test() {
-        let a = [0.7, -1.6, -0.2, -1.2, -0.1, 3.4, 3.7, 0.8, 0.0, 2.0];
-        let b = [1.9, 0.8, 1.1, 0.1, -0.1, 4.4, 5.5, 1.6, 4.6, 3.4];
-        let pairs: Vec<[f64; 2]> = a.into_iter().zip(b).map(Into::into).collect();
-        let comparison = Comparison::of(&pairs, false);
-        assert_eq!(format!("{:.4?}", comparison.interval), "[0.7001, 2.4599]");
-        assert_eq!(
-            (comparison.verdict, comparison.wins, comparison.losses),
-            ("better", 9, 0)
-        );
-        assert_eq!(Comparison::of(&pairs, true).verdict, "worse");
-        assert_eq!(Comparison::of(&pairs[..2], false).verdict, "noise");
+impl Comparison {
+    fn to_json(&self) -> Value {
+        let run = |(sheet, standing): (&Sheet, &Standing)| {
+            let mut run = json!(standing);
+            run["name"] = json!(sheet.folder.to_string_lossy());
+            run["summary"] = sheet.summary.to_json();
+            run
+        };
+        let group = |(name, cases): &(String, Vec<usize>)| json!({"name": name, "cases": cases.len(), "runs": self.standings.among(cases)});
+        let mut output = json!({});
+        if let [a, b] = &self.sheets[..] {
+            let (pairs, standing) = (pairs(&self.scores), &self.overall[1]);
+            let both = (0..self.scores[0].len())
+                .filter(|case| self.scores.iter().all(|run| run[*case].is_some()));
+            let paired = &self.standings.among(&both.collect::<Vec<_>>())[1];
+            output = json!(Change::of(&pairs, self.rules.sign()));
+            (output["a"], output["b"]) = (a.summary.to_json(), b.summary.to_json());
+            (output["wins"], output["losses"]) = (json!(paired.wins), json!(paired.losses));
+            (output["pairs"], output["verdict"]) = (json!(pairs.len()), json!(standing.verdict));
+        }
+        output["direction"] = json!(self.rules.direction.unwrap_or(Direction::Maximize));
+        output["cases"] = json!(self.scores[0].len());
+        output["runs"] = self.sheets.iter().zip(&self.overall).map(run).collect();
+        output["groups"] = self.groups.iter().map(group).collect();
+        output
     }
 
-    #[test]
-    fn a_case_with_large_scores_weighs_no_more_than_others() {
-        let comparison = Comparison::of(&[[1.0, 2.0], [2e9, 1e9]], false);
-        assert!(comparison.change.abs() < 1e-9, "{comparison:?}");
-        assert_eq!(
-            format!("{:.1?}", comparison.relative_to_best),
-            "Some([75.0, 75.0])"
-        );
+    fn lines(&self) -> Vec<String> {
+        let direction = match self.rules.direction {
+            Some(Direction::Minimize) => "lower is better",
+            Some(Direction::Maximize) => "higher is better",
+            None => "higher is better; see --minimize",
+        };
+        let mut lines = vec![self.run_table(), String::new()];
+        if !self.groups.is_empty() {
+            lines.extend([self.group_table(), String::new()]);
+        }
+        if !self.standings.has_shares {
+            lines.push("A score is negative, so gains are in points, and an invalid answer counts as the worst score of all.".to_owned());
+        }
+        let [_, b] = &self.overall[..] else {
+            let count = self.scores[0].len();
+            lines.push(format!(
+                "Each run is judged against the first, in {count} cases ({direction})."
+            ));
+            return lines;
+        };
+        let pairs = pairs(&self.standings.valid);
+        lines.extend(Change::of(&pairs, self.rules.sign()).map(|change| {
+            let [low, high] = change.interval.map(signed);
+            format!(
+                "{} cases have two valid answers; from A to B: {} {}; with 95 % confidence between {low} and {high}",
+                pairs.len(),
+                signed(change.amount),
+                change.unit
+            )
+        }));
+        lines.push(match b.verdict {
+            Some(verdict @ (Verdict::Better | Verdict::Worse)) => format!(
+                "B is {}, by more than the noise ({direction}).",
+                verdict.word()
+            ),
+            _ if b.wins + b.losses == 0 => "The scores are the same.".to_owned(),
+            _ => {
+                "The difference is within the noise. Four times the cases would halve the interval."
+                    .to_owned()
+            }
+        });
+        lines
     }
+
+    fn run_table(&self) -> String {
+        let mut rows = table(&[
+            "RUN", "RELATIVE", "INVALID", "MEAN", "SLOWEST", "WINS", "LOSSES", "GAIN", "VERDICT",
+        ]);
+        for (position, (sheet, standing)) in self.sheets.iter().zip(&self.overall).enumerate() {
+            let letter = match self.sheets.len() {
+                2 => ["A ", "B "][position],
+                _ => "",
+            };
+            let slowest = sheet.summary.slowest_seconds();
+            let gain = standing.gain.zip(standing.gain_interval);
+            let cells = [
+                Some(format!("{letter}{}", name(sheet))),
+                standing.relative.map(|share| format!("{share:.3} %")),
+                Some(standing.invalid.to_string()),
+                standing.mean_of_valid.map(|mean| rounded(mean, 7)),
+                slowest.map(|seconds| format!("{seconds:.3} s")),
+                gain.map(|_| standing.wins.to_string()),
+                gain.map(|_| standing.losses.to_string()),
+                gain.map(|(gain, [_, high])| {
+                    format!("{} ± {}", signed(gain), rounded(high - gain, 2))
+                }),
+                standing.verdict.map(|verdict| verdict.word().to_owned()),
+            ];
+            rows.add_row(cells.map(Option::unwrap_or_default));
+        }
+        rows.trim_fmt()
+    }
+
+    /// A row for each run, and a column for each group.
+    fn group_table(&self) -> String {
+        let title = |(name, cases): &(String, Vec<usize>)| {
+            format!("{} ({} cases)", printable(name), cases.len())
+        };
+        let titles: Vec<_> = self.groups.iter().map(title).collect();
+        let headers = ["RUN"].into_iter().chain(titles.iter().map(String::as_str));
+        let mut rows = table(&headers.collect::<Vec<_>>());
+        let columns = self.groups.iter();
+        let columns: Vec<_> = columns
+            .map(|(_, cases)| self.standings.among(cases))
+            .collect();
+        for (run, sheet) in self.sheets.iter().enumerate() {
+            let cell = |column: &Vec<Standing>| {
+                let standing = &column[run];
+                let figure = standing.relative.map(|share| format!("{share:.3} %"));
+                let figure = figure.or(standing.mean_of_valid.map(|mean| rounded(mean, 7)));
+                let verdict = standing.verdict.filter(|one| *one != Verdict::Noise);
+                let verdict = verdict.map_or("", Verdict::word);
+                format!("{} {verdict}", figure.unwrap_or_default())
+            };
+            rows.add_row([name(sheet)].into_iter().chain(columns.iter().map(cell)));
+        }
+        rows.trim_fmt()
+    }
+}
+
+/// The cases in which both of the first two runs have a score.
+fn pairs(scores: &[Vec<Option<f64>>]) -> Vec<[f64; 2]> {
+    let cases = scores[0].iter().zip(&scores[1]);
+    cases.filter_map(|(a, b)| Some([(*a)?, (*b)?])).collect()
+}
+
+fn name(sheet: &Sheet) -> String {
+    printable(&sheet.folder.to_string_lossy())
+}
+
+fn signed(number: f64) -> String {
+    let sign = if number > 0.0 { "+" } else { "" };
+    format!("{sign}{}", rounded(number, 3))
 }

@@ -6,11 +6,11 @@ use kagero_client::output::print;
 
 use crate::results;
 
-pub fn print_runs(runs: &[PathBuf]) -> anyhow::Result<()> {
+pub fn print_runs(runs: &[PathBuf], has_usage: bool) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     for (position, run) in runs.iter().enumerate() {
         results::read(run, &mut |record| {
-            let cells = [
+            let mut cells = vec![
                 text_cell(&run.to_string_lossy()),
                 text_cell(&record.case),
                 record
@@ -22,13 +22,26 @@ pub fn print_runs(runs: &[PathBuf]) -> anyhow::Result<()> {
                 text_cell(&record.node),
                 text_cell(&record.error.unwrap_or_default()),
             ];
+            if has_usage {
+                let usage = record.usage;
+                let bytes = usage.memory_bytes.map(|bytes| bytes as f64);
+                let figures = [usage.cpu_seconds, bytes, usage.waited_seconds];
+                cells.extend(figures.map(|one| one.map(|one| one.to_string()).unwrap_or_default()));
+            }
             // Shorter names first, so that numbers are in order.
             rows.push((position, record.case.len(), cells.join(",") + "\r\n"));
             Ok(())
         })?;
     }
     rows.sort_unstable();
-    print("run,case,score,seconds,exit,node,error\r\n");
+    let more = if has_usage {
+        ",cpuSeconds,memoryBytes,waitedSeconds"
+    } else {
+        ""
+    };
+    print(format_args!(
+        "run,case,score,seconds,exit,node,error{more}\r\n"
+    ));
     print(rows.into_iter().map(|(.., row)| row).collect::<String>());
     Ok(())
 }

@@ -1,10 +1,11 @@
-//! `kagero batch`: runs a local program for many cases on a cluster.
+//! `kagero batch`: runs a local program for many cases, on a cluster or on this machine.
 //!
 //! A pod is a *runner*, not a case. The queue and the results stay with the command, so the cluster's state does not
 //! depend on the number of cases, and a lost machine takes no result with it.
 //!
 //! `prepare` checks the input and packs the `bundle`. `run` keeps a Job of runners, and has one `exec` stream to each,
-//! which carries the `protocol`. [`runner`] is the program in the pods. `compare` and `csv` read a run's `results`.
+//! which carries the `protocol`. [`runner`] is the program in the pods, whose slots `--local` starts itself. `compare`
+//! and `csv` read a run's `results`, and the `rules` say what these earn.
 
 mod bundle;
 mod cases;
@@ -14,9 +15,11 @@ mod plan;
 mod prepare;
 mod protocol;
 mod results;
+mod rules;
 mod run;
 pub mod runner;
 mod score;
+mod sheet;
 mod summary;
 
 use std::path::PathBuf;
@@ -25,10 +28,11 @@ use clap::{ArgMatches, Args, Subcommand};
 
 /// The end of `--help`.
 pub const EXAMPLES: &str = "Examples:
-  kagero batch run --each 'in/*.txt' --out runs/a -- ./solve
-  kagero batch run --seeds 0-9999 --runners 100 --out runs/b -- './gen {} | ./solve'
+  kagero batch run --local --each 'in/*.txt' --minimize --scorer 'tools/vis {in} {out}' --out runs/a -- ./solve
+  kagero batch run --seeds 0-9999 --runners 100 --env HEAT=5 --out runs/b -- './gen {} | ./solve'
+  kagero batch run --each 'in/*.txt' --image gcc:14 --build 'g++ -O2 -o solve main.cpp' --out runs/c -- ./solve
   kagero batch run --resume runs/b --failed
-  kagero batch compare runs/a runs/b
+  kagero batch compare runs/a runs/c --group-by 1
   kagero batch csv runs/a > a.csv";
 
 /// The arguments of `kagero batch`.
@@ -40,16 +44,19 @@ pub struct BatchArgs {
 
 #[derive(Debug, Subcommand)]
 enum BatchCommand {
-    /// Send a program to runner pods, run it for each case, and bring back the outputs and scores
+    /// Run a program for each case, in runner pods or on this machine, and save the outputs and scores
     #[command(after_help = EXAMPLES)]
     Run(Box<prepare::RunArgs>),
-    /// Say whether the scores of two runs differ by more than the noise
+    /// Show the relative scores of runs, and say which differ from the first by more than the noise
     Compare(compare::CompareArgs),
     /// Print the results of runs as CSV
     Csv {
         /// The folders of the runs
         #[arg(required = true, value_name = "RUN")]
         runs: Vec<PathBuf>,
+        /// Add the columns cpuSeconds, memoryBytes and waitedSeconds
+        #[arg(long)]
+        usage: bool,
     },
 }
 
@@ -80,7 +87,9 @@ impl BatchArgs {
                 outcome.map_err(BatchError::Failed)
             }
             BatchCommand::Compare(arguments) => arguments.execute().map_err(BatchError::Usage),
-            BatchCommand::Csv { runs } => csv::print_runs(&runs).map_err(BatchError::Usage),
+            BatchCommand::Csv { runs, usage } => {
+                csv::print_runs(&runs, usage).map_err(BatchError::Usage)
+            }
         }
     }
 }

@@ -1,5 +1,6 @@
 //! [`Plan`]: what a run does. It is saved in the run's folder, so that `--resume` needs no other flag.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,6 +12,7 @@ use kagero_client::text_file;
 use serde::{Deserialize, Serialize};
 
 use crate::cases::Source;
+use crate::rules::Rules;
 
 pub const PLAN_FILE: &str = "run.json";
 /// Each runner has a stream through the same member, whose memory limits a user's streams.
@@ -34,6 +36,23 @@ pub struct Plan {
     pub bundle_digest: String,
     pub input_digest: String,
     pub settings: Settings,
+    #[serde(flatten)]
+    pub rules: Rules,
+    #[serde(default)]
+    pub scorer: Option<String>,
+    #[serde(default)]
+    pub build: Option<String>,
+    #[serde(default)]
+    pub env: BTreeMap<String, String>,
+    #[serde(default)]
+    pub local: bool,
+    /// The runs that have the best known scores.
+    #[serde(default)]
+    pub best: Vec<PathBuf>,
+    /// Whether files are also sought after a `cd`, and as Java's classes. Without this in its plan, a resumed run must
+    /// find the same files as when it began.
+    #[serde(default)]
+    pub searches_widely: bool,
 }
 
 // What may change when a run is resumed.
@@ -43,11 +62,11 @@ pub struct Settings {
     /// Number of runner pods; more than fit make a pool grow [default: as many as fit the nodes' free CPUs]
     #[arg(long, value_name = "N", value_parser = parse_runners)]
     pub runners: Option<NonZeroU16>,
-    /// Cases that a runner runs at once, each with one CPU [default: what divides each node's free CPUs]
+    /// Cases that a runner runs at once, each with one CPU [default: what divides each node's free CPUs; with --local, the cores]
     #[arg(long, value_name = "N")]
     pub slots: Option<NonZeroU16>,
-    /// A case that takes longer is killed, and fails [default: 5m]
-    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
+    /// A solver that takes longer is killed, and its case fails [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
     /// Stop when the cluster's machines have cost this much since the command began, in the currency of machine-prices
     #[arg(long, value_name = "AMOUNT", value_parser = parse_cost)]
@@ -87,6 +106,15 @@ impl Plan {
         serde_json::from_str(&text).with_context(|| format!("{shown} is damaged; start a new run"))
     }
 
+    /// Where the run's files are now. If the project was moved, the digests show whether it is this one.
+    pub fn present_directory(&self) -> std::io::Result<PathBuf> {
+        if self.directory.is_dir() {
+            Ok(self.directory.clone())
+        } else {
+            std::env::current_dir()
+        }
+    }
+
     pub fn write(&self, folder: &Path) -> anyhow::Result<()> {
         let path = folder.join(PLAN_FILE);
         let text = serde_json::to_string_pretty(self)? + "\n";
@@ -112,7 +140,7 @@ fn parse_runners(text: &str) -> Result<NonZeroU16, String> {
     })
 }
 
-fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
+pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     let duration = text.parse().ok().filter(SignedDuration::is_positive);
     let duration = duration.map(SignedDuration::unsigned_abs);
     duration.ok_or("expected a duration above zero, such as 500ms, 5s or 1m30s")

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args};
@@ -10,11 +11,14 @@ use kagero_io::entropy::Entropy;
 
 use crate::bundle::Bundle;
 use crate::cases::{Cases, Source, parse_seeds};
-use crate::plan::{PLAN_FILE, Plan, Settings, short_hex};
+use crate::plan::{PLAN_FILE, Plan, Settings, parse_duration, short_hex};
+use crate::rules::{RuleArgs, Rules};
 use crate::score::{self, ScorePattern};
+use crate::sheet::{self, Best, Sheet};
 
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("cases").required(true).args(["each", "seeds", "resume"])))]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct RunArgs {
     /// One case for each matching file, which is its standard input
     #[arg(long, value_name = "PATTERN", num_args = 1..)]
@@ -26,11 +30,28 @@ pub struct RunArgs {
     #[arg(long, value_name = "FOLDER", required_unless_present = "resume")]
     out: Option<PathBuf>,
     /// Run the cases that have no result yet in this folder
-    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["out", "command", "send", "image", "score", "no_score"])]
+    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["out", "command", "send", "image", "score", "no_score", "scorer", "build", "env", "local", "minimize", "maximize", "allow_zero"])]
     resume: Option<PathBuf>,
     /// With --resume, also run the failed cases again
     #[arg(long, conflicts_with_all = ["each", "seeds"])]
     pub failed: bool,
+    /// Run the cases on this machine, with its installed programs; the flags for a cluster and --image are ignored
+    #[arg(long)]
+    local: bool,
+    /// Line for sh that prints the score, outside the solver's time and limits; {in} and {out} are the input and the answer
+    #[arg(long, value_name = "LINE")]
+    scorer: Option<String>,
+    #[command(flatten)]
+    rules: RuleArgs,
+    /// Earlier runs with the best known scores; the summary then has the mean share of those, as `relative`
+    #[arg(long, value_name = "RUN", num_args = 1.., conflicts_with = "no_score")]
+    best: Vec<PathBuf>,
+    /// Set a variable for the solver and the scorer; without a value, pass on yours
+    #[arg(long, value_name = "NAME[=VALUE]", value_parser = parse_variable)]
+    env: Vec<(String, String)>,
+    /// Line for sh that compiles the program, once on each runner; needs --image or --local
+    #[arg(long, value_name = "LINE")]
+    build: Option<String>,
     /// Also send these files, folders or installed programs
     #[arg(long, value_name = "PATH", num_args = 1..)]
     send: Vec<PathBuf>,
@@ -45,6 +66,9 @@ pub struct RunArgs {
     no_score: bool,
     #[command(flatten)]
     settings: Settings,
+    /// Leave the runners for so long after the last case, for the next run with this flag and the same files
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub keep_runners: Option<Duration>,
     /// Print each result, and at the end the summary, as a line of JSON
     #[arg(long)]
     pub json: bool,
@@ -62,6 +86,8 @@ pub struct Prepared {
     pub cases: Cases,
     pub bundle: Bundle,
     pub largest_input_bytes: usize,
+    /// Empty without `--best`.
+    pub best: Best,
 }
 
 impl RunArgs {
@@ -73,10 +99,7 @@ impl RunArgs {
             None => self.new_plan(&folder)?,
         };
         plan.settings = self.settings.clone().or(plan.settings);
-        if !plan.directory.is_dir() {
-            // The project was moved. The digests show whether it is this one.
-            plan.directory = std::env::current_dir()?;
-        }
+        plan.directory = plan.present_directory()?;
         if let Some(pattern) = &plan.score {
             ScorePattern::new(pattern).context("--score")?;
         }
@@ -95,13 +118,42 @@ impl RunArgs {
             );
         }
         (plan.input_digest, plan.bundle_digest) = (input_digest, bundle.digest.clone());
+        let best = self.judge_by(&mut plan, &cases)?;
         Ok(Prepared {
             folder,
             plan,
             cases,
             bundle,
             largest_input_bytes,
+            best,
         })
+    }
+
+    /// Settles the plan's rules, and reads the best known scores.
+    fn judge_by(&self, plan: &mut Plan, cases: &Cases) -> anyhow::Result<Best> {
+        if !self.best.is_empty() {
+            let here = std::env::current_dir()?;
+            let seen_from_plan = |run: &PathBuf| {
+                let run = here.join(run);
+                run.strip_prefix(&plan.directory).unwrap_or(&run).to_owned()
+            };
+            plan.best = self.best.iter().map(seen_from_plan).collect();
+        }
+        let read = |run: &PathBuf| Sheet::read(&plan.directory.join(run)).context("--best");
+        let sheets = plan.best.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+        if self.resume.is_none() || plan.rules.direction.is_none() {
+            let mut recorded = sheet::recorded_rules(&sheets);
+            recorded.push(plan.rules);
+            plan.rules = self.rules.or(&recorded).context("--best")?;
+        }
+        sheet::warn_of_other_inputs(plan, &sheets);
+        let best = sheet::best(&sheets, plan.rules);
+        ensure!(
+            sheets.is_empty()
+                || (0..cases.count()).any(|case| best.contains_key(&cases.name(case))),
+            "--best has no valid score for any of these cases: name runs with the same --each or --seeds"
+        );
+        Ok(best)
     }
 
     fn new_plan(&self, folder: &Path) -> anyhow::Result<Plan> {
@@ -113,6 +165,10 @@ impl RunArgs {
         ensure!(
             !folder.exists() || fs::read_dir(folder).is_ok_and(|mut files| files.next().is_none()),
             "--out {shown} exists, and is no empty folder: choose another"
+        );
+        ensure!(
+            self.build.is_none() || self.image.is_some() || self.local,
+            "--build needs a compiler: name an image that has it, as in --image gcc:14, or add --local"
         );
         let pattern = self.score.as_deref().unwrap_or(score::PATTERN_DEFAULT);
         Ok(Plan {
@@ -129,6 +185,30 @@ impl RunArgs {
             bundle_digest: String::new(),
             input_digest: String::new(),
             settings: Settings::default(),
+            rules: Rules::default(),
+            scorer: self.scorer.clone(),
+            build: self.build.clone(),
+            env: self.env.iter().cloned().collect(),
+            local: self.local,
+            best: Vec::new(),
+            searches_widely: true,
         })
     }
+}
+
+fn parse_variable(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text
+        .split_once('=')
+        .map_or((text, None), |(name, value)| (name, Some(value)));
+    if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
+        return Err("expected NAME=VALUE, with letters, digits and _ in the name".to_owned());
+    }
+    if ["PATH", "LD_LIBRARY_PATH", "KAGERO_CASE"].contains(&name) {
+        return Err(format!(
+            "the runner sets {name}; to change it, write a line for sh"
+        ));
+    }
+    let value = value.map_or_else(|| std::env::var(name), |value| Ok(value.to_owned()));
+    let value = value.map_err(|error| format!("{error}: export it, or write {name}=VALUE"))?;
+    Ok((name.to_owned(), value))
 }

@@ -3,7 +3,9 @@
 //! The runner says `Hello`, gets the bundle unless it has it, gets `Start`, and says `Ready`. Then it answers each
 //! `Case` with `Finished`, in any order. The runner is the node's program, so it may be of another release than the
 //! command: fields are sent by name, and a change that an older side cannot ignore needs another [`VERSION`].
+//! What only some runs need raises the [`REVISION`] instead.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,9 +15,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub const VERSION: u32 = 1;
+/// What a runner can do within the version. See [`Setup::revision`].
+pub const REVISION: u32 = 1;
 /// Inputs and outputs are held in memory, also on machines of 512 MB.
 pub const INPUT_BYTES_MAX: usize = 64 << 20;
-/// For each of standard output and standard error.
+/// For each of standard output and standard error. A longer log is shortened.
 pub const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const MESSAGE_BYTES_MAX: usize = INPUT_BYTES_MAX + (1 << 20);
 /// A runner says `Alive` this often.
@@ -42,6 +46,24 @@ pub struct Setup {
     /// Whether programs and libraries come from the user's image, rather than from the bundle.
     pub has_image: bool,
     pub writable: Writable,
+    /// Whether the cases run on the user's machine, with its programs and libraries.
+    #[serde(default)]
+    pub is_local: bool,
+    /// A line for `sh`, which prints the score of the command's output.
+    #[serde(default)]
+    pub scorer: Option<String>,
+    /// A line for `sh`, which runs once among the sent files.
+    #[serde(default)]
+    pub build: Option<String>,
+    #[serde(default)]
+    pub environment: BTreeMap<String, String>,
+}
+
+impl Setup {
+    /// The revision that a runner needs. An older one would ignore a part of the setup.
+    pub fn revision(&self) -> u32 {
+        u32::from(self.scorer.is_some() || self.build.is_some() || !self.environment.is_empty())
+    }
 }
 
 /// Where the command may write, relative to its working directory.
@@ -66,6 +88,8 @@ pub enum Report {
     Hello {
         version: u32,
         has_bundle: bool,
+        #[serde(default)]
+        revision: u32,
     },
     Ready,
     Alive,
@@ -74,6 +98,8 @@ pub enum Report {
     Leaving,
     /// The runner cannot work, for example because its disk is full.
     Broken(String),
+    /// In place of `Ready`, if the setup has a build: the reason, and its output.
+    BuildFailed(String),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -81,9 +107,37 @@ pub struct Outcome {
     pub index: u32,
     pub end: End,
     pub seconds: f64,
+    #[serde(default)]
+    pub usage: Usage,
     pub score: Option<String>,
     pub stdout: Bytes,
     pub stderr: Bytes,
+}
+
+impl Outcome {
+    /// Of a case that has left nothing behind.
+    pub fn lost(index: u32, reason: String) -> Self {
+        Self {
+            index,
+            end: End::Failed(reason),
+            seconds: 0.0,
+            usage: Usage::default(),
+            score: None,
+            stdout: Bytes::new(),
+            stderr: Bytes::new(),
+        }
+    }
+}
+
+/// What the processes of a solver have used, as far as it is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Usage {
+    pub cpu_seconds: Option<f64>,
+    /// The peak of resident memory, up to the last sample.
+    pub memory_bytes: Option<u64>,
+    /// The longest time for which one thread was ready to run and had no processor, up to the last sample.
+    pub waited_seconds: Option<f64>,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -119,4 +173,48 @@ pub fn decode<T: DeserializeOwned>(buffer: &mut BytesMut) -> anyhow::Result<Opti
     let message = rmp_serde::from_slice(bytes)?;
     buffer.advance(4 + length);
     Ok(Some(message))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn pass<T: DeserializeOwned>(message: &impl Serialize) -> T {
+        let mut bytes = Vec::new();
+        encode(message, &mut bytes);
+        decode(&mut BytesMut::from(&*bytes)).unwrap().unwrap()
+    }
+
+    #[test]
+    fn both_sides_understand_revision_0() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        enum Old {
+            Hello { version: u32, has_bundle: bool },
+        }
+        let (version, has_bundle) = (VERSION, true);
+        let old = Old::Hello {
+            version,
+            has_bundle,
+        };
+        assert!(matches!(pass(&old), Report::Hello { revision: 0, .. }));
+        let new = Report::Hello {
+            version,
+            has_bundle,
+            revision: REVISION,
+        };
+        assert_eq!(pass::<Old>(&new), old);
+        let mut setup: Setup = pass(&json!({
+            "command": ["a"], "slots": 1, "timeout": {"secs": 1, "nanos": 0}, "score": null,
+            "has_seeds": true, "has_image": false, "writable": {"folders": [], "files": []},
+        }));
+        assert_eq!(setup.revision(), 0);
+        setup.scorer = Some("vis".to_owned());
+        assert_eq!(setup.revision(), 1);
+        let outcome: Outcome = pass(&json!({
+            "index": 1, "end": {"Exited": 0}, "seconds": 0.5, "score": "7", "stdout": "", "stderr": "",
+        }));
+        assert_eq!(outcome.usage, Usage::default());
+    }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Number;
 
 use crate::plan::Plan;
-use crate::protocol::{End, Outcome};
+use crate::protocol::{End, Outcome, Usage};
 use crate::score;
 
 const RESULTS_FILE: &str = "results.jsonl";
@@ -27,6 +27,8 @@ pub struct Record {
     pub node: String,
     /// Why the case failed.
     pub error: Option<String>,
+    #[serde(flatten)]
+    pub usage: Usage,
 }
 
 impl Record {
@@ -56,6 +58,7 @@ impl Record {
             },
             node: node.to_owned(),
             error,
+            usage: outcome.usage,
         }
     }
 
@@ -68,7 +71,8 @@ impl Record {
     }
 }
 
-fn explain(exit_code: i32) -> &'static str {
+/// What to add to "exit code N".
+pub fn explain(exit_code: i32) -> &'static str {
     match exit_code {
         127 => ": a program was not found; add it with --send",
         132 => {

@@ -1,9 +1,11 @@
 //! The program in a runner pod: `kagero batch-runner STEP`.
 //!
-//! The container's main process serves a Unix socket, and each `exec` only relays to it. So the cases have one parent
+//! The container's main process serves a Unix socket, and each `exec` only relays to it. So the slots have one parent
 //! whatever happens to a stream, and a new stream replaces the old one.
 
+mod channel;
 mod install;
+mod keeper;
 mod session;
 mod slot;
 mod workspace;
@@ -23,7 +25,9 @@ use kagero_client::output::print_stderr;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 
+pub(crate) use self::keeper::{Keeper, Killed};
 use self::session::Ended;
+pub(crate) use self::slot::Duty;
 
 const SUBCOMMAND: &str = "batch-runner";
 /// Where the pod's volume for the bundle and the cases' files is mounted.
@@ -33,6 +37,10 @@ const SOCKET: &str = "socket";
 const RELAY_BYTES: usize = 64 << 10;
 /// The relay dies with the main process, and must pass the last report on before that.
 const FAREWELL_TIME: Duration = Duration::from_millis(500);
+/// A machine that shuts down may kill a case or its slot just before the runner. So that is reported only after this time.
+const KILLED_DELAY: Duration = Duration::from_secs(1);
+/// That of SIGKILL, for which the Job replaces a runner at once.
+const KILLED_EXIT_CODE: i32 = 137;
 
 /// The command line of a step, in the built-in image or else in the user's.
 pub fn command_line(step: &str, has_image: bool) -> Vec<String> {
@@ -73,17 +81,20 @@ fn mounted(path: &str) -> PathBuf {
 fn run_step(step: &str) -> anyhow::Result<()> {
     let work = mounted(WORK_DIR);
     let enter = || std::env::set_current_dir(&work).context("this is no runner's pod");
+    let runtime = || {
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+    };
     match step {
+        "slot" => runtime()?.block_on(slot::serve()),
         "reserve" => Ok(()),
         "install" => install::copy_program(),
         "relay" => enter().and_then(|()| relay()),
         "serve" => {
             // The process runtime starts an `exec` in this process's working directory, so that is restored.
             let home = std::env::current_dir()?;
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?;
-            runtime.block_on(async {
+            runtime()?.block_on(async {
                 enter()?;
                 let listener = UnixListener::bind(SOCKET)?;
                 std::env::set_current_dir(home)?;
@@ -115,6 +126,7 @@ async fn serve(listener: UnixListener, work: &Path) -> anyhow::Result<()> {
                 Ended::Dismissed => return Ok(()),
                 // The pod must fail, so that its Job replaces it.
                 Ended::Terminated => bail!("stopped by SIGTERM"),
+                Ended::SlotKilled => std::process::exit(KILLED_EXIT_CODE),
                 Ended::Disconnected => None,
             },
         };

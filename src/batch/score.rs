@@ -7,6 +7,7 @@ use serde_json::Number;
 /// What the tools of AtCoder's heuristic contests print. It takes all of `1,000` or `nan`, so that these are refused.
 pub const PATTERN_DEFAULT: &str = r"\bScore\s*=\s*([-+]?\.?\w+(?:[-+.,]\d\w*)*)";
 
+#[derive(Clone, Debug)]
 pub struct ScorePattern(Regex);
 
 impl ScorePattern {
@@ -17,6 +18,15 @@ impl ScorePattern {
             r"put the score in parentheses, as in 'total: (\d+)'"
         );
         Ok(Self(regex))
+    }
+
+    /// The text of the first match.
+    pub fn first_in(&self, output: &[u8]) -> Option<String> {
+        let text = String::from_utf8_lossy(output);
+        let found = text
+            .lines()
+            .find_map(|line| self.0.captures(line)?.get(1))?;
+        Some(found.as_str().trim().to_owned())
     }
 
     /// The text of the last score.

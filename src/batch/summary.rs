@@ -4,6 +4,10 @@ use serde_json::{Value, json};
 
 use crate::results::Record;
 
+/// A case had no core of its own if it waited for this part of its time, and for longer than a few time slices.
+const WAITED_PART_MAX: f64 = 0.1;
+const WAITED_SECONDS_MAX: f64 = 0.05;
+
 #[derive(Debug, Default)]
 pub struct Summary {
     /// Includes the failed cases.
@@ -17,6 +21,9 @@ pub struct Summary {
     log_sum: f64,
     seconds: f64,
     slowest: Option<Record>,
+    /// The cases that had no core of their own.
+    crowded: u32,
+    memory_bytes_max: Option<u64>,
 }
 
 impl Summary {
@@ -24,6 +31,9 @@ impl Summary {
         self.done += 1;
         self.failed += u32::from(record.error.is_some());
         self.seconds += record.seconds;
+        let tolerated = WAITED_SECONDS_MAX.max(WAITED_PART_MAX * record.seconds);
+        self.crowded += u32::from(record.usage.waited_seconds > Some(tolerated));
+        self.memory_bytes_max = self.memory_bytes_max.max(record.usage.memory_bytes);
         if let Some(score) = record.score() {
             self.scored += 1;
             self.zeros += u32::from(score == 0.0);
@@ -51,11 +61,25 @@ impl Summary {
         finite(self.seconds / f64::from(self.done))
     }
 
+    pub fn slowest_seconds(&self) -> Option<f64> {
+        self.slowest.as_ref().map(|one| one.seconds)
+    }
+
+    /// A warning, if cases had no core of their own.
+    pub fn crowding(&self) -> Option<String> {
+        (self.crowded > 0).then(|| format!(
+            "{} cases had no core of their own, so a solver that watches the clock scored worse: use fewer --slots, or idle machines",
+            self.crowded
+        ))
+    }
+
     pub fn to_json(&self) -> Value {
         json!({
             "done": self.done,
             "failed": self.failed,
             "zeros": self.zeros,
+            "crowded": self.crowded,
+            "memoryBytesMax": self.memory_bytes_max,
             "mean": self.mean(),
             "meanLog10": self.mean_log10(),
             "slowest": self.slowest.as_ref().map(|one| json!({"case": one.case, "seconds": one.seconds})),
@@ -71,6 +95,8 @@ impl Summary {
             self.mean_log10()
                 .map(|mean| format!("mean log10 {mean:.5}")),
             slowest.map(|one| format!("slowest {} ({:.3} s)", printable(&one.case), one.seconds)),
+            self.memory_bytes_max
+                .map(|bytes| format!("most memory {} MiB", bytes.div_ceil(1 << 20))),
         ]
         .into_iter()
         .flatten()

@@ -111,6 +111,15 @@ fn bad_input_is_refused_without_a_cluster() {
         ("--seeds 1 --score '(' -- ./solve", "--score"),
         ("--seeds 1 --score total -- ./solve", "in parentheses"),
         ("--seeds 1 --timeout 5 -- ./solve", "such as 500ms"),
+        (
+            "--seeds 1 --scorer ./vis -- ./solve",
+            "--scorer: there is no program ./vis",
+        ),
+        ("--seeds 1 --build make -- ./solve", "--image gcc"),
+        ("--seeds 1 --env NOT_EXPORTED -- ./solve", "export it"),
+        ("--seeds 1 --env 'a b=1' -- ./solve", "expected NAME=VALUE"),
+        ("--seeds 1 --best data -- ./solve", "--best: name the --out"),
+        ("--seeds 1 --local -- slove", "there is no program slove"),
     ] {
         project.expect(&format!("run --out a {line}"), 2, words);
         assert!(!project.folder.path().join("a").exists());
@@ -157,6 +166,11 @@ fn each_case_gets_one_result(runtime: &str) {
         "mean 8,",
     );
     assert_eq!(project.read("b/out/004"), "shared\nshared\n");
+    project.expect(
+        "run --seeds 2 --env W=5 --scorer 'echo Score = $(cat {out})$W' --out c -- cat",
+        0,
+        "mean 25,",
+    );
     until("the runners are gone", STEP_TIMEOUT, || {
         let left = dev.get(&["pods,jobs"]);
         items(&left)
@@ -230,7 +244,131 @@ fn runs_of_plain_processes_are_resumed_and_compared() {
             .unwrap()
             .contains("each runner died")
     );
+    let runners = || {
+        let jobs = dev.get(&["jobs", "-l", "kagero.dev/batch-idle"]);
+        let ids = items(&jobs)
+            .iter()
+            .map(|job| job["metadata"]["uid"].clone());
+        ids.collect::<Vec<_>>()
+    };
+    let trial = |weight: u32| {
+        let flags = format!("--keep-runners 5m --env W={weight} --out trial-{weight}");
+        let line = format!("run --seeds 1-2 {flags} -- 'echo Score = $W'");
+        project.expect(&line, 0, &format!("mean {weight},"));
+        runners()
+    };
+    let first = trial(3);
+    assert_eq!((first.len(), trial(4)), (1, first));
     project.write("data/shared", "changed");
     project.expect("run --resume a", 2, "have changed");
     dev.stop();
+}
+
+#[test]
+fn local_runs_are_scored_as_in_a_contest() {
+    let project = Project::new("no-such-kubeconfig".into());
+    for case in 1..=20 {
+        project.write(&format!("in/{case}"), format!("{} {case}\n", case % 2));
+    }
+    // The solver's own claim must not count.
+    project.write(
+        "answer",
+        "#!/bin/sh\nread odd n; echo $((n * W * (odd | RIGHT))); echo Score = 1 >&2\n",
+    );
+    project.write(
+        "tools/vis",
+        "#!/bin/sh\nread n <\"$2\"; test -s \"$1\" && echo Score = $n\n",
+    );
+    let run = |out: &str, flags: &str, words: &str| {
+        let line = format!("run --local --each 'in/*' --out \"{out}\" {flags} -- ./answer");
+        project.expect(&line, 0, words);
+    };
+    let (direct, moved) = (
+        "--scorer 'tools/vis {in} {out}'",
+        "--scorer 'cd tools && ./vis {in} {out}'",
+    );
+    run(
+        "a",
+        &format!("{direct} --minimize --env W=4 --env RIGHT=1"),
+        "mean 42,",
+    );
+    run(
+        "b",
+        &format!("{direct} --best a --env W=5 --env RIGHT=0"),
+        "relative 40.000 %",
+    );
+    run(
+        "it's c",
+        &format!("{moved} --best a --env W=2 --env RIGHT=1 --json"),
+        "\"relative\":200.0",
+    );
+    project.expect("compare a b", 0, "B is worse");
+    project.expect("compare a b --allow-zero --json", 0, "\"invalid\": 0");
+    project.expect("compare a b it* --group-by 1", 0, "1 (10 cases)");
+    project.expect("compare a b it* --json", 0, "\"relative\": 20.0");
+    project.expect("compare a b --group-by 3", 2, "has no such value");
+    project.expect("run --resume b", 0, "relative 40.000 %");
+    project.expect(
+        "run --local --seeds 1 --scorer 'exit 3' --out d -- true",
+        1,
+        "the scorer failed: exit code 3",
+    );
+}
+
+#[test]
+fn a_local_case_meets_what_a_judge_gives_it() {
+    let project = Project::new("no-such-kubeconfig".into());
+    let run = |out: &str, rest: &str, code: i32, words: &str| {
+        project.expect(&format!("run --local --out {out} {rest}"), code, words);
+    };
+    run("stack", "--seeds 1 -- 'echo Score = $(ulimit -s)'", 0, "");
+    assert!(project.results("stack")["1"]["score"].as_u64() > Some(100 << 10));
+    run(
+        "log",
+        "--seeds 1 -- 'yes | head -c 20000000 >&2; echo Score = 7 >&2'",
+        0,
+        "mean 7,",
+    );
+    assert!(project.read("log/err/1").contains("bytes are left out"));
+    run(
+        "left",
+        "--seeds 1 --no-score -- 'setsid sleep 600 & echo $!; sleep 0.1'",
+        0,
+        "",
+    );
+    let left = PathBuf::from("/proc").join(project.read("left/out/1").trim());
+    assert!(!left.exists(), "{}", left.display());
+    let usage = &project.results("left")["1"];
+    assert!(
+        usage["cpuSeconds"].is_number() && usage["memoryBytes"].is_number(),
+        "{usage}"
+    );
+    run(
+        "slot",
+        "--seeds 1-3 --slots 1 --no-score -- 'test {} != 2 || kill -9 $PPID'",
+        1,
+        "3/3 cases",
+    );
+    run(
+        "head",
+        "--seeds 1-99999 --json -- 'echo Score = 1' 2>said | head -n 1",
+        0,
+        "\"score\":1",
+    );
+    assert!(project.results("head").len() < 99_999);
+
+    project.write("main.txt", "#!/bin/sh\necho Score = 6\n");
+    project.write("built", b"\xcf\xfa\xed\xfe of a Mac");
+    run(
+        "c",
+        "--seeds 1-2 --build 'cp main.txt built' -- ./built",
+        0,
+        "mean 6,",
+    );
+    run(
+        "d",
+        "--seeds 1 --build 'echo no such header >&2; false' -- ./built",
+        1,
+        "exit code 1\nno such header",
+    );
 }

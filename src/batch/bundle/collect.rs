@@ -44,7 +44,18 @@ impl<'a> Contents<'a> {
             architecture: None,
             outputs: BTreeSet::new(),
         };
+        if let Some(line) = &plan.build {
+            contents.add_line(line).context("--build")?;
+            // Only the build needs its sources.
+            contents.writable.files.clear();
+        }
         contents.add_command()?;
+        if let Some(line) = &plan.scorer {
+            let missing = contents.add_line(line).context("--scorer")?;
+            contents
+                .refuse_missing(&missing, line)
+                .context("--scorer")?;
+        }
         for path in &plan.send {
             contents
                 .send(path)
@@ -52,12 +63,46 @@ impl<'a> Contents<'a> {
         }
         // For `system()` and `popen()`.
         let shell = Path::new("/bin/sh");
-        if plan.image.is_none()
+        if contents.sends_system()
             && elf::architecture(&elf::read_head(shell)?) == contents.architecture
         {
             contents.add_installed(shell)?;
         }
         Ok(contents)
+    }
+
+    /// Whether the shell, installed programs and libraries are sent too.
+    fn sends_system(&self) -> bool {
+        self.plan.image.is_none() && !self.plan.local
+    }
+
+    /// Whether the file is a program that `--build` makes anew. A stale one, or a Mac's, must not stand in for that.
+    fn is_left_to_build(&self, local: &Path) -> anyhow::Result<bool> {
+        Ok(self.plan.build.is_some()
+            && is_executable(local)
+            && elf::is_compiled(&elf::read_head(local)?))
+    }
+
+    /// Adds what a line for `sh` needs. Returns the programs that were not found.
+    fn add_line(&mut self, line: &str) -> anyhow::Result<Vec<String>> {
+        ensure!(!line.trim().is_empty(), "the line is empty");
+        check_syntax(line)?;
+        let mut words = Words::default();
+        words.add_script(line);
+        self.add_words(words)
+    }
+
+    fn refuse_missing(&self, programs: &[String], line: &str) -> anyhow::Result<()> {
+        // A line that changes its folder may find a program there.
+        for program in programs.iter().filter(|_| !line.contains("cd ")) {
+            let first_part = program.split('/').next().unwrap_or_default();
+            // Other words may be wrong guesses, such as the arithmetic `n/2`.
+            ensure!(
+                !self.plan.directory.join(first_part).exists(),
+                "there is no program {program}: build it or link it below this folder, and write it as ./NAME"
+            );
+        }
+        Ok(())
     }
 
     fn add_command(&mut self) -> anyhow::Result<()> {
@@ -71,17 +116,11 @@ impl<'a> Contents<'a> {
             && first.contains([' ', '\n', '|', ';', '&', '<', '>', '$'])
             && !local.exists();
         if is_line {
-            let check = Command::new("/bin/sh")
-                .args(["-n", "-c", &first])
-                .output()?;
-            let problem = String::from_utf8_lossy(&check.stderr);
-            ensure!(
-                check.status.success(),
-                "sh cannot read the command: {}",
-                problem.trim()
-            );
+            check_syntax(&first)?;
             self.command.splice(..0, ["sh", "-c"].map(str::to_owned));
-        } else if self.plan.image.is_none() && inside(first.as_ref()).is_none() {
+        } else if inside(first.as_ref()).is_none()
+            && (self.sends_system() || self.plan.local && Path::new(&first).is_relative())
+        {
             self.command[0] = self.add_installed(&local)?;
         }
         let program = self.command[0].clone();
@@ -98,24 +137,20 @@ impl<'a> Contents<'a> {
         let mut words = Words::default();
         words.add_command(&self.command);
         let arguments = words.arguments.clone();
-        // A line that changes its folder may find a program there.
         let missing = self.add_words(words)?;
-        for program in missing.iter().filter(|_| !first.contains("cd ")) {
-            let first_part = program.split('/').next().unwrap_or_default();
-            // Other words may be wrong guesses, such as the arithmetic `n/2`.
-            ensure!(
-                !self.plan.directory.join(first_part).exists(),
-                "there is no program {program}: build it or link it below this folder, and write it as ./NAME"
-            );
-        }
+        self.refuse_missing(&missing, &first)?;
         // A tester's argument is often a program, but only the user knows.
         for word in arguments {
             let (local, place) = (self.plan.directory.join(&word), inside(word.as_ref()));
             let is_absent = match place {
                 Some(place) if word.starts_with("./") => {
-                    !local.exists() && !self.outputs.contains(&place) && !word.contains("{}")
+                    !local.exists()
+                        && !self.outputs.contains(&place)
+                        && !word.contains("{}")
+                        && self.plan.build.is_none()
                 }
-                Some(_) => is_interpreter(&word) && self.plan.image.is_none(),
+                Some(_) => is_interpreter(&word) && self.sends_system(),
+                None if self.plan.local => local.is_file() && Path::new(&word).is_relative(),
                 None => local.is_file() && self.plan.image.is_none() && !word.starts_with("/proc/"),
             };
             if is_absent {
@@ -129,6 +164,18 @@ impl<'a> Contents<'a> {
 
     /// Returns the programs that were not found.
     fn add_words(&mut self, words: Words) -> anyhow::Result<Vec<String>> {
+        if self.plan.searches_widely {
+            for (folder, moved) in words.after_cd() {
+                if self.plan.directory.join(&folder).is_dir() {
+                    self.writable.folders.push(folder);
+                    // Each program is in only one of the folders.
+                    self.add_words(moved)?;
+                }
+            }
+            if words.programs.iter().any(|program| program == "java") {
+                self.add_classes()?;
+            }
+        }
         let places =
             |words: Vec<String>| words.into_iter().filter_map(|word| inside(word.as_ref()));
         let directory = &self.plan.directory;
@@ -149,7 +196,7 @@ impl<'a> Contents<'a> {
         }
         for path in places(words.arguments) {
             let local = directory.join(&path);
-            if self.outputs.contains(&path) {
+            if self.outputs.contains(&path) || self.is_left_to_build(&local)? {
                 continue;
             }
             if local.is_file() {
@@ -167,16 +214,33 @@ impl<'a> Contents<'a> {
         Ok(missing)
     }
 
+    /// `java Main` names no file, and needs the classes that `Main` uses too.
+    fn add_classes(&mut self) -> anyhow::Result<()> {
+        for entry in fs::read_dir(&self.plan.directory)? {
+            let name = PathBuf::from(entry?.file_name());
+            if name.extension() == Some("class".as_ref()) && self.plan.build.is_none() {
+                self.add_tree(&name)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns whether a runner will find the program.
     fn add_program(&mut self, word: &str) -> anyhow::Result<bool> {
         let path = Path::new(word);
         if let Some(path) = inside(path).filter(|_| word.contains('/')) {
             let local = self.plan.directory.join(&path);
-            if local.is_file() {
+            if local.is_file() && !self.is_left_to_build(&local)? {
                 self.check_program(&local)?;
                 self.add_tree(&path)?;
             }
-            return Ok(local.is_file());
+            return Ok(local.is_file() || self.plan.build.is_some());
+        }
+        if self.plan.local {
+            let is_sent = self.files.contains_key(&Path::new(BIN).join(path));
+            return Ok(is_sent
+                || installed(path).is_some()
+                || path.is_absolute() && is_executable(path));
         }
         let name = word.trim_start_matches("/usr").trim_start_matches("/bin/");
         if self.plan.image.is_some() || self.files.contains_key(&Path::new(BIN).join(name)) {
@@ -197,12 +261,14 @@ impl<'a> Contents<'a> {
                 "{shown} has the line ends of Windows, so Linux cannot start it: convert it with dos2unix"
             );
             ensure!(
-                is_shell(&interpreter) || self.plan.image.is_some(),
+                is_shell(&interpreter) || !self.sends_system(),
                 "{shown} needs {interpreter}, which cannot be sent: {IMAGE_HINT}"
             );
-        } else if elf::architecture(&head).is_none() {
+        } else if elf::architecture(&head).is_none()
+            && !(self.plan.local && elf::is_compiled(&head))
+        {
             bail!(
-                "{shown} is neither a 64-bit Linux program nor a script that begins with #!: build it for the nodes"
+                "{shown} is neither a 64-bit Linux program nor a script that begins with #!: build it for the nodes, or there with --build"
             );
         }
         ensure!(
@@ -228,6 +294,7 @@ impl<'a> Contents<'a> {
         let local = self.plan.directory.join(path);
         match (inside(path), installed(path)) {
             (Some(path), _) if local.exists() => self.add_tree(&path),
+            (_, Some(_)) if self.plan.local => Ok(()),
             (_, Some(program)) => self.add_installed(&program).map(drop),
             _ if is_executable(&local) => self.add_installed(&local).map(drop),
             _ if local.exists() => {
@@ -267,7 +334,7 @@ impl<'a> Contents<'a> {
                 others == architecture,
                 "{shown} is for {architecture}, but another program of the run is for {others}: build all for the nodes, and take the shell from an --image"
             );
-            if self.plan.image.is_none() {
+            if self.sends_system() {
                 self.add_libraries(local)
                     .with_context(|| format!("finding the libraries of {shown}"))?;
             }
@@ -327,6 +394,17 @@ impl<'a> Contents<'a> {
         );
         Ok(())
     }
+}
+
+fn check_syntax(line: &str) -> anyhow::Result<()> {
+    let check = Command::new("/bin/sh").args(["-n", "-c", line]).output()?;
+    let problem = String::from_utf8_lossy(&check.stderr);
+    ensure!(
+        check.status.success(),
+        "sh cannot read the command: {}",
+        problem.trim()
+    );
+    Ok(())
 }
 
 /// The path without `.`; `None` if it is absolute or has `..`.

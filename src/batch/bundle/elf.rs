@@ -32,6 +32,12 @@ pub fn architecture(head: &[u8]) -> Option<&'static str> {
     }
 }
 
+/// Whether the file has machine code for Linux or macOS.
+pub fn is_compiled(head: &[u8]) -> bool {
+    let magics = [b"\x7fELF", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe"];
+    magics.iter().any(|magic| head.starts_with(*magic))
+}
+
 /// Where the program header is that names the dynamic loader.
 fn loader_header(head: &[u8]) -> Option<usize> {
     architecture(head)?;

@@ -1,7 +1,9 @@
 //! Guesses which programs and files a command needs. It knows only the commonest syntax of the shell; `--send` names
 //! what it misses.
 
+use std::collections::BTreeSet;
 use std::mem::take;
+use std::path::{Component, Path, PathBuf};
 
 /// After these words, and their options, comes another command.
 const PREFIXES: &str =
@@ -18,10 +20,26 @@ pub struct Words {
     pub arguments: Vec<String>,
     /// The targets of `>`.
     pub outputs: Vec<String>,
+    /// The targets of `cd`, in order.
+    pub folders: Vec<String>,
 }
 
 fn is_among(word: &str, list: &str) -> bool {
     list.split(' ').any(|one| one == word)
+}
+
+/// The path without `.` and `..`; `None` if it leads out of the run's directory.
+fn resolve(folder: &Path, word: &str) -> Option<PathBuf> {
+    let mut path = folder.to_owned();
+    for part in Path::new(word).components() {
+        match part {
+            Component::Normal(name) => path.push(name),
+            Component::CurDir => {}
+            Component::ParentDir => path.pop().then_some(())?,
+            Component::RootDir | Component::Prefix(_) => return None,
+        }
+    }
+    Some(path)
 }
 
 pub fn is_shell(program: &str) -> bool {
@@ -50,11 +68,45 @@ impl Words {
                 self.arguments.push(value.to_owned());
             } else {
                 expects_program = is_among(word, PREFIXES);
+                if word == "cd" {
+                    let target = words[index + 1..].iter().find(|one| !one.starts_with('-'));
+                    self.folders.extend(target.cloned());
+                }
                 if !is_among(word, BUILT_IN) && !word.contains(['$', '{', '*']) {
                     self.programs.push(word.clone());
                 }
             }
         }
+    }
+
+    /// The paths among the words, as they read after each `cd`. A subshell may have undone the ones before it.
+    pub fn after_cd(&self) -> Vec<(PathBuf, Self)> {
+        let (mut folders, mut last) = (BTreeSet::new(), PathBuf::new());
+        for target in &self.folders {
+            folders.extend(resolve(Path::new(""), target));
+            last = resolve(&last, target).unwrap_or_default();
+            folders.insert(last.clone());
+        }
+        folders.remove(Path::new(""));
+        let seen_from = |folder: PathBuf| {
+            let moved = |word: &String| Some(format!("./{}", resolve(&folder, word)?.display()));
+            let paths = self.programs.iter().filter(|word| word.contains('/'));
+            // A bare `{}` is a seed or the input, and no reason to send the whole folder.
+            let may_be_file = |word: &&String| !word.contains("{}") || word.contains('/');
+            let words = Self {
+                programs: paths.filter_map(moved).collect(),
+                arguments: self
+                    .arguments
+                    .iter()
+                    .filter(may_be_file)
+                    .filter_map(moved)
+                    .collect(),
+                outputs: self.outputs.iter().filter_map(moved).collect(),
+                folders: Vec::new(),
+            };
+            (folder, words)
+        };
+        folders.into_iter().map(seen_from).collect()
     }
 
     pub fn add_script(&mut self, script: &str) {
@@ -106,6 +158,19 @@ impl Words {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn paths_are_also_read_from_where_cd_leads() {
+        let mut words = Words::default();
+        words.add_script("cd tools && ./vis ../in/a ../../b {} >log");
+        let [(folder, moved)] = &words.after_cd()[..] else {
+            panic!("{words:?}");
+        };
+        assert_eq!(folder, Path::new("tools"));
+        assert_eq!(moved.programs, ["./tools/vis"]);
+        assert_eq!(moved.arguments, ["./tools/tools", "./in/a"]);
+        assert_eq!(moved.outputs, ["./tools/log"]);
+    }
 
     #[test]
     fn programs_are_told_from_arguments_and_outputs() {

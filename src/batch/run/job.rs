@@ -3,6 +3,9 @@
 //! Its `activeDeadlineSeconds` is a lease, which the command renews. Without a command, the cluster deletes the Job and
 //! all its pods, also those that still wait for a machine.
 
+mod kept;
+
+use std::cell::RefCell;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -14,6 +17,7 @@ use kagero_resource::grounds::Ground;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use self::kept::Kept;
 use super::shape::Shape;
 use super::{Run, items, text};
 use crate::plan::short_hex;
@@ -42,13 +46,24 @@ pub struct Job {
     namespace: String,
     id: String,
     pod: Value,
+    lease: RefCell<Option<Lease>>,
+    /// With `--keep-runners`.
+    kept: Option<Kept>,
 }
 
 /// One Job in the cluster. The times are the wall clock's, which also runs while a laptop sleeps.
-pub struct Lease {
+#[derive(Clone)]
+struct Lease {
     name: String,
     created_at: Timestamp,
     renewed_at: Timestamp,
+}
+
+impl Lease {
+    /// The `activeDeadlineSeconds` with which the Job ends so long after `now`.
+    fn deadline(&self, now: Timestamp, seconds: i64) -> i64 {
+        now.duration_since(self.created_at).as_secs().max(0) + seconds
+    }
 }
 
 impl Job {
@@ -71,6 +86,8 @@ impl Job {
             namespace: namespace.to_owned(),
             id: prepared.plan.id.clone(),
             pod: pod(prepared, shape),
+            lease: RefCell::default(),
+            kept: None,
         };
         job.check_rights(client).await?;
         let class = json!({
@@ -200,9 +217,8 @@ impl Job {
 
     /// Creates the Job and renews it. Returns why that is no longer possible.
     pub async fn keep(&self, run: &Run) -> anyhow::Error {
-        let mut lease = None;
         loop {
-            match self.renew(run, &mut lease).await {
+            match self.renew(run).await {
                 Ok(()) => {}
                 Err(error) if error.code() == Some(404) => {
                     return anyhow::anyhow!("the runners' Job was deleted");
@@ -220,9 +236,10 @@ impl Job {
         }
     }
 
-    async fn renew(&self, run: &Run, current: &mut Option<Lease>) -> Result<(), ClientError> {
-        let Some(lease) = current else {
-            *current = Some(self.create(&run.client).await?);
+    async fn renew(&self, run: &Run) -> Result<(), ClientError> {
+        let Some(lease) = self.lease.borrow().clone() else {
+            let lease = self.create(&run.client).await?;
+            self.lease.replace(Some(lease));
             return Ok(());
         };
         let now = SystemClock::new().wall_time();
@@ -230,7 +247,7 @@ impl Job {
         progress["updated"] = json!(now);
         let patch = json!({
             "metadata": {"annotations": {PROGRESS_ANNOTATION: progress.to_string()}},
-            "spec": {"activeDeadlineSeconds": now.duration_since(lease.created_at).as_secs().max(0) + LEASE_SECONDS},
+            "spec": {"activeDeadlineSeconds": lease.deadline(now, LEASE_SECONDS)},
         });
         let answer = run
             .client
@@ -245,19 +262,26 @@ impl Job {
             .duration_since(lease.renewed_at)
             .as_secs()
             > LEASE_SECONDS / 2;
-        let is_end = |condition: &Value| text(&condition["type"]).starts_with("Fail");
         let has_expired = match answer {
             Err(error) if error.code() == Some(404) && may_have_expired => true,
-            job => items(&job?["status"]["conditions"]).iter().any(is_end),
+            job => has_ended(&job?),
         };
-        lease.renewed_at = now;
+        self.lease.replace((!has_expired).then_some(Lease {
+            renewed_at: now,
+            ..lease
+        }));
         if has_expired {
-            run.screen
+            run.course
+                .screen
                 .note("the runners ended while this command was away; starting new ones");
-            *current = None;
         }
         Ok(())
     }
+}
+
+fn has_ended(job: &Value) -> bool {
+    let is_end = |condition: &Value| text(&condition["type"]).starts_with("Fail");
+    items(&job["status"]["conditions"]).iter().any(is_end)
 }
 
 fn pod(prepared: &Prepared, shape: Shape) -> Value {

@@ -10,9 +10,10 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Run;
+use super::course::BuildFailed;
 use super::queue::Hand;
 use super::stream::{self, Loss, Reader, Writer};
-use crate::protocol::{Case, End, Order, Outcome, Report, VERSION, encode};
+use crate::protocol::{Order, Outcome, Report, VERSION, encode};
 use crate::runner::command_line;
 
 /// A runner without work waits this long for the cases of a lost one. Then it frees its machine.
@@ -24,6 +25,8 @@ const RECONNECT_MIN: Duration = Duration::from_millis(50);
 const RECONNECT_MAX: Duration = Duration::from_secs(2);
 const BACKOFF: Backoff = Backoff::new(RECONNECT_MIN, RECONNECT_MAX);
 const WRITE_BYTES: usize = 256 << 10;
+/// A lost machine falls silent once. If a runner comes back and does so more often without a result, its cases are to blame.
+const SILENCES_MAX: u32 = 3;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
@@ -40,11 +43,12 @@ struct Link<'a> {
     stage: Cell<Stage>,
     /// Told of each report after which the runner may take more.
     has_room: Notify,
+    has_results: Cell<bool>,
 }
 
 /// Keeps a stream to the pod for as long as that runs.
 pub async fn keep(run: &Run, pod: &str, node: &str) -> anyhow::Result<()> {
-    let mut pause = RECONNECT_MIN;
+    let (mut pause, mut silences) = (RECONNECT_MIN, 0);
     while run.pods.borrow().runs(pod) {
         let link = Link {
             run,
@@ -53,9 +57,17 @@ pub async fn keep(run: &Run, pod: &str, node: &str) -> anyhow::Result<()> {
             hand: RefCell::default(),
             stage: Cell::new(Stage::Starting),
             has_room: Notify::new(),
+            has_results: Cell::new(false),
         };
         let Err(loss) = link.converse().await;
+        if link.has_results.get() {
+            silences = 0;
+        }
         let (reason, has_died) = match loss {
+            Loss::Silent(reason) => {
+                silences += u32::from(!link.hand.borrow().is_empty());
+                (reason, silences > SILENCES_MAX)
+            }
             Loss::Cut(reason) => (reason, false),
             Loss::Died(reason) => (reason, true),
             Loss::Broken(problem) => {
@@ -96,21 +108,14 @@ impl Link<'_> {
         self.enter(Stage::Starting);
         let hand = self.hand.take();
         let (node, count) = (self.node, hand.len());
-        self.run.screen.note(&format!(
+        self.run.course.screen.note(&format!(
             "lost a runner on {node}, with {count} unfinished cases: {reason}"
         ));
-        let failed = self.run.queue.borrow_mut().take_back(hand, has_died);
+        let failed = self.run.course.queue.borrow_mut().take_back(hand, has_died);
         for index in failed {
-            let end = End::Failed("each runner died of it, probably out of memory".to_owned());
-            let outcome = Outcome {
-                index,
-                end,
-                seconds: 0.0,
-                score: None,
-                stdout: Bytes::new(),
-                stderr: Bytes::new(),
-            };
-            self.run.record(node, &outcome)?;
+            let reason = "each runner died of it or fell silent, probably out of memory";
+            self.run
+                .record(node, &Outcome::lost(index, reason.to_owned()))?;
         }
         Ok(())
     }
@@ -123,6 +128,7 @@ impl Link<'_> {
         let Report::Hello {
             version: VERSION,
             has_bundle,
+            revision,
         } = reader.next().await?
         else {
             return Err(Loss::Fatal(anyhow!(
@@ -130,6 +136,12 @@ impl Link<'_> {
                 self.node
             )));
         };
+        if revision < run.setup.revision() {
+            return Err(Loss::Fatal(anyhow!(
+                "node {} is too old for --scorer, --build and --env: upgrade it, or see --node-selector",
+                self.node
+            )));
+        }
         let sending = async {
             match self.send(&mut writer, has_bundle).await {
                 Err(Loss::Fatal(error)) => Err(Loss::Fatal(error)),
@@ -153,10 +165,14 @@ impl Link<'_> {
                     self.enter(Stage::Working);
                 }
                 Report::Finished(outcome) if self.hand.borrow_mut().remove(&outcome.index) => {
+                    self.has_results.set(true);
                     self.run.record(self.node, &outcome).map_err(Loss::Fatal)?;
                 }
                 Report::Leaving => return Err(Loss::Cut("its pod was stopped".to_owned())),
                 Report::Broken(problem) => return Err(Loss::Broken(problem)),
+                Report::BuildFailed(failure) => {
+                    return Err(Loss::Fatal(anyhow!(BuildFailed(failure))));
+                }
                 Report::Hello { .. } | Report::Finished(_) => {
                     return Err(Loss::Cut("it answered what was not asked".to_owned()));
                 }
@@ -175,7 +191,7 @@ impl Link<'_> {
         let mut rest = if has_bundle {
             Bytes::new()
         } else {
-            run.prepared.bundle.packed.clone()
+            run.course.prepared.bundle.packed.clone()
         };
         let turn = run.uploads.acquire_many((!has_bundle).into()).await;
         while !rest.is_empty() {
@@ -187,6 +203,8 @@ impl Link<'_> {
         }
         encode(&Order::Start(run.setup.clone()), &mut bytes);
         flush(&mut bytes).await?;
+        // Runners build side by side.
+        let turn = run.setup.build.is_none().then_some(turn);
         self.has_room.notified().await;
         drop(turn);
         let mut busy_at = Instant::now();
@@ -198,7 +216,7 @@ impl Link<'_> {
             if !bytes.is_empty() {
                 flush(&mut bytes).await?;
                 busy_at = Instant::now();
-            } else if busy_at.elapsed() > IDLE_MAX {
+            } else if busy_at.elapsed() > IDLE_MAX && !run.job.is_kept() {
                 self.enter(Stage::Dismissed);
                 encode(&Order::Quit, &mut bytes);
                 return flush(&mut bytes).await;
@@ -211,14 +229,14 @@ impl Link<'_> {
     /// Encodes the next cases.
     fn deal(&self, bytes: &mut Vec<u8>) -> anyhow::Result<()> {
         let run = self.run;
-        let (mut queue, mut hand) = (run.queue.borrow_mut(), self.hand.borrow_mut());
-        let (slots, cases) = (run.setup.slots, &run.prepared.cases);
-        let mean_seconds = run.summary.borrow().mean_seconds();
+        let (mut queue, mut hand) = (run.course.queue.borrow_mut(), self.hand.borrow_mut());
+        let slots = run.setup.slots;
+        let mean_seconds = run.course.summary.borrow().mean_seconds();
         let size = queue.hand_size(
             slots,
             run.job.shape.runners,
             mean_seconds,
-            run.prepared.largest_input_bytes,
+            run.course.prepared.largest_input_bytes,
         );
         // Short cases go in bunches, because a message costs about as much as such a case.
         if hand.len() > (size / 2).max(2 * slots) || !run.pods.borrow().runs(self.pod) {
@@ -227,14 +245,7 @@ impl Link<'_> {
         while bytes.len() < WRITE_BYTES
             && let Some(index) = queue.deal(&mut hand, size)
         {
-            encode(
-                &Order::Case(Case {
-                    index,
-                    name: cases.name(index),
-                    input: cases.input(index)?,
-                }),
-                bytes,
-            );
+            encode(&Order::Case(run.course.case(index)?), bytes);
         }
         Ok(())
     }

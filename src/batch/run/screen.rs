@@ -2,11 +2,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::io::{self, Write};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use jiff::SignedDuration;
-use kagero_client::output::{print, print_stderr};
+use kagero_client::output::print_stderr;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -40,9 +41,9 @@ impl Screen {
             .suspend(|| print_stderr(printable(text.trim_end())));
     }
 
-    /// Writes to standard output, which may be the same terminal.
-    pub fn output(&self, text: &str) {
-        self.bar.suspend(|| print(text));
+    /// Writes a line to standard output, which may be the same terminal.
+    pub fn output(&self, text: &str) -> io::Result<()> {
+        self.bar.suspend(|| io::stdout().write_all(text.as_bytes()))
     }
 
     pub fn seconds_left(&self, cases_left: u32) -> Option<f64> {

@@ -18,6 +18,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 pub enum Loss {
     /// The network, a node or the pod has gone.
     Cut(String),
+    /// The runner says nothing, because its machine is gone or overloaded.
+    Silent(String),
     /// The node says that the runner has ended, and the runner did not announce that.
     Died(String),
     /// The runner says that it cannot work.
@@ -66,7 +68,8 @@ impl Reader {
                 return Ok(report);
             }
             let output = timeout_at(deadline, self.outputs.next()).await;
-            let output = output.map_err(|_| cut(format!("no sign of life for {SILENCE_MAX:?}")))?;
+            let output =
+                output.map_err(|_| Loss::Silent(format!("no sign of life for {SILENCE_MAX:?}")))?;
             match output.map_err(cut)? {
                 Output::Stdout(bytes) => {
                     self.messages.extend_from_slice(&bytes);

@@ -5,7 +5,6 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::rc::Rc;
 
 use anyhow::Context;
 use bytes::BytesMut;
@@ -13,42 +12,50 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kagero_client::output::print_stderr;
 use kagero_io::task::run_blocking;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 use tokio::net::unix::ReadHalf;
 use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use super::slot::{Shared, Slot};
-use super::{RELAY_BYTES, mounted};
+use super::channel::receive;
+use super::{Duty, KILLED_DELAY, Keeper, Killed, mounted};
 use crate::bundle::{self, BIN};
-use crate::protocol::{HEARTBEAT_INTERVAL, Order, Report, VERSION, decode, encode};
+use crate::protocol::{HEARTBEAT_INTERVAL, Order, REVISION, Report, VERSION, encode};
 
 /// Slots wait when so many reports are not yet sent.
 const REPORTS_MAX: usize = 4;
 const PACKED: &str = "bundle.tar.zst";
 const UNPACKED_MARK: &str = "unpacked";
+const BUILT_MARK: &str = "built";
 
 pub enum Ended {
     Dismissed,
     Terminated,
     Disconnected,
+    /// The runner dies too, so that the command finds the case that is to blame, and no process of it stays.
+    SlotKilled,
 }
 
 pub async fn serve(mut stream: UnixStream, work: &Path, terminate: &mut Signal) -> Ended {
     let (reader, mut writer) = stream.split();
     let (reports, mut outbox) = mpsc::channel(REPORTS_MAX);
     let working = async move {
-        let orders = Orders {
-            reader,
-            buffer: BytesMut::new(),
+        let obeying = async {
+            match obey(reader, &reports, work).await {
+                Err(error) if error.is::<Killed>() => {
+                    sleep(KILLED_DELAY).await;
+                    Ok(Ended::SlotKilled)
+                }
+                ended => ended,
+            }
         };
         let (last_report, ended) = tokio::select! {
             biased;
             _ = terminate.recv() => (Report::Leaving, Ended::Terminated),
             () = reports.closed() => return Ended::Disconnected,
-            ended = obey(orders, &reports, work) => match ended {
+            ended = obeying => match ended {
                 Ok(ended) => return ended,
                 Err(_) if reports.is_closed() => return Ended::Disconnected,
                 // A runner that cannot work shall not keep its machine.
@@ -79,48 +86,29 @@ pub async fn serve(mut stream: UnixStream, work: &Path, terminate: &mut Signal) 
     tokio::join!(working, sending).0
 }
 
-struct Orders<'a> {
-    reader: ReadHalf<'a>,
-    buffer: BytesMut,
-}
-
-impl Orders<'_> {
-    /// Cancel-safe.
-    async fn next(&mut self) -> anyhow::Result<Option<Order>> {
-        loop {
-            if let Some(order) = decode(&mut self.buffer)? {
-                return Ok(Some(order));
-            }
-            self.buffer.reserve(RELAY_BYTES);
-            // A relay that was killed resets the socket.
-            if let Ok(0) | Err(_) = self.reader.read_buf(&mut self.buffer).await {
-                return Ok(None);
-            }
-        }
-    }
-}
-
 async fn obey(
-    mut orders: Orders<'_>,
+    mut reader: ReadHalf<'_>,
     reports: &mpsc::Sender<Report>,
     work: &Path,
 ) -> anyhow::Result<Ended> {
-    // A pod belongs to one run, and a run has one bundle.
+    // All runs that use a pod have the same bundle and build.
     let has_bundle = work.join(UNPACKED_MARK).exists();
     reports
         .send(Report::Hello {
             version: VERSION,
             has_bundle,
+            revision: REVISION,
         })
         .await?;
     let mut packed = File::create(work.join(PACKED))?;
-    let (mut free, mut waiting) = (Vec::<Slot>::new(), VecDeque::new());
+    let (mut free, mut waiting) = (Vec::<Keeper>::new(), VecDeque::new());
+    let mut buffer = BytesMut::new();
     let mut running = FuturesUnordered::new();
     loop {
         while !free.is_empty()
             && let Some(case) = waiting.pop_front()
         {
-            let slot = free.swap_remove(0);
+            let mut slot = free.swap_remove(0);
             running.push(async move {
                 reports
                     .send(Report::Finished(slot.run(case).await?))
@@ -130,7 +118,7 @@ async fn obey(
         }
         tokio::select! {
             Some(slot) = running.next() => free.push(slot?),
-            order = orders.next() => match order? {
+            order = receive(&mut reader, &mut buffer) => match order? {
                 None => return Ok(Ended::Disconnected),
                 Some(Order::Quit) => return Ok(Ended::Dismissed),
                 Some(Order::Case(case)) => waiting.push_back(case),
@@ -140,10 +128,16 @@ async fn obey(
                         let (work, has_image) = (work.to_owned(), setup.has_image);
                         run_blocking(move || unpack(&work, has_image)).await.context("unpacking the bundle")?;
                     }
-                    let slots = 0..setup.slots;
-                    let shared = Rc::new(Shared::new(setup, work)?);
-                    for number in slots {
-                        free.push(Slot { directory: work.join(format!("slot-{number}")), shared: Rc::clone(&shared) });
+                    if setup.build.is_some() && !work.join(BUILT_MARK).exists() {
+                        let mut builder = Keeper::start(&setup, work, Duty::Build).await?;
+                        if let Some(failure) = builder.build().await? {
+                            reports.send(Report::BuildFailed(failure)).await?;
+                            continue;
+                        }
+                        fs::write(work.join(BUILT_MARK), "")?;
+                    }
+                    for number in 0..setup.slots {
+                        free.push(Keeper::start(&setup, work, Duty::Cases(number)).await?);
                     }
                     reports.send(Report::Ready).await?;
                 }

@@ -1,0 +1,114 @@
+//! `--local`: runs the cases in slots on this machine. As on a runner, they see only the sent files.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+use std::path::Path;
+use std::{fs, io};
+
+use anyhow::{Context, anyhow};
+use futures::future::{join_all, try_join_all};
+use kagero_client::output::print_stderr;
+use tokio::time::sleep;
+
+use super::course::{BuildFailed, Course};
+use super::queue::Hand;
+use super::{SHOW_INTERVAL, stop_signal};
+use crate::bundle;
+use crate::protocol::{Outcome, Setup};
+use crate::runner::{Duty, Keeper, Killed};
+
+/// In the run's folder, whose lock protects it.
+const WORK_FOLDER: &str = ".work";
+/// What the results name as their node.
+const NODE: &str = "local";
+
+pub async fn work(course: &Course) -> anyhow::Result<()> {
+    let (plan, cores) = (&course.prepared.plan, cores());
+    let slots = plan.settings.slots.map_or(cores, |one| one.get().into());
+    let setup = course.setup(slots.min(course.cases_left() as usize));
+    print_stderr(format_args!(
+        "cases {}, slots {}, on this machine",
+        course.cases_left(),
+        setup.slots
+    ));
+    if setup.slots > cores {
+        print_stderr(format_args!(
+            "warning: {} cases at once share {cores} cores; lower --slots if time matters",
+            setup.slots
+        ));
+    }
+    let stopped = stop_signal()?;
+    let folder = course.prepared.folder.join(WORK_FOLDER);
+    let remove = || match fs::remove_dir_all(&folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("removing {}", folder.display())),
+    };
+    remove()?;
+    let mut keepers = Vec::new();
+    let showing = async {
+        loop {
+            sleep(SHOW_INTERVAL).await;
+            course.screen.show(&course.progress(1, None));
+        }
+    };
+    let outcome = tokio::select! {
+        outcome = run_all(course, &setup, &folder, &mut keepers) => outcome,
+        error = stopped => Err(error),
+        never = showing => never,
+    };
+    course.screen.finish();
+    let stops = join_all(keepers.into_iter().map(Keeper::stop)).await;
+    let stopped = stops.into_iter().collect::<io::Result<()>>();
+    if let Err(error) = stopped.context("ending the slots").and_then(|()| remove()) {
+        print_stderr(format_args!("warning: {error:#}"));
+    }
+    outcome
+}
+
+/// The caller owns the keepers, so that it can wait for their end also when it cancels this.
+async fn run_all(
+    course: &Course,
+    setup: &Setup,
+    folder: &Path,
+    keepers: &mut Vec<Keeper>,
+) -> anyhow::Result<()> {
+    bundle::unpack(&*course.prepared.bundle.packed, folder).context("copying the files")?;
+    if setup.build.is_some() {
+        keepers.push(Keeper::start(setup, folder, Duty::Build).await?);
+        if let Some(failure) = keepers[0].build().await.context("--build")? {
+            return Err(anyhow!(BuildFailed(failure)));
+        }
+    }
+    let first = keepers.len();
+    for number in 0..setup.slots {
+        keepers.push(Keeper::start(setup, folder, Duty::Cases(number)).await?);
+    }
+    let next = || course.queue.borrow_mut().deal(&mut Hand::new(), 1);
+    let feed = async |(number, keeper): (usize, &mut Keeper)| {
+        while let Some(index) = next() {
+            let outcome = match keeper.run(course.case(index)?).await {
+                Err(error) if error.is::<Killed>() => {
+                    *keeper = Keeper::start(setup, folder, Duty::Cases(number)).await?;
+                    Outcome::lost(index, Killed.to_string())
+                }
+                outcome => outcome?,
+            };
+            course.record(NODE, &outcome)?;
+        }
+        anyhow::Ok(())
+    };
+    let slots = keepers[first..].iter_mut().enumerate().map(feed);
+    try_join_all(slots).await.map(drop)
+}
+
+/// The cores that this process may use. Two hardware threads of one core count once, where the system shows them.
+fn cores() -> usize {
+    let allowed = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    let processors = fs::read_dir("/sys/devices/system/cpu");
+    let siblings = |cpu: fs::DirEntry| fs::read(cpu.path().join("topology/thread_siblings_list"));
+    let processors = processors.into_iter().flatten().flatten();
+    match processors.flat_map(siblings).collect::<BTreeSet<_>>().len() {
+        0 => allowed,
+        cores => cores.min(allowed),
+    }
+}

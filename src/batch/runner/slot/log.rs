@@ -1,0 +1,69 @@
+//! [`Log`]: an output of which only the beginning and the end are kept if it is long.
+
+use crate::protocol::OUTPUT_BYTES_MAX;
+
+/// What stays at each end of a log that is longer than [`OUTPUT_BYTES_MAX`].
+const KEPT_BYTES: usize = 1 << 20;
+
+#[derive(Default)]
+pub struct Log {
+    bytes: Vec<u8>,
+    /// How many are missing after the first [`KEPT_BYTES`].
+    left_out: usize,
+}
+
+impl Log {
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.bytes.extend_from_slice(bytes);
+        if self.bytes.len() > OUTPUT_BYTES_MAX {
+            self.shorten();
+        }
+    }
+
+    pub fn is_shortened(&self) -> bool {
+        self.left_out > 0
+    }
+
+    pub fn finish(mut self) -> Vec<u8> {
+        if self.is_shortened() {
+            self.shorten();
+            // A line that is cut could show half of a score.
+            let is_break = |byte: &u8| *byte == b'\n';
+            let (head, tail) = self.bytes.split_at(KEPT_BYTES);
+            let from = head.iter().rposition(is_break).unwrap_or(KEPT_BYTES);
+            let to = KEPT_BYTES + tail.iter().position(is_break).unwrap_or(0);
+            let note = format!("\n[{} bytes are left out]\n", self.left_out + to - from);
+            self.bytes.splice(from..to, note.into_bytes());
+        }
+        self.bytes
+    }
+
+    fn shorten(&mut self) {
+        let middle = KEPT_BYTES..self.bytes.len() - KEPT_BYTES;
+        self.left_out += middle.len();
+        self.bytes.drain(middle);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_log_keeps_whole_lines_of_both_ends() {
+        let (mut log, lines) = (Log::default(), "a line of the log\n".repeat(100_000));
+        log.push(b"first\n");
+        for _ in 0..20 {
+            log.push(lines.as_bytes());
+        }
+        log.push(b"last\n");
+        let text = String::from_utf8(log.finish()).unwrap();
+        let (head, rest) = text.split_once("\n[").unwrap();
+        let (count, tail) = rest.split_once(" bytes are left out]\n").unwrap();
+        assert!(head.starts_with("first\n") && head.ends_with("\na line of the log"));
+        assert!(tail.starts_with("\na line of the log\n") && tail.ends_with("\nlast\n"));
+        assert!(text.len() < 3 * KEPT_BYTES);
+        let whole = head.len() + count.parse::<usize>().unwrap() + tail.len();
+        assert_eq!(whole, 11 + 20 * lines.len());
+    }
+}

@@ -1,0 +1,77 @@
+//! [`Sheet`]: the scores of an earlier run, read from its folder.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use kagero_client::output::print_stderr;
+
+use crate::cases::Source;
+use crate::plan::{PLAN_FILE, Plan};
+use crate::results;
+use crate::rules::Rules;
+use crate::summary::Summary;
+
+/// The best valid score of each case that has one.
+pub type Best = BTreeMap<String, f64>;
+
+pub struct Sheet {
+    pub folder: PathBuf,
+    /// Results that were copied without their plan can be compared too.
+    pub plan: Option<Plan>,
+    pub summary: Summary,
+    /// Each finished case; `None` if it failed.
+    pub scores: BTreeMap<String, Option<f64>>,
+}
+
+impl Sheet {
+    pub fn read(folder: &Path) -> anyhow::Result<Self> {
+        let (mut summary, mut scores) = (Summary::default(), BTreeMap::new());
+        results::read(folder, &mut |record| {
+            summary.add(&record);
+            let score = record.score();
+            scores.insert(record.case, score);
+            Ok(())
+        })?;
+        let plan = Plan::read(folder);
+        if let Err(error) = &plan
+            && folder.join(PLAN_FILE).exists()
+        {
+            print_stderr(format_args!(
+                "warning: a run's direction is unknown: {error:#}"
+            ));
+        }
+        Ok(Self {
+            folder: folder.to_owned(),
+            plan: plan.ok(),
+            summary,
+            scores,
+        })
+    }
+}
+
+pub fn plans(sheets: &[Sheet]) -> impl Iterator<Item = &Plan> {
+    sheets.iter().filter_map(|sheet| sheet.plan.as_ref())
+}
+
+pub fn recorded_rules(sheets: &[Sheet]) -> Vec<Rules> {
+    plans(sheets).map(|plan| plan.rules).collect()
+}
+
+pub fn best(sheets: &[Sheet], rules: Rules) -> Best {
+    let mut best = Best::new();
+    for (case, score) in sheets.iter().flat_map(|sheet| &sheet.scores) {
+        if let Some(score) = rules.valid(*score) {
+            let known = best.entry(case.clone()).or_insert(score);
+            *known = rules.better(*known, score);
+        }
+    }
+    best
+}
+
+pub fn warn_of_other_inputs(plan: &Plan, sheets: &[Sheet]) {
+    if matches!(plan.cases, Source::Each(_))
+        && plans(sheets).any(|other| other.input_digest != plan.input_digest)
+    {
+        print_stderr("warning: the runs' inputs differ; cases are paired by their names");
+    }
+}
