@@ -56,7 +56,9 @@ pub struct TenantStatus {
     pub attempt: String,
     /// `None` until a leader has seen the object.
     pub phase: Option<Phase>,
-    /// What the leader does or waits for, or why it has failed.
+    /// The last step of a change.
+    pub step: String,
+    /// What the leader waits for, or why it has failed.
     pub message: String,
     /// What went back, and is not tried again by itself.
     pub failed_revision: String,

@@ -25,7 +25,7 @@ use crate::record::{Name, Record, SECRET, Stored, Tenant};
 use crate::resolve::{adopt, resolve};
 use crate::rollout::check_replacement;
 use crate::template::{self, INPUTS};
-use crate::{Program, TIMEOUT_SECONDS_DEFAULT, add_ons, delete, is_deleted};
+use crate::{Program, add_ons, delete, is_deleted};
 
 /// The namespace of the image that all tenants can name.
 const SHARED_IMAGES: &str = "kube-system";
@@ -35,9 +35,9 @@ const SHARED_IMAGES: &str = "kube-system";
 pub struct Target {
     /// The tenant
     pub name: Name,
-    /// How long a pod may take to become ready, and a member may wait for the others
-    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_SECONDS_DEFAULT, value_parser = clap::value_parser!(u32).range(1..=i32::MAX.into()))]
-    timeout: u32,
+    /// How long a pod may take to become ready, and a member may wait for the others [default: the Tenant's, or 120]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=i32::MAX.into()))]
+    timeout: Option<u32>,
 }
 
 impl Target {

@@ -1,6 +1,6 @@
 //! What a tenant's own answers say about it. No I/O.
 
-use kagero_protocol::messages::ClusterStatus;
+use kagero_protocol::messages::{ClusterStatus, StateQuotaStatus};
 use kagero_records::problems::Overview;
 use kagero_records::tenants::{Health, State};
 
@@ -47,7 +47,7 @@ pub fn of(status: &ClusterStatus, overview: Option<&Overview>, size: usize) -> H
         .filter(|name| !is_heard(name))
         .collect();
     let (quota, snapshots) = (status.quota.as_deref(), status.snapshots.as_deref());
-    let (state, detail) = if quota.is_some_and(|it| it.is_full()) {
+    let (state, detail) = if quota.is_some_and(StateQuotaStatus::is_full) {
         (State::StateFull, "state full".to_owned())
     } else if !silent.is_empty() {
         (State::MemberSilent, format!("{} silent", silent.join(",")))

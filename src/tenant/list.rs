@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use kagero_client::client::Client;
 use kagero_client::output::{OutputFormat, print, print_stderr, table};
+use kagero_io::clock::{Clock, SystemClock};
 use kagero_records::tenants::{Health, Phase, State, TenantObject, TenantStatus};
 use kagero_resource::request::time;
 use serde::Serialize;
@@ -34,6 +35,7 @@ pub struct Row {
     address: String,
     snapshots: Option<String>,
     phase: Option<Phase>,
+    step: String,
     message: String,
     warnings: Vec<String>,
     health: Option<Health>,
@@ -157,6 +159,7 @@ impl Row {
             address: record.server,
             snapshots: record.snapshots,
             phase: told.phase,
+            step: told.step,
             message: told.message,
             warnings: told.warnings,
             health: told.health,
@@ -172,7 +175,7 @@ fn render(rows: Vec<Row>) -> String {
     let mut notes = Vec::new();
     for row in rows {
         let health = row.health.unwrap_or_default();
-        let told = [&row.message]
+        let told = [&row.step, &row.message]
             .into_iter()
             .chain(&row.warnings)
             .chain(&health.problems);
@@ -184,7 +187,7 @@ fn render(rows: Vec<Row>) -> String {
         let saved = health.last_backup.parse::<jiff::Timestamp>().ok();
         let cells = [
             saved.map(|at| {
-                time::duration(jiff::Timestamp::now().duration_since(at).as_secs()) + " ago"
+                time::duration(SystemClock::new().wall_time().duration_since(at).as_secs()) + " ago"
             }),
             Some(health.leader).filter(|it| !it.is_empty()),
             health.state_percent.map(|it| format!("{it}%")),

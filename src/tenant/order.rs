@@ -28,8 +28,8 @@ const WRITES_MAX: usize = 10;
 pub struct Order<'a> {
     pub client: &'a Client,
     pub name: &'a Name,
-    /// For each step.
-    pub timeout_seconds: u32,
+    /// For each step; `None` leaves it to the Tenant.
+    pub timeout_seconds: Option<u32>,
 }
 
 /// Fails unless the host has the kind Tenant.
@@ -41,7 +41,11 @@ pub async fn check_host(client: &Client) -> anyhow::Result<()> {
 
 impl Order<'_> {
     pub fn timeout(&self) -> Duration {
-        Duration::from_secs(self.timeout_seconds.into())
+        Duration::from_secs(
+            self.timeout_seconds
+                .unwrap_or(TIMEOUT_SECONDS_DEFAULT)
+                .into(),
+        )
     }
 
     pub async fn read(&self) -> anyhow::Result<Option<(Value, TenantObject)>> {
@@ -57,16 +61,27 @@ impl Order<'_> {
     pub async fn carry_out(
         &self,
         old: Option<&Spec>,
-        mut spec: Spec,
+        lasting: Spec,
     ) -> anyhow::Result<TenantStatus> {
-        spec.timeout_seconds =
-            Some(self.timeout_seconds).filter(|it| *it != TIMEOUT_SECONDS_DEFAULT);
-        let attempt = digest(&json!(Entropy::from_system().bytes().to_vec()));
+        let timeout_seconds = self.timeout_seconds.or(lasting.timeout_seconds);
+        let (order, spec) = (
+            Self {
+                timeout_seconds,
+                ..*self
+            },
+            Spec {
+                timeout_seconds,
+                ..lasting.clone()
+            },
+        );
+        let attempt = digest(&json!(Entropy::from_system().bytes::<16>()));
         let generation = self.write(old, &spec, &attempt).await?;
-        let outcome = self.wait(generation, &attempt).await?;
+        let outcome = order.wait(generation, &attempt).await?;
         if let (Err(cause), Some(old)) = (&outcome, old) {
             let restored = self.write(Some(&spec), old, &attempt).await;
             restored.with_context(|| format!("{cause:#}; its Tenant still has the new spec"))?;
+        } else if spec != lasting {
+            self.write(Some(&spec), &lasting, &attempt).await?;
         }
         outcome
     }
@@ -112,6 +127,7 @@ impl Order<'_> {
     ) -> anyhow::Result<anyhow::Result<TenantStatus>> {
         let name = self.name;
         let (mut message, mut since, mut is_told) = (String::new(), Instant::now(), false);
+        let mut step = String::new();
         let (mut last_words, mut read_log_at) = (String::new(), Instant::now());
         loop {
             sleep(if since.elapsed() < QUIET_PERIOD {
@@ -120,17 +136,18 @@ impl Order<'_> {
                 POLL_INTERVAL
             })
             .await;
-            let (phase, latest) = match self.read().await {
-                Err(error) => (None, format!("waiting: {error:#}")),
-                Ok(Some((object, tenant))) if !is_deleted(&object) => {
-                    let metadata = &object["metadata"];
-                    ensure!(
-                        metadata["generation"] == generation
-                            && metadata["annotations"][ATTEMPT] == attempt,
-                        "somebody else has changed {name} meanwhile: see `kagero tenant list`"
-                    );
-                    let status = tenant.status;
-                    match status.phase.filter(|_| status.attempt == attempt) {
+            let (phase, latest) =
+                match self.read().await {
+                    Err(error) => (None, format!("waiting: {error:#}")),
+                    Ok(Some((object, tenant))) if !is_deleted(&object) => {
+                        let metadata = &object["metadata"];
+                        ensure!(
+                            metadata["generation"] == generation
+                                && metadata["annotations"][ATTEMPT] == attempt,
+                            "somebody else has changed {name} meanwhile: see `kagero tenant list`"
+                        );
+                        let status = tenant.status;
+                        match status.phase.filter(|_| status.attempt == attempt) {
                         Some(Phase::Applied) => return Ok(Ok(status)),
                         Some(Phase::Failed) => {
                             return Ok(Err(anyhow!("{}{last_words}", status.message)));
@@ -138,22 +155,26 @@ impl Order<'_> {
                         Some(Phase::Waiting) => {
                             (status.phase, format!("waiting: {}", status.message))
                         }
-                        Some(_) => (status.phase, status.message),
+                        Some(phase) => {
+                            if status.step != step {
+                                step = status.step;
+                                if !step.is_empty() { print_stderr(&step); }
+                            }
+                            (Some(phase), status.message)
+                        }
                         None => (
                             None,
                             "waiting: the host's leader has not begun; it must run this release"
                                 .to_owned(),
                         ),
                     }
-                }
-                Ok(_) => bail!("{name} was deleted meanwhile"),
-            };
+                    }
+                    Ok(_) => bail!("{name} was deleted meanwhile"),
+                };
             if latest != message {
                 (message, since, is_told) = (latest, Instant::now(), false);
             }
-            let is_deed =
-                phase.is_some_and(|it| it != Phase::Waiting) && !message.starts_with("waiting");
-            if !is_told && !message.is_empty() && (is_deed || since.elapsed() >= QUIET_PERIOD) {
+            if !is_told && !message.is_empty() && since.elapsed() >= QUIET_PERIOD {
                 print_stderr(&message);
                 is_told = true;
             }
@@ -166,7 +187,7 @@ impl Order<'_> {
             if phase == Some(Phase::Waiting) && since.elapsed() >= self.timeout() {
                 return Ok(Err(anyhow!(
                     "nothing was changed: after {} s (--timeout), still {message}",
-                    self.timeout_seconds
+                    self.timeout().as_secs()
                 )));
             }
             ensure!(
@@ -213,7 +234,7 @@ impl Order<'_> {
                     continue;
                 }
                 Ok(Progress::Waiting(cause)) => {
-                    format!("after {} s (--timeout): {cause}", self.timeout_seconds)
+                    format!("after {} s (--timeout): {cause}", self.timeout().as_secs())
                 }
                 Err(error) => error.to_string(),
             };

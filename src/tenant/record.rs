@@ -20,6 +20,7 @@ use crate::address::Door;
 use crate::objects::{CONFIG_MAPS, NAMESPACES, Objects, SECRETS};
 use crate::plan::Plan;
 use crate::rollout::Rollout;
+use crate::template::MEMBERS_MAX;
 use crate::{digest, name_of, text};
 
 pub const NAMESPACE_PREFIX: &str = "tenant-";
@@ -32,6 +33,8 @@ pub const ROLE_LABEL: &str = "kagero.dev/tenant-role";
 pub const RECORD: &str = "record";
 /// The name of the Secret with the tenant's secret, and its key.
 pub const SECRET: &str = "secret";
+/// Stands for the revision of a record that an earlier release has written.
+pub const ADOPTED: &str = "adopted";
 /// The key of [`Keeping`] in the record's ConfigMap.
 const KEEPING: &str = "keeping";
 
@@ -254,7 +257,7 @@ pub struct Placement {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Keeping {
-    /// The revision that the record means, or "".
+    /// The revision that the record means; [`ADOPTED`]; or "".
     pub applied: String,
     pub placement: Placement,
     pub rollout: Option<Rollout>,
@@ -289,7 +292,29 @@ impl Stored {
         let keeping = pair
             .filter(|(of, _)| *of == digest(&json!(record)))
             .map(|it| it.1);
-        Ok(Self { record, keeping })
+        let stored = Self { record, keeping };
+        ensure!(
+            stored.is_sound(),
+            "the ConfigMap {RECORD} was changed by hand: restore it from the host's backup"
+        );
+        Ok(stored)
+    }
+
+    /// The namespace's users can write it, and the host's leader relies on this.
+    fn is_sound(&self) -> bool {
+        let are_sound = |members: &[Member]| {
+            members.len() <= MEMBERS_MAX
+                && members
+                    .iter()
+                    .all(|it| it.disk < u32::MAX && it.pod["metadata"]["labels"].is_object())
+        };
+        let is_sound = |it: &Record| {
+            it.size <= MEMBERS_MAX && are_sound(&it.members) && are_sound(&it.settled)
+        };
+        is_sound(&self.record)
+            && self
+                .rollout()
+                .is_none_or(|it| is_sound(&it.wanted) && are_sound(&it.former))
     }
 
     pub fn to_data(&self) -> Value {

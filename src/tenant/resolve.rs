@@ -98,7 +98,10 @@ pub fn resolve(
          identity of the host's machines"
     );
     record.image.clone_from(&spec.image);
-    record.memory = spec.memory.as_deref().unwrap_or(MEMORY_DEFAULT).to_owned();
+    spec.memory
+        .as_deref()
+        .unwrap_or(MEMORY_DEFAULT)
+        .clone_into(&mut record.memory);
     record.nested = spec.nested;
     spec.nested_memory
         .as_deref()

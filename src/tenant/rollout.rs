@@ -35,8 +35,8 @@ pub struct Rollout {
     pub is_tried: bool,
     /// Set while it goes back.
     pub failure: Option<Failure>,
-    /// The members that have gone back.
-    pub returned: BTreeSet<usize>,
+    /// The members that have changed in the present direction.
+    pub changed: BTreeSet<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,8 +93,12 @@ impl Rollout {
             placement,
             former,
             failure: None,
-            returned: BTreeSet::new(),
+            changed: BTreeSet::new(),
         }
+    }
+
+    pub fn go_back(&mut self, failure: Failure) {
+        (self.failure, self.changed) = (Some(failure), BTreeSet::new());
     }
 
     pub fn target(&self) -> &[Member] {
@@ -111,8 +115,11 @@ impl Rollout {
             .filter(|index| self.target().get(*index) == Some(&record.members[*index]));
         arrived
             .filter(|index| match self.failure {
-                Some(_) => self.returned.contains(index) && self.has_served(*index),
-                None => record.settled.get(*index) != Some(&record.members[*index]),
+                Some(_) => self.changed.contains(index) && self.has_served(*index),
+                None => {
+                    self.changed.contains(index)
+                        || record.settled.get(*index) != Some(&record.members[*index])
+                }
             })
             .collect()
     }

@@ -46,7 +46,9 @@ pub fn objects(tenant: &Tenant, stored: &Stored, host: &Host, ports: Option<&Por
     let Some(ports) = ports else {
         return objects;
     };
-    objects.extend(network::door_service(name, record.door, ports));
+    // Whoever writes the record must not get an address that the host does not offer.
+    let door = Some(record.door).filter(|it| it.on(host) == *it);
+    objects.extend(door.and_then(|door| network::door_service(name, door, ports)));
     objects.push(network::policy(name, host, ports));
     for (index, member) in record.members.iter().enumerate() {
         let claim = object(

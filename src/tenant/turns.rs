@@ -23,9 +23,12 @@ pub fn check(
                 .find(|(_, it)| it.next_image == image)
                 .map(|it| it.0)
         };
-        // Two that have failed must not hold each other up.
+        // One that waits to try again has failed too. Two of them must not hold each other up.
         let has_tried = all.get(name).is_some_and(|own| own.next_image == image);
-        if let Some(other) = with_image(Phase::Failed).filter(|_| !has_tried) {
+        if let Some(other) = with_image(Phase::Failed)
+            .or_else(|| with_image(Phase::Waiting))
+            .filter(|_| !has_tried)
+        {
             return Err(format!(
                 "{image} has not started in the tenant {other}; mend that one first, or give it another image"
             ));

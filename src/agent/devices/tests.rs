@@ -283,7 +283,7 @@ fn after_a_reboot_a_pod_gets_no_device_that_another_still_awaits() {
     assert_eq!(unawaited(&ledger), ["b"]);
     ledger.record("q", holding("b"));
     assert_eq!(
-        Vec::from_iter(ledger.for_next_boot().into_keys()),
+        ledger.for_next_boot().into_keys().collect::<Vec<_>>(),
         ["p", "q"]
     );
     ledger.on_called("p", GPU, "Allocate", Some("no".into()));

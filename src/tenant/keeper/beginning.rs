@@ -5,13 +5,14 @@ use kagero_io::entropy::Entropy;
 use kagero_records::tenants::Phase;
 use kagero_trust::ClusterSecret;
 use serde_json::json;
+use tokio::time::Instant;
 
-use super::tending::{Seen, Tending};
+use super::tending::{IDLE_INTERVAL, Seen, Tending};
 use crate::host::Host;
 use crate::network::Ports;
 use crate::objects::{PRIORITY_CLASSES, SECRETS};
 use crate::plan::Plan;
-use crate::record::{Keeping, Record, SECRET, Stored, Tenant};
+use crate::record::{ADOPTED, Record, SECRET, Stored, Tenant};
 use crate::resolve::{Resolved, resolve};
 use crate::rollout::{Rollout, Wish, check_replacement};
 use crate::{address, digest, template, turns};
@@ -28,6 +29,14 @@ impl Tending<'_> {
         let mut spec = seen.spec.clone();
         spec.timeout_seconds = None;
         wish.revision = digest(&json!([spec, inputs.name(), secret.fingerprint()]));
+        // Each status that is written causes a pass, so a failure must rest.
+        let is_fresh = self
+            .begun
+            .as_ref()
+            .is_some_and(|(begun, at)| begun == wish && at.elapsed() < IDLE_INTERVAL);
+        let is_resting = is_fresh && seen.status.phase == Some(Phase::Failed);
+        let members = seen.stored.iter().flat_map(|it| &it.record.members);
+        let is_up = members.into_iter().all(|it| seen.pods.is_ready(&it.pod));
         let keeping = seen.stored.as_ref().and_then(|it| it.keeping.as_ref());
         match keeping.map(|it| (&it.rollout, &it.applied)) {
             Some((Some(rollout), _))
@@ -37,18 +46,25 @@ impl Tending<'_> {
                 return Ok(());
             }
             Some((None, applied)) if seen.status.attempt == wish.attempt => {
-                if seen.status.failed_revision == wish.revision {
-                    seen.status.observed_generation = wish.generation;
+                let has_failed = seen.status.failed_revision == wish.revision;
+                let is_applied = *applied == wish.revision
+                    && Ports::read(&self.own, &self.name).await?.is_some();
+                if is_applied && !is_resting && (is_up || !has_failed) {
+                    Self::succeed(seen, wish);
                     return Ok(());
                 }
-                if *applied == wish.revision && Ports::read(&self.own, &self.name).await?.is_some()
-                {
-                    Self::succeed(seen, wish);
+                if has_failed {
+                    seen.tell(wish, Phase::Failed, seen.status.message.clone());
                     return Ok(());
                 }
             }
             _ => {}
         }
+        if is_resting {
+            return Ok(());
+        }
+        seen.status.failed_revision.clear();
+        self.begun = Some((wish.clone(), Instant::now()));
         Box::pin(self.begin(seen, wish, secret, &inputs)).await
     }
 
@@ -100,14 +116,14 @@ impl Tending<'_> {
         let has_same_options =
             resolved.record == stored.record && resolved.placement == keeping.placement;
         let replaced = resolved.replaced();
-        if stored.keeping.is_none()
+        if keeping.applied == ADOPTED
             && stored.is_settled()
             && has_same_options
             && replaced.is_empty()
             && wish.attempt == seen.status.attempt
         {
             keeping.applied.clone_from(&wish.revision);
-            self.take_charge(&mut stored, keeping).await?;
+            self.note(&mut stored, keeping).await?;
             seen.stored = Some(stored);
             Self::succeed(seen, wish);
             return Ok(());
@@ -131,7 +147,7 @@ impl Tending<'_> {
             placement: keeping.placement.clone(),
             record: stored.record.clone(),
         };
-        self.set_security_level(seen, seen.spec.nested > 0, current.record.nested > 0)
+        self.set_security_level(seen, false, current.record.nested > 0)
             .await?;
         self.cluster
             .ensure(PRIORITY_CLASSES, template::priority_class())
@@ -166,17 +182,14 @@ impl Tending<'_> {
             Phase::Creating
         };
         seen.tell(wish, phase, "");
-        (seen.status.failed_revision, seen.status.next_image) =
-            (String::new(), new_image.unwrap_or_default());
+        seen.status.next_image = new_image.unwrap_or_default();
         // Before the rollout, so that the next leader knows who has a turn.
         self.report(seen).await?;
-        keeping.rollout = Some(Rollout::new(
-            wish.clone(),
-            &current.record,
-            &seen.pods,
-            wanted,
-            placement,
-        ));
+        let mut rollout =
+            Rollout::new(wish.clone(), &current.record, &seen.pods, wanted, placement);
+        // The one that it replaces may have just restarted a member.
+        rollout.changed = keeping.rollout.map(|it| it.changed).unwrap_or_default();
+        keeping.rollout = Some(rollout);
         stored.keeping = Some(keeping);
         (seen.stored, self.waiting) = (Some(stored), None);
         Ok(())

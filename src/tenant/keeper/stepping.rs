@@ -18,7 +18,7 @@ use crate::pods::{Pods, Progress};
 use crate::record::{Keeping, Member, Record, Stored, Tenant};
 use crate::rollout::{Failure, Rollout, Step};
 use crate::template::{self, MEMBER_LABEL, PLAN, PRIORITY, TRIAL, member_name};
-use crate::{TIMEOUT_SECONDS_DEFAULT, fit, text};
+use crate::{TIMEOUT_SECONDS_DEFAULT, fit, items, text};
 
 /// Pods announce their changes, but the tenant does not.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -127,7 +127,8 @@ impl Tending<'_> {
         };
         let failure = match Box::pin(self.make_step(seen, &mut run)).await {
             Ok(Some(deed)) => {
-                seen.tell(&wish, phase, deed);
+                seen.tell(&wish, phase, "");
+                seen.status.step = deed;
                 self.waiting = None;
                 return Ok(Duration::ZERO);
             }
@@ -167,7 +168,7 @@ impl Tending<'_> {
             return Ok(IDLE_INTERVAL);
         }
         seen.tell(&wish, phase, format!("going back: {}", failure.cause));
-        run.rollout.failure = Some(failure);
+        run.rollout.go_back(failure);
         self.store(seen, &run.tenant, run.stored(), &run.host, &run.ports)
             .await?;
         Ok(Duration::ZERO)
@@ -205,8 +206,7 @@ impl Tending<'_> {
         let step = run.rollout.next(&run.tenant.record, &seen.pods);
         // A change stores the rollout itself.
         if !matches!(step, Step::Change(_)) {
-            self.store(seen, &run.tenant, run.stored(), &run.host, &run.ports)
-                .await?;
+            self.store_run(seen, run).await?;
         }
         let changed = match step {
             Step::Try => {
@@ -227,7 +227,10 @@ impl Tending<'_> {
                 Vec::new()
             }
             Step::Shrink => {
-                run.tenant.record.members.truncate(run.rollout.former.len());
+                run.tenant
+                    .record
+                    .members
+                    .truncate(run.rollout.target().len());
                 Vec::new()
             }
             Step::Change(indexes) => indexes,
@@ -265,37 +268,47 @@ impl Tending<'_> {
         run: &mut Run,
         indexes: &[usize],
     ) -> anyhow::Result<String> {
-        let (members, mut restarted, mut moved) =
-            (&mut run.tenant.record.members, Vec::new(), Vec::new());
+        let (members, mut restarted) = (&mut run.tenant.record.members, Vec::new());
         for &index in indexes {
             let next = run.rollout.target()[index].clone();
             if let Some(member) = members.get_mut(index) {
                 restarted.push(member_name(index));
-                moved.extend((member.disk != next.disk).then(|| member_name(index)));
+
                 *member = next;
             } else {
                 members.push(next);
             }
-            run.rollout
-                .returned
-                .extend(run.rollout.failure.as_ref().map(|_| index));
+            run.rollout.changed.insert(index);
         }
-        self.store(seen, &run.tenant, run.stored(), &run.host, &run.ports)
-            .await?;
-        // A Deployment would wait for a lost machine to confirm the end of its pod.
-        for pod in &seen.pods.0 {
-            if moved
-                .iter()
-                .any(|name| pod["metadata"]["labels"][MEMBER_LABEL] == **name)
-            {
-                self.own.delete_within(PODS, pod, Some(0)).await?;
-            }
-        }
+        self.store_run(seen, run).await?;
         Ok(if restarted.is_empty() {
             String::new()
         } else {
             format!("restarting {}", restarted.join(", "))
         })
+    }
+
+    async fn store_run(&mut self, seen: &mut Seen, run: &Run) -> anyhow::Result<()> {
+        self.store(seen, &run.tenant, run.stored(), &run.host, &run.ports)
+            .await?;
+        // When a member gets another disk, its Deployment would wait for a lost machine to confirm the end of its pod.
+        for (index, member) in run.tenant.record.members.iter().enumerate() {
+            let claim = template::claim_name(index, member.disk);
+            for pod in seen
+                .pods
+                .0
+                .iter()
+                .filter(|it| it["metadata"]["labels"][MEMBER_LABEL] == member_name(index))
+            {
+                if !items(&pod["spec"]["volumes"])
+                    .iter()
+                    .any(|it| it["persistentVolumeClaim"]["claimName"] == claim)
+                {
+                    self.own.delete_within(PODS, pod, Some(0)).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn try_image(&self, run: &Run, pods: &Pods) -> Result<(), Hold> {
@@ -437,6 +450,10 @@ impl Tending<'_> {
             placement: rollout.placement.clone(),
             ..run.tenant.clone()
         };
+        if wanted.record.nested > 0 {
+            self.set_security_level(seen, seen.spec.nested > 0, true)
+                .await?;
+        }
         // Until the cleaning is done, a new leader must find the revision open.
         for applied in [String::new(), rollout.wish.revision.clone()] {
             let is_last = !applied.is_empty();
@@ -450,7 +467,7 @@ impl Tending<'_> {
                 keeping: Some(keeping.clone()),
             };
             if is_last {
-                self.take_charge(&mut stored, keeping).await?;
+                self.note(&mut stored, keeping).await?;
                 seen.stored = Some(stored);
             } else {
                 self.store(seen, &wanted, stored, &run.host, &run.ports)
@@ -483,6 +500,16 @@ impl Tending<'_> {
             placement: run.tenant.placement.clone(),
             rollout: None,
         };
+        // Before the rollout goes, so that no leader begins it again.
+        seen.tell(&rollout.wish, Phase::Changing, message);
+        seen.status
+            .failed_revision
+            .clone_from(&rollout.wish.revision);
+        if rollout.failure.as_ref().is_none_or(|it| !it.is_of_new_pod) {
+            seen.status.next_image.clear();
+        }
+        self.report(seen).await?;
+        self.begun = Some((rollout.wish.clone(), Instant::now()));
         self.remove_trial().await?;
         self.store(
             seen,
@@ -496,13 +523,7 @@ impl Tending<'_> {
         )
         .await?;
         self.clean_up(seen, &run.tenant).await?;
-        seen.tell(&rollout.wish, Phase::Failed, message);
-        seen.status
-            .failed_revision
-            .clone_from(&rollout.wish.revision);
-        if rollout.failure.as_ref().is_none_or(|it| !it.is_of_new_pod) {
-            seen.status.next_image.clear();
-        }
+        seen.status.phase = Some(Phase::Failed);
         Ok(())
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kagero_apply::Api;
+use kagero_io::clock::{Clock, SystemClock};
 use kagero_records::tenants::{ATTEMPT, Phase, Spec, State, TenantObject, TenantStatus};
 use kagero_resource::request::time::whole_second;
 use kagero_resource::{PatchType, Verb};
@@ -19,7 +20,7 @@ use crate::host::Host;
 use crate::objects::{CONFIG_MAPS, NAMESPACES, Objects, TENANTS};
 use crate::plan::Plan;
 use crate::pods::Pods;
-use crate::record::{Keeping, Name, PSA_LABEL, RECORD, Stored};
+use crate::record::{ADOPTED, Keeping, Name, PSA_LABEL, RECORD, Stored};
 use crate::rollout::Wish;
 use crate::{is_deleted, items, resolve, template};
 
@@ -39,6 +40,8 @@ pub(super) struct Tending<'a> {
     pub applied: Option<Stored>,
     /// Since when the present step waits, and how far it has come.
     pub waiting: Option<(Instant, u8)>,
+    /// What it has last tried to begin, and when.
+    pub begun: Option<(Wish, Instant)>,
     /// When the tenant was last asked, and how many members were ready then.
     asked: Option<(Instant, usize)>,
 }
@@ -72,6 +75,7 @@ impl<'a> Tending<'a> {
             inquiry: Inquiry::default(),
             applied: None,
             waiting: None,
+            begun: None,
             asked: None,
         }
     }
@@ -106,7 +110,7 @@ impl<'a> Tending<'a> {
         if is_deleted(&object) {
             match own_namespace {
                 Some(namespace) if has_finalizer => {
-                    self.cluster.delete(NAMESPACES, namespace).await?
+                    self.cluster.delete(NAMESPACES, namespace).await?;
                 }
                 _ if has_finalizer => self.set_finalizer(&object, false).await?,
                 _ => {}
@@ -171,6 +175,10 @@ impl<'a> Tending<'a> {
             self.set_finalizer(&seen.object, true).await?;
         }
         seen.stored = Stored::read(&self.own).await?;
+        ensure!(
+            seen.stored.is_some() || seen.status.image.is_empty(),
+            "its ConfigMap {RECORD} is gone: restore it from the host's backup, or delete the tenant"
+        );
         seen.pods = Pods::read(&self.own).await?;
         let is_old_wish = (seen.status.observed_generation, &seen.status.attempt)
             == (wish.generation, &wish.attempt);
@@ -178,6 +186,16 @@ impl<'a> Tending<'a> {
             return Ok(IDLE_INTERVAL);
         }
 
+        if let Some(stored) = seen.stored.as_mut().filter(|it| it.keeping.is_none()) {
+            self.note(
+                stored,
+                Keeping {
+                    applied: ADOPTED.to_owned(),
+                    ..Keeping::default()
+                },
+            )
+            .await?;
+        }
         let begun = Box::pin(self.begin_if_due(seen, &mut wish)).await;
         if seen.stored.as_ref().is_none_or(|it| it.rollout().is_none()) {
             return begun.map(|()| IDLE_INTERVAL);
@@ -233,7 +251,7 @@ impl<'a> Tending<'a> {
             .stored
             .as_ref()
             .filter(|it| it.keeping.is_none() && !seen.status.image.is_empty());
-        let Some(stored) = stored.filter(|_| seen.status.phase != Some(Phase::Failed)) else {
+        let Some(stored) = stored else {
             return Ok(false);
         };
         if !stored.is_settled() {
@@ -260,8 +278,8 @@ impl<'a> Tending<'a> {
         Ok(true)
     }
 
-    /// Takes charge of a record that is what the spec says, and touches nothing else.
-    pub async fn take_charge(&self, stored: &mut Stored, keeping: Keeping) -> anyhow::Result<()> {
+    /// Stores `keeping` beside the record, and touches nothing else.
+    pub async fn note(&self, stored: &mut Stored, keeping: Keeping) -> anyhow::Result<()> {
         stored.keeping = Some(keeping);
         self.own
             .merge(CONFIG_MAPS, RECORD, json!({"data": stored.to_data()}))
@@ -343,7 +361,13 @@ impl<'a> Tending<'a> {
     /// Writes the status, if it has changed.
     pub async fn report(&self, seen: &mut Seen) -> anyhow::Result<()> {
         let status = &mut seen.status;
-        status.conditions = vec![readiness(status, whole_second(jiff::Timestamp::now()))];
+        if status.phase != Some(Phase::Changing) {
+            status.step.clear();
+        }
+        status.conditions = vec![readiness(
+            status,
+            whole_second(SystemClock::new().wall_time()),
+        )];
         self.board.post(self.name.as_str(), Some(&*status));
         let former: TenantStatus =
             serde_json::from_value(seen.object["status"].clone()).unwrap_or_default();

@@ -131,7 +131,7 @@ impl Tending<'_> {
             .delete_unused(
                 CLAIMS,
                 MEMBER,
-                &Vec::from_iter(used.iter().map(String::as_str)),
+                &used.iter().map(String::as_str).collect::<Vec<_>>(),
             )
             .await?;
         // A host that does not sync its writes saves them at once only when a volume changes. Without this, a power cut

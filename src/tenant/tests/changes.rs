@@ -68,16 +68,13 @@ fn play(
                 match other {
                     Step::Try => rollout.is_tried = true,
                     Step::Shrink => record.members.truncate(rollout.former.len()),
-                    _ => assert!(
-                        rollout
-                            .failure
-                            .replace(Failure {
-                                cause: String::new(),
-                                is_of_new_pod: true
-                            })
-                            .is_none(),
-                        "{story:?}"
-                    ),
+                    _ => {
+                        assert!(rollout.failure.is_none(), "{story:?}");
+                        rollout.go_back(Failure {
+                            cause: String::new(),
+                            is_of_new_pod: true,
+                        });
+                    }
                 }
                 Vec::new()
             }
@@ -88,9 +85,7 @@ fn play(
                 rollout.target()[index].clone(),
             );
             record.members[index] = rollout.target()[index].clone();
-            rollout
-                .returned
-                .extend(rollout.failure.as_ref().map(|_| index));
+            rollout.changed.insert(index);
         }
     }
 }
@@ -208,6 +203,10 @@ fn a_tenant_of_an_earlier_template_keeps_its_pods_until_an_option_changes() {
         keeping: Some(Keeping::default()),
     }
     .to_data();
+    let mut forged = changed.record.clone();
+    forged.members.push(forged.members[0].clone());
+    data["record"] = json!(forged).to_string().into();
+    assert!(refusal(Stored::of(&json!({"data": data}))).contains("changed by hand"));
     data["record"] = json!(changed.record).to_string().into();
     assert_eq!(Stored::of(&json!({"data": data})).unwrap().keeping, None);
 }

@@ -30,9 +30,12 @@ refused() {
 tenant() { ask tenant "$@"; }
 
 # create NAME [FLAG…]
-create() {
+create() { keep_kubeconfig "$1" create "$@"; }
+
+# keep_kubeconfig CLUSTER ARGUMENT…: what `kagero tenant` prints becomes that CLUSTER's kubeconfig.
+keep_kubeconfig() {
   mkdir -p "$files/$1"
-  tenant create "$@" >"$files/$1/kubeconfig" || fail "kagero tenant create $*"
+  tenant "${@:2}" >"$files/$1/kubeconfig" || fail "kagero tenant ${*:2}"
   split_kubeconfig "$files/$1"
   kubectl --kubeconfig "$files/$1/kubeconfig" config view --minify -o 'jsonpath={.clusters[0].cluster.server}' >"$files/$1/url"
   inside "$1" api 1 /api/v1/namespaces/default >/dev/null || fail "$1 does not answer when the command has ended"
