@@ -3,10 +3,12 @@
 //   c++ -O2 -o tsp tsp.cpp
 //   ./tsp gen 7 > in.txt      the problem of seed 7
 //   ./tsp [STEPS] < in.txt    prints the trip, and its length as the score; lower is better
+//   HEAT=30 ./tsp < in.txt    starts at another temperature than 60
 //
 // It counts steps instead of seconds, so each machine finds the same trip.
 #include <algorithm>
 #include <cmath>
+#include <cstdlib>
 #include <iostream>
 #include <numeric>
 #include <random>
@@ -32,6 +34,7 @@ static void solve(const std::vector<Point> &points, long steps) {
         const Point a = points[trip[from]], b = points[trip[to % count]];
         return std::sqrt((a.x - b.x) * (a.x - b.x) + (a.y - b.y) * (a.y - b.y));
     };
+    const double heat = std::getenv("HEAT") ? std::stod(std::getenv("HEAT")) : 60.0;
     std::mt19937 random(1);
     for (long step = 0; step < steps; step++) {
         size_t i = random() % count, j = random() % count;
@@ -39,7 +42,7 @@ static void solve(const std::vector<Point> &points, long steps) {
         if (i > j) std::swap(i, j);
         // Walking from i + 1 to j backwards changes only two edges.
         const double growth = distance(i, j) + distance(i + 1, j + 1) - distance(i, i + 1) - distance(j, j + 1);
-        const double temperature = 60.0 * (steps - step) / steps;
+        const double temperature = heat * (steps - step) / steps;
         if (random() < std::exp(-growth / temperature) * std::mt19937::max())
             std::reverse(trip.begin() + i + 1, trip.begin() + j + 1);
     }
