@@ -27,10 +27,10 @@ def relative_score(out: Path, best: Path, variables: dict[str, float], arguments
     # The exit code is 1 if a case has failed, which the score already shows.
     lines = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False).stdout.splitlines()
     summary = json.loads(lines[-1]).get("summary") if lines else None
+    if summary is not None and summary["stopped"] is not None:
+        sys.exit(f"{out} was stopped: {summary['stopped']}")
     if summary is None or summary["relative"] is None:
         sys.exit(f"{out} has no relative score; see the messages above")
-    if summary["done"] < summary["total"] and summary["failed"] == 0:
-        sys.exit(f"{out} was stopped; see the messages above")
     return float(summary["relative"])
 
 

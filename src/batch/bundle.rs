@@ -25,10 +25,14 @@ pub const BIN: &str = "bin";
 pub const LIB: &str = "lib";
 /// The packed bundle stays in the command's memory, and is uploaded once for each runner.
 const UNPACKED_BYTES_MAX: u64 = 512 << 20;
+/// With a build, the date of all but compiled files. Those are of 1970, so that `make` compiles them anew.
+const SOURCE_MTIME: u64 = 1_000_000_000;
+/// With `--local` nothing is uploaded, so zstd does little more than copy.
+const LOCAL_COMPRESSION_LEVEL: i32 = -100;
 
 pub struct Bundle {
     pub packed: Bytes,
-    /// Depends only on the files' places, contents and execute bits.
+    /// Depends only on the files' places, contents and execute bits, and on whether there is a build.
     pub digest: String,
     pub command: Vec<String>,
     pub writable: Writable,
@@ -39,9 +43,14 @@ pub struct Bundle {
 impl Bundle {
     pub fn pack(plan: &Plan) -> anyhow::Result<Self> {
         let contents = Contents::of(plan)?;
+        let level = if plan.local {
+            LOCAL_COMPRESSION_LEVEL
+        } else {
+            zstd::DEFAULT_COMPRESSION_LEVEL
+        };
         let mut archive = tar::Builder::new(Digesting {
             digest: digest::Context::new(&digest::SHA256),
-            writer: zstd::Encoder::new(Vec::new(), zstd::DEFAULT_COMPRESSION_LEVEL)?,
+            writer: zstd::Encoder::new(Vec::new(), level)?,
         });
         let mut total_bytes = 0;
         for (place, local) in &contents.files {
@@ -56,6 +65,9 @@ impl Bundle {
             let mut header = tar::Header::new_gnu();
             header.set_size(size);
             header.set_mode(if is_executable(local) { 0o755 } else { 0o644 });
+            if plan.build.is_some() && !elf::is_from_compiler(&elf::read_head(local)?) {
+                header.set_mtime(SOURCE_MTIME);
+            }
             archive.append_data(&mut header, place, file.take(size))?;
         }
         let Digesting { digest, writer } = archive.into_inner()?;

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use self::estimate::{Change, Verdict};
 use self::groups::{Key, parse_key};
 use self::standings::{Standing, Standings};
-use crate::rules::{Direction, RuleArgs, Rules};
+use crate::rules::{Direction, RuleArgs, Rules, negatives_warning};
 use crate::sheet::{self, Sheet};
 use crate::summary::{printable, rounded};
 
@@ -88,6 +88,9 @@ impl CompareArgs {
             None => Vec::new(),
         };
         let standings = Standings::new(&scores, rules);
+        if let Some(warning) = negatives_warning(standings.wrong_negatives) {
+            print_stderr(format_args!("warning: {warning}"));
+        }
         Ok(Comparison {
             overall: standings.among(&(0..names.len()).collect::<Vec<_>>()),
             sheets,
@@ -137,7 +140,7 @@ impl Comparison {
             lines.extend([self.group_table(), String::new()]);
         }
         if !self.standings.has_shares {
-            lines.push("A score is negative, so gains are in points, and an invalid answer counts as the worst score of all.".to_owned());
+            lines.push("A score is negative, so gains are in points, and an invalid answer earns less than the worst valid one.".to_owned());
         }
         let [_, b] = &self.overall[..] else {
             let count = self.scores[0].len();

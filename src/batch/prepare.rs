@@ -30,7 +30,7 @@ pub struct RunArgs {
     #[arg(long, value_name = "FOLDER", required_unless_present = "resume")]
     out: Option<PathBuf>,
     /// Run the cases that have no result yet in this folder
-    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["out", "command", "send", "image", "score", "no_score", "scorer", "build", "env", "local", "minimize", "maximize", "allow_zero"])]
+    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["out", "command", "send", "image", "score", "no_score", "scorer", "build", "env", "local"])]
     resume: Option<PathBuf>,
     /// With --resume, also run the failed cases again
     #[arg(long, conflicts_with_all = ["each", "seeds"])]
@@ -141,11 +141,16 @@ impl RunArgs {
         }
         let read = |run: &PathBuf| Sheet::read(&plan.directory.join(run)).context("--best");
         let sheets = plan.best.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-        if self.resume.is_none() || plan.rules.direction.is_none() {
-            let mut recorded = sheet::recorded_rules(&sheets);
-            recorded.push(plan.rules);
-            plan.rules = self.rules.or(&recorded).context("--best")?;
+        let mut recorded = vec![plan.rules];
+        if plan.rules.direction.is_none() {
+            recorded.extend(sheet::recorded_rules(&sheets));
         }
+        let rules = self.rules.or(&recorded).context("--best")?;
+        ensure!(
+            sheets.is_empty() || rules.direction.is_some(),
+            "--best needs a direction, and its runs have none: add --minimize or --maximize"
+        );
+        plan.rules = rules.seeing(sheet::signs(&sheets));
         sheet::warn_of_other_inputs(plan, &sheets);
         let best = sheet::best(&sheets, plan.rules);
         ensure!(

@@ -90,6 +90,9 @@ pub enum Report {
         has_bundle: bool,
         #[serde(default)]
         revision: u32,
+        /// Those of its machine, where two hardware threads count once.
+        #[serde(default)]
+        cores: Option<usize>,
     },
     Ready,
     Alive,
@@ -98,7 +101,7 @@ pub enum Report {
     Leaving,
     /// The runner cannot work, for example because its disk is full.
     Broken(String),
-    /// In place of `Ready`, if the setup has a build: the reason, and its output.
+    /// In place of `Ready`, if the setup has a build: the reason, and its output. The runner then ends.
     BuildFailed(String),
 }
 
@@ -198,11 +201,19 @@ mod tests {
             version,
             has_bundle,
         };
-        assert!(matches!(pass(&old), Report::Hello { revision: 0, .. }));
+        assert!(matches!(
+            pass(&old),
+            Report::Hello {
+                revision: 0,
+                cores: None,
+                ..
+            }
+        ));
         let new = Report::Hello {
             version,
             has_bundle,
             revision: REVISION,
+            cores: Some(2),
         };
         assert_eq!(pass::<Old>(&new), old);
         let mut setup: Setup = pass(&json!({

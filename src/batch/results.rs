@@ -140,10 +140,12 @@ impl Results {
             }
             locked => locked.with_context(|| format!("locking {shown}"))?,
         }
-        plan.write(folder)?;
         let (draft, path) = (folder.join(".results.jsonl"), folder.join(RESULTS_FILE));
-        let mut writer = BufWriter::new(File::create(&draft)?);
-        if path.exists() {
+        let is_new = !path.exists();
+        let mut writer = BufWriter::new(File::create(if is_new { &path } else { &draft })?);
+        // This syncs the folder, and so the name of a new file of results.
+        plan.write(folder)?;
+        if !is_new {
             read(folder, &mut |record| {
                 if keep(&record)? {
                     writer.write_all(record.line().as_bytes())?;
@@ -152,8 +154,8 @@ impl Results {
             })?;
             writer.flush()?;
             writer.get_ref().sync_all()?;
+            kagero_durable::rename(&draft, &path)?;
         }
-        kagero_durable::rename(&draft, &path)?;
         Ok(Self {
             folder: folder.to_owned(),
             file: writer.into_inner()?,

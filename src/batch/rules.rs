@@ -17,9 +17,50 @@ pub struct Rules {
     /// `None` if the user has not said it. Higher is better then.
     pub direction: Option<Direction>,
     pub allows_zero: bool,
+    pub allows_negative: bool,
+    /// Follows from the scores; see [`Rules::seeing`].
+    #[serde(skip)]
+    pub negatives: Negatives,
+}
+
+/// What negative scores mean.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum Negatives {
+    #[default]
+    Unseen,
+    /// They mark wrong answers.
+    Wrong,
+    /// They are real, so scores have no ratios.
+    Points,
+}
+
+/// How many scores have each sign.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Signs {
+    positive: u32,
+    pub zeros: u32,
+    pub negative: u32,
+    first_negative: Option<f64>,
+    negatives_differ: bool,
+}
+
+impl Signs {
+    pub fn with(mut self, score: f64) -> Self {
+        if score < 0.0 {
+            self.negative += 1;
+            let first = self.first_negative.get_or_insert(score);
+            self.negatives_differ |= first.to_bits() != score.to_bits();
+        } else if score > 0.0 {
+            self.positive += 1;
+        } else {
+            self.zeros += 1;
+        }
+        self
+    }
 }
 
 #[derive(Args, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct RuleArgs {
     /// Lower scores are better, and 0 is a wrong answer
     #[arg(long)]
@@ -30,6 +71,9 @@ pub struct RuleArgs {
     /// A score of 0 is a valid answer, also when minimizing
     #[arg(long)]
     allow_zero: bool,
+    /// Negative scores among positive ones are valid answers, also when minimizing
+    #[arg(long)]
+    allow_negative: bool,
 }
 
 impl RuleArgs {
@@ -49,6 +93,8 @@ impl RuleArgs {
         Ok(Rules {
             direction,
             allows_zero: self.allow_zero || recorded.iter().any(|one| one.allows_zero),
+            allows_negative: self.allow_negative || recorded.iter().any(|one| one.allows_negative),
+            negatives: Negatives::Unseen,
         })
     }
 }
@@ -63,9 +109,35 @@ impl Rules {
         if self.minimizes() { -1.0 } else { 1.0 }
     }
 
-    /// The score, if its answer is valid. Testers give a wrong answer 0, which would beat every right one.
+    /// Settles what negative scores mean. Beside positive ones, they mark wrong answers if they are all the same or no
+    /// majority. That matters only when minimizing, where they would win.
+    pub fn seeing(self, signs: Signs) -> Self {
+        let are_marks =
+            signs.positive > 0 && (!signs.negatives_differ || signs.negative <= signs.positive);
+        let negatives = if are_marks && self.minimizes() && !self.allows_negative {
+            Negatives::Wrong
+        } else if signs.negative > 0 {
+            Negatives::Points
+        } else {
+            Negatives::Unseen
+        };
+        Self { negatives, ..self }
+    }
+
+    /// The score, if its answer is valid. Testers give a wrong answer 0 or -1, which could beat every right one.
     pub fn valid(self, score: Option<f64>) -> Option<f64> {
-        score.filter(|score| *score != 0.0 || !self.minimizes() || self.allows_zero)
+        let zero_could_win = self.minimizes() || self.negatives == Negatives::Points;
+        score.filter(|score| match *score {
+            0.0 => self.allows_zero || !zero_could_win,
+            ..0.0 => self.negatives != Negatives::Wrong,
+            _ => true,
+        })
+    }
+
+    /// How many of the scores are those of wrong answers: zeros, and negative ones.
+    pub fn wrong(self, signs: Signs) -> [u32; 2] {
+        [(0.0, signs.zeros), (-1.0, signs.negative)]
+            .map(|(score, count)| count * u32::from(self.valid(Some(score)).is_none()))
     }
 
     pub fn better(self, one: f64, other: f64) -> f64 {
@@ -90,10 +162,19 @@ impl Rules {
             (true, ..) => (best + 1.0) / (score + 1.0),
             (false, true, true) => score / best,
             (false, true, false) => 1.0,
+            (false, false, false) if self.allows_zero => 1.0,
+            // More than an invalid answer earns, and less than any positive score.
+            (false, false, true) if self.allows_zero => f64::EPSILON,
             (false, false, _) => 0.0,
         };
         Some(100.0 * ratio)
     }
+}
+
+pub fn negatives_warning(count: u32) -> Option<String> {
+    (count > 0).then(|| {
+        format!("{count} negative scores among positive ones count as wrong answers; see --allow-negative")
+    })
 }
 
 #[cfg(test)]
@@ -119,6 +200,7 @@ mod tests {
             let rules = Rules {
                 direction: Some(direction),
                 allows_zero,
+                ..Rules::default()
             };
             let share = rules.share(score, best);
             assert_eq!(share, expected, "{rules:?} {score:?} {best:?}");

@@ -52,6 +52,7 @@ pub struct Run {
     /// How many runners take cases.
     working: Cell<usize>,
     has_had_runner: Cell<bool>,
+    has_warned_of_cores: Cell<bool>,
     /// The last error that was answered with another attempt. It is shown while runners are missing.
     trouble: RefCell<String>,
     uploads: Semaphore,
@@ -114,6 +115,7 @@ impl Run {
             pods: RefCell::default(),
             working: Cell::default(),
             has_had_runner: Cell::default(),
+            has_warned_of_cores: Cell::default(),
             trouble: RefCell::default(),
             uploads: Semaphore::new(UPLOADS_MAX),
             changed: Notify::new(),

@@ -10,6 +10,7 @@ mod session;
 mod slot;
 mod workspace;
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -71,6 +72,14 @@ pub fn run_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
     Some(ExitCode::FAILURE)
 }
 
+/// The machine's cores, if the system shows them. Two hardware threads of one core count once.
+pub(crate) fn physical_cores() -> Option<usize> {
+    let processors = fs::read_dir("/sys/devices/system/cpu").ok()?.flatten();
+    let siblings = |cpu: fs::DirEntry| fs::read(cpu.path().join("topology/thread_siblings_list"));
+    let cores: BTreeSet<_> = processors.flat_map(siblings).collect();
+    (!cores.is_empty()).then_some(cores.len())
+}
+
 /// Where a volume of the pod is. The process runtime has a folder of links instead of mounts.
 fn mounted(path: &str) -> PathBuf {
     let mut root = std::env::var_os("CONTAINER_SANDBOX_MOUNT_POINT").unwrap_or_default();
@@ -88,6 +97,7 @@ fn run_step(step: &str) -> anyhow::Result<()> {
     };
     match step {
         "slot" => runtime()?.block_on(slot::serve()),
+        "guard" => runtime()?.block_on(slot::guard()),
         "reserve" => Ok(()),
         "install" => install::copy_program(),
         "relay" => enter().and_then(|()| relay()),

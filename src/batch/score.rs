@@ -8,7 +8,11 @@ use serde_json::Number;
 pub const PATTERN_DEFAULT: &str = r"\bScore\s*=\s*([-+]?\.?\w+(?:[-+.,]\d\w*)*)";
 
 #[derive(Clone, Debug)]
-pub struct ScorePattern(Regex);
+pub struct ScorePattern {
+    regex: Regex,
+    /// Each match has this text, which is much faster to seek in a long log.
+    literal: String,
+}
 
 impl ScorePattern {
     pub fn new(pattern: &str) -> anyhow::Result<Self> {
@@ -17,7 +21,8 @@ impl ScorePattern {
             regex.captures_len() > 1,
             r"put the score in parentheses, as in 'total: (\d+)'"
         );
-        Ok(Self(regex))
+        let literal = leading_literal(pattern).to_owned();
+        Ok(Self { regex, literal })
     }
 
     /// The text of the first match.
@@ -25,20 +30,37 @@ impl ScorePattern {
         let text = String::from_utf8_lossy(output);
         let found = text
             .lines()
-            .find_map(|line| self.0.captures(line)?.get(1))?;
+            .find_map(|line| self.regex.captures(line)?.get(1))?;
         Some(found.as_str().trim().to_owned())
     }
 
     /// The text of the last score.
     pub fn last_in(&self, output: &[u8]) -> Option<String> {
-        String::from_utf8_lossy(output)
-            .lines()
-            .rev()
+        let text = String::from_utf8_lossy(output);
+        if !text.contains(&self.literal) {
+            return None;
+        }
+        let lines = text.lines().rev();
+        lines
+            .filter(|line| line.contains(&self.literal))
             .find_map(|line| {
-                let score = self.0.captures_iter(line).last()?.get(1)?;
+                let score = self.regex.captures_iter(line).last()?.get(1)?;
                 Some(score.as_str().trim().to_owned())
             })
     }
+}
+
+/// The plain text with which each match begins. It may be empty.
+fn leading_literal(pattern: &str) -> &str {
+    if pattern.contains('|') {
+        return "";
+    }
+    let rest = pattern.trim_start_matches('^').trim_start_matches(r"\b");
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || " :=_".contains(c);
+    let (literal, after) = rest.split_at(rest.find(|c| !is_plain(c)).unwrap_or(rest.len()));
+    // A repetition may leave the last character out, also across flags such as `(?i)`.
+    let is_optional = after.starts_with(['?', '*', '{', '+']) || after.starts_with("(?");
+    &literal[..literal.len().saturating_sub(is_optional.into())]
 }
 
 /// A finite number. Integers stay exact.
@@ -72,5 +94,21 @@ mod tests {
                 "{output}"
             );
         }
+    }
+
+    #[test]
+    fn the_search_for_plain_text_misses_no_match() {
+        for pattern in [
+            r"totals? (\d)",
+            r"sum (\d)x|none",
+            r"(?i)TOTAL (\d)",
+            r"^total (\d)",
+        ] {
+            let pattern = ScorePattern::new(pattern).unwrap();
+            let line = b"total 7 sum 7x";
+            assert_eq!(pattern.last_in(line).as_deref(), Some("7"), "{pattern:?}");
+        }
+        assert_eq!(leading_literal(PATTERN_DEFAULT), "Score");
+        assert_eq!(leading_literal(r"a(\d)|b"), "");
     }
 }

@@ -8,7 +8,7 @@ use kagero_client::output::print_stderr;
 use crate::cases::Source;
 use crate::plan::{PLAN_FILE, Plan};
 use crate::results;
-use crate::rules::Rules;
+use crate::rules::{Rules, Signs};
 use crate::summary::Summary;
 
 /// The best valid score of each case that has one.
@@ -55,6 +55,14 @@ pub fn plans(sheets: &[Sheet]) -> impl Iterator<Item = &Plan> {
 
 pub fn recorded_rules(sheets: &[Sheet]) -> Vec<Rules> {
     plans(sheets).map(|plan| plan.rules).collect()
+}
+
+pub fn signs(sheets: &[Sheet]) -> Signs {
+    let scores = sheets.iter().flat_map(|sheet| sheet.scores.values());
+    scores
+        .flatten()
+        .copied()
+        .fold(Signs::default(), Signs::with)
 }
 
 pub fn best(sheets: &[Sheet], rules: Rules) -> Best {

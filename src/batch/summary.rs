@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::results::Record;
+use crate::rules::Signs;
 
 /// A case had no core of its own if it waited for this part of its time, and for longer than a few time slices.
 const WAITED_PART_MAX: f64 = 0.1;
@@ -14,14 +15,13 @@ pub struct Summary {
     pub done: u32,
     pub failed: u32,
     scored: u32,
-    /// The testers of contests give a wrong answer the score 0.
-    zeros: u32,
+    pub signs: Signs,
     score_sum: f64,
     /// Not finite once a score is zero or less.
     log_sum: f64,
     seconds: f64,
     slowest: Option<Record>,
-    /// The cases that had no core of their own.
+    /// The cases that waited for a processor.
     crowded: u32,
     memory_bytes_max: Option<u64>,
 }
@@ -36,7 +36,7 @@ impl Summary {
         self.memory_bytes_max = self.memory_bytes_max.max(record.usage.memory_bytes);
         if let Some(score) = record.score() {
             self.scored += 1;
-            self.zeros += u32::from(score == 0.0);
+            self.signs = self.signs.with(score);
             self.score_sum += score;
             self.log_sum += score.log10();
         }
@@ -77,7 +77,7 @@ impl Summary {
         json!({
             "done": self.done,
             "failed": self.failed,
-            "zeros": self.zeros,
+            "zeros": self.signs.zeros,
             "crowded": self.crowded,
             "memoryBytesMax": self.memory_bytes_max,
             "mean": self.mean(),
@@ -90,7 +90,7 @@ impl Summary {
     pub fn figures(&self) -> impl Iterator<Item = String> {
         let slowest = self.slowest.as_ref();
         [
-            (self.zeros > 0).then(|| format!("{} scored 0", self.zeros)),
+            (self.signs.zeros > 0).then(|| format!("{} scored 0", self.signs.zeros)),
             self.mean().map(|mean| format!("mean {}", rounded(mean, 7))),
             self.mean_log10()
                 .map(|mean| format!("mean log10 {mean:.5}")),

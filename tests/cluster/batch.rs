@@ -313,6 +313,41 @@ fn local_runs_are_scored_as_in_a_contest() {
         1,
         "the scorer failed: exit code 3",
     );
+
+    let seeds = |rest: &str, code: i32, words: &str| {
+        project.expect(&format!("run --local --seeds 1-20 {rest}"), code, words);
+    };
+    let marked = "-- 'echo Score = $(({} > 10 ? -1 : 5))'";
+    seeds("--out e -- 'echo Score = 5'", 0, "mean 5,");
+    seeds(
+        &format!("--best e --out f {marked}"),
+        2,
+        "add --minimize or --maximize",
+    );
+    seeds(
+        &format!("--best e --minimize --out f {marked}"),
+        0,
+        "relative 50.000 %",
+    );
+    project.expect("compare e f", 0, "10 negative scores");
+    project.expect("compare e f", 0, "B is worse");
+    project.expect("compare e f --allow-negative", 0, "B is better");
+    project.expect(
+        "run --resume e --best e --maximize --json",
+        0,
+        "\"stopped\":null",
+    );
+    seeds(
+        "--json --out g -- false",
+        1,
+        "\"stopped\":\"the first 10 cases",
+    );
+    // Each answer is shorter than the one before.
+    seeds(
+        "--slots 1 --scorer 'echo Score = $(wc -c <{out})' --out h -- 'seq {} 20'",
+        0,
+        "mean 29.25,",
+    );
 }
 
 #[test]
@@ -350,6 +385,15 @@ fn a_local_case_meets_what_a_judge_gives_it() {
         "3/3 cases",
     );
     run(
+        "orphans",
+        "--seeds 1 --env IDS=\"$PWD/ids\" -- 'setsid sleep 600 & echo $! $$ >\"$IDS\"; kill -9 $PPID; wait'",
+        1,
+        "the process that kept it was killed",
+    );
+    let ids = project.read("ids");
+    let is_gone = |id: &&str| !PathBuf::from("/proc").join(id).exists();
+    assert_eq!(ids.split_whitespace().filter(is_gone).count(), 2, "{ids}");
+    run(
         "head",
         "--seeds 1-99999 --json -- 'echo Score = 1' 2>said | head -n 1",
         0,
@@ -370,5 +414,12 @@ fn a_local_case_meets_what_a_judge_gives_it() {
         "--seeds 1 --build 'echo no such header >&2; false' -- ./built",
         1,
         "exit code 1\nno such header",
+    );
+    project.write("old.o", b"\x7fELF of an earlier build");
+    run(
+        "e",
+        "--seeds 1 --send old.o --build 'test main.txt -nt old.o && cp main.txt built' -- ./built",
+        0,
+        "mean 6,",
     );
 }

@@ -38,6 +38,18 @@ pub fn is_compiled(head: &[u8]) -> bool {
     magics.iter().any(|magic| head.starts_with(*magic))
 }
 
+/// Whether the file has machine code, an archive of such, LLVM's bitcode, or a precompiled header.
+pub fn is_from_compiler(head: &[u8]) -> bool {
+    let magics: [&[u8]; 5] = [
+        b"!<arch>\n",
+        b"BC\xc0\xde",
+        b"\xde\xc0\x17\x0b",
+        b"gpch",
+        b"CPCH",
+    ];
+    is_compiled(head) || magics.iter().any(|magic| head.starts_with(magic))
+}
+
 /// Where the program header is that names the dynamic loader.
 fn loader_header(head: &[u8]) -> Option<usize> {
     architecture(head)?;

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::estimate::{Estimate, Verdict, mean};
-use crate::rules::Rules;
+use crate::rules::{Rules, Signs};
 use crate::summary::finite;
 
 pub struct Standings {
@@ -11,8 +11,10 @@ pub struct Standings {
     pub valid: Vec<Vec<Option<f64>>>,
     /// For each run and case; more is better.
     earned: Vec<Vec<f64>>,
-    /// Whether `earned` has shares. If a score is negative it has points, and an invalid answer gets the fewest of all.
+    /// Whether `earned` has shares. If a score is negative it has points, and an invalid answer gets fewer than any valid one.
     pub has_shares: bool,
+    /// How many negative scores count as wrong answers.
+    pub wrong_negatives: u32,
 }
 
 /// The figures of one run for some cases.
@@ -35,6 +37,10 @@ pub struct Standing {
 impl Standings {
     /// `scores` has the same cases for each run.
     pub fn new(scores: &[Vec<Option<f64>>], rules: Rules) -> Self {
+        let all = scores.iter().flatten().flatten().copied();
+        let signs = all.fold(Signs::default(), Signs::with);
+        let rules = rules.seeing(signs);
+        let [_, wrong_negatives] = rules.wrong(signs);
         let valid: Vec<Vec<_>> = scores
             .iter()
             .map(|run| run.iter().map(|score| rules.valid(*score)).collect())
@@ -55,8 +61,11 @@ impl Standings {
         let earned = shares.unwrap_or_else(|| {
             let points = |score: &f64| score * rules.sign();
             let all = valid.iter().flatten().flatten().map(points);
-            let fewest = all.fold(f64::INFINITY, f64::min);
-            let earn = |score: &Option<f64>| score.as_ref().map_or(fewest, points);
+            let fewest = all.clone().fold(f64::INFINITY, f64::min);
+            let span = all.fold(fewest, f64::max) - fewest;
+            // One of the two is above zero, because a score is negative.
+            let invalid = fewest - span.max(fewest.abs());
+            let earn = |score: &Option<f64>| score.as_ref().map_or(invalid, points);
             valid
                 .iter()
                 .map(|run| run.iter().map(earn).collect())
@@ -66,6 +75,7 @@ impl Standings {
             valid,
             earned,
             has_shares,
+            wrong_negatives,
         }
     }
 
@@ -103,7 +113,7 @@ mod tests {
     fn second(scores: &[Vec<Option<f64>>], direction: Direction) -> Standing {
         let rules = Rules {
             direction: Some(direction),
-            allows_zero: false,
+            ..Rules::default()
         };
         let cases: Vec<_> = (0..scores[0].len()).collect();
         Standings::new(scores, rules).among(&cases).remove(1)
@@ -154,6 +164,42 @@ mod tests {
                 (Some(Verdict::Worse), 32, 8)
             );
             assert_eq!(standing.relative, (offset > 0.0).then_some(80.0));
+        }
+    }
+
+    #[test]
+    fn with_negative_scores_an_invalid_answer_still_earns_least() {
+        use Direction::{Maximize, Minimize};
+        for (direction, right, wrong, count) in [
+            (Minimize, 100.0, Some(-1.0), 8),
+            (Minimize, 100.0, Some(-1.0), 40),
+            (Maximize, -100.0, Some(0.0), 8),
+            (Maximize, -5.0, None, 39),
+            (Minimize, -5.0, None, 39),
+        ] {
+            let (a, mut b) = (vec![Some(right); 40], vec![Some(right); 40]);
+            b[..count].fill(wrong);
+            let standing = second(&[a, b], direction);
+            assert_eq!(
+                (standing.verdict, standing.invalid, standing.losses),
+                (Some(Verdict::Worse), count, count),
+                "{direction:?} {right} {wrong:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn allowed_scores_beat_a_failure() {
+        for (direction, low) in [(Direction::Maximize, 0.0), (Direction::Minimize, -1.0)] {
+            let rules = Rules {
+                direction: Some(direction),
+                allows_zero: true,
+                allows_negative: true,
+                ..Rules::default()
+            };
+            let scores = [None, Some(low), Some(9.0)].map(|score| vec![score; 2]);
+            let standing = &Standings::new(&scores, rules).among(&[0, 1])[1];
+            assert_eq!((standing.invalid, standing.wins), (0, 2), "{direction:?}");
         }
     }
 }

@@ -14,6 +14,7 @@ use crate::cases::Cases;
 use crate::prepare::{Prepared, RunArgs};
 use crate::protocol::{Case, Outcome, Setup};
 use crate::results::{Record, Results};
+use crate::rules::negatives_warning;
 use crate::summary::{Summary, printable, rounded};
 
 /// If so many cases at the head of a run all fail, the command is probably wrong.
@@ -47,7 +48,6 @@ pub struct Course {
 
 /// What the finished cases earn by the run's rules.
 struct Earnings {
-    invalid: u32,
     /// The sum of the shares. `None` without `--best`, and once a score is negative.
     shares: Option<f64>,
 }
@@ -55,8 +55,6 @@ struct Earnings {
 impl Earnings {
     fn add(&mut self, record: &Record, prepared: &Prepared) {
         let (rules, score) = (prepared.plan.rules, record.score());
-        let is_wrong = score.is_some() && rules.valid(score).is_none();
-        self.invalid += u32::from(is_wrong || record.error.is_some());
         let share = rules.share(score, prepared.best.get(&record.case).copied());
         self.shares = self.shares.zip(share).map(|(sum, share)| sum + share);
     }
@@ -73,7 +71,6 @@ impl Course {
         } = &prepared;
         let (mut summary, mut is_done) = (Summary::default(), vec![false; cases.count() as usize]);
         let mut earnings = Earnings {
-            invalid: 0,
             shares: (!plan.best.is_empty()).then_some(0.0),
         };
         let results = Results::open(folder, plan, &mut |record| {
@@ -199,7 +196,8 @@ impl Course {
         elapsed: Duration,
         cost: Option<f64>,
     ) -> anyhow::Result<()> {
-        self.print_summary(elapsed.as_secs_f64(), cost);
+        let stopped = outcome.as_ref().err().map(|error| format!("{error:#}"));
+        self.print_summary(elapsed.as_secs_f64(), cost, stopped.as_deref());
         let (folder, summary) = (self.prepared.folder.display(), self.summary.borrow());
         let failed = summary.failed;
         outcome.map_err(|error| {
@@ -216,16 +214,21 @@ impl Course {
         Ok(())
     }
 
-    fn print_summary(&self, seconds: f64, cost: Option<f64>) {
+    fn print_summary(&self, seconds: f64, cost: Option<f64>, stopped: Option<&str>) {
         let (summary, earnings) = (self.summary.borrow(), self.earnings.borrow());
         let total = self.prepared.cases.count();
         // A case that has not run has no valid answer either.
         let relative = earnings.shares.map(|sum| sum / f64::from(total));
-        let wrong = earnings.invalid - summary.failed;
+        let rules = match &self.prepared.plan {
+            plan if plan.best.is_empty() => plan.rules.seeing(summary.signs),
+            plan => plan.rules,
+        };
+        let [zeros, negative] = rules.wrong(summary.signs);
         let warnings = [
             summary.crowding(),
-            (wrong > 0).then(|| {
-                format!("{wrong} cases scored 0. They are wrong answers that lower the mean; see --best and --allow-zero")
+            negatives_warning(negative),
+            (zeros > 0).then(|| {
+                format!("{zeros} cases scored 0. They are wrong answers that flatter the mean; see --best and --allow-zero")
             }),
             (relative.is_none() && !self.prepared.plan.best.is_empty())
                 .then(|| "a score is negative, so the run has no relative score".to_owned()),
@@ -237,7 +240,9 @@ impl Course {
             let mut figures = summary.to_json();
             (figures["total"], figures["cost"], figures["seconds"]) =
                 (json!(total), json!(cost), json!(seconds));
-            (figures["relative"], figures["invalid"]) = (json!(relative), json!(earnings.invalid));
+            (figures["relative"], figures["invalid"]) =
+                (json!(relative), json!(summary.failed + zeros + negative));
+            figures["stopped"] = json!(stopped);
             return print(format_args!("{}\n", json!({"summary": figures})));
         }
         let mut parts = vec![format!(

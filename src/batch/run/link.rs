@@ -96,6 +96,24 @@ pub async fn keep(run: &Run, pod: &str, node: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A warning, if a node runs more cases than it has cores. On two threads of one core, neither case sees a wait.
+fn sharing(node: &str, cases: usize, cores: Option<usize>) -> Option<String> {
+    let cores = cores.filter(|cores| cases > *cores)?;
+    Some(format!(
+        "warning: on {node}, {cases} cases at once share {cores} cores, so each is slower; lower --slots or --runners if time matters"
+    ))
+}
+
+/// Once the line has worked on a runner, its failure on another is that runner's trouble.
+fn build_loss(failure: String, has_worked: bool) -> Loss {
+    let failure = BuildFailed(failure);
+    if has_worked {
+        Loss::Broken(failure.to_string())
+    } else {
+        Loss::Fatal(anyhow!(failure))
+    }
+}
+
 impl Link<'_> {
     fn enter(&self, stage: Stage) {
         let was_working = self.stage.replace(stage) == Stage::Working;
@@ -129,6 +147,7 @@ impl Link<'_> {
             version: VERSION,
             has_bundle,
             revision,
+            cores,
         } = reader.next().await?
         else {
             return Err(Loss::Fatal(anyhow!(
@@ -142,6 +161,7 @@ impl Link<'_> {
                 self.node
             )));
         }
+        self.check_cores(cores);
         let sending = async {
             match self.send(&mut writer, has_bundle).await {
                 Err(Loss::Fatal(error)) => Err(Loss::Fatal(error)),
@@ -153,6 +173,16 @@ impl Link<'_> {
             biased;
             loss = self.receive(&mut reader) => loss,
             loss = sending => loss,
+        }
+    }
+
+    fn check_cores(&self, cores: Option<usize>) {
+        let (run, pods) = (self.run, self.run.pods.borrow());
+        let runners = pods.running().filter(|(_, node)| *node == self.node);
+        if let Some(warning) = sharing(self.node, runners.count() * run.setup.slots, cores)
+            && !run.has_warned_of_cores.replace(true)
+        {
+            run.course.screen.note(&warning);
         }
     }
 
@@ -171,7 +201,7 @@ impl Link<'_> {
                 Report::Leaving => return Err(Loss::Cut("its pod was stopped".to_owned())),
                 Report::Broken(problem) => return Err(Loss::Broken(problem)),
                 Report::BuildFailed(failure) => {
-                    return Err(Loss::Fatal(anyhow!(BuildFailed(failure))));
+                    return Err(build_loss(failure, self.run.has_had_runner.get()));
                 }
                 Report::Hello { .. } | Report::Finished(_) => {
                     return Err(Loss::Cut("it answered what was not asked".to_owned()));
@@ -248,5 +278,27 @@ impl Link<'_> {
             encode(&Order::Case(run.course.case(index)?), bytes);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_build_ends_the_run_only_if_none_has_worked() {
+        let loss = |has_worked| build_loss("exit code 137".to_owned(), has_worked);
+        assert!(matches!(loss(false), Loss::Fatal(error) if error.is::<BuildFailed>()));
+        assert!(matches!(loss(true), Loss::Broken(problem) if problem.contains("137")));
+    }
+
+    #[test]
+    fn more_cases_than_cores_get_a_warning() {
+        let warning = sharing("n1", 4, Some(2)).unwrap();
+        assert!(warning.contains("on n1, 4 cases at once share 2 cores"));
+        assert_eq!(
+            (sharing("n1", 2, Some(2)), sharing("n1", 4, None)),
+            (None, None)
+        );
     }
 }

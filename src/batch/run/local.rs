@@ -1,12 +1,11 @@
 //! `--local`: runs the cases in slots on this machine. As on a runner, they see only the sent files.
 
-use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::{fs, io};
 
 use anyhow::{Context, anyhow};
-use futures::future::{join_all, try_join_all};
+use futures::future::{join_all, try_join, try_join_all};
 use kagero_client::output::print_stderr;
 use tokio::time::sleep;
 
@@ -15,7 +14,7 @@ use super::queue::Hand;
 use super::{SHOW_INTERVAL, stop_signal};
 use crate::bundle;
 use crate::protocol::{Outcome, Setup};
-use crate::runner::{Duty, Keeper, Killed};
+use crate::runner::{Duty, Keeper, Killed, physical_cores};
 
 /// In the run's folder, whose lock protects it.
 const WORK_FOLDER: &str = ".work";
@@ -85,15 +84,24 @@ async fn run_all(
     }
     let next = || course.queue.borrow_mut().deal(&mut Hand::new(), 1);
     let feed = async |(number, keeper): (usize, &mut Keeper)| {
-        while let Some(index) = next() {
-            let outcome = match keeper.run(course.case(index)?).await {
+        let mut run_next = async || {
+            let Some(index) = next() else {
+                return Ok(None);
+            };
+            match keeper.run(course.case(index)?).await {
                 Err(error) if error.is::<Killed>() => {
                     *keeper = Keeper::start(setup, folder, Duty::Cases(number)).await?;
-                    Outcome::lost(index, Killed.to_string())
+                    Ok(Some(Outcome::lost(index, Killed.to_string())))
                 }
-                outcome => outcome?,
-            };
-            course.record(NODE, &outcome)?;
+                outcome => outcome.map(Some),
+            }
+        };
+        let mut finished = run_next().await?;
+        while let Some(outcome) = finished {
+            // The slot gets its next case first. If that fails, this result is still saved.
+            let running = async { Ok(run_next().await) };
+            let saving = async move { course.record(NODE, &outcome) };
+            finished = try_join(running, saving).await?.0?;
         }
         anyhow::Ok(())
     };
@@ -101,14 +109,8 @@ async fn run_all(
     try_join_all(slots).await.map(drop)
 }
 
-/// The cores that this process may use. Two hardware threads of one core count once, where the system shows them.
+/// The cores that this process may use.
 fn cores() -> usize {
     let allowed = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let processors = fs::read_dir("/sys/devices/system/cpu");
-    let siblings = |cpu: fs::DirEntry| fs::read(cpu.path().join("topology/thread_siblings_list"));
-    let processors = processors.into_iter().flatten().flatten();
-    match processors.flat_map(siblings).collect::<BTreeSet<_>>().len() {
-        0 => allowed,
-        cores => cores.min(allowed),
-    }
+    physical_cores().map_or(allowed, |cores| cores.min(allowed))
 }

@@ -42,10 +42,12 @@ impl Keeper {
         } else {
             Command::new(std::env::current_exe()?)
         };
+        let is_guarded = setup.is_local && cfg!(target_os = "linux");
+        let step = if is_guarded { "guard" } else { "slot" };
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         // In a group of its own it outlives Ctrl-C, and can clean up.
         let process = command
-            .args([SUBCOMMAND, "slot"])
+            .args([SUBCOMMAND, step])
             .current_dir(work)
             .process_group(0)
             .stdin(OwnedFd::from(theirs))

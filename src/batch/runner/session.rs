@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::channel::receive;
-use super::{Duty, KILLED_DELAY, Keeper, Killed, mounted};
+use super::{Duty, KILLED_DELAY, Keeper, Killed, mounted, physical_cores};
 use crate::bundle::{self, BIN};
 use crate::protocol::{HEARTBEAT_INTERVAL, Order, REVISION, Report, VERSION, encode};
 
@@ -98,6 +98,7 @@ async fn obey(
             version: VERSION,
             has_bundle,
             revision: REVISION,
+            cores: physical_cores(),
         })
         .await?;
     let mut packed = File::create(work.join(PACKED))?;
@@ -132,7 +133,7 @@ async fn obey(
                         let mut builder = Keeper::start(&setup, work, Duty::Build).await?;
                         if let Some(failure) = builder.build().await? {
                             reports.send(Report::BuildFailed(failure)).await?;
-                            continue;
+                            return Ok(Ended::Dismissed);
                         }
                         fs::write(work.join(BUILT_MARK), "")?;
                     }

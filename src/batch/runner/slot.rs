@@ -16,10 +16,12 @@ use std::os::fd::AsFd;
 use anyhow::Context;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::launch::Launcher;
 use self::step::Bench;
+use super::SUBCOMMAND;
 use super::channel::Channel;
 use crate::protocol::Setup;
 
@@ -39,6 +41,19 @@ pub enum Duty {
 
 /// An error is the slot's trouble, not its task's.
 pub type Answer<T> = Result<T, String>;
+
+/// Runs a slot, and ends what that leaves if it is killed. On a runner, the end of the container does this.
+///
+/// This process has no other descendants. It shares the slot's socket, so the keeper learns of the end only afterwards.
+pub async fn guard() -> anyhow::Result<()> {
+    machine::adopt_orphans().context("becoming a subreaper")?;
+    let mut slot = Command::new(std::env::current_exe()?);
+    slot.args([SUBCOMMAND, "slot"]).process_group(0);
+    slot.status()
+        .await
+        .context("starting a slot; try fewer --slots")?;
+    Ok(family::end_all().await?)
+}
 
 pub async fn serve() -> anyhow::Result<()> {
     let mut channel = Channel::new(io::stdin().as_fd().try_clone_to_owned()?.into())?;

@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -62,7 +64,10 @@ pub async fn end_all() -> io::Result<()> {
 
 /// The processor time of all descendants that were reaped so far, in ticks.
 pub fn reaped_ticks() -> Option<u64> {
-    let stat = stat(&"self");
+    static STAT: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/stat").ok());
+    let mut bytes = [0; FILE_BYTES_MAX];
+    let length = STAT.as_ref()?.read_at(&mut bytes, 0).ok()?;
+    let stat = String::from_utf8_lossy(&bytes[..length]);
     let fields = CHILDREN_TIME_FIELDS.into_iter();
     fields.map(|position| field(&stat, position)).sum()
 }

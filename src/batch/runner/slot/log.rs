@@ -1,21 +1,49 @@
 //! [`Log`]: an output of which only the beginning and the end are kept if it is long.
 
 use crate::protocol::OUTPUT_BYTES_MAX;
+use crate::score::ScorePattern;
 
 /// What stays at each end of a log that is longer than [`OUTPUT_BYTES_MAX`].
 const KEPT_BYTES: usize = 1 << 20;
 
 #[derive(Default)]
-pub struct Log {
+pub struct Log<'a> {
     bytes: Vec<u8>,
     /// How many are missing after the first [`KEPT_BYTES`].
     left_out: usize,
+    pattern: Option<&'a ScorePattern>,
+    /// Where the bytes begin that were not searched for a score, and the last score before them.
+    searched: usize,
+    earlier_score: Option<String>,
 }
 
-impl Log {
+impl<'a> Log<'a> {
+    pub fn new(pattern: Option<&'a ScorePattern>) -> Self {
+        Self {
+            pattern,
+            ..Self::default()
+        }
+    }
+
+    /// The last score of all that was pushed.
+    pub fn score(&self) -> Option<String> {
+        self.score_before(self.bytes.len())
+    }
+
+    fn score_before(&self, end: usize) -> Option<String> {
+        let score = self.pattern?.last_in(&self.bytes[self.searched..end]);
+        score.or_else(|| self.earlier_score.clone())
+    }
+
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
         if self.bytes.len() > OUTPUT_BYTES_MAX {
+            // The unfinished line is searched later. If it is too long to stay whole, it is searched now too.
+            let tail = self.bytes.len() - KEPT_BYTES;
+            let last_break = self.bytes[tail..].iter().rposition(|byte| *byte == b'\n');
+            let end = last_break.map_or(self.bytes.len(), |position| tail + position);
+            self.earlier_score = self.score_before(end);
+            self.searched = KEPT_BYTES + last_break.unwrap_or(0);
             self.shorten();
         }
     }
@@ -65,5 +93,24 @@ mod tests {
         assert!(text.len() < 3 * KEPT_BYTES);
         let whole = head.len() + count.parse::<usize>().unwrap() + tail.len();
         assert_eq!(whole, 11 + 20 * lines.len());
+    }
+
+    #[test]
+    fn the_last_score_counts_wherever_it_is() {
+        let pattern = ScorePattern::new(crate::score::PATTERN_DEFAULT).unwrap();
+        let long = format!("{}\n", "x".repeat(1023)).repeat(OUTPUT_BYTES_MAX >> 10);
+        let (long, half) = (long.as_str(), &long[..OUTPUT_BYTES_MAX / 2]);
+        for pieces in [
+            ["Score = 1\n", half, "Score = 23\n", long, long],
+            ["Score = 1\n", long, "Score = 4\n", half, "Score = 23"],
+            [long, "Score = 2", "3\n", long, "\n"],
+        ] {
+            let mut log = Log::new(Some(&pattern));
+            for piece in pieces {
+                log.push(piece.as_bytes());
+            }
+            assert!(log.is_shortened());
+            assert_eq!(log.score().as_deref(), Some("23"));
+        }
     }
 }

@@ -9,6 +9,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::Context;
+use rustix::fs::{Mode, OFlags};
 use rustix::process::Signal;
 use tokio::process::Command;
 use tokio::time::sleep;
@@ -44,10 +45,10 @@ pub async fn build(launcher: &Launcher) -> anyhow::Result<Option<String>> {
     let mut command = Command::new("sh");
     command.args(["-c", &format!("exec 2>&1; {line}")]);
     command.current_dir(&files).stdin(Stdio::null());
-    let ended = supervise(command, BUILD_TIME_MAX, Stdout::Log).await?;
+    let ended = finish(launcher, command, BUILD_TIME_MAX, Stdout::Log, None).await?;
     bundle::set_writable(&files, false)?;
     Ok(failure(&ended.end, BUILD_TIME_MAX).map(|reason| {
-        let output = [ended.stdout, ended.stderr.finish()].concat();
+        let output = [ended.stdout.finish(), ended.stderr.finish()].concat();
         let output = String::from_utf8_lossy(&output);
         let mut lines: Vec<_> = output.lines().map(|line| format!("{line:.300}")).collect();
         if lines.len() > 2 * BUILD_LINES_MAX {
@@ -56,6 +57,21 @@ pub async fn build(launcher: &Launcher) -> anyhow::Result<Option<String>> {
         }
         format!("{reason}\n{}", lines.join("\n"))
     }))
+}
+
+async fn finish<'a>(
+    launcher: &Launcher,
+    command: Command,
+    limit: Duration,
+    kind: Stdout,
+    pattern: Option<&'a ScorePattern>,
+) -> io::Result<Ended<'a>> {
+    let ended = supervise(command, limit, kind, pattern).await?;
+    let is_end = |signal: &Signal| ended.end == End::Exited(128 + signal.as_raw());
+    if !launcher.setup.is_local && [Signal::KILL, Signal::TERM].iter().any(is_end) {
+        sleep(KILLED_DELAY).await;
+    }
+    Ok(ended)
 }
 
 fn failure(end: &End, limit: Duration) -> Option<String> {
@@ -92,31 +108,38 @@ impl<'a> Bench<'a> {
         let restored = self.workspace.restore(&self.directory);
         restored.context("cleaning the working directory")?;
         let solver = self.solver(&case).context("saving the input")?;
+        let pattern = self.pattern.as_ref();
+        let own_pattern = pattern.filter(|_| setup.scorer.is_none());
+        let solved = finish(
+            self.launcher,
+            solver,
+            setup.timeout,
+            Stdout::Answer,
+            own_pattern,
+        )
+        .await?;
+        let mut score = solved.score();
         let Ended {
             mut end,
             seconds,
             usage,
             stdout,
             mut stderr,
-        } = self.finish(solver, setup.timeout, Stdout::Answer).await?;
-        let mut score = None;
+        } = solved;
+        let stdout = stdout.finish();
         if let Some(line) = &setup.scorer
             && end == End::Exited(0)
         {
             let scorer = self.scorer(line, &case, &stdout);
             let scorer = scorer.context("saving the answer for the scorer")?;
-            let scored = self.finish(scorer, SCORER_TIME_MAX, Stdout::Log).await?;
-            let log = scored.stderr.finish();
-            score = self.score(&scored.stdout, &log);
-            stderr.push(&scored.stdout);
-            stderr.push(&log);
+            let scored =
+                finish(self.launcher, scorer, SCORER_TIME_MAX, Stdout::Log, pattern).await?;
+            score = scored.score();
+            stderr.push(&scored.stdout.finish());
+            stderr.push(&scored.stderr.finish());
             if let Some(reason) = failure(&scored.end, SCORER_TIME_MAX) {
                 end = End::Failed(format!("the scorer failed: {reason}"));
             }
-        }
-        let stderr = stderr.finish();
-        if setup.scorer.is_none() {
-            score = self.score(&stdout, &stderr);
         }
         Ok(Outcome {
             index: case.index,
@@ -125,28 +148,14 @@ impl<'a> Bench<'a> {
             usage,
             score,
             stdout: stdout.into(),
-            stderr: stderr.into(),
+            stderr: stderr.finish().into(),
         })
-    }
-
-    async fn finish(&self, command: Command, limit: Duration, kind: Stdout) -> io::Result<Ended> {
-        let ended = supervise(command, limit, kind).await?;
-        let is_end = |signal: &Signal| ended.end == End::Exited(128 + signal.as_raw());
-        if !self.launcher.setup.is_local && [Signal::KILL, Signal::TERM].iter().any(is_end) {
-            sleep(KILLED_DELAY).await;
-        }
-        Ok(ended)
-    }
-
-    fn score(&self, stdout: &[u8], stderr: &[u8]) -> Option<String> {
-        let pattern = self.pattern.as_ref()?;
-        pattern.last_in(stdout).or_else(|| pattern.last_in(stderr))
     }
 
     fn solver(&self, case: &Case) -> anyhow::Result<Command> {
         let words = self.launcher.setup.command.split_first();
         let (program, arguments) = words.context("the command is empty")?;
-        let mut command = self.command(program, case, &case.input)?;
+        let mut command = self.command(program, case, in_memory(&case.input)?);
         for word in arguments {
             command.arg(self.filled(word, case)?);
         }
@@ -162,11 +171,15 @@ impl<'a> Bench<'a> {
         ] {
             if line.contains(mark) {
                 let path = self.directory.with_extension(variable);
-                write_anew(&path, bytes)?;
+                overwrite(&path, bytes)?;
                 files.push((mark, variable, path));
             }
         }
         let path_of = |word: &str| files.iter().find(|(mark, ..)| *mark == word);
+        let input = match path_of("{out}") {
+            Some((.., path)) => File::open(path)?,
+            None => in_memory(answer)?,
+        };
         let is_plain = |word: &&str| {
             let is_plain = |c: char| c.is_ascii_alphanumeric() || "./_-".contains(c);
             path_of(word).is_some() || word.chars().all(is_plain)
@@ -181,12 +194,12 @@ impl<'a> Bench<'a> {
                 Some((.., path)) => OsString::from(path),
                 None => word.into(),
             };
-            let mut command = self.command(program, case, answer)?;
+            let mut command = self.command(program, case, input);
             command.args(arguments.iter().map(argument));
             return Ok(command);
         }
         // As variables, paths stay text whatever they contain.
-        let (mut command, mut script) = (self.command("sh", case, answer)?, line.clone());
+        let (mut command, mut script) = (self.command("sh", case, input), line.clone());
         for (mark, variable, path) in &files {
             script = script.replace(mark, &format!("\"${variable}\""));
             command.env(variable, path);
@@ -206,15 +219,29 @@ impl<'a> Bench<'a> {
         Ok(word.replace("{}", INPUT_FILE))
     }
 
-    fn command(&self, program: &str, case: &Case, input: &[u8]) -> io::Result<Command> {
-        // A file, as with `< input`: fast solvers map their input, or ask for its size.
-        let file: File = unnamed_file()?;
-        file.write_all_at(input, 0)?;
+    fn command(&self, program: &str, case: &Case, input: File) -> Command {
         let mut command = self.launcher.command(program);
         command.env("KAGERO_CASE", &case.name);
-        command.current_dir(&self.directory).stdin(file);
-        Ok(command)
+        command.current_dir(&self.directory).stdin(input);
+        command
     }
+}
+
+/// A file, as with `< input`: fast solvers map their input, or ask for its size.
+fn in_memory(bytes: &[u8]) -> io::Result<File> {
+    let file = unnamed_file()?;
+    file.write_all_at(bytes, 0)?;
+    Ok(file)
+}
+
+/// Reuses the last case's file, which costs no more than one in memory. A scorer may have replaced or protected it.
+fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let Ok(file) = rustix::fs::open(path, flags, Mode::empty()).map(File::from) else {
+        return write_anew(path, bytes);
+    };
+    file.write_all_at(bytes, 0)?;
+    file.set_len(bytes.len() as u64)
 }
 
 /// ext4 writes a file to the disk at once if it was truncated, so the old one is removed.

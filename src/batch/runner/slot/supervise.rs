@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::family;
 use super::log::Log;
 use crate::protocol::{End, OUTPUT_BYTES_MAX, Usage};
+use crate::score::ScorePattern;
 
 /// A pipe ends with the processes, unless one of them has passed it to a stranger.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
@@ -28,13 +29,19 @@ pub enum Stdout {
     Log,
 }
 
-pub struct Ended {
+pub struct Ended<'a> {
     pub end: End,
     pub seconds: f64,
     /// Only of a command that prints an answer.
     pub usage: Usage,
-    pub stdout: Vec<u8>,
-    pub stderr: Log,
+    pub stdout: Log<'a>,
+    pub stderr: Log<'a>,
+}
+
+impl Ended<'_> {
+    pub fn score(&self) -> Option<String> {
+        self.stdout.score().or_else(|| self.stderr.score())
+    }
 }
 
 /// Kills a process group when it is dropped.
@@ -48,8 +55,14 @@ impl Drop for Group {
 }
 
 /// An error is the slot's trouble, not the command's.
-pub async fn supervise(mut command: Command, limit: Duration, kind: Stdout) -> io::Result<Ended> {
-    let (mut stdout, mut stderr, mut usage) = (Log::default(), Log::default(), Usage::default());
+pub async fn supervise(
+    mut command: Command,
+    limit: Duration,
+    kind: Stdout,
+    pattern: Option<&ScorePattern>,
+) -> io::Result<Ended<'_>> {
+    let (mut stdout, mut stderr, mut usage) =
+        (Log::new(pattern), Log::new(pattern), Usage::default());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let is_solver = kind == Stdout::Answer;
     let ticks = is_solver.then(family::reaped_ticks).flatten();
@@ -61,7 +74,7 @@ pub async fn supervise(mut command: Command, limit: Duration, kind: Stdout) -> i
                 end: not_started(&command, &error),
                 seconds: 0.0,
                 usage,
-                stdout: Vec::new(),
+                stdout,
                 stderr,
             });
         }
@@ -116,14 +129,14 @@ pub async fn supervise(mut command: Command, limit: Duration, kind: Stdout) -> i
         end,
         seconds,
         usage,
-        stdout: stdout.finish(),
+        stdout,
         stderr,
     })
 }
 
 async fn collect(
     pipe: &mut (impl AsyncRead + Unpin),
-    log: &mut Log,
+    log: &mut Log<'_>,
     flooded: Option<&Notify>,
 ) -> io::Result<()> {
     let mut piece = Vec::with_capacity(READ_BYTES);
