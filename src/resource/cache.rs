@@ -332,6 +332,12 @@ impl Cache {
         T::table(self).objects.get(key).map(Entry::object)
     }
 
+    /// A pod, for a reader whose looks must not keep it decoded.
+    #[doc(hidden)]
+    pub fn peek_pod(&self, key: &ObjectKey) -> Option<Arc<Pod>> {
+        self.pods.objects.get(key).map(Entry::peek)
+    }
+
     /// All objects of a kind, ordered by key.
     pub fn list<T: Cached>(&self) -> impl Iterator<Item = (&ObjectKey, &Arc<T>)> {
         self.list_after(None)

@@ -494,7 +494,7 @@ fn parse_leaf(word: &str, type_names: &[&str]) -> Option<Leaf> {
 }
 
 pub mod always;
-mod cursor;
+pub(crate) mod cursor;
 pub mod document;
 pub mod json;
 pub mod later;

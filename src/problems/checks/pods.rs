@@ -144,7 +144,7 @@ pub(super) fn diagnose(
             findings,
             object,
             key,
-            pod: cache.get::<Pod>(key)?,
+            pod: &*cache.peek_pod(key)?,
         };
         Some(diagnosis.finding())
     });

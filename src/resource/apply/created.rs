@@ -9,6 +9,7 @@ use super::compare::has_parts;
 use super::managers::SERVER_FIELDS;
 use super::{ValueType, Writer};
 use crate::limits::KEY_BYTES_MAX;
+use crate::plan::codec::write_text;
 use crate::request::time;
 
 /// Enough for most objects.
@@ -155,8 +156,10 @@ fn put_child(
 
 /// Writes both parts as one string. `prefix` needs no escapes.
 fn put_text(out: &mut Vec<u8>, prefix: &str, text: &str) {
-    let start = out.len() + 1;
-    serde_json::to_writer(&mut *out, text).expect("writing JSON to memory cannot fail");
+    // The text's opening quote and the prefix change places.
+    let start = out.len();
     out.extend_from_slice(prefix.as_bytes());
-    out[start..].rotate_right(prefix.len());
+    write_text(out, text);
+    out[start] = b'"';
+    out[start + 1..=start + prefix.len()].copy_from_slice(prefix.as_bytes());
 }

@@ -5,6 +5,7 @@ use serde_json::{Map, Value};
 
 use crate::custom::structure::{self, Schema};
 use crate::kinds::info::KindInfo;
+use crate::plan::codec::write_text;
 use crate::schema::json::without_zero_fraction;
 use crate::schema::{self, Ownership, Shape, Type};
 
@@ -159,6 +160,17 @@ impl<'a> ValueType<'a> {
         match self.list() {
             ListType::Atomic => None,
             ListType::Set => Some(format!("v:{}", without_zero_fraction(item))),
+            // Nearly all lists have one key, which is a name.
+            ListType::Map(KeyNames::Joined(name)) if item[name].is_string() => {
+                let text = item[name].as_str()?;
+                let mut step = Vec::with_capacity(name.len() + text.len() + 16);
+                for part in [&br#"k:{""#[..], name.as_bytes(), br#"":"#] {
+                    step.extend_from_slice(part);
+                }
+                write_text(&mut step, text);
+                step.push(b'}');
+                String::from_utf8(step).ok()
+            }
             ListType::Map(keys) => {
                 let key_field = |name: &str| {
                     let value = item

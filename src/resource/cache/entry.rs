@@ -266,6 +266,16 @@ impl<T: Cached> Entry<T> {
         }
     }
 
+    /// Like [`Self::object`], but a released pod stays released.
+    pub(super) fn peek(&self) -> Arc<T> {
+        match self {
+            Self::Decoded(object) => object.clone(),
+            Self::Lazy(lazy) => lazy.object.get().cloned().unwrap_or_else(|| {
+                Arc::new(decode(&lazy.record).expect("this record was decoded before"))
+            }),
+        }
+    }
+
     fn as_lazy(&self) -> Option<&Lazy<T>> {
         match self {
             Self::Decoded(_) => None,

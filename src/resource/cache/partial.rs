@@ -17,6 +17,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::pod_certificate::carrier;
+use crate::schema::cursor::end_of_value;
 use crate::schema::later;
 
 /// An object of kind `T` as JSON, of which only the metadata is decoded.
@@ -97,17 +98,24 @@ impl<T> Decode for Partial<T> {
     }
 }
 
-/// Renames `managedFields` in a stored object, so that the decoder skips it as an unknown field. Decoded, it may take a
+/// Replaces `managedFields` in a stored object by an unknown field, which the decoder skips. Decoded, it may take a
 /// hundred times the size of its text. Labels, annotations and strings do not match: their values are not lists, and
 /// quotes inside of strings are escaped.
 pub fn hide_managed_fields(json: &[u8]) -> Cow<'_, [u8]> {
     static FIELD: LazyLock<memmem::Finder<'_>> =
         LazyLock::new(|| memmem::Finder::new(br#""managedFields":["#));
-    let mut hidden = Cow::Borrowed(json);
-    for start in FIELD.find_iter(json) {
-        hidden.to_mut()[start + 1] = b'_';
+    let (mut hidden, mut rest) = (Vec::new(), json);
+    while let Some(start) = FIELD.find(rest) {
+        hidden.reserve(rest.len());
+        hidden.extend_from_slice(&rest[..start]);
+        hidden.extend_from_slice(br#""_":0"#);
+        rest = &rest[end_of_value(rest, start + FIELD.needle().len() - 1)..];
     }
-    hidden
+    if hidden.is_empty() {
+        return Cow::Borrowed(json);
+    }
+    hidden.extend_from_slice(rest);
+    Cow::Owned(hidden)
 }
 
 #[cfg(test)]

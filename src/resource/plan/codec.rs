@@ -9,8 +9,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use kagero_store::Revision;
 use memchr::memmem;
-use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
+
+use crate::schema::cursor::{end_of_string, end_of_value};
 
 /// The start of every stored value.
 const STORED_PREFIX: &[u8] = br#"{"metadata":{"#;
@@ -88,7 +89,7 @@ fn needs_escape(bytes: [u8; 8]) -> bool {
         || has_below(word ^ repeated(b'\\'), 1)
 }
 
-fn write_text(out: &mut Vec<u8>, text: &str) {
+pub(crate) fn write_text(out: &mut Vec<u8>, text: &str) {
     let (chunks, rest) = text.as_bytes().as_chunks();
     if chunks.iter().any(|chunk| needs_escape(*chunk))
         || rest
@@ -115,18 +116,13 @@ pub(crate) fn mentions(value: &[u8], word: &str) -> bool {
 /// Finds the JSON at a path of names in a stored value, without decoding anything. The names must have no characters
 /// that JSON escapes.
 pub(crate) fn locate(value: &[u8], path: &[&str]) -> Option<Range<usize>> {
-    let end_of = |start: usize| {
-        let mut values =
-            serde_json::Deserializer::from_slice(value.get(start..)?).into_iter::<IgnoredAny>();
-        values.next()?.ok()?;
-        Some(start + values.byte_offset())
-    };
+    let end_of = |start: usize| Some(end_of_value(value, start)).filter(|end| *end > start);
     let mut position = 0;
     for wanted in path {
         let mut separator = b'{';
         loop {
             value.get(position).filter(|byte| **byte == separator)?;
-            let colon = end_of(position + 1)?;
+            let colon = end_of_string(value, position + 1)?;
             if value.get(position + 2..colon - 1)? == wanted.as_bytes() {
                 position = colon + 1;
                 break;

@@ -63,7 +63,10 @@ impl FirstOwners {
             Self::Applied(owners) => set(object, owners),
             Self::Creator(json) => {
                 if ctx.kind.rules.custom.is_none()
-                    && let Some(value) = codec::with_owners(&codec::encode(object), &json)
+                    && let Some(value) = codec::with_owners(
+                        &schema::always::for_store(&codec::encode(object)),
+                        &json,
+                    )
                     && value.len() <= SMALL_OBJECT_BYTES
                 {
                     return value;

@@ -1,5 +1,20 @@
 //! [`Cursor`]: steps through the text of valid JSON without decoding it. Other text gives nonsense, but no panic.
 
+const SHORT_STRING_BYTES: usize = 24;
+
+/// Where the value that begins at `start` ends.
+pub(crate) fn end_of_value(json: &[u8], start: usize) -> usize {
+    let mut cursor = Cursor { json, at: start };
+    start + cursor.skip().trim_ascii_end().len()
+}
+
+/// Where the string that begins at `start` ends, if one does.
+pub(crate) fn end_of_string(json: &[u8], start: usize) -> Option<usize> {
+    let mut cursor = Cursor { json, at: start };
+    (*json.get(start)? == b'"').then(|| cursor.string())?;
+    Some(cursor.at)
+}
+
 /// A position in a JSON text.
 pub(super) struct Cursor<'a> {
     pub json: &'a [u8],
@@ -66,7 +81,16 @@ impl<'a> Cursor<'a> {
     /// Steps over the string that begins here, and returns what is between its quotes.
     fn string(&mut self) -> &'a [u8] {
         let start = self.at + 1;
+        // Most strings are names, which end before a search with vectors has begun.
         let mut from = start;
+        let short_end = self.json.len().min(start + SHORT_STRING_BYTES);
+        while from < short_end && !matches!(self.json[from], b'"' | b'\\') {
+            from += 1;
+        }
+        if self.json.get(from) == Some(&b'"') {
+            self.at = from + 1;
+            return &self.json[start..from];
+        }
         while let Some(rest) = self.json.get(from..)
             && let Some(offset) = memchr::memchr2(b'"', b'\\', rest)
         {
