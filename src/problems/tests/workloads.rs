@@ -397,6 +397,31 @@ fn a_tenant_is_down_without_a_majority_of_its_members() {
 }
 
 #[test]
+fn a_tenant_s_own_word_and_a_failed_change_are_problems() {
+    let unwell =
+        |state| json!({"phase": "Applied", "health": {"state": state, "detail": "it says so"}});
+    let failed = json!({"phase": "Failed", "message": "no room", "health": null});
+    let mut lab = Lab::new();
+    let tenant = json!({"metadata": {"name": "acme"}, "spec": {"image": "kagero:1"}});
+    lab.world.create("tenants.kagero.dev", tenant);
+    for (status, reason, severity) in [
+        (unwell("NoLeader"), "TenantDown", Severity::Critical),
+        (unwell("StateFull"), "TenantFailing", Severity::Critical),
+        (unwell("MemberSilent"), "TenantDegraded", Severity::Warning),
+        (failed, "TenantFailing", Severity::Warning),
+    ] {
+        lab.world
+            .merge("tenants.kagero.dev//acme", json!({"status": status}));
+        assert_eq!(lab.expect(3, &[reason]).severity, severity);
+        lab.world.merge(
+            "tenants.kagero.dev//acme",
+            json!({"status": unwell("Ready")}),
+        );
+        lab.expect_well();
+    }
+}
+
+#[test]
 fn an_annotation_silences_an_object_or_its_namespace() {
     let mut lab = running("deployments.apps", Some(1));
     lab.set_waiting(&lab.pod_names()[0], "ErrImagePull", "gone");

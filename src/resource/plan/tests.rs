@@ -20,6 +20,7 @@ mod requests;
 mod resize;
 mod services;
 mod subresources;
+mod tenants;
 mod tolerations;
 mod update;
 mod workloads;
@@ -190,6 +191,7 @@ fn object_of_passive_kind(plural: &str) -> Option<Value> {
             "serviceAccountName": "s", "serviceAccountUID": "2", "nodeName": "n", "nodeUID": "3", "stubPKCS10Request": "MAA="}})
         }
         "podtemplates" => json!({"template": pod("x")}),
+        "tenants" => json!({"spec": {"image": "kagero:1", "members": 3, "requests": {"cpu": "1"}}}),
         "runtimeclasses" => json!({"handler": "runc", "overhead": {"podFixed": {"cpu": "1m"}}}),
         "storageversionmigrations" => {
             json!({"spec": {"resource": {"group": "a", "resource": "b"}}})

@@ -174,3 +174,11 @@ async fn a_node_and_an_object_that_was_only_labelled_are_released() {
     assert_eq!(cluster.count("nodes/"), 1);
     assert_eq!(cluster.stored("secrets/shop/db")["data"]["a"], "Yg==");
 }
+
+#[tokio::test]
+async fn a_tenant_that_leaves_the_set_stays() {
+    let tenant = "{apiVersion: kagero.dev/v1, kind: Tenant, metadata: {name: acme}, spec: {image: 'kagero:1'}}";
+    let cluster = Cluster::with(&[SHOP, tenant]).await;
+    cluster.apply(&[SHOP]).await;
+    assert_eq!(cluster.count("tenants.kagero.dev/"), 1);
+}

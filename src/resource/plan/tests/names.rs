@@ -90,6 +90,7 @@ fn every_kind_accepts_the_same_names_as_kubernetes() {
         ("poddisruptionbudgets", &path_segment),
         ("statefulsets", &label),
         ("services", &label),
+        ("tenants", &label),
     ]);
     let mut cluster = Cluster::new();
     // A kind with a translation is only another API version of a stored kind.

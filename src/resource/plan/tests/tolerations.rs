@@ -70,3 +70,17 @@ fn a_cluster_that_may_have_older_nodes_adds_none() {
     );
     assert!(defaults(&world.get("pods/default/a").unwrap()).is_empty());
 }
+
+#[test]
+fn a_client_s_node_is_tainted_unless_it_is_ready() {
+    for (status, taints) in [
+        ("False", json!([{"key": NOT_READY, "effect": "NoSchedule"}])),
+        ("True", Value::Null),
+    ] {
+        let node = json!({"metadata": {"name": "n"}, "status": {"conditions": [{"type": "Ready", "status": status}]}});
+        assert_eq!(
+            Cluster::new().create("nodes", node)["spec"]["taints"],
+            taints
+        );
+    }
+}

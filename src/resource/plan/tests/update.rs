@@ -261,3 +261,28 @@ fn a_pod_at_the_size_limit_can_get_a_status_and_be_deleted() {
     let terminating = cluster.get("pods", "p").unwrap();
     assert!(terminating["metadata"]["deletionTimestamp"].is_string());
 }
+
+#[test]
+fn the_stored_form_of_a_template_never_undoes_a_default() {
+    let mut world = crate::world::World::new();
+    let mut web = deployment("web");
+    web["metadata"]["namespace"] = json!("default");
+    world.create("deployments.apps", web);
+    let key = "deployments.apps/default/web";
+    let containers = "/spec/template/spec/containers";
+    let mut bare = world.get(key).unwrap().pointer(containers).unwrap().clone();
+    bare[0]
+        .as_object_mut()
+        .unwrap()
+        .remove("resources")
+        .unwrap();
+    world.merge(
+        key,
+        json!({"spec": {"template": {"spec": {"containers": bare}}}}),
+    );
+    world.patch(key, json!({"spec": {"replicas": 2}}));
+    assert_eq!(
+        world.get(key).unwrap().pointer(containers).unwrap()[0]["resources"],
+        json!({})
+    );
+}
