@@ -174,17 +174,3 @@ fn without_content(error: &DocumentError) -> anyhow::Error {
 
 #[cfg(test)]
 mod tests;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_small_file_that_aliases_make_huge_is_refused() {
-        let aliases = vec!["*a"; 1000].join(",");
-        let text = format!("a: &a {}\nb: [{aliases}]\n---\n", "x".repeat(1000)).repeat(150);
-        let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
-        let error = convert(&mut text.as_bytes(), sealed::seal, &secret).unwrap_err();
-        assert!(error.to_string().contains("MiB of memory"), "{error:#}");
-    }
-}

@@ -16,8 +16,8 @@ pub enum Scope {
 const SETTINGS: [(Scope, &str); 4] = [
     (
         Scope::Fixed,
-        "advertise advertise-api api api-address data-dir dns-command init listen local-snapshots machine-id name node-ip \
-         require-init run-dir runtime secret seeds token voter voters",
+        "advertise advertise-api api api-address boot-id data-dir die-with-parent dns-command init listen local-snapshots \
+         machine-id name node-ip require-init run-dir runtime secret seeds token voter voters",
     ),
     (
         Scope::Members,

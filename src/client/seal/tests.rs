@@ -172,3 +172,12 @@ async fn no_file_is_replaced_if_one_is_refused() {
         seal("stringData: {a: b}")
     );
 }
+
+#[test]
+fn a_small_file_that_aliases_make_huge_is_refused() {
+    let aliases = vec!["*a"; 1000].join(",");
+    let text = format!("a: &a {}\nb: [{aliases}]\n---\n", "x".repeat(1000)).repeat(150);
+    let secret = ClusterSecret::parse(OLD).unwrap();
+    let error = convert(&mut text.as_bytes(), sealed::seal, &secret).unwrap_err();
+    assert!(error.to_string().contains("MiB of memory"), "{error:#}");
+}
