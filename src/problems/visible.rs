@@ -65,6 +65,7 @@ fn right_for<'a>(kind: &str, namespace: &'a str) -> Option<Right<'a>> {
         "HorizontalPodAutoscaler" => ("autoscaling", "horizontalpodautoscalers"),
         "CronJob" => ("batch", "cronjobs"),
         "Job" => ("batch", "jobs"),
+        "Tenant" => ("kagero.dev", "tenants"),
         "Ingress" => ("networking.k8s.io", "ingresses"),
         "PodDisruptionBudget" => ("policy", "poddisruptionbudgets"),
         _ => return None,

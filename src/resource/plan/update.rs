@@ -196,6 +196,10 @@ fn reset_protected(ctx: &Context<'_>, object: &mut Value, current: &Value) -> Ve
 fn set_defaults(ctx: &Context<'_>, object: &mut Value, current: &Value) {
     let rules = &ctx.kind.rules;
     tolerations::Defaults::of(ctx, current).keep(object);
+    if object["apiVersion"] != current["apiVersion"] {
+        // The defaults translate it to the stored version, and only then can the two forms be compared.
+        create::set_defaults(ctx, object, current);
+    }
     always::keep_stored_form(object, current);
     create::set_defaults(ctx, object, current);
     if let Some(pointer) = rules.pod_spec_pointer.filter(|pointer| *pointer != "/spec")

@@ -562,7 +562,8 @@ mod tests {
     #[test]
     fn containers_of_a_stateful_set_may_mount_its_volume_claims() {
         let mut object = valid_deployment();
-        let claim = json!({"metadata": {"name": "data"}, "spec": {}});
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+        let claim = json!({"metadata": {"name": "data"}, "spec": spec});
         object["spec"]["volumeClaimTemplates"] = json!([claim]);
         for (volume_name, expected) in [
             ("data", ""),
