@@ -24,6 +24,7 @@ Usage: sh install.sh --seeds ADDRESS,… [options]
   --token FILE         instead of the secret: a join token, from `kagero token`; such a node only runs pods; default: the one
                        that is installed, if there is no secret. With -, it is read from standard input
   --set 'KEY: VALUE'   one more line of config.yaml; may be repeated. Settings of earlier runs stay
+  --config FILE        instead of --seeds, --address and --set: the whole config.yaml. The script does not wait for the cluster then
   --no-start           only install
   --no-doctor          do not check the machine with `kagero doctor` at the end. Its findings never change the exit code
   --restart            also restart a node that runs; on one machine at a time, so that the API stays up
@@ -36,16 +37,17 @@ fail() {
 }
 
 here=$(cd "$(dirname "$0")" && pwd)
-seeds='' address='' secret='' token='' more='' start=yes restart=no doctor=yes
+seeds='' address='' secret='' token='' whole='' more='' start=yes restart=no doctor=yes
 while [ $# -gt 0 ]; do
   case $1 in
-    --seeds | --address | --secret | --token | --set)
+    --seeds | --address | --secret | --token | --set | --config)
       [ $# -ge 2 ] || fail "$1 needs a value"
       case $1 in
         --seeds) seeds=$2 ;;
         --address) address=$2 ;;
         --secret) secret=$2 ;;
         --token) token=$2 ;;
+        --config) whole=$2 ;;
         --set) more="$more$2
 " ;;
       esac
@@ -60,7 +62,8 @@ while [ $# -gt 0 ]; do
 done
 
 [ "$(id -u)" = 0 ] || fail 'run it as root'
-[ -n "$seeds" ] || { usage >&2; exit 2; }
+[ -n "$seeds$whole" ] || { usage >&2; exit 2; }
+[ -z "$whole" ] || [ -z "$seeds$address$more" ] || fail '--config has all settings: use it without --seeds, --address and --set'
 if [ "$token" = - ]; then
   token_text=$(cat)
   [ -n "$token_text" ] || fail '--token -: standard input has no token'
@@ -103,7 +106,7 @@ for seed in $(echo "$seeds" | tr ',' ' '); do
   all="$all${all:+, }$(quoted "$(with_port "$seed" 7443)")"
 done
 address=${address:-$(own_address)}
-[ -n "$address" ] || fail "this machine has no address of the seeds' family yet; name it with --address"
+[ -n "$address$whole" ] || fail "this machine has no address of the seeds' family yet; name it with --address"
 api=$(with_port "$address" 6443)
 
 # Copies a file if it differs. Sets `changed`.
@@ -201,7 +204,7 @@ api: $(quoted "$api")
 seeds: [$all]
 $more$kept
 END
-put 0600 "$config" /etc/kagero/config.yaml
+put 0600 "${whole:-$config}" /etc/kagero/config.yaml
 [ ! -f "$here/kagero.service" ] || put 0644 "$here/kagero.service" /etc/systemd/system/kagero.service
 
 # The check comes last, when the other seeds answer, and also if the node fails to start.
@@ -226,7 +229,7 @@ else
   systemctl start kagero
 fi
 
-if [ -n "$token" ]; then
+if [ -n "$token$whole" ]; then
   echo 'started; `kubectl get nodes` shows it when it has joined'
   exit 0
 fi

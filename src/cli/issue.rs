@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use kagero_client::access::Credentials;
+use kagero_client::addresses::parse_api;
 use kagero_client::kubeconfig;
 use kagero_client::secret_source::SecretSource;
 use kagero_env::clock::{Clock, SystemClock};
@@ -132,8 +133,9 @@ pub struct KubeconfigArgs {
     /// File or vault with the cluster's secret
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: SecretSource,
-    /// The nodes' --api-address, the API address of any node, or a load balancer in front of the nodes
-    #[arg(long, value_name = "HOST:PORT", value_parser = kagero_client::addresses::parse_address)]
+    /// The nodes' --api-address, the API address of any node, or a load balancer in front of the nodes. Kagero's commands go on with
+    /// further ones when the first fails
+    #[arg(long, value_name = "HOST[:PORT],…", value_parser = parse_servers)]
     pub server: String,
     /// Group of the user; may be repeated. `kagero:admins` has full access
     #[arg(long = "group", value_name = "GROUP")]
@@ -160,7 +162,12 @@ impl KubeconfigArgs {
         let user = self.user.as_deref().unwrap_or("admin");
         let credentials = Credentials::issue(&secret, user, &groups, self.validity)?;
         let name = format!("kagero-{}", secret.fingerprint());
-        kagero_client::output::print(kubeconfig::render(&name, &self.server, &credentials));
+        let servers: Vec<_> = self.server.split(',').collect();
+        kagero_client::output::print(kubeconfig::render_with_spares(
+            &name,
+            &servers,
+            &credentials,
+        ));
         if self.user.is_some() && groups.is_empty() {
             kagero_client::output::print_stderr(format_args!(
                 "{user} may do nothing yet. To allow it: kubectl create rolebinding {user} -n NAMESPACE --clusterrole=edit --user={user}"
@@ -168,6 +175,11 @@ impl KubeconfigArgs {
         }
         Ok(())
     }
+}
+
+fn parse_servers(text: &str) -> Result<String, String> {
+    let servers: Result<Vec<_>, _> = text.split(',').map(parse_api).collect();
+    Ok(servers?.join(","))
 }
 
 /// Parses a duration such as `12h`, `90d` or `1y`.

@@ -12,6 +12,7 @@ mod demo;
 mod dev;
 mod directory;
 mod doctor;
+mod help;
 mod helper;
 mod identity;
 mod image;
@@ -19,6 +20,7 @@ mod issue;
 mod leftovers;
 mod machine;
 mod manifests;
+mod own_cluster;
 pub mod pause;
 mod progress;
 mod real_env;
@@ -54,6 +56,7 @@ const EXIT_USAGE: u8 = 2;
 const EXAMPLES: &str = "Examples:
   kagero demo                      see a cluster lose its leader and carry on
   kagero dev                       a cluster on this machine, until Ctrl-C
+  kagero up root@a root@b root@c   a cluster on three servers
   kagero run --name n1 --listen 127.0.0.1:7443 --api 127.0.0.1:6443 --init
   kagero status -o json
   kagero completion bash > /etc/bash_completion.d/kagero
@@ -194,7 +197,9 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     if let Some(code) = backup_tasks::run_if_asked(&arguments) {
         return code;
     }
-    let cli = match settings::parse(arguments.clone()) {
+    let cli = match settings::parse(arguments.clone())
+        .or_else(|error| own_cluster::parse(&arguments, error))
+    {
         Ok(cli) => cli,
         Err(error) if arguments.get(1).is_some_and(|command| command == "doctor") => {
             return doctor::execute_without_settings(&arguments, error);

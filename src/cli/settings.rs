@@ -62,7 +62,7 @@ pub enum SettingsError {
 
 /// Parses the command line, the `KAGERO_*` variables and the file of `--config`.
 pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
-    let matches = Cli::command().try_get_matches_from(&arguments)?;
+    let matches = super::help::with_groups(Cli::command()).try_get_matches_from(&arguments)?;
     let Some((name, subcommand_matches)) = matches.subcommand() else {
         return Ok(Cli::from_arg_matches(&matches)?);
     };

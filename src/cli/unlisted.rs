@@ -1,4 +1,4 @@
-//! `kagero diff`, `kagero gate`, `kagero notify` and `kagero status --check` on the command line. They are no variants of
+//! `kagero up`, `remove`, `diff`, `gate`, `notify` and `status --check` on the command line. They are no variants of
 //! [`Command`](super::Command), which released code may match without an arm `_`.
 
 use std::ffi::OsString;
@@ -10,15 +10,25 @@ use kagero_client::manifests::diff::{self, DiffArgs};
 use kagero_client::notify::{self, NotifyArgs};
 use kagero_client::status::{CHECK, StatusArgs};
 
+use kagero_up::{RemoveArgs, UpArgs};
+
 use super::{AlreadyReported, Cli, EXIT_FAILED, run_in_actix};
 
 const DIFF: &str = "diff";
 const GATE: &str = "gate";
 const NOTIFY: &str = "notify";
+const REMOVE: &str = "remove";
 const STATUS: &str = "status";
+const UP: &str = "up";
 
-pub(super) fn commands() -> [Command; 3] {
+pub(super) fn commands() -> [Command; 5] {
     [
+        UpArgs::augment_args(Command::new(UP))
+            .about("Make servers a cluster over ssh; add machines, change settings or upgrade")
+            .after_help(kagero_up::UP_EXAMPLES),
+        RemoveArgs::augment_args(Command::new(REMOVE))
+            .about("Take a machine out of a cluster that `kagero up` manages")
+            .after_help(kagero_up::REMOVE_EXAMPLES),
         DiffArgs::augment_args(Command::new(DIFF))
             .about("Show what the cluster would create, change and prune if it followed a folder")
             .after_help(diff::EXAMPLES),
@@ -38,7 +48,13 @@ pub(super) fn run_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
         DIFF => run_diff,
         GATE => run_gate,
         NOTIFY => run_notify,
+        REMOVE => |matches| {
+            Ok(run_in_actix(
+                RemoveArgs::from_arg_matches(matches)?.execute(),
+            ))
+        },
         STATUS => run_check,
+        UP => |matches| Ok(run_in_actix(UpArgs::from_arg_matches(matches)?.execute())),
         _ => return None,
     };
     let matches = Cli::command().try_get_matches_from(arguments).ok()?;

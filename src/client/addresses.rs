@@ -41,9 +41,56 @@ pub fn parse_address(text: &str) -> Result<String, String> {
     })
 }
 
+/// The API's port unless an address names another.
+pub(crate) const API_PORT: u16 = 6443;
+
+/// Converts what a user types for a node's API to `host:port`. A host gets the API's port, and a URL that of HTTPS.
+#[doc(hidden)]
+pub fn parse_api(text: &str) -> Result<String, String> {
+    if text.starts_with("https://") {
+        return crate::kubeconfig::host_and_port(text).map_err(|error| error.to_string());
+    }
+    let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
+    let address = match text.parse::<Ipv6Addr>() {
+        Ok(ip) => format!("[{ip}]:{API_PORT}"),
+        Err(_) if text.ends_with(']') || !text.contains(':') && !is_number => {
+            format!("{text}:{API_PORT}")
+        }
+        Err(_) => text.to_owned(),
+    };
+    parse_address(&address).map_err(|_| {
+        format!("`{text}` is not an address: expected HOST, HOST:PORT or https://HOST:PORT, e.g. 10.0.0.1, [::1]:{API_PORT} or https://n1.example:{API_PORT}")
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_api_is_named_in_any_usual_form() {
+        for (text, address) in [
+            ("10.0.0.1", "10.0.0.1:6443"),
+            ("n1.example:1", "n1.example:1"),
+            ("2001:db8::1", "[2001:db8::1]:6443"),
+            ("[::1]", "[::1]:6443"),
+            ("https://[::1]:2/", "[::1]:2"),
+            ("https://n1", "n1:443"),
+        ] {
+            assert_eq!(parse_api(text).as_deref(), Ok(address));
+        }
+        for bad in [
+            "",
+            "6443",
+            "n1:",
+            "a b",
+            "http://n1:1",
+            "https://n1/path",
+            "[n1]",
+        ] {
+            assert!(parse_api(bad).is_err(), "{bad}");
+        }
+    }
 
     #[test]
     fn addresses_need_host_and_port() {

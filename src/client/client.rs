@@ -5,6 +5,7 @@
 //! [`crate::cluster_choice`] renew their login, and go on with another member. They repeat a write only if it has
 //! certainly not been carried out.
 
+pub(crate) mod advice;
 mod exchange;
 pub(crate) mod failover;
 pub(crate) mod login;

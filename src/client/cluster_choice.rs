@@ -2,6 +2,7 @@
 //!
 //! A node that a flag names must answer the first request itself. Only then does the client know other members.
 
+use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -13,7 +14,8 @@ use kagero_io::tcp::Tcp;
 use kagero_trust::ClusterSecret;
 
 use super::access::{API_ADDRESS_DEFAULT, CREDENTIALS_HINT, Credentials};
-use super::addresses::{is_loopback, parse_address};
+use super::addresses::{is_loopback, parse_api};
+use super::client::advice::Advised;
 use super::client::failover::Hints;
 use super::client::login::Login;
 use super::client::proxy::Proxy;
@@ -24,10 +26,15 @@ use super::kubeconfig::profile::Profile;
 use super::kubeconfig::{self};
 use super::secret_source::SecretSource;
 
+const NO_CLUSTER_ADVICE: &str = "No kubeconfig was found, and no node runs here. Name a cluster with KUBECONFIG, \
+    or start one: `kagero dev` on this machine, `kagero up` on servers";
+const WRONG_SECRET_ADVICE: &str =
+    "Check that the secret is this cluster's, and that the port is the API's (6443 by default)";
+
 /// `--server`, `--kubeconfig`, `--context` and `--secret`.
 #[derive(Args, Debug, Default)]
 pub struct ClusterChoice {
-    /// Any node's API, https://HOST:PORT [default: the kubeconfig's, otherwise this machine's]
+    /// Any node's API: HOST, HOST:PORT or https://HOST:PORT [default: the kubeconfig's, otherwise this machine's]
     #[arg(long, global = true, env = "KAGERO_SERVER", value_name = "URL")]
     pub server: Option<String>,
     /// Kubeconfig to use [default: kubectl's]
@@ -55,7 +62,7 @@ impl ClusterChoice {
             &mut self.kubeconfig,
             &mut self.secret,
         )?;
-        match self.server.as_deref().map(kubeconfig::host_and_port) {
+        match self.server.as_deref().map(server_address) {
             Some(Err(error)) => {
                 let problem = format!("--server: {error:#}");
                 Err(clap::Error::raw(ErrorKind::ValueValidation, problem))
@@ -75,7 +82,7 @@ impl ClusterChoice {
         let Some(server) = &self.server else {
             return choice.client().await;
         };
-        let address = kubeconfig::host_and_port(server).context("--server")?;
+        let address = server_address(server).context("--server")?;
         if server.starts_with("http://") {
             return Ok(plain_client(&address));
         }
@@ -96,7 +103,7 @@ impl ClusterChoice {
 #[derive(Args, Clone, Debug, Default)]
 pub struct ApiChoice {
     /// API of any node [default: 127.0.0.1:6443; with --kubeconfig or --context, the kubeconfig's]
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", value_parser = parse_address)]
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", value_parser = parse_api)]
     pub api: Option<String>,
     /// Kubeconfig to use [default: kubectl's]
     #[arg(long, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
@@ -141,7 +148,15 @@ impl ApiChoice {
         };
         match profile {
             Some(profile) => log_in(&profile, api).await,
-            None => Ok(plain_client(address)),
+            None if api.is_some() => Ok(plain_client(address)),
+            None => {
+                let network = Advised::on(
+                    Rc::new(Tcp),
+                    io::ErrorKind::ConnectionRefused,
+                    NO_CLUSTER_ADVICE,
+                );
+                Ok(Client::new(network, address).with_failover(Hints::default()))
+            }
         }
     }
 
@@ -202,6 +217,14 @@ impl ApiChoice {
     }
 }
 
+/// Only `--server` also takes the URL of a node without a secret.
+fn server_address(server: &str) -> anyhow::Result<String> {
+    if server.starts_with("http://") {
+        return kubeconfig::host_and_port(server);
+    }
+    parse_api(server).map_err(anyhow::Error::msg)
+}
+
 /// Whether the option is on the command line, as opposed to the environment.
 pub(crate) fn is_flag(matches: &ArgMatches, id: &str) -> bool {
     matches.value_source(id) == Some(ValueSource::CommandLine)
@@ -235,6 +258,7 @@ pub(crate) fn administrator_client(
     address: &str,
 ) -> anyhow::Result<Client> {
     let network = Credentials::administrator(secret)?.network(address)?;
+    let network = Advised::on(network, io::ErrorKind::InvalidData, WRONG_SECRET_ADVICE);
     Ok(Client::new(network, address).with_failover(Hints::default()))
 }
 

@@ -15,6 +15,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use cluster::{Cluster, NodeState};
 use evictions::Evictions;
+use futures::future::LocalBoxFuture;
 use interruptions::Interruptions;
 use kagero_io::clock::{Clock, SystemClock};
 use kagero_protocol::gate::{Budget, Refusal, Stop};
@@ -23,6 +24,7 @@ use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
 use super::cluster_choice::ApiChoice;
+use crate::client::{Client, ClientError};
 use crate::gate;
 use crate::output::print_stderr;
 
@@ -129,7 +131,7 @@ impl RollArgs {
         self.drain || (reboots && node_count > 1 && !self.no_drain)
     }
 
-    /// Restarts the node, and waits until it has its place again. Removes its own cordon, whatever has happened.
+    /// Restarts the node, and waits until it has its place again.
     async fn roll_node(
         &self,
         cluster: &Cluster,
@@ -137,80 +139,22 @@ impl RollArgs {
         drains: bool,
         interruptions: &mut Interruptions,
     ) -> anyhow::Result<()> {
-        let client = &cluster.client;
-        let mut evictions = Evictions::new(client, name);
-        let restart = async {
-            if drains {
-                evictions.run(interruptions).await?;
-            }
-            self.drain_and_restart(cluster, name, drains, interruptions)
-                .await
-        };
-        let outcome = Box::pin(restart).await;
-        let undoing = gate::wait(WITHDRAW_TIMEOUT, async || evictions.uncordon().await);
-        if let Err(error) = interruptions.race(undoing).await {
-            return Err(still_marked(
-                outcome,
-                name,
-                &error,
-                &format!("uncordon {name}"),
-            ));
-        }
-        outcome?;
+        spare(
+            cluster,
+            name,
+            drains,
+            interruptions,
+            Box::pin(self.restart(cluster, name)),
+        )
+        .await?;
         // Only now, because a node with a notice gets no vote.
-        let has_returned =
-            async || gate::check_return(&gate::facts(client, name, Stop::Process).await?, name);
         interruptions
-            .race(gate::wait(HEAL_TIMEOUT, has_returned))
+            .race(wait_for_place(&cluster.client, name))
             .await
     }
 
-    /// Drains the node if `drains` is set, and restarts it. Withdraws its own notice, whatever has happened.
-    async fn drain_and_restart(
-        &self,
-        cluster: &Cluster,
-        name: &str,
-        drains: bool,
-        interruptions: &mut Interruptions,
-    ) -> anyhow::Result<()> {
-        let node = interruptions.race(cluster.node(name)).await?;
-        // A notice whose time has passed was left by a `roll` that was killed. Any other notice must stay.
-        let now = SystemClock::new().wall_time();
-        let has_stale_notice = node.notice.as_ref().is_some_and(|old| old.deadline <= now);
-        let earlier_notice = node.notice.filter(|_| !has_stale_notice);
-        let is_draining = earlier_notice
-            .as_ref()
-            .is_some_and(TerminationNotice::is_in_force);
-        let gives_notice = drains && !is_draining;
-        let restart = async {
-            if gives_notice {
-                // Not interrupted, because the withdrawal could then overtake the request.
-                cluster.announce_termination(name, DRAIN_TIMEOUT).await?;
-            }
-            if drains {
-                interruptions
-                    .race(wait_until_drained(cluster, name))
-                    .await?;
-            }
-            let stop = if drains { Stop::Machine } else { Stop::Process };
-            interruptions.race(self.restart(cluster, name, stop)).await
-        };
-        let outcome = restart.await;
-        if gives_notice || (has_stale_notice && outcome.is_ok()) {
-            let withdrawal = withdraw_notice(cluster, name, earlier_notice.as_ref());
-            if let Err(error) = interruptions.race(withdrawal).await {
-                let remedy = format!("annotate node {name} {TERMINATION_NOTICE}-");
-                return Err(still_marked(outcome, name, &error, &remedy));
-            }
-        }
-        outcome
-    }
-
     /// Runs the user's command, and waits until the node is back.
-    async fn restart(&self, cluster: &Cluster, name: &str, stop: Stop) -> anyhow::Result<()> {
-        // Another machine may have been lost while the pods were moving, and this node may have restarted by itself.
-        let question = async || gate::ask(&cluster.client, name, stop).await;
-        gate::wait(HEAL_TIMEOUT, question).await?;
+    async fn restart(&self, cluster: &Cluster, name: &str) -> anyhow::Result<()> {
         let node = cluster.node(name).await?;
         print_stderr(format_args!("{name}: {}", self.command));
         let exit_status = Command::new("sh")
@@ -220,6 +164,121 @@ impl RollArgs {
             .status()
             .await?;
         wait_until_back(cluster, &node, exit_status).await
+    }
+}
+
+/// What stops a node. It starts when the cluster can spare that node.
+#[doc(hidden)]
+pub type Action<'a> = LocalBoxFuture<'a, anyhow::Result<()>>;
+
+/// Lets `restart` replace the process of the node `name`, and waits until the new one has its place.
+#[doc(hidden)]
+pub async fn restart_node(client: &Client, name: &str, restart: Action<'_>) -> anyhow::Result<()> {
+    let cluster = Cluster::connect(client.clone()).await?;
+    wait_at_gate(client, name, Stop::Process).await?;
+    let node = cluster.node(name).await?;
+    restart.await?;
+    wait_until_back(&cluster, &node, ExitStatus::default()).await?;
+    wait_for_place(client, name).await
+}
+
+/// Drains the node `name`, and lets `removal` take it out of the cluster.
+#[doc(hidden)]
+pub async fn remove_node(client: &Client, name: &str, removal: Action<'_>) -> anyhow::Result<()> {
+    let cluster = Cluster::connect(client.clone()).await?;
+    spare(&cluster, name, true, &mut Interruptions::listen()?, removal).await
+}
+
+async fn wait_at_gate(client: &Client, name: &str, stop: Stop) -> anyhow::Result<()> {
+    gate::wait(HEAL_TIMEOUT, async || gate::ask(client, name, stop).await).await
+}
+
+async fn wait_for_place(client: &Client, name: &str) -> anyhow::Result<()> {
+    let has_returned =
+        async || gate::check_return(&gate::facts(client, name, Stop::Process).await?, name);
+    gate::wait(HEAL_TIMEOUT, has_returned).await
+}
+
+/// Runs `action` when the cluster can spare the node. Removes its own cordon, whatever has happened.
+async fn spare(
+    cluster: &Cluster,
+    name: &str,
+    drains: bool,
+    interruptions: &mut Interruptions,
+    action: Action<'_>,
+) -> anyhow::Result<()> {
+    let mut evictions = Evictions::new(&cluster.client, name);
+    let work = async {
+        if drains {
+            evictions.run(interruptions).await?;
+        }
+        drain_and_act(cluster, name, drains, interruptions, action).await
+    };
+    let outcome = Box::pin(work).await;
+    let undoing = gate::wait(WITHDRAW_TIMEOUT, async || {
+        unless_gone(evictions.uncordon().await)
+    });
+    if let Err(error) = interruptions.race(undoing).await {
+        return Err(still_marked(
+            outcome,
+            name,
+            &error,
+            &format!("uncordon {name}"),
+        ));
+    }
+    outcome
+}
+
+/// Drains the node if `drains` is set, and runs `action`. Withdraws its own notice, whatever has happened.
+async fn drain_and_act(
+    cluster: &Cluster,
+    name: &str,
+    drains: bool,
+    interruptions: &mut Interruptions,
+    action: Action<'_>,
+) -> anyhow::Result<()> {
+    let node = interruptions.race(cluster.node(name)).await?;
+    // A notice whose time has passed was left by a `roll` that was killed. Any other notice must stay.
+    let now = SystemClock::new().wall_time();
+    let has_stale_notice = node.notice.as_ref().is_some_and(|old| old.deadline <= now);
+    let earlier_notice = node.notice.filter(|_| !has_stale_notice);
+    let is_draining = earlier_notice
+        .as_ref()
+        .is_some_and(TerminationNotice::is_in_force);
+    let gives_notice = drains && !is_draining;
+    let work = async {
+        if gives_notice {
+            // Not interrupted, because the withdrawal could then overtake the request.
+            cluster.announce_termination(name, DRAIN_TIMEOUT).await?;
+        }
+        if drains {
+            interruptions
+                .race(wait_until_drained(cluster, name))
+                .await?;
+        }
+        // Another machine may have been lost while the pods were moving.
+        let stop = if drains { Stop::Machine } else { Stop::Process };
+        interruptions
+            .race(wait_at_gate(&cluster.client, name, stop))
+            .await?;
+        interruptions.race(action).await
+    };
+    let outcome = work.await;
+    if gives_notice || (has_stale_notice && outcome.is_ok()) {
+        let withdrawal = withdraw_notice(cluster, name, earlier_notice.as_ref());
+        if let Err(error) = interruptions.race(withdrawal).await {
+            let remedy = format!("annotate node {name} {TERMINATION_NOTICE}-");
+            return Err(still_marked(outcome, name, &error, &remedy));
+        }
+    }
+    outcome
+}
+
+/// A deleted Node has no mark to remove.
+fn unless_gone(outcome: anyhow::Result<()>) -> anyhow::Result<()> {
+    match outcome {
+        Err(error) if error.downcast_ref().and_then(ClientError::code) == Some(404) => Ok(()),
+        outcome => outcome,
     }
 }
 
@@ -322,12 +381,11 @@ async fn withdraw_notice(
     name: &str,
     earlier_notice: Option<&TerminationNotice>,
 ) -> anyhow::Result<()> {
-    gate::wait(WITHDRAW_TIMEOUT, async || {
-        cluster.set_notice(name, earlier_notice).await
-    })
-    .await?;
-    print_stderr(format_args!("{name}: takes pods again"));
-    Ok(())
+    let withdraw = async || {
+        let outcome = cluster.set_notice(name, earlier_notice).await;
+        unless_gone(outcome.inspect(|()| print_stderr(format_args!("{name}: takes pods again"))))
+    };
+    gate::wait(WITHDRAW_TIMEOUT, withdraw).await
 }
 
 #[cfg(test)]

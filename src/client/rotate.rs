@@ -69,7 +69,7 @@ pub struct RotateArgs {
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: SecretSource,
     /// API of any node, HOST:PORT
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = crate::addresses::parse_address)]
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = crate::addresses::parse_api)]
     pub api: String,
     /// Remove the old secret, once all nodes accept the new one
     #[arg(long)]

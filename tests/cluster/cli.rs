@@ -174,7 +174,7 @@ fn status_without_a_server_exits_with_1_and_names_the_address() {
 
 #[test]
 fn an_invalid_server_url_is_a_usage_error() {
-    for server in ["127.0.0.1:6443", "ftp://127.0.0.1:6443", "http://a:b"] {
+    for server in ["127.0.0.1:port", "ftp://127.0.0.1:6443", "http://a:b"] {
         let (code, out, err) = result_of(kagero(&["status", "--server", server], &[]));
         assert_eq!((code, out.as_str()), (2, ""), "{server}: {err}");
         assert!(err.contains("--server") && err.contains(server), "{err}");

@@ -25,7 +25,7 @@ const ROOMS: [&[&str]; 15] = [
     &["schedule", "control", "agent", "io", "apply", "problems"],
     &["protocol", "cloud"],
     &["env", "client"],
-    &["cluster", "host", "restic", "batch", "tenant", "ui"],
+    &["cluster", "host", "restic", "batch", "tenant", "ui", "up"],
     &["compose"],
     &["keeping"],
     &["api", "machine"],
@@ -37,8 +37,8 @@ const ROOMS: [&[&str]; 15] = [
 /// Imports between rooms, as `(importer, imported)`, that are forbidden although the order of `ROOMS` would allow them.
 const FORBIDDEN_IMPORTS: [(&str, &str); 2] = [("store", "raft"), ("resource", "raft")];
 /// Rooms that no part of a node may import: only `cli` and the rooms of commands.
-const OUTSIDE_A_NODE: [&str; 7] = [
-    "host", "restic", "client", "batch", "compose", "tenant", "ui",
+const OUTSIDE_A_NODE: [&str; 8] = [
+    "host", "restic", "client", "batch", "compose", "tenant", "ui", "up",
 ];
 /// Modules of the actors' crates, in order: each may import only from those before it. The other modules may import
 /// all of them.

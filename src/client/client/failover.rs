@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::select_all;
+use futures::future::{join_all, select_all};
 use kagero_io::task::spawn;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::exchange::{Member, Request};
 use super::login::{Login, Session};
-use super::roster::{Roster, Source};
+use super::roster::{Roster, Source, public_addresses};
 use super::{ClientError, TIMEOUT_DEFAULT};
 use crate::addresses::is_loopback;
 use crate::output::print_stderr;
@@ -142,10 +142,34 @@ impl Failover {
         member: &Rc<Member>,
         source: Source,
     ) -> Result<Option<Roster>, ClientError> {
-        let answer = self
-            .login
-            .send(async |session| get(member, session, source.path()).await);
-        Ok(Roster::parse(source, &answer.await?))
+        let read = async |path: &str| {
+            let answer = self
+                .login
+                .send(async |session| get(member, session, path).await);
+            answer.boxed_local().await
+        };
+        let Some(mut roster) = Roster::parse(source, &read(source.path()).await?) else {
+            return Ok(None);
+        };
+        let is_outside =
+            !is_loopback(&self.first_address) && !roster.addresses.contains(&self.first_address);
+        if is_outside {
+            let paths: Vec<_> = roster
+                .names
+                .iter()
+                .map(|name| format!("/api/v1/nodes/{name}"))
+                .collect();
+            let nodes = join_all(paths.iter().map(|path| read(path))).await;
+            for (node, api) in nodes.into_iter().zip(&roster.addresses) {
+                match node {
+                    Ok(node) => roster.public.extend(public_addresses(&node, api)),
+                    // The user may not read Nodes, or this one is not registered.
+                    Err(error) if matches!(error.code(), Some(403 | 404)) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(Some(roster))
     }
 
     /// Checks the current member, and replaces it if needed. False if none is ready, or if there is no other to choose.
@@ -215,7 +239,9 @@ impl Failover {
 
     fn other_addresses(&self) -> BTreeSet<String> {
         let roster = self.roster.borrow();
-        let listed = roster.iter().flat_map(|roster| &roster.addresses);
+        let listed = roster
+            .iter()
+            .flat_map(|roster| roster.addresses.iter().chain(&roster.public));
         // A distant member's loopback address would mean this machine.
         let listed =
             listed.filter(|address| !is_loopback(address) || is_loopback(&self.first_address));

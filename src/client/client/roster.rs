@@ -38,14 +38,28 @@ pub(super) struct Roster {
     /// Distinguishes clusters that have the same secret. Its meaning depends on `source`.
     pub(super) cluster: String,
     pub(super) addresses: Vec<String>,
+    /// The node at each address, if `source` tells it.
+    #[serde(default)]
+    pub(super) names: Vec<String>,
+    /// Where a client outside the members' network reaches them.
+    #[serde(default)]
+    pub(super) public: Vec<String>,
 }
 
 impl Roster {
     /// `None` if the answer is not what `source` serves.
     pub(super) fn parse(source: Source, answer: &[u8]) -> Option<Self> {
+        let mut names = Vec::new();
         let (cluster, mut addresses): (_, Vec<_>) = match source {
             Source::Status => {
                 let status: ClusterStatus = serde_json::from_slice(answer).ok()?;
+                names.extend(
+                    status
+                        .members
+                        .iter()
+                        .take(ADDRESSES_MAX)
+                        .map(|member| member.name.clone()),
+                );
                 (
                     status.cluster_id,
                     status
@@ -68,6 +82,8 @@ impl Roster {
             source,
             cluster,
             addresses,
+            names,
+            public: Vec::new(),
         })
     }
 
@@ -91,6 +107,18 @@ pub(crate) fn cache_file(key: impl Hash) -> Option<PathBuf> {
     let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")))?;
     let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(key);
     Some(cache.join(format!("kagero/members/{hash:016x}.json")))
+}
+
+/// The addresses of the API `api` at the public addresses of its Node.
+pub(super) fn public_addresses(node: &[u8], api: &str) -> Vec<String> {
+    let node: Value = serde_json::from_slice(node).unwrap_or_default();
+    let addresses = elements(&node["status"]["addresses"]).iter();
+    let public = addresses.filter(|address| address["type"] == "ExternalIP");
+    let with_port = |address: &Value| {
+        let port = api.rsplit(':').next()?.parse().ok()?;
+        Some(SocketAddr::new(address["address"].as_str()?.parse().ok()?, port).to_string())
+    };
+    public.filter_map(with_port).collect()
 }
 
 fn subset_addresses(subset: &Value) -> impl Iterator<Item = String> {

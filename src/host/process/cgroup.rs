@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use kagero_agent::{Limits, Usage};
 use kagero_containers::Cgroup;
+use rustix::fs::{Access, access};
 
 use super::super::cgroup_usage;
 use crate::native::start::resources;
@@ -47,7 +48,11 @@ pub(super) fn detect() -> Cgroups {
     }
     let is_writable = |controller: &str| {
         let dir = root.join(controller);
-        dir.join("cgroup.procs").exists() && fs::create_dir_all(dir.join(PARENT)).is_ok()
+        let parent = dir.join(PARENT);
+        // Root may have left the parent behind.
+        dir.join("cgroup.procs").exists()
+            && fs::create_dir_all(&parent).is_ok()
+            && access(&parent, Access::WRITE_OK).is_ok()
     };
     if is_writable("cpu") && is_writable("memory") && is_writable("cpuacct") {
         Cgroups::V1

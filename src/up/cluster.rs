@@ -1,0 +1,187 @@
+//! [`Cluster`]: asks the machines' APIs, as the holder of the secret, whether the cluster does what was asked.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use k8s_openapi::api::core::v1::Node;
+use kagero_client::access::{Access, Credentials};
+use kagero_client::client::Client;
+use kagero_client::{gate, status};
+use kagero_protocol::gate::Stop;
+use kagero_protocol::messages::ClusterStatus;
+use kagero_resource::cache::nodes::{address_of, is_ready};
+use kagero_resource::grounds::Ground;
+use kagero_trust::ClusterSecret;
+use serde::de::DeserializeOwned;
+
+use crate::home::Entry;
+use crate::install::INSTALLED_PROGRAM;
+use crate::knock::{self, Answer};
+use crate::machine::Machine;
+use crate::settings::API_PORT;
+
+/// How long a node may take to join, or the first backup to arrive.
+pub const PATIENCE: Duration = Duration::from_secs(150);
+/// A member that has been silent for longer may be dead.
+const SILENT_MS_MAX: u64 = 10_000;
+const TUNNEL_PATIENCE: Duration = Duration::from_secs(20);
+
+pub struct Cluster {
+    credentials: Credentials,
+}
+
+pub async fn status(client: &Client) -> anyhow::Result<ClusterStatus> {
+    Ok(serde_json::from_value(client.get(status::PATH).await?)?)
+}
+
+pub async fn list<T: DeserializeOwned>(client: &Client, plural: &str) -> anyhow::Result<Vec<T>> {
+    Ok(serde_json::from_value(
+        client.get(&format!("/api/v1/{plural}")).await?["items"].take(),
+    )?)
+}
+
+pub fn name(node: &Node) -> &str {
+    node.metadata.name.as_deref().unwrap_or_default()
+}
+
+/// A machine that was installed anew may have left a Node with another name.
+pub fn node_at(nodes: &[Node], address: IpAddr) -> Option<&Node> {
+    let is_at = |node: &&Node| {
+        address_of(node, "InternalIP").and_then(|it| it.parse().ok()) == Some(address)
+    };
+    nodes.iter().filter(is_at).max_by_key(|node| is_ready(node))
+}
+
+impl Cluster {
+    pub fn new(secret: &ClusterSecret) -> anyhow::Result<Self> {
+        Ok(Self {
+            credentials: Credentials::administrator(secret)?,
+        })
+    }
+
+    /// A client that asks only this machine.
+    pub fn client(&self, entry: &Entry) -> anyhow::Result<Client> {
+        Access {
+            address: entry.api.clone(),
+            credentials: Some(self.credentials.clone()),
+        }
+        .client()
+    }
+
+    /// Whether the machine's node says that it has found no cluster.
+    pub async fn is_alone(&self, entry: &Entry) -> anyhow::Result<bool> {
+        let answer = self.client(entry)?.ask(status::PATH, None).await;
+        Ok(matches!(answer, Err((_, Some(Ground::NoCluster)))))
+    }
+
+    /// Fails if machines that answer are in different clusters, which one secret allows, or if a living member is left out.
+    pub async fn check_unity(&self, entries: &[Entry]) -> anyhow::Result<()> {
+        let mut first = None;
+        for entry in entries {
+            if let Ok(status) = status(&self.client(entry)?).await {
+                let is_named =
+                    |address: &str| entries.iter().any(|it| it.peer_address() == address);
+                if let Some(member) = status
+                    .members
+                    .iter()
+                    .find(|it| it.silent_ms < SILENT_MS_MAX && !is_named(&it.address))
+                {
+                    bail!(
+                        "{}: its cluster also has {} at {}. Name that machine too",
+                        entry.destination,
+                        member.name,
+                        member.address
+                    );
+                }
+                let (other, id) =
+                    first.get_or_insert((&entry.destination, status.cluster_id.clone()));
+                ensure!(
+                    *id == status.cluster_id,
+                    "{}: it belongs to another cluster than {other}. Leave one of them out, or erase its node and data with `kagero uninstall` there",
+                    entry.destination
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the machine serves the API, and its node is ready and has its place. Returns that Node.
+    pub async fn wait_for(&self, entry: &Entry) -> anyhow::Result<Node> {
+        let (client, mut found) = (self.client(entry)?, None);
+        let ask = async || {
+            let nodes = list(&client, "nodes").await?;
+            let node = node_at(&nodes, entry.address).context("its node has not joined")?;
+            ensure!(is_ready(node), "{} is not ready", name(node));
+            gate::check_return(
+                &gate::facts(&client, name(node), Stop::Process).await?,
+                name(node),
+            )?;
+            found = Some(node.clone());
+            Ok(())
+        };
+        let remedy = || {
+            format!(
+                "{}: its node is not in the cluster; `journalctl -u kagero` there says why",
+                entry.destination
+            )
+        };
+        gate::wait(PATIENCE, ask).await.with_context(remedy)?;
+        Ok(found.expect("the wait ends with a Node"))
+    }
+}
+
+pub async fn wait_for_backup(client: &Client) -> anyhow::Result<()> {
+    let ask = async || {
+        let backup = status(client)
+            .await?
+            .snapshots
+            .context("the leader has no store for backups")?;
+        ensure!(
+            backup.problem.is_empty(),
+            "backups fail: {}",
+            backup.problem
+        );
+        ensure!(!backup.time.is_empty(), "the first backup is not complete");
+        Ok(())
+    };
+    gate::wait(PATIENCE, ask).await
+}
+
+/// Fails unless packets of the pods' network get from this machine to the other nodes. UDP ports cannot be tried earlier.
+pub async fn check_tunnels(machine: &mut Machine, others: &[&Node]) -> anyhow::Result<()> {
+    let targets: Vec<_> = others
+        .iter()
+        .filter_map(|node| Some((name(node), gateway(node)?)))
+        .collect();
+    let addresses: Vec<_> = targets
+        .iter()
+        .map(|(_, ip)| SocketAddr::new(*ip, API_PORT).to_string())
+        .collect();
+    let ask = async || {
+        let answers =
+            knock::from_machine(&mut machine.shell, INSTALLED_PROGRAM, &addresses).await?;
+        let silent = targets
+            .iter()
+            .zip(answers)
+            .filter(|(_, answer)| *answer == Answer::Silence);
+        let names: Vec<_> = silent.map(|((name, _), _)| *name).collect();
+        ensure!(
+            names.is_empty(),
+            "its pods cannot reach those of {}. Open UDP 7443 and 7444 between the machines in the firewall",
+            names.join(", ")
+        );
+        Ok(())
+    };
+    let outcome = gate::wait(TUNNEL_PATIENCE, ask).await;
+    outcome.context(machine.facts.destination.clone())
+}
+
+/// The node's own address in its pods' range.
+fn gateway(node: &Node) -> Option<IpAddr> {
+    let (first, _) = node.spec.as_ref()?.pod_cidr.as_ref()?.split_once('/')?;
+    Some(match first.parse().ok()? {
+        IpAddr::V4(ip) => IpAddr::V4((ip.to_bits() + 1).into()),
+        IpAddr::V6(ip) => IpAddr::V6((ip.to_bits() + 1).into()),
+    })
+}

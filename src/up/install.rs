@@ -1,0 +1,90 @@
+//! Brings a step's files to its machine, and lets `install.sh` put them in place.
+
+use anyhow::{Context, ensure};
+use kagero_client::output::print_stderr;
+
+use crate::machine::Machine;
+use crate::plan::{Action, Step, UNIT};
+use crate::programs::Program;
+use crate::settings;
+
+pub const INSTALLED_PROGRAM: &str = "/usr/local/bin/kagero";
+const INSTALLER: &str = include_str!("../../deploy/install.sh");
+
+/// `$1` is `--restart` or `--no-start`, and `$2` says whether the variables change. The mark comes first: from then on, the
+/// next run knows that the process may be older than its files.
+const INSTALL: &str = r#"if [ "$1" = --restart ] && systemctl is-active --quiet kagero; then
+  systemctl show --value -p InvocationID kagero >/run/kagero/stale-process
+fi
+if [ "$2" = true ]; then
+  mkdir -p -m 0700 /etc/kagero
+  install -m 0600 environment /etc/kagero/environment.new
+  sync /etc/kagero/environment.new
+  mv /etc/kagero/environment.new /etc/kagero/environment
+  sync /etc/kagero
+fi
+sh install.sh --config config.yaml --no-doctor "$1" || { journalctl -u kagero -n 5 --no-pager -o cat; exit 1; }"#;
+
+/// Copies all that the step needs into the shell's own folder. Returns the path of the program.
+pub async fn stage(
+    machine: &mut Machine,
+    step: &Step,
+    secret: &str,
+    program: &Program,
+) -> anyhow::Result<&'static str> {
+    stage_settings(machine, step).await?;
+    let shell = &mut machine.shell;
+    shell.put("kagero.service", UNIT.as_bytes()).await?;
+    shell.put("secret", secret.as_bytes()).await?;
+    if machine.facts.program == program.sum {
+        return Ok(INSTALLED_PROGRAM);
+    }
+    print_stderr(format_args!(
+        "{}: sending the program ({} MB)",
+        machine.facts.destination,
+        program.content.len() / 1_000_000
+    ));
+    shell.put("kagero", &program.content).await?;
+    let sum = shell.run("sha256sum kagero", &[]).await?;
+    ensure!(
+        sum.starts_with(&program.sum),
+        "the program has arrived damaged: repeat the command"
+    );
+    let trial = shell.run("chmod 755 kagero; ./kagero version", &[]).await;
+    trial.context("the program does not run there. Use a release's archive, with --programs")?;
+    Ok("./kagero")
+}
+
+/// All that [`Action::Rewrite`] needs.
+pub async fn stage_settings(machine: &mut Machine, step: &Step) -> anyhow::Result<()> {
+    let shell = &mut machine.shell;
+    shell.put("install.sh", INSTALLER.as_bytes()).await?;
+    shell
+        .put("config.yaml", settings::render(&step.settings).as_bytes())
+        .await?;
+    shell
+        .put(
+            "environment",
+            settings::render_environment(&step.environment).as_bytes(),
+        )
+        .await
+}
+
+/// Installs what is staged, and starts or restarts the node unless only its seeds change.
+pub async fn carry_out(machine: &mut Machine, step: &Step) -> anyhow::Result<()> {
+    let (flag, doing) = match step.action {
+        Action::Nothing => return Ok(()),
+        Action::Rewrite => ("--no-start", "writing the seeds"),
+        Action::Start => ("--restart", "installing"),
+        Action::Restart => ("--restart", "restarting"),
+    };
+    let destination = &machine.facts.destination;
+    print_stderr(format_args!("{destination}: {doing}"));
+    let has_new_variables = (step.environment != machine.facts.environment).to_string();
+    machine
+        .shell
+        .change(INSTALL, &[flag, &has_new_variables])
+        .await
+        .context(destination.clone())?;
+    Ok(())
+}

@@ -1,0 +1,172 @@
+//! [`Machine`]: a server that is logged in to, and the [`Facts`] that it has shown.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use anyhow::{Context, bail, ensure};
+
+use crate::settings::{self, API_PORT, Environment, SECRET_PATH, Settings};
+use crate::shell::Shell;
+
+const CONFIG_PATH: &str = "/etc/kagero/config.yaml";
+const ENVIRONMENT_PATH: &str = "/etc/kagero/environment";
+
+pub struct Machine {
+    pub shell: Shell,
+    pub facts: Facts,
+}
+
+/// What a machine was like before this run changed it. It has secrets, so it is never printed.
+#[derive(Clone)]
+pub struct Facts {
+    /// What `ssh` takes.
+    pub destination: String,
+    /// Where other nodes reach it.
+    pub address: IpAddr,
+    pub host_name: String,
+    /// The same for two destinations that lead to one machine.
+    pub boot: String,
+    /// As in the names of archives.
+    pub architecture: &'static str,
+    /// The SHA-256 of the installed program, or "".
+    pub program: String,
+    /// The same of the systemd unit.
+    pub unit: String,
+    /// Of the installed program, or "".
+    pub version: String,
+    pub process: Process,
+    /// `None` if no node is installed.
+    pub settings: Option<Settings>,
+    pub environment: Environment,
+    pub secret: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Process {
+    /// None runs, or it is in no cluster, so no gate can be asked.
+    Absent,
+    Current,
+    /// It started before its files were last replaced.
+    Stale,
+}
+
+impl Machine {
+    pub async fn connect(destination: &str) -> anyhow::Result<Self> {
+        let connect = async {
+            let mut shell = Shell::open(destination).await?;
+            let facts = survey(&mut shell, destination).await?;
+            anyhow::Ok(Self { shell, facts })
+        };
+        connect.await.context(destination.to_owned())
+    }
+
+    /// The folders of volumes on its disk, also those that the cluster does not know.
+    pub async fn volume_folders(&mut self) -> anyhow::Result<Vec<String>> {
+        let own = self
+            .facts
+            .settings
+            .as_ref()
+            .and_then(|it| settings::text(it, "data-dir"));
+        let script = r#"for it in /var/lib/kagero/*/storage/*/ "$1"/storage/*/; do [ ! -d "$it" ] || echo "$it"; done | sort -u"#;
+        let text = self
+            .shell
+            .run(script, &[own.unwrap_or("/var/lib/kagero")])
+            .await?;
+        Ok(text.lines().map(str::to_owned).collect())
+    }
+}
+
+impl Facts {
+    pub fn at(&self, port: u16) -> String {
+        SocketAddr::new(self.address, port).to_string()
+    }
+}
+
+async fn survey(shell: &mut Shell, destination: &str) -> anyhow::Result<Facts> {
+    let text = shell.run(include_str!("survey.sh"), &[]).await?;
+    let found: BTreeMap<_, _> = text
+        .lines()
+        .filter_map(|line| line.split_once('='))
+        .collect();
+    let fact = |name: &str| found.get(name).copied().unwrap_or_default();
+    ensure!(
+        fact("system") == "Linux" && fact("systemd") == "yes",
+        "a node needs Linux with systemd"
+    );
+    let architecture = match fact("architecture") {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => bail!("there is no program for {other}, only for x86_64 and aarch64"),
+    };
+    let settings = shell.read(CONFIG_PATH).await?;
+    let settings = settings
+        .map(|text| settings::parse(&text).context(CONFIG_PATH))
+        .transpose()?;
+    let environment = shell.read(ENVIRONMENT_PATH).await?.unwrap_or_default();
+    let by_hand = "so `kagero up` leaves it alone. Change it as deploy/docs/guides/upgrade.md says, or run `kagero uninstall` there";
+    ensure!(
+        fact("package").is_empty(),
+        "it has Kagero's Debian package, {by_hand}"
+    );
+    ensure!(
+        fact("user").is_empty(),
+        "its node runs without root, {by_hand}"
+    );
+    let address = match &settings {
+        Some(settings) => {
+            installed_address(settings).map_err(|why| anyhow::anyhow!("{why}, {by_hand}"))?
+        }
+        None => own_address(&shell.arrival, fact("addresses"))
+            .context("it has no address but loopback")?,
+    };
+    Ok(Facts {
+        destination: destination.to_owned(),
+        address,
+        host_name: fact("host").to_owned(),
+        boot: fact("boot").to_owned(),
+        architecture,
+        program: fact("program").to_owned(),
+        unit: fact("unit").to_owned(),
+        version: fact("version").to_owned(),
+        process: match (fact("running"), fact("stale"), fact("replaced")) {
+            ("", ..) => Process::Absent,
+            (_, "", "") => Process::Current,
+            _ => Process::Stale,
+        },
+        settings,
+        environment: settings::parse_environment(&environment).context(ENVIRONMENT_PATH)?,
+        secret: shell.read(SECRET_PATH).await?,
+    })
+}
+
+/// The address of a node that is set up as by `install.sh`.
+fn installed_address(settings: &Settings) -> Result<IpAddr, String> {
+    if settings::text(settings, "secret") != Some(SECRET_PATH) {
+        return Err(format!(
+            "its node has a join token, or a secret elsewhere than in {SECRET_PATH}"
+        ));
+    }
+    let socket = |key| settings::text(settings, key)?.parse::<SocketAddr>().ok();
+    match (socket("listen"), socket("api")) {
+        (Some(listen), Some(api))
+            if listen.port() == settings::PEER_PORT
+                && api.port() == API_PORT
+                && !listen.ip().is_unspecified()
+                && !settings.contains_key("advertise") =>
+        {
+            Ok(listen.ip())
+        }
+        _ => Err(
+            "its settings `listen` and `api` are not one address with the usual ports".to_owned(),
+        ),
+    }
+}
+
+/// Behind a cloud's router, `arrival` is the private address. Through a tunnel, it is loopback.
+fn own_address(arrival: &str, all: &str) -> Option<IpAddr> {
+    let texts = std::iter::once(arrival).chain(all.split_whitespace());
+    let addresses = texts.filter_map(|text| text.parse::<IpAddr>().ok());
+    addresses
+        .map(|ip| ip.to_canonical())
+        .find(|ip| !ip.is_loopback())
+}

@@ -1,0 +1,301 @@
+//! `kagero remove`: drains a machine, erases its node, and makes the cluster and the laptop forget it.
+
+use std::io::ErrorKind;
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use kagero_client::client::{Client, ClientError};
+use kagero_client::output::{print, print_stderr};
+use kagero_client::{gate, roll, status};
+use kagero_resource::cache::nodes::is_ready;
+use kagero_resource::cache::storage::{folder_node, is_usable_on};
+use kagero_resource::grounds::Ground;
+use kagero_trust::ClusterSecret;
+
+use crate::cluster::{self, Cluster, PATIENCE};
+use crate::home::{Entry, HomeChoice, host};
+use crate::install::{self, INSTALLED_PROGRAM};
+use crate::machine::{Machine, Process};
+use crate::plan::{self, Action, Step};
+use crate::settings;
+
+/// The end of the command's `--help`.
+pub const REMOVE_EXAMPLES: &str = "Examples:
+  kagero remove root@d            move its pods away, then erase its node, images and secret
+  kagero remove --lost root@d     it is gone for good
+
+It waits until the cluster can spare the machine, and refuses while a volume is on its disk. After a failure, repeat the command.
+
+Exit codes: 0 removed, 1 refused or failed, 2 bad usage.";
+
+/// Arguments of `kagero remove`.
+#[derive(Args, Debug)]
+pub struct RemoveArgs {
+    /// The machine, as `kagero up` got it
+    #[arg(value_name = "MACHINE")]
+    machine: String,
+    /// Do not log in: the machine is gone for good
+    #[arg(long)]
+    lost: bool,
+    /// Give up the volumes on its disk. Only their backups remain
+    #[arg(long)]
+    with_volumes: bool,
+    #[command(flatten)]
+    home: HomeChoice,
+}
+
+impl RemoveArgs {
+    /// Succeeds once the cluster no longer counts on the machine.
+    pub async fn execute(self) -> anyhow::Result<()> {
+        let home = self.home.home()?;
+        let _lock = home.lock()?;
+        let mut record = home.record()?;
+        let Some(index) = record
+            .machines
+            .iter()
+            .position(|it| host(&it.destination) == host(&self.machine))
+        else {
+            let known: Vec<_> = record
+                .machines
+                .iter()
+                .map(|it| it.destination.as_str())
+                .collect();
+            bail!(
+                "the cluster `{}` has no machine {}; it has: [{}]",
+                home.name,
+                self.machine,
+                known.join(", ")
+            );
+        };
+        let secret_text = home.secret()?.with_context(|| {
+            format!(
+                "{} is missing: `kagero up` fetches it",
+                home.secret_path().display()
+            )
+        })?;
+        let secret = ClusterSecret::parse(&secret_text)?;
+        let cluster = Cluster::new(&secret)?;
+        let entry = record.machines.remove(index);
+        let destination = &entry.destination;
+        let Some(client) = first_answering(&cluster, &record.machines).await? else {
+            ensure!(
+                self.lost
+                    && first_answering(&cluster, std::slice::from_ref(&entry))
+                        .await?
+                        .is_none(),
+                "no other machine answers, so the cluster would end with {destination}. If you want that, run `kagero uninstall` \
+                 there, and then `kagero remove --lost {destination}`"
+            );
+            ensure!(
+                self.with_volumes,
+                "no machine answers with a cluster. Check this computer's network and the firewall: if the cluster runs, `kagero up` \
+                 with new machines would make a second one from its backups. If {destination} is really gone, add --with-volumes"
+            );
+            Box::pin(replace_seed(&entry, &record.machines)).await?;
+            home.save(&record)?;
+            print(format_args!(
+                "No machine answers, so only this computer has forgotten {destination}. It keeps the secret and the settings for `kagero up`.\n"
+            ));
+            return Ok(());
+        };
+        let mut machine = None;
+        if !self.lost {
+            let connected = Machine::connect(destination).await;
+            let connected = connected.map_err(|error| {
+                anyhow::anyhow!("{error:#}. If it is gone for good, add --lost")
+            })?;
+            plan::secret(Some(&secret_text), &[&connected.facts], &home.name)?;
+            ensure!(
+                connected.facts.settings.is_none() || connected.facts.address == entry.address,
+                "{destination} has the address {}, not {}: run `kagero up` first",
+                connected.facts.address,
+                entry.address
+            );
+            machine = Some(connected);
+        }
+        Box::pin(self.take_out(&client, &entry, machine))
+            .await
+            .context(destination.clone())?;
+        Box::pin(replace_seed(&entry, &record.machines)).await?;
+        home.provide_kubeconfig(&secret, &record.machines).await?;
+        home.save(&record)?;
+        print(format_args!("{destination} is removed.\n"));
+        if self.lost {
+            print(
+                "Its disk has the cluster's secret. If others can read that disk, replace it: deploy/docs/guides/secret.md\n",
+            );
+        }
+        Ok(())
+    }
+
+    /// `machine` is `None` if it is lost.
+    async fn take_out(
+        &self,
+        client: &Client,
+        entry: &Entry,
+        machine: Option<Machine>,
+    ) -> anyhow::Result<()> {
+        let nodes = cluster::list(client, "nodes").await?;
+        let Some(node) = cluster::node_at(&nodes, entry.address) else {
+            self.erase(machine).await?;
+            return wait_until_forgotten(client, entry).await;
+        };
+        let name = cluster::name(node);
+        ensure!(
+            !(self.lost && is_ready(node)),
+            "its node {name} is ready. Leave out --lost, or wait until the cluster misses it"
+        );
+        self.check_volumes(client, node, &nodes).await?;
+        let is_running = machine
+            .as_ref()
+            .is_some_and(|it| it.facts.process != Process::Absent);
+        let removal = Box::pin(async {
+            // A claim may have got a volume there meanwhile.
+            self.check_volumes(client, node, &nodes).await?;
+            self.erase(machine).await?;
+            let delete = async || match client.delete(&format!("/api/v1/nodes/{name}")).await {
+                Err(error) if error.code() != Some(404) => Err(error.into()),
+                _ => Ok(()),
+            };
+            gate::wait(PATIENCE, delete).await?;
+            wait_until_forgotten(client, entry).await
+        });
+        if is_running {
+            roll::remove_node(client, name, removal).await
+        } else {
+            removal.await
+        }
+    }
+
+    async fn erase(&self, machine: Option<Machine>) -> anyhow::Result<()> {
+        let Some(mut machine) = machine.filter(|it| !it.facts.program.is_empty()) else {
+            return Ok(());
+        };
+        let folders = machine.volume_folders().await?;
+        ensure!(
+            folders.is_empty() || self.with_volumes,
+            "its disk has folders of volumes: {}. Copy what you need, and add --with-volumes",
+            folders.join(" ")
+        );
+        print_stderr(format_args!(
+            "{}: erasing the node",
+            machine.facts.destination
+        ));
+        machine
+            .shell
+            .change(r#""$1" uninstall --yes"#, &[INSTALLED_PROGRAM])
+            .await?;
+        Ok(())
+    }
+
+    async fn check_volumes(
+        &self,
+        client: &Client,
+        node: &Node,
+        nodes: &[Node],
+    ) -> anyhow::Result<()> {
+        let volumes: Vec<PersistentVolume> = cluster::list(client, "persistentvolumes").await?;
+        let is_only_there = |volume: &&PersistentVolume| {
+            let usable = nodes
+                .iter()
+                .filter(|it| is_usable_on(volume, it))
+                .map(cluster::name);
+            folder_node(volume) == Some(cluster::name(node))
+                || nodes.len() > 1 && usable.eq([cluster::name(node)])
+        };
+        let describe = |volume: &PersistentVolume| match volume
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.claim_ref.as_ref())
+        {
+            Some(claim) => [&claim.namespace, &claim.name]
+                .map(|it| it.as_deref().unwrap_or_default())
+                .join("/"),
+            None => volume.metadata.name.clone().unwrap_or_default(),
+        };
+        let names: Vec<_> = volumes.iter().filter(is_only_there).map(describe).collect();
+        ensure!(
+            names.is_empty() || self.with_volumes,
+            "it has the only current copy of the volumes {}. Move or delete them first (deploy/docs/guides/volumes.md), or give \
+             them up with --with-volumes",
+            names.join(", ")
+        );
+        Ok(())
+    }
+}
+
+/// `None` if no machine can be reached, or has found a cluster.
+async fn first_answering(cluster: &Cluster, entries: &[Entry]) -> anyhow::Result<Option<Client>> {
+    let mut refusal = None;
+    for entry in entries {
+        let client = cluster.client(entry)?;
+        let Err((error, ground)) = client.ask(status::PATH, None).await else {
+            return Ok(Some(client));
+        };
+        let is_absent = match &error {
+            ClientError::Connect { error, .. } => error.kind() != ErrorKind::InvalidData,
+            ClientError::Timeout { .. } => true,
+            _ => ground == Some(Ground::NoCluster),
+        };
+        if is_absent {
+            print_stderr(format_args!("{}: {error}", entry.destination));
+        } else {
+            refusal = Some(anyhow::Error::new(error).context(entry.destination.clone()));
+        }
+    }
+    let remedy = "the cluster does not serve this computer. If it has lost its majority, use `kagero recover` first";
+    refusal.map_or(Ok(None), |error| Err(error.context(remedy)))
+}
+
+async fn wait_until_forgotten(client: &Client, entry: &Entry) -> anyhow::Result<()> {
+    let address = entry.peer_address();
+    let ask = async || {
+        let members = cluster::status(client).await?.members;
+        ensure!(
+            members.iter().all(|it| it.address != address),
+            "the cluster still counts it as a member"
+        );
+        Ok(())
+    };
+    gate::wait(PATIENCE, ask).await
+}
+
+/// A machine that is off keeps its seeds until the next `kagero up`.
+async fn replace_seed(removed: &Entry, rest: &[Entry]) -> anyhow::Result<()> {
+    let mut machines = Vec::new();
+    for entry in rest {
+        match Machine::connect(&entry.destination).await {
+            Ok(machine) => machines.push(machine),
+            Err(error) => print_stderr(format_args!(
+                "warning: this machine keeps its seeds: {error:#}"
+            )),
+        }
+    }
+    let seeds = plan::seeds(
+        &machines.iter().map(|it| &it.facts).collect::<Vec<_>>(),
+        Some(&removed.peer_address()),
+    );
+    for machine in &mut machines {
+        let Some(mut settings) = machine
+            .facts
+            .settings
+            .clone()
+            .filter(|it| settings::seeds(it) != seeds)
+        else {
+            continue;
+        };
+        settings.insert("seeds".to_owned(), seeds.clone().into());
+        let step = Step {
+            action: Action::Rewrite,
+            settings,
+            environment: machine.facts.environment.clone(),
+            changes: Vec::new(),
+        };
+        install::stage_settings(machine, &step)
+            .await
+            .context(machine.facts.destination.clone())?;
+        install::carry_out(machine, &step).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,255 @@
+//! [`Shell`]: one connection to root's shell on a machine, so that `ssh` and `sudo` ask at most once.
+//!
+//! Scripts and files travel on standard input, in lockstep: the shell reads ahead, so nothing is sent until it has
+//! answered. Each answer ends with a line that begins with a random mark.
+
+use std::io::IsTerminal;
+use std::process::Stdio;
+
+use anyhow::{Context, bail, ensure};
+use kagero_client::output::print_stderr;
+use kagero_io::entropy::Entropy;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+
+const SSH_OPTIONS: [&str; 5] = [
+    "-T",
+    "-C",
+    "-oConnectTimeout=15",
+    "-oServerAliveInterval=10",
+    "-oServerAliveCountMax=3",
+];
+
+pub struct Shell {
+    destination: String,
+    _ssh: Child,
+    input: ChildStdin,
+    output: BufReader<ChildStdout>,
+    mark: String,
+    /// The machine's own address on which the connection has arrived; "" if `sshd` does not tell.
+    pub arrival: String,
+}
+
+/// The text as one word of a shell.
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// The host name or address that the user's configuration gives a destination.
+pub async fn host_of(destination: &str) -> anyhow::Result<String> {
+    let output = Command::new("ssh")
+        .args(["-G", "--", destination])
+        .output()
+        .await?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let host = text.lines().find_map(|line| line.strip_prefix("hostname "));
+    Ok(host
+        .with_context(|| format!("`ssh -G {destination}` names no host"))?
+        .to_owned())
+}
+
+impl Shell {
+    pub async fn open(destination: &str) -> anyhow::Result<Self> {
+        let mut ssh = Command::new("ssh");
+        ssh.args(SSH_OPTIONS).args(["--", destination, "sh"]);
+        let ssh = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut ssh = ssh.context("cannot start `ssh`: install OpenSSH's client")?;
+        let mut shell = Self {
+            destination: destination.to_owned(),
+            input: ssh.stdin.take().expect("it is piped"),
+            output: BufReader::new(ssh.stdout.take().expect("it is piped")),
+            _ssh: ssh,
+            mark: format!(
+                "kagero-{:x}",
+                u128::from_ne_bytes(Entropy::from_system().bytes())
+            ),
+            arrival: String::new(),
+        };
+        // With a locale that the machine lacks, bash would begin each answer with a warning.
+        let greeting = shell
+            .ask(r#"exec 2>&1; export LC_ALL=C; echo; echo "$(id -u) ${SSH_CONNECTION:-}""#)
+            .await;
+        let Ok((greeting, _)) = greeting else {
+            bail!(
+                "cannot log in; ssh's message is above. Check that the machine is on, and that `ssh {destination}` works"
+            );
+        };
+        // A login script may have printed the earlier lines.
+        let words: Vec<_> = greeting
+            .lines()
+            .last()
+            .unwrap_or_default()
+            .split(' ')
+            .collect();
+        words
+            .get(3)
+            .copied()
+            .unwrap_or_default()
+            .clone_into(&mut shell.arrival);
+        if words[0] != "0" {
+            shell.become_root().await?;
+        }
+        shell.require(include_str!("stage.sh")).await?;
+        Ok(shell)
+    }
+
+    /// Runs a script, and returns what it has printed. Arguments are visible to the machine's users; secrets go by [`Self::put`].
+    pub async fn run(&mut self, script: &str, arguments: &[&str]) -> anyhow::Result<String> {
+        let arguments: Vec<_> = arguments.iter().map(|it| quoted(it)).collect();
+        self.require(&format!(
+            "sh -ec {} sh {} </dev/null",
+            quoted(script),
+            arguments.join(" ")
+        ))
+        .await
+    }
+
+    /// Like [`Self::run`]. It first waits for such a script of a run whose connection has broken.
+    pub async fn change(&mut self, script: &str, arguments: &[&str]) -> anyhow::Result<String> {
+        let locked =
+            "flock -w 300 9 || { echo 'another `kagero up` is changing this machine'; exit 1; }";
+        // The script goes on without a reader.
+        let script = format!(
+            "exec 9>/run/kagero-up.lock; {locked}\n(\n{script}\n) >log 2>&1 9>&- & wait $! || {{ cat log; exit 1; }}"
+        );
+        self.run(&script, arguments).await
+    }
+
+    /// The text of a file; `None` if there is none.
+    pub async fn read(&mut self, path: &str) -> anyhow::Result<Option<String>> {
+        let text = self
+            .run(r#"[ ! -e "$1" ] || { printf +; cat "$1"; }"#, &[path])
+            .await?;
+        ensure!(
+            text.is_empty() || text.starts_with('+'),
+            "its shell prints a text of its own: try `sh -c true` there"
+        );
+        Ok(text.strip_prefix('+').map(str::to_owned))
+    }
+
+    /// Writes a file into the scripts' folder, which only root can enter.
+    pub async fn put(&mut self, name: &str, content: &[u8]) -> anyhow::Result<()> {
+        let (length, mark) = (content.len(), self.mark.clone());
+        // Through `cat`, a full disk leaves no rest for the shell to run.
+        let receive = format!(
+            "head -c {length} | {{ cat >{} || {{ cat >/dev/null; false; }}; }}",
+            quoted(name)
+        );
+        self.send(
+            format!("printf '\\n{mark} 0\\n'; {receive}; printf '\\n{mark} %s\\n' $?\n").as_bytes(),
+        )
+        .await?;
+        self.answer().await?;
+        self.send(content).await?;
+        let (text, code) = self.answer().await?;
+        ensure!(
+            code == "0",
+            "cannot store {name} in /usr/local: {}",
+            text.trim()
+        );
+        Ok(())
+    }
+
+    async fn become_root(&mut self) -> anyhow::Result<()> {
+        let mark = self.mark.clone();
+        let (prompt, start) = (
+            format!("\n{mark} password\n"),
+            format!("printf '\\n{mark} root\\n'; exec sh"),
+        );
+        self.send(
+            format!(
+                "sudo -S -p {} sh -c {}; printf '\\n{mark} refused\\n'; exit\n",
+                quoted(&prompt),
+                quoted(&start)
+            )
+            .as_bytes(),
+        )
+        .await?;
+        loop {
+            let (text, word) = self.answer().await?;
+            match word.as_str() {
+                "root" => return Ok(()),
+                "password" => {
+                    let password = ask_password(&self.destination)?;
+                    self.send(password.as_bytes()).await?;
+                }
+                _ => bail!(
+                    "cannot become root: {}. Log in as root, or as a user who may use sudo",
+                    text.trim()
+                ),
+            }
+        }
+    }
+
+    async fn require(&mut self, command: &str) -> anyhow::Result<String> {
+        let (text, code) = self.ask(command).await?;
+        ensure!(code == "0", "{}", text.trim());
+        Ok(text)
+    }
+
+    async fn ask(&mut self, command: &str) -> anyhow::Result<(String, String)> {
+        self.send(format!("{command}\nprintf '\\n{} %s\\n' $?\n", self.mark).as_bytes())
+            .await?;
+        self.answer().await
+    }
+
+    async fn send(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        self.input.write_all(bytes).await.map_err(|_| lost())
+    }
+
+    /// The output up to the next mark, and the word after that.
+    async fn answer(&mut self) -> anyhow::Result<(String, String)> {
+        let mut text = String::new();
+        loop {
+            let mut line = Vec::new();
+            if self.output.read_until(b'\n', &mut line).await? == 0 {
+                return Err(lost());
+            }
+            let line = String::from_utf8_lossy(&line);
+            if let Some(word) = line.strip_prefix(&self.mark) {
+                // This line break precedes each mark.
+                text.pop();
+                return Ok((text, word.trim().to_owned()));
+            }
+            text += &line;
+        }
+    }
+}
+
+fn lost() -> anyhow::Error {
+    anyhow::anyhow!("the connection is lost. When the machine answers again, repeat the command")
+}
+
+/// One line from the terminal, with its line break.
+fn ask_password(destination: &str) -> anyhow::Result<String> {
+    ensure!(
+        std::io::stdin().is_terminal(),
+        "sudo wants a password, and there is no terminal. Use one, or log in as root"
+    );
+    print_stderr(format_args!("{destination}: the password for sudo:"));
+    // The shell turns the echo on again after Ctrl-C, too.
+    let script = r#"trap 'stty echo' EXIT; trap 'exit 1' INT; stty -echo && IFS= read -r line && printf '%s\n' "$line""#;
+    let mut reader = std::process::Command::new("sh");
+    let output = reader
+        .args(["-c", script])
+        .stdin(Stdio::inherit())
+        .output()?;
+    ensure!(output.status.success(), "no password for sudo was given");
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quoted_text_stays_text() {
+        let text = "it's $(false) `false` \\ \"\n*";
+        let script = format!("printf %s {}", quoted(text));
+        let output = std::process::Command::new("sh")
+            .args(["-c", &script])
+            .output()
+            .unwrap();
+        assert_eq!(output.stdout, text.as_bytes());
+    }
+}
