@@ -15,6 +15,14 @@ pub(crate) fn end_of_string(json: &[u8], start: usize) -> Option<usize> {
     Some(cursor.at)
 }
 
+/// How many of eight bytes precede the first quote or backslash (`haszero` of "Bit Twiddling Hacks").
+fn plain_bytes(bytes: [u8; 8]) -> usize {
+    let repeated = |byte: u8| u64::from_le_bytes([byte; 8]);
+    let zeros = |word: u64| word.wrapping_sub(repeated(1)) & !word & repeated(0x80);
+    let word = u64::from_le_bytes(bytes);
+    (zeros(word ^ repeated(b'"')) | zeros(word ^ repeated(b'\\'))).trailing_zeros() as usize / 8
+}
+
 /// A position in a JSON text.
 pub(super) struct Cursor<'a> {
     pub json: &'a [u8],
@@ -83,9 +91,14 @@ impl<'a> Cursor<'a> {
         let start = self.at + 1;
         // Most strings are names, which end before a search with vectors has begun.
         let mut from = start;
-        let short_end = self.json.len().min(start + SHORT_STRING_BYTES);
-        while from < short_end && !matches!(self.json[from], b'"' | b'\\') {
-            from += 1;
+        while from < start + SHORT_STRING_BYTES
+            && let Some(word) = self.json.get(from..).and_then(<[u8]>::first_chunk)
+        {
+            let plain_count = plain_bytes(*word);
+            from += plain_count;
+            if plain_count < word.len() {
+                break;
+            }
         }
         if self.json.get(from) == Some(&b'"') {
             self.at = from + 1;
@@ -102,5 +115,21 @@ impl<'a> Cursor<'a> {
         }
         self.at = self.json.len();
         &[]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_string_ends_at_its_closing_quote(text in r#"[a#\]é]{0,40}["\\]?[a"\\]{0,9}"#, rest in "[\",]{0,9}") {
+            let quoted = serde_json::to_string(&text).unwrap();
+            let json = format!("{quoted}{rest}");
+            prop_assert_eq!(end_of_string(json.as_bytes(), 0), Some(quoted.len()));
+        }
     }
 }
