@@ -50,7 +50,11 @@ work=$INSIDE machines=()
 export PATH=$work/bin:$PATH
 set -E
 trap 'echo "FAILED: line $LINENO: $BASH_COMMAND" >&2' ERR
-trap '[ $? = 0 ] || for n in "${!machines[@]}"; do on "$n" journalctl -u kagero -n 15 || true; done' EXIT
+show_journals() {
+  local n
+  for n in "${!machines[@]}"; do on "$n" journalctl -u kagero -n 15 || true; done
+}
+trap '[ $? = 0 ] || show_journals' EXIT
 mount -t tmpfs tmpfs /run
 ip link add lan up type bridge && ip address add 10.0.0.254/24 dev lan
 mkdir "$work/bin" && ssh-keygen -q -t ed25519 -N '' -f "$work/key"
