@@ -85,41 +85,51 @@ pub struct RevokeArgs {
 impl RevokeArgs {
     /// Writes the name into the ConfigMap, and prints the consequences.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let client = self.cluster.client().await?;
-        let subject = &self.whose;
-        let Subject { data_key, name } = subject;
-        let nodes = client.get(ALL_NODES_PATH).await;
-        let nodes = nodes.with_context(|| format!("asking {}", client.current_address()))?;
-        let affected_nodes = affected_nodes(items(&nodes), subject)?;
-        let mut secrets = BTreeSet::new();
-        for (node, _) in &affected_nodes {
-            let pods_path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
-            secrets.extend(secrets_read_by(&client.get(&pods_path).await?));
-        }
-        if has_ingress_keys(items(&nodes), &affected_nodes) {
-            secrets.extend(secrets_named_by(&client.get(INGRESSES_PATH).await?));
-        }
-        add_revocation(&client, data_key, name).await?;
-        crate::output::print(format_args!("revoked {name}\n"));
-        for (node, token) in &affected_nodes {
-            crate::output::print(format_args!(
-                "node {node} is cut off; its pods are replaced elsewhere\n"
-            ));
-            if *data_key == "nodes" {
-                print_stderr(format_args!(
-                    "Its machine still has the join token, which may allow other names. If somebody has read it, give the other \
-                     nodes a new token, then: kagero revoke token/{token}"
-                ));
-            }
-        }
-        if !secrets.is_empty() {
-            print_stderr(
-                "These Secrets were on the nodes, so whoever has a machine knows them. Replace them:",
-            );
-            secrets.iter().for_each(print_stderr);
-        }
-        Ok(())
+        revoke(&self.cluster.client().await?, &self.whose).await
     }
+}
+
+/// Writes the name into the ConfigMap of this cluster, and prints the consequences.
+#[doc(hidden)]
+pub async fn revoke(client: &Client, subject: &Subject) -> anyhow::Result<()> {
+    let Subject { data_key, name } = subject;
+    let nodes = client.get(ALL_NODES_PATH).await;
+    let nodes = nodes.with_context(|| format!("asking {}", client.current_address()))?;
+    let affected_nodes = affected_nodes(items(&nodes), subject)?;
+    let mut secrets = BTreeSet::new();
+    for (node, _) in &affected_nodes {
+        let pods_path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
+        secrets.extend(secrets_read_by(&client.get(&pods_path).await?));
+    }
+    if has_ingress_keys(items(&nodes), &affected_nodes) {
+        secrets.extend(secrets_named_by(&client.get(INGRESSES_PATH).await?));
+    }
+    add_revocation(client, data_key, name).await?;
+    crate::output::print(format_args!("revoked {name}\n"));
+    if affected_nodes.is_empty() {
+        print_stderr(format_args!(
+            "This holds for the cluster at {}. It has no list of credentials, so it cannot tell whether the name is right.",
+            client.current_address()
+        ));
+    }
+    for (node, token) in &affected_nodes {
+        crate::output::print(format_args!(
+            "node {node} is cut off; its pods are replaced elsewhere\n"
+        ));
+        if *data_key == "nodes" {
+            print_stderr(format_args!(
+                "Its machine still has the join token, which may allow other names. If somebody has read it, give the other \
+                     nodes a new token, then: kagero revoke token/{token}"
+            ));
+        }
+    }
+    if !secrets.is_empty() {
+        print_stderr(
+            "These Secrets were on the nodes, so whoever has a machine knows them. Replace them:",
+        );
+        secrets.iter().for_each(print_stderr);
+    }
+    Ok(())
 }
 
 /// The nodes that lose their rights. Each item is a node's name and the name of the token with which the node joined.

@@ -1,4 +1,4 @@
-//! `kagero tenant kubeconfig` and `rotate`.
+//! `kagero tenant kubeconfig`, `revoke` and `rotate`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,6 +11,7 @@ use kagero_client::access::Credentials;
 use kagero_client::client::Client;
 use kagero_client::kubeconfig;
 use kagero_client::output::{print, print_stderr};
+use kagero_client::revoke::{Subject, revoke};
 use kagero_client::rotate::{Keyring, Rotation};
 use kagero_protocol::wire::Contact;
 use kagero_trust::{ADMINS, ClusterSecret};
@@ -41,7 +42,8 @@ pub fn print_kubeconfig(tenant: &Tenant, server: &str) -> anyhow::Result<()> {
         &credentials,
     ));
     print_stderr(format_args!(
-        "To take this kubeconfig back, run in the tenant: kagero revoke user/{user}"
+        "To take this kubeconfig back: kagero tenant revoke {} user/{user}",
+        tenant.name
     ));
     Ok(())
 }
@@ -58,6 +60,23 @@ impl KubeconfigArgs {
         let (server, answer) = address::reach(client, &tenant, address::ADDRESS_WAIT).await?;
         print_kubeconfig(&tenant, &server)?;
         answer.with_context(|| self.name.unreachable())
+    }
+}
+
+#[derive(Args, Debug)]
+pub struct RevokeArgs {
+    /// The tenant
+    name: Name,
+    /// Subject to revoke: user/NAME, token/NAME or node/NAME
+    subject: Subject,
+}
+
+impl RevokeArgs {
+    pub async fn execute(self, client: &Client) -> anyhow::Result<()> {
+        let tenant = Tenant::load(client, &self.name).await?;
+        let (server, answer) = address::reach(client, &tenant, address::ADDRESS_WAIT).await?;
+        answer.with_context(|| self.name.unreachable())?;
+        revoke(&address::client(&tenant.secret, &server)?, &self.subject).await
     }
 }
 

@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 use self::tending::Tending;
 use crate::objects::{NAMESPACES, Objects, TENANTS};
 use crate::record::{NAMESPACE_PREFIX, Name, TENANT_LABEL};
-use crate::{resolve, text};
+use crate::{Program, resolve, text};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Changes that come together are seen together.
@@ -34,7 +34,9 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// The leader's duty towards tenants.
 #[doc(hidden)]
-pub struct Keeper;
+pub struct Keeper {
+    pub program: Rc<dyn Program>,
+}
 
 /// What the tasks know of each other.
 #[derive(Default)]
@@ -121,7 +123,7 @@ impl Duty for Keeper {
                 } else {
                     let alarm = Rc::new(Notify::new());
                     alarms.insert(name.to_string(), alarm.clone());
-                    tasks.push(Box::pin(tend(api, &board, name, alarm)));
+                    tasks.push(Box::pin(tend(api, &board, &*self.program, name, alarm)));
                 }
             }
             tokio::select! {
@@ -140,8 +142,14 @@ impl Duty for Keeper {
 }
 
 /// Returns once there is no such tenant.
-async fn tend(api: &dyn Api, board: &Board, name: Name, alarm: Rc<Notify>) -> (Name, Rc<Notify>) {
-    let mut tending = Tending::new(api, board, name.clone());
+async fn tend(
+    api: &dyn Api,
+    board: &Board,
+    program: &dyn Program,
+    name: Name,
+    alarm: Rc<Notify>,
+) -> (Name, Rc<Notify>) {
+    let mut tending = Tending::new(api, board, program, name.clone());
     while let Some(rest) = Box::pin(tending.pass()).await {
         // Either ends the rest.
         _ = timeout(rest, alarm.notified()).await;

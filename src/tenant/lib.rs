@@ -78,6 +78,8 @@ enum TenantCommand {
     Token(token::TokenArgs),
     /// Print another administrator's kubeconfig, which can be revoked alone
     Kubeconfig(credentials::KubeconfigArgs),
+    /// Revoke a kubeconfig, a join token or a worker of a tenant
+    Revoke(credentials::RevokeArgs),
     /// Replace a tenant's secret, in two steps
     Rotate(credentials::RotateArgs),
     /// Push this program to the host as an image, and print its name for a Tenant's spec
@@ -98,6 +100,7 @@ impl TenantArgs {
             TenantCommand::Create(create) => Box::pin(create.execute(&client, program)).await,
             TenantCommand::Token(token) => token.execute(&client).await,
             TenantCommand::Kubeconfig(kubeconfig) => Box::pin(kubeconfig.execute(&client)).await,
+            TenantCommand::Revoke(revoke) => Box::pin(revoke.execute(&client)).await,
             TenantCommand::Rotate(rotate) => Box::pin(rotate.execute(&client)).await,
             TenantCommand::Image => create::print_image(&client, program).await,
             TenantCommand::List(list) => list.execute(&client).await,

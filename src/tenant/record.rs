@@ -243,6 +243,20 @@ impl Record {
         let last = self.image.rsplit('/').next().unwrap_or_default();
         last.split_once(':').map_or(last, |(_, tag)| tag)
     }
+
+    /// Whether the image's tag names `release`, or an earlier one.
+    pub fn is_at_most(&self, release: &str) -> bool {
+        let numbers = |version: &str| -> Option<[u32; 3]> {
+            let parts = version
+                .trim_start_matches('v')
+                .split('-')
+                .next()?
+                .split('.');
+            let parts: Option<Vec<u32>> = parts.map(|it| it.parse().ok()).collect();
+            parts?.try_into().ok()
+        };
+        numbers(self.version()).is_some_and(|own| Some(own) <= numbers(release))
+    }
 }
 
 /// The options that [`Record`] has no fields for.

@@ -17,7 +17,7 @@ use crate::network::{self, API, PEER, Ports};
 use crate::options::Options;
 use crate::plan::{Plan, list};
 use crate::pods::{Pods, Progress};
-use crate::record::{Name, Stored, Tenant};
+use crate::record::{Name, Record, Stored, Tenant};
 use crate::resolve::{adopt, resolve};
 use crate::{items, template, text, token};
 
@@ -116,6 +116,23 @@ fn find(tenant: &Tenant, kind: &str) -> Option<Value> {
     )
     .into_iter()
     .find(|it| it["kind"] == kind)
+}
+
+#[test]
+fn only_a_tag_with_a_version_is_known_to_be_no_later_release() {
+    for (tag, expected) in [
+        ("0.2.0-0123456789ab", true),
+        ("v0.1.0", true),
+        ("0.10.0", false),
+        ("0.2", false),
+        ("latest", false),
+    ] {
+        let record = Record {
+            image: format!("registry:5000/kagero:{tag}"),
+            ..Record::default()
+        };
+        assert_eq!(record.is_at_most("0.2.0-rc.1"), expected, "{tag}");
+    }
 }
 
 #[test]

@@ -133,7 +133,9 @@ impl RunArgs {
         };
         keeping.engine = Some(Rc::new(kagero_restic::Restic::default()));
         keeping.keeps_last_words = true;
-        keeping.duty = Some(Rc::new(kagero_tenant::Keeper));
+        keeping.duty = Some(Rc::new(kagero_tenant::Keeper {
+            program: Rc::new(crate::cli::tenant::ThisProgram),
+        }));
         let interval = &self.secret.state.backup_volumes;
         keeping.backup_volumes.clone_from(interval);
         keeping.image_bytes_max = self.secret.state.image_quota;

@@ -1,6 +1,6 @@
 //! Begins a rollout when a Tenant asks for something else than the tenant is. Until then, no member is touched.
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use kagero_io::entropy::Entropy;
 use kagero_records::tenants::Phase;
 use kagero_trust::ClusterSecret;
@@ -127,6 +127,15 @@ impl Tending<'_> {
             seen.stored = Some(stored);
             Self::succeed(seen, wish);
             return Ok(());
+        }
+        let has_same_settings = old_plan
+            .as_ref()
+            .is_some_and(|it| it.settings == resolved.plan.settings);
+        // A later release may have more settings. Its members judge them, and go back if they do not start.
+        if !has_same_settings && resolved.record.is_at_most(env!("CARGO_PKG_VERSION")) {
+            self.program
+                .check_settings(&resolved.plan.settings)
+                .map_err(|problem| anyhow!("nothing was changed: spec.settings: {problem}"))?;
         }
         check_replacement(&stored.record, &seen.pods, &replaced)?;
         if resolved.record.snapshots != old_record.and_then(|it| it.snapshots.clone()) {

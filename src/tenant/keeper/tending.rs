@@ -22,7 +22,7 @@ use crate::plan::Plan;
 use crate::pods::Pods;
 use crate::record::{ADOPTED, Keeping, Name, PSA_LABEL, RECORD, Stored};
 use crate::rollout::Wish;
-use crate::{is_deleted, items, resolve, template};
+use crate::{Program, is_deleted, items, resolve, template};
 
 const FINALIZER: &str = "kagero.dev/tenant";
 /// How often a tenant is asked how it is, and a change that could not begin is tried again.
@@ -35,6 +35,7 @@ pub(super) struct Tending<'a> {
     pub cluster: Objects<'a>,
     pub own: Objects<'a>,
     pub board: &'a Board,
+    pub program: &'a dyn Program,
     pub inquiry: Inquiry,
     /// What this leader has last applied. The one before may have written only the record.
     pub applied: Option<Stored>,
@@ -66,12 +67,13 @@ impl Seen {
 }
 
 impl<'a> Tending<'a> {
-    pub fn new(api: &'a dyn Api, board: &'a Board, name: Name) -> Self {
+    pub fn new(api: &'a dyn Api, board: &'a Board, program: &'a dyn Program, name: Name) -> Self {
         Self {
             cluster: Objects::of_cluster(api),
             own: name.objects(api),
             name,
             board,
+            program,
             inquiry: Inquiry::default(),
             applied: None,
             waiting: None,
