@@ -192,9 +192,7 @@ impl Run {
             let reason = pods.wait_reason().unwrap_or(&trouble);
             let obstacle = pods.obstacle().filter(|_| !self.has_had_runner.get());
             if waiting.observe(reason, obstacle, Instant::now())? {
-                let is_too_large =
-                    self.working.get() == 0 && Obstacle::Insufficient.is_about("cpu", reason);
-                let hint = if is_too_large {
+                let hint = if self.working.get() == 0 && self.lacks_cpu() {
                     " Unless a pool grows or another run ends, try fewer --slots and --runners."
                 } else {
                     ""
@@ -209,6 +207,12 @@ impl Run {
                 "no runner has worked for {minutes} minutes; see `kubectl get events`. {reason}"
             );
         }
+    }
+
+    fn lacks_cpu(&self) -> bool {
+        let pods = self.pods.borrow();
+        pods.wait_reason()
+            .is_some_and(|reason| Obstacle::Insufficient.is_about("cpu", reason))
     }
 
     fn record(&self, node: &str, outcome: &Outcome) -> anyhow::Result<()> {

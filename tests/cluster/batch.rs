@@ -253,12 +253,15 @@ fn runs_of_plain_processes_are_resumed_and_compared() {
     };
     let trial = |weight: u32| {
         let flags = format!("--keep-runners 5m --env W={weight} --out trial-{weight}");
-        let line = format!("run --seeds 1-2 {flags} -- 'echo Score = $W'");
+        let line = format!("run --seeds 1-99 {flags} -- 'echo Score = $W'");
         project.expect(&line, 0, &format!("mean {weight},"));
         runners()
     };
     let first = trial(3);
     assert_eq!((first.len(), trial(4)), (1, first));
+    let other = "run --seeds 1-99 --out other -- 'sleep 0.05; echo Score = 1'";
+    project.expect(other, 0, "mean 1,");
+    assert!(runners().is_empty(), "idle runners hold the CPUs");
     project.write("data/shared", "changed");
     project.expect("run --resume a", 2, "have changed");
     dev.stop();

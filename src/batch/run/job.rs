@@ -242,6 +242,9 @@ impl Job {
             self.lease.replace(Some(lease));
             return Ok(());
         };
+        if run.lacks_cpu() {
+            self.end_idle(&run.client).await?;
+        }
         let now = SystemClock::new().wall_time();
         let mut progress = run.progress();
         progress["updated"] = json!(now);

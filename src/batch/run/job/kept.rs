@@ -85,6 +85,24 @@ impl Job {
         Ok(())
     }
 
+    /// Ends the namespace's idle runners, for a run that needs their CPUs.
+    pub(super) async fn end_idle(&self, client: &Client) -> Result<(), ClientError> {
+        let path = format!("{}?labelSelector={IDLE_LABEL}", self.jobs_path());
+        for job in items(&client.get(&path).await?["items"]) {
+            let metadata = &job["metadata"];
+            let patch = json!({
+                "metadata": {"resourceVersion": metadata["resourceVersion"], "labels": {IDLE_LABEL: null}},
+                "spec": {"activeDeadlineSeconds": 1},
+            });
+            let path = format!("{}/{}", self.jobs_path(), text(&metadata["name"]));
+            match client.patch(&path, Patch::Merge, &patch).await {
+                Err(error) if matches!(error.code(), Some(404 | 409)) => {}
+                ended => drop(ended?),
+            }
+        }
+        Ok(())
+    }
+
     /// Offers the runners to the next run. The cluster deletes them if none comes in time.
     pub async fn leave(&self, run: &Run) -> Result<(), ClientError> {
         let (Some(kept), Some(lease)) = (&self.kept, self.lease.take()) else {
