@@ -11,7 +11,7 @@ use kagero_apply::manifests::source::{FetchError, Source};
 use kagero_apply::manifests::tree::Tree;
 use kagero_io::clock::{Clock, SystemClock};
 use kagero_outbound::{Client, ProxyRule, client_builder, retry_after};
-use reqwest::header::{AUTHORIZATION, ETAG, HeaderValue, IF_NONE_MATCH};
+use reqwest::header::{AUTHORIZATION, ETAG, HeaderValue, IF_NONE_MATCH, LINK};
 use reqwest::{Response, StatusCode};
 use tokio::time::{sleep, timeout};
 use url::Url;
@@ -72,8 +72,30 @@ impl Folder {
 pub(super) struct Forge {
     pub url: Url,
     pub token: Option<Token>,
-    /// The last archive, with its ETag. Dates are not used: they go back when a branch is reset.
-    pub cached: RefCell<Option<(HeaderValue, Arc<Checkout>)>>,
+    pub cached: RefCell<Option<(Edition, Arc<Checkout>)>>,
+}
+
+/// How a forge tells its archives apart. Dates are not used: they go back when a branch is reset.
+#[derive(Clone, PartialEq)]
+pub(super) enum Edition {
+    Tag(HeaderValue),
+    /// Gitea sends no ETag, but links to the archive of the commit.
+    Link(String),
+}
+
+impl Edition {
+    fn of(response: &Response) -> Option<Self> {
+        let headers = response.headers();
+        if let Some(etag) = headers.get(ETAG) {
+            return Some(Self::Tag(etag.clone()));
+        }
+        let values = headers.get_all(LINK).iter();
+        values
+            .filter_map(|value| value.to_str().ok())
+            .flat_map(|links| links.split(','))
+            .find(|link| link.trim_end().ends_with(r#"rel="immutable""#))
+            .map(|link| Self::Link(link.to_owned()))
+    }
 }
 
 #[async_trait(?Send)]
@@ -93,10 +115,17 @@ impl Source for Forge {
 
 impl Forge {
     async fn download(&self) -> Result<Arc<Checkout>, FetchError> {
-        let (etag, cached) = self.cached.borrow().clone().unzip();
+        let (known, cached) = self.cached.borrow().clone().unzip();
+        let etag = match &known {
+            Some(Edition::Tag(etag)) => Some(etag.clone()),
+            Some(Edition::Link(_)) | None => None,
+        };
         let mut response = self.get(etag).await?;
+        let edition = Edition::of(&response);
+        let has_same_link = matches!(edition, Some(Edition::Link(_))) && edition == known;
         match (response.status(), cached) {
             (StatusCode::NOT_MODIFIED, Some(tree)) => return Ok(tree),
+            (StatusCode::OK, Some(tree)) if has_same_link => return Ok(tree),
             (StatusCode::OK, _) => {}
             _ => return Err(self.refusal(&response)),
         }
@@ -124,12 +153,8 @@ impl Forge {
         }
         let folder = folder_of(&self.url);
         let tree = read_aside(move || files::check_out_archive(&archive, &folder)).await?;
-        self.cached.replace(
-            response
-                .headers()
-                .get(ETAG)
-                .map(|etag| (etag.clone(), tree.clone())),
-        );
+        self.cached
+            .replace(edition.map(|edition| (edition, tree.clone())));
         Ok(tree)
     }
 

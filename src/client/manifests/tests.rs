@@ -184,6 +184,21 @@ fn each_file_of_a_mounted_config_map_is_read_once() {
 }
 
 #[actix::test]
+async fn an_archive_with_the_same_immutable_link_is_not_read_again() {
+    let head = |commit| format!("200 OK\r\nlink: </{commit}.tar.gz>; rel=\"immutable\"");
+    let (url, _) = serve(vec![
+        (head(1), archive(&[("a.yaml", "a")])),
+        (head(1), b"unread".to_vec()),
+        (head(2), archive(&[("a.yaml", "b")])),
+    ])
+    .await;
+    let source = archive_source(url, None).unwrap();
+    let first = source.fetch().await.unwrap();
+    assert!(source.fetch().await.unwrap() == first);
+    assert!(source.fetch().await.unwrap() != first);
+}
+
+#[actix::test]
 async fn another_host_gets_the_etag_but_never_the_token() {
     let (storage, at_storage) = serve(vec![
         ("302 Found\r\nlocation: /next".into(), Vec::new()),
