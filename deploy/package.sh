@@ -22,6 +22,8 @@ if [ -z "${KAGERO:-}" ]; then
 fi
 version=$("$KAGERO" version | cut -d ' ' -f 2)
 [ -n "$version" ] || { echo "package.sh: $KAGERO names no version; set KAGERO to a program that runs on this machine" >&2; exit 1; }
+# For dpkg, only `~` puts 0.2.0-rc.1 before 0.2.0.
+debian_version=$(echo "$version" | sed 's/-/~/')
 packages=${KAGERO_PACKAGES:-target/package}
 out=$(mktemp -d)
 trap 'rm -rf "$out"' EXIT
@@ -42,7 +44,7 @@ install -m 0600 deploy/config.yaml "$out/root/etc/kagero/config.yaml"
 install -D -m 0644 "$out/archive/kagero-licenses.txt" "$out/root/usr/share/doc/kagero/copyright"
 cat > "$out/root/DEBIAN/control" <<END
 Package: kagero
-Version: $version
+Version: $debian_version
 Architecture: $debian
 Maintainer: The Kagero authors <kagero@localhost>
 Section: admin

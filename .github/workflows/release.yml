@@ -1,9 +1,11 @@
 # Publishes the packages of deploy/package.sh when a tag such as v0.2.0 is pushed. The tag must name the version in Cargo.toml.
+# Started by hand, it builds and tries the packages, and publishes nothing.
 name: Release
 
 on:
   push:
     tags: ["v[0-9]+.[0-9]+.[0-9]+*"]
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -37,6 +39,7 @@ jobs:
           sudo apt-get install -qy musl-tools
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
       - name: Compare the tag with the version
+        if: github.event_name == 'push'
         run: |
           version="$(cargo metadata --no-deps --format-version 1 | jq -r '.packages[] | select(.name == "kagero").version')"
           if [[ "$GITHUB_REF_NAME" != "v$version" ]]; then
@@ -58,6 +61,7 @@ jobs:
           if-no-files-found: error
 
   publish:
+    if: github.event_name == 'push'
     needs: package
     runs-on: ubuntu-24.04
     timeout-minutes: 10
