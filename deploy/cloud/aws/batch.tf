@@ -1,11 +1,32 @@
 # The pool `batch`: Spot workers, whose number the leader sets. A change applies only to workers that are created after it.
 
+data "aws_ami" "batch" {
+  count              = var.batch_disk_gb == null ? 0 : module.common.batch_pools
+  include_deprecated = true
+
+  filter {
+    name   = "image-id"
+    values = [data.aws_ssm_parameter.debian.insecure_value]
+  }
+}
+
 resource "aws_launch_template" "batch" {
   count       = module.common.batch_pools
   name_prefix = "kagero-batch-"
   image_id    = data.aws_ssm_parameter.debian.value
   key_name    = var.key_name
   user_data   = base64encode(module.common.worker.user_data)
+
+  dynamic "block_device_mappings" {
+    for_each = data.aws_ami.batch[*].root_device_name
+    content {
+      device_name = block_device_mappings.value
+      ebs {
+        volume_size           = var.batch_disk_gb
+        delete_on_termination = true
+      }
+    }
+  }
 
   # Unlike a NAT gateway, public addresses cost nothing while the pool is empty.
   network_interfaces {

@@ -19,6 +19,22 @@ resource "aws_s3_bucket" "backups" {
   }
 }
 
+# The parts of an upload that an eviction has cut are billed, and no listing shows them.
+resource "aws_s3_bucket_lifecycle_configuration" "backups" {
+  count  = var.backups ? 1 : 0
+  bucket = aws_s3_bucket.backups[0].id
+
+  rule {
+    id     = "unfinished-uploads"
+    status = "Enabled"
+    filter {}
+
+    abort_incomplete_multipart_upload {
+      days_after_initiation = 1
+    }
+  }
+}
+
 resource "aws_iam_role_policy" "backups" {
   count = var.backups ? 1 : 0
   role  = aws_iam_role.kagero.id

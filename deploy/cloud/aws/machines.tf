@@ -27,6 +27,11 @@ resource "aws_instance" "node" {
     }
   }
 
+  root_block_device {
+    volume_size = var.disk_gb
+    volume_type = coalesce(var.disk_type, "gp3")
+  }
+
   # With one hop, pods cannot ask for the machine's credentials.
   metadata_options {
     http_tokens                 = "required"

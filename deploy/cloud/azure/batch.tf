@@ -27,6 +27,7 @@ resource "azurerm_linux_virtual_machine_scale_set" "batch" {
   os_disk {
     caching              = "ReadOnly"
     storage_account_type = "Standard_LRS"
+    disk_size_gb         = var.batch_disk_gb
   }
 
   source_image_reference {

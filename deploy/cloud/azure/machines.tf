@@ -21,7 +21,8 @@ resource "azurerm_linux_virtual_machine" "node" {
 
   os_disk {
     caching              = "ReadOnly"
-    storage_account_type = "Standard_LRS"
+    storage_account_type = coalesce(var.disk_type, "StandardSSD_LRS")
+    disk_size_gb         = var.disk_gb
   }
 
   source_image_reference {

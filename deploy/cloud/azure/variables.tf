@@ -52,6 +52,18 @@ variable "close_together" {
   default     = false
 }
 
+variable "disk_gb" {
+  description = "The size of each machine's disk, for the system, images and volumes. Default: that of Debian's image"
+  type        = number
+  default     = null
+}
+
+variable "disk_type" {
+  description = "The cloud's name for the kind of that disk. Default: its smallest SSD"
+  type        = string
+  default     = null
+}
+
 variable "backups" {
   description = "Whether there is a bucket, with which the cluster survives the loss of its machines. A later false deletes the backups"
   type        = bool
@@ -75,6 +87,12 @@ variable "batch_machines" {
   description = "Up to how many machines the pool `batch` grows"
   type        = number
   default     = 100
+}
+
+variable "batch_disk_gb" {
+  description = "The size of each worker's disk. Default: that of Debian's image"
+  type        = number
+  default     = null
 }
 
 variable "pools" {

@@ -2,6 +2,8 @@
 
 locals {
   fixed = jsonencode(merge(var.fixed, { ipv6_only = var.ipv6_only }))
+  # Neither releases nor repositories' archives can be fetched from there by IPv6.
+  github = "(?i)https://([^/@]*@)?((www|api|codeload)\\.)?github\\.com[:/]"
 }
 
 resource "terraform_data" "guards" {
@@ -18,6 +20,11 @@ resource "terraform_data" "guards" {
     precondition {
       condition     = !var.ipv6_only || strcontains(var.admin_cidr, ":")
       error_message = "With ipv6_only, you reach the machines only by IPv6. Set admin_cidr to your IPv6 range."
+    }
+
+    precondition {
+      condition     = !var.ipv6_only || !can(regex(local.github, "${var.archive_url} ${lookup(local.given, "manifests", "")}"))
+      error_message = "With ipv6_only, the machines cannot reach github.com, which has no IPv6 address. Serve archive_url and the setting manifests from a host that has one."
     }
 
     postcondition {

@@ -23,7 +23,8 @@ resource "google_compute_instance_template" "batch" {
 
   disk {
     source_image = local.image
-    disk_type    = local.disk_types[local.batch_size]
+    disk_type    = local.disk_types[local.batch_size].cheapest
+    disk_size_gb = var.batch_disk_gb
   }
 
   network_interface {

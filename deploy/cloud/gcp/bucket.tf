@@ -7,6 +7,21 @@ resource "google_storage_bucket" "backups" {
   uniform_bucket_level_access = true
   force_destroy               = true
 
+  # By default, Google bills each deleted object for seven more days.
+  soft_delete_policy {
+    retention_duration_seconds = 0
+  }
+
+  # The parts of an upload that an eviction has cut are billed, and no listing shows them.
+  lifecycle_rule {
+    condition {
+      age = 1
+    }
+    action {
+      type = "AbortIncompleteMultipartUpload"
+    }
+  }
+
   # Another name would delete the backups.
   lifecycle {
     ignore_changes = [name]

@@ -6,7 +6,7 @@ resource "google_service_account" "kagero" {
 }
 
 resource "google_project_iam_custom_role" "kagero" {
-  role_id = "kagero"
+  role_id = "kagero_${substr(sha256(uuid()), 0, 8)}"
   title   = "Nodes of a Kagero cluster"
   permissions = [
     "compute.instanceGroupManagers.get",
@@ -19,6 +19,11 @@ resource "google_project_iam_custom_role" "kagero" {
     "compute.zoneOperations.get",
   ]
   depends_on = [google_project_service.needed]
+
+  # The id is random, because Google blocks that of a deleted role for weeks.
+  lifecycle {
+    ignore_changes = [role_id]
+  }
 }
 
 resource "google_project_iam_member" "kagero" {

@@ -34,7 +34,8 @@ resource "google_compute_instance" "node" {
   boot_disk {
     initialize_params {
       image = local.image
-      type  = local.disk_types[local.machine_sizes[count.index]]
+      type  = coalesce(var.disk_type, local.disk_types[local.machine_sizes[count.index]].ssd)
+      size  = var.disk_gb
     }
   }
 

@@ -20,10 +20,13 @@ locals {
   }
   sizes      = coalescelist(var.machine_types, compact([var.machine_type]), local.default_sizes[var.architecture].main)
   batch_size = coalesce(var.batch_machine_type, local.default_sizes[var.architecture].batch)
-  # The cheapest disk that a size accepts depends on its generation, the first digit of its name.
+  # The disks that a size accepts depend on its generation, the first digit of its name.
   disk_types = {
     for size in distinct(concat(local.sizes, [local.batch_size])) :
-    size => can(regex("^[a-z][4-9]", size)) ? "hyperdisk-balanced" : can(regex("^[a-z]3", size)) ? "pd-balanced" : "pd-standard"
+    size => {
+      ssd      = can(regex("^[a-z][4-9]", size)) ? "hyperdisk-balanced" : "pd-balanced"
+      cheapest = can(regex("^[a-z][4-9]", size)) ? "hyperdisk-balanced" : can(regex("^[a-z]3", size)) ? "pd-balanced" : "pd-standard"
+    }
   }
 
   region = join("-", slice(split("-", var.zone), 0, 2))

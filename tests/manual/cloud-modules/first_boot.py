@@ -68,6 +68,8 @@ def check_common_guards() -> None:
         ({"fixed": {"region": "there"}}, "replace all machines"),
         (IPV6, "replace all machines"),
         ({"ipv6_only": True}, "your IPv6 range"),
+        (IPV6 | {"archive_url": "https://github.com/me/kagero/releases/kagero.tar.gz"}, "cannot reach github.com"),
+        (IPV6 | {"settings": ["manifests: https://api.github.com/repos/me/a/tarball"]}, "cannot reach github.com"),
         ({"archive_url": "kagero-1-linux-arm64.tar.gz"}, "not for amd64"),
         ({"archive_sha256": "abc"}, "64 digits"),
     ]:

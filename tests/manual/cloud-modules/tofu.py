@@ -27,6 +27,8 @@ CHANGED: Json = {
     "close_together": True,
     "settings": ["max-pods: 50"],
     "bucket": "anothername",
+    "disk_gb": 50,
+    "batch_disk_gb": 40,
 }
 
 

@@ -64,6 +64,8 @@ def check_azure_with_mocks() -> None:
     )
     assert column(close, node, "zone") == ["1"] * 3
     assert planned(close, node)[0]["source_image_reference"][0]["sku"] == "13-arm64"
+    [disk], [workers_disk] = (planned(close, each)[0]["os_disk"] for each in (node, workers))
+    assert (disk["storage_account_type"], disk["disk_size_gb"], workers_disk["disk_size_gb"]) == ("StandardSSD_LRS", 50, 40)
     assert column(zoneless, node, "zone") == [None] * 3
     assert (
         not planned(zoneless, timer) + planned(zoneless, workers) + planned(zoneless, "azurerm_storage_account.backups")
@@ -88,6 +90,12 @@ def check_gcp_with_mocks() -> None:
     assert column(later, node, "zone") == [f"asia-northeast1-{zone}" for zone in "bac"]
     assert column(later, node, "machine_type") == ["e2-small", "n2d-highcpu-2", "e2-small"]
     assert planned(later, node)[0]["metadata"]["kagero-notice-seconds"] == "120"
+    assert planned(later, node)[0]["boot_disk"][0]["initialize_params"][0]["type"] == "pd-balanced"
+    [disk] = planned(later, "google_compute_instance_template.batch")[0]["disk"]
+    assert (disk["disk_type"], disk["disk_size_gb"]) == ("hyperdisk-balanced", 40)
+    [bucket] = planned(later, "google_storage_bucket.backups")
+    assert bucket["soft_delete_policy"][0]["retention_duration_seconds"] == 0
+    assert column(later, "google_project_iam_custom_role.kagero", "role_id") != ["kagero"]
     targets = [job["http_target"][0]["uri"].split("northeast1-")[1] for job in planned(later, timer)]
     assert targets == ["b/instances/kagero-1/start", "c/instances/kagero-3/start"]
     changed = differences(same, later)
@@ -103,12 +111,14 @@ def check_gcp_with_ipv6_and_arm_close_together() -> None:
         assert interface["ipv6_access_config"] and not interface["access_config"]
         disk = node["boot_disk"][0]["initialize_params"][0]
         assert (disk["image"], disk["type"]) == ("debian-cloud/debian-13-arm64", "hyperdisk-balanced")
+        assert disk["size"] == 50
     assert not planned(plan, "google_compute_router_nat.batch")
 
 
 def check_gcp_keeps_the_released_resources() -> None:
     changed = differences_from_release("gcp", {"bucket": "released", "machine_type": "e2-medium"})
-    assert changed == {"google_compute_instance.node", "google_project_iam_custom_role.kagero"}, changed
+    expected = {"google_compute_instance.node", "google_project_iam_custom_role.kagero", "google_storage_bucket.backups"}
+    assert changed == expected, changed
 
 
 def check_aws_with_ipv6() -> None:

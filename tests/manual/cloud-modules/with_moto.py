@@ -91,6 +91,11 @@ def check_aws_on_moto_from_the_first_apply_to_destroy() -> None:
     assert new["ami"] != old["ami"] and not new.get("instance_market_options")
     [bucket] = planned(plan, "aws_s3_bucket.backups")
     assert f"s3://{bucket['bucket']}/kagero" in new["user_data"]
+    assert new["root_block_device"][0]["volume_size"] == 50
+    [disk] = planned(plan, "aws_launch_template.batch")[0]["block_device_mappings"]
+    assert disk["ebs"][0]["volume_size"] == 40
+    [rule] = boto3.client("s3", region).get_bucket_lifecycle_configuration(Bucket=bucket["bucket"])["Rules"]
+    assert rule["AbortIncompleteMultipartUpload"] == {"DaysAfterInitiation": 1}
     worker = base64.b64decode(plan["aws_launch_template.batch[0]"]["before"]["user_data"]).decode()
     assert all(each["PrivateIpAddress"] in worker for each in machines)
     module.tofu("destroy", "-auto-approve")
