@@ -27,9 +27,12 @@ resource "aws_instance" "node" {
     }
   }
 
-  root_block_device {
-    volume_size = var.disk_gb
-    volume_type = coalesce(var.disk_type, "gp3")
+  dynamic "root_block_device" {
+    for_each = var.disk_gb == null && var.disk_type == null ? [] : ["chosen"]
+    content {
+      volume_size = var.disk_gb
+      volume_type = coalesce(var.disk_type, "gp3")
+    }
   }
 
   # With one hop, pods cannot ask for the machine's credentials.

@@ -59,7 +59,7 @@ variable "disk_gb" {
 }
 
 variable "disk_type" {
-  description = "The cloud's name for the kind of that disk. Default: its smallest SSD"
+  description = "The cloud's name for the kind of that disk. Default: an SSD"
   type        = string
   default     = null
 }
