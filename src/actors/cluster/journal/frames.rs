@@ -68,6 +68,11 @@ impl Writer {
         (self.frame(content), size)
     }
 
+    /// Frees the compressor's 400 KB. Each record ends a block, so a new compressor continues the same stream.
+    pub fn rest(&mut self) {
+        self.compressor = None;
+    }
+
     fn compress(&mut self, content: &[u8]) -> io::Result<Vec<u8>> {
         let begin = || DeflateEncoder::new(Vec::new(), Compression::new(COMPRESSION_LEVEL));
         let stream = self.compressor.get_or_insert_with(begin);
@@ -280,5 +285,18 @@ mod tests {
         assert!(read_all(Some(&secret(2)), "a", &file).1.lacks_secret());
         let renamed = read_all(Some(&secret(1)), "b", &file);
         assert!(matches!(renamed, (0, End::Seal(OpenError::Changed))));
+    }
+
+    #[test]
+    fn compressed_records_can_be_read_across_a_rest() {
+        let mut writer = Writer::new(None, "a", [0; 32]);
+        let mut file = Vec::new();
+        for number in 1..=6 {
+            file.extend(writer.encode_compressed(&"password").0);
+            if number % 2 == 0 {
+                writer.rest();
+            }
+        }
+        assert!(matches!(read_all(None, "a", &file), (6, End::CutOff)));
     }
 }

@@ -3,6 +3,8 @@
 //! A change that `changes.rs` counts is written at once if Raft waits for it; all that arrive meanwhile share the next
 //! write. Otherwise it is written within a minute, or at once if it concerns a volume. An idle cluster writes nothing.
 
+use std::time::Duration;
+
 use kagero_cluster::raft::peer::keeping::{GetWholeLog, WholeLog};
 use kagero_cluster::raft::peer::state_copy::StateCopy;
 use kagero_cluster::replica::StoreHandle;
@@ -18,6 +20,8 @@ use super::marks::{self, Marks};
 
 /// The last written state stays in memory, to find the changes. If this much of it is deleted, it is replaced at once.
 const DELETED_BYTES_MAX: u64 = 4 << 20;
+/// Writes that are further apart than this are no series.
+const REST_DELAY: Duration = Duration::from_secs(10);
 
 /// The last state that this process has written.
 struct Written {
@@ -79,6 +83,10 @@ impl Pace {
                 .is_some()
             {
                 writer.break_off();
+            }
+            let is_old = |written: &Written| written.at.elapsed() > REST_DELAY;
+            if self.written.as_ref().is_some_and(is_old) {
+                writer.rest();
             }
             if !is_awaited && !writer.is_compacting() && !self.has_work(&keeper) {
                 continue;

@@ -97,6 +97,10 @@ impl Segment {
         }))
     }
 
+    pub(super) fn rest(&mut self) {
+        self.frames.rest();
+    }
+
     pub(super) fn is_copy_due(&self) -> bool {
         self.used > self.limit || self.uncompressed > EXPANSION_MAX * self.limit
     }

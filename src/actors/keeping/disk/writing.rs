@@ -44,6 +44,13 @@ impl StateWriter {
         (self.segment, self.compaction) = (None, None);
     }
 
+    /// Frees what only a series of writes needs.
+    pub(super) fn rest(&mut self) {
+        if let Some(segment) = &mut self.segment {
+            segment.rest();
+        }
+    }
+
     /// When this returns `Ok`, `state` survives a power cut.
     pub(super) async fn write(
         &mut self,
