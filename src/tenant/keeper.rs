@@ -21,16 +21,18 @@ use kagero_apply::duty::{Changes, Duty};
 use kagero_records::tenants::{KEY_PREFIX, Phase, TenantObject, TenantStatus};
 use kagero_resource::cache::addresses::Span;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::tending::Tending;
 use crate::objects::{NAMESPACES, Objects, TENANTS};
 use crate::record::{NAMESPACE_PREFIX, Name, TENANT_LABEL};
-use crate::{Program, resolve, text};
+use crate::{Program, resolve, text, turns};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Changes that come together are seen together.
 const PAUSE: Duration = Duration::from_millis(10);
+/// For so long after a tenant has given up an image, no other is the first to try it.
+const LEFT_TIME: Duration = Duration::from_secs(10);
 
 /// The leader's duty towards tenants.
 #[doc(hidden)]
@@ -43,6 +45,8 @@ pub struct Keeper {
 struct Board {
     /// A task writes its phase here before it awaits anything, so two never take the last turn.
     statuses: RefCell<BTreeMap<String, TenantStatus>>,
+    /// The image that each tenant has last stopped wanting, and when.
+    left: RefCell<BTreeMap<String, (String, Instant)>>,
     balancer_ranges: RefCell<BTreeMap<String, Vec<Span>>>,
     alarms: RefCell<BTreeMap<String, Rc<Notify>>>,
 }
@@ -54,6 +58,14 @@ impl Board {
             Some(status) => statuses.insert(name.to_owned(), status.clone()),
             None => statuses.remove(name),
         };
+        let wanted = former.as_ref().map(|it| &it.next_image);
+        if let Some(image) =
+            wanted.filter(|it| !it.is_empty() && status.is_none_or(|new| new.next_image != **it))
+        {
+            let mut left = self.left.borrow_mut();
+            left.retain(|_, (_, at)| at.elapsed() < LEFT_TIME);
+            left.insert(name.to_owned(), (image.clone(), Instant::now()));
+        }
         let turn = |it: &TenantStatus| (it.phase, it.next_image.clone());
         if former.as_ref().map(turn) != status.map(turn) {
             let waiting = statuses
@@ -64,6 +76,16 @@ impl Board {
                 .filter_map(|(name, _)| alarms.get(name))
                 .for_each(|it| it.notify_one());
         }
+    }
+
+    /// Says why the tenant `name` must wait.
+    fn check_turn(&self, name: &str, new_image: Option<&str>) -> Result<(), String> {
+        let left = self.left.borrow();
+        let recent = left.iter().filter(|(_, (_, at))| at.elapsed() < LEFT_TIME);
+        let recent: Vec<_> = recent
+            .map(|(name, (image, _))| (name.clone(), image.clone()))
+            .collect();
+        turns::check(name, new_image, &self.statuses.borrow(), &recent)
     }
 
     /// Reads all Tenants, and returns their names and those of the tenants that an earlier release has made.

@@ -7,11 +7,13 @@ use kagero_records::tenants::{Phase, TenantStatus};
 /// So many tenants change at once.
 const CHANGING_MAX: usize = 3;
 
-/// Says why the tenant `name` must wait. `new_image` is set if its image changes.
+/// Says why the tenant `name` must wait. `new_image` is set if its image changes. `left` has the tenants that have just
+/// stopped wanting an image, with that image.
 pub fn check(
     name: &str,
     new_image: Option<&str>,
     all: &BTreeMap<String, TenantStatus>,
+    left: &[(String, String)],
 ) -> Result<(), String> {
     let others = |phase| {
         all.iter()
@@ -36,6 +38,11 @@ pub fn check(
         let is_proven = all.values().any(|it| it.image == image);
         if let Some(other) = with_image(Phase::Changing).filter(|_| !is_proven) {
             return Err(format!("the tenant {other} tries {image} first"));
+        }
+        // A commit changes its Tenants one after the other, so this one's spec may be next.
+        let has_left = |(other, it): &&(String, String)| other != name && it == image;
+        if let Some((other, _)) = left.iter().find(has_left).filter(|_| !is_proven) {
+            return Err(format!("the tenant {other} has just given up {image}"));
         }
     }
     if others(Phase::Changing).count() >= CHANGING_MAX {

@@ -15,7 +15,7 @@ use crate::plan::Plan;
 use crate::record::{ADOPTED, Record, SECRET, Stored, Tenant};
 use crate::resolve::{Resolved, resolve};
 use crate::rollout::{Rollout, Wish, check_replacement};
-use crate::{address, digest, template, turns};
+use crate::{address, digest, template};
 
 impl Tending<'_> {
     /// Gives `wish` its revision. Unless a rollout runs afterwards, the status says why not.
@@ -205,7 +205,7 @@ impl Tending<'_> {
     }
 
     fn has_turn(&self, seen: &mut Seen, wish: &Wish, new_image: Option<&str>) -> bool {
-        let turn = turns::check(self.name.as_str(), new_image, &self.board.statuses.borrow());
+        let turn = self.board.check_turn(self.name.as_str(), new_image);
         turn.map_err(|cause| seen.tell(wish, Phase::Waiting, cause))
             .is_ok()
     }

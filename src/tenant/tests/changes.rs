@@ -224,7 +224,7 @@ fn one_tenant_tries_a_new_image_and_its_failure_holds_the_others() {
             .iter()
             .enumerate()
             .map(|(index, it)| (format!("t{index}"), it.clone()));
-        turns::check("me", image, &all.collect()).is_ok()
+        turns::check("me", image, &all.collect(), &[]).is_ok()
     };
     let (done, trying, failed) = (
         status(Phase::Applied, "b", ""),
@@ -242,6 +242,13 @@ fn one_tenant_tries_a_new_image_and_its_failure_holds_the_others() {
             && may(Some("c"), &[failed()])
             && may(None, &[failed()])
     );
+    let may_after = |leaver: &str, other: TenantStatus| {
+        let all = [("other".into(), other)].into();
+        turns::check("me", Some("b"), &all, &[(leaver.into(), "b".into())]).is_ok()
+    };
+    let moved_on = || status(Phase::Changing, "a", "c");
+    assert!(!may_after("other", moved_on()));
+    assert!(may_after("me", moved_on()) && may_after("other", done()));
 }
 
 #[test]
