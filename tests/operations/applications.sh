@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The machines, and two small applications for the cases: a web server, and a "database" that keeps one text on a volume.
 # shellcheck source=tests/tools/machines.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../tools/machines.sh"
+[[ -v story ]] || source "$(dirname "${BASH_SOURCE[0]}")/../tools/machines.sh"
 
 expose() {
   cat <<END
