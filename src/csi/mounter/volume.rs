@@ -302,11 +302,17 @@ impl Volume {
                     is_inline: order?.is_inline,
                 }
             }
-            Task::Expand => Step::Expand {
-                target: self.pods().find_map(|uid| self.folder(uid))?.to_owned(),
-                mounting: mounting(None, |setup| &setup.expand_secrets)?,
-                bytes: order?.grow_to?,
-            },
+            Task::Expand => {
+                // XFS and Btrfs cannot grow through a read-only mount.
+                let wishes = order?.pods.iter();
+                let mounts =
+                    wishes.filter_map(|(uid, wish)| Some((wish.read_only, self.folder(uid)?)));
+                Step::Expand {
+                    target: mounts.min()?.1.to_owned(),
+                    mounting: mounting(None, |setup| &setup.expand_secrets)?,
+                    bytes: order?.grow_to?,
+                }
+            }
         })
     }
 

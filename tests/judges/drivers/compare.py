@@ -40,8 +40,10 @@ def named(record: Json) -> dict[str, Json]:
 def counted(step: Json) -> list[Json]:
     """The calls in their order. Those of one method in a row are for different pods, and may come in any order."""
     runs: list[list[Json]] = []
+    # After a boot the driver may register twice with a kubelet.
+    repeated = [each for each in step["calls"] if each["Method"].endswith("/NodeGetInfo")][1:]
     for each in step["calls"]:
-        if not UNCOUNTED.search(each["Method"]):
+        if not UNCOUNTED.search(each["Method"]) and each not in repeated:
             if not runs or runs[-1][0]["Method"] != each["Method"]:
                 runs.append([])
             runs[-1].append(each)

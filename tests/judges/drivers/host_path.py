@@ -62,6 +62,7 @@ def note_volumes(story: Story) -> None:
 
 def note_leftovers(story: Story) -> None:
     wait_for("no volume is left", lambda: not story.items(f"{CORE}/persistentvolumes"))
+    wait_for("no attachment is left", lambda: not story.items(f"{STORAGE}/volumeattachments"))
     note_volumes(story)
     expect("the driver's data", [each.name for each in DRIVER_DATA.iterdir()], ["state.json"])
     expect("the mounts of volumes", story.facts["mounts"], [])

@@ -495,6 +495,33 @@ fn a_claim_has_its_new_size_only_once_its_file_system_has_grown() {
 }
 
 #[test]
+fn a_file_system_grows_through_the_mount_of_a_pod_that_may_write() {
+    for writer in 0..2 {
+        let mut lab = Lab::new(json!({}));
+        let uids = [0, 1].map(|index| {
+            let claim = json!({"claimName": "data", "readOnly": index != writer});
+            let volume = json!({"persistentVolumeClaim": claim});
+            lab.add_pod_with(&format!("p{index}"), "n1", volume)
+        });
+        lab.world.merge(
+            "persistentvolumes//disk",
+            json!({"spec": {"capacity": {"storage": "2Gi"}}}),
+        );
+        lab.world.merge(
+            CLAIM,
+            json!({"status": {"conditions": [{"type": "FileSystemResizePending", "status": "True"}]}}),
+        );
+        lab.settle();
+        let step = &lab.calls.last().unwrap().1.step;
+        let folder = format!("/pods/{}/", uids[writer]);
+        assert!(
+            matches!(step, Step::Expand { target, .. } if target.contains(&folder)),
+            "{step:?}"
+        );
+    }
+}
+
+#[test]
 fn an_inline_volume_needs_the_drivers_consent_and_is_only_published() {
     let mut lab = Lab::new(json!({}));
     let uid = lab.add_pod_with("p", "n1", json!({"csi": {"driver": "a.io"}}));
