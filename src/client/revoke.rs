@@ -119,7 +119,7 @@ pub async fn revoke(client: &Client, subject: &Subject) -> anyhow::Result<()> {
         if *data_key == "nodes" {
             print_stderr(format_args!(
                 "Its machine still has the join token, which may allow other names. If somebody has read it, give the other \
-                     nodes a new token, then: kagero revoke token/{token}"
+                     nodes a new token, then revoke token/{token} in the same way."
             ));
         }
     }

@@ -65,7 +65,11 @@ def check_azure_with_mocks() -> None:
     assert column(close, node, "zone") == ["1"] * 3
     assert planned(close, node)[0]["source_image_reference"][0]["sku"] == "13-arm64"
     [disk], [workers_disk] = (planned(close, each)[0]["os_disk"] for each in (node, workers))
-    assert (disk["storage_account_type"], disk["disk_size_gb"], workers_disk["disk_size_gb"]) == ("StandardSSD_LRS", 50, 40)
+    assert (disk["storage_account_type"], disk["disk_size_gb"], workers_disk["disk_size_gb"]) == (
+        "StandardSSD_LRS",
+        50,
+        40,
+    )
     assert column(zoneless, node, "zone") == [None] * 3
     assert (
         not planned(zoneless, timer) + planned(zoneless, workers) + planned(zoneless, "azurerm_storage_account.backups")
@@ -117,7 +121,11 @@ def check_gcp_with_ipv6_and_arm_close_together() -> None:
 
 def check_gcp_keeps_the_released_resources() -> None:
     changed = differences_from_release("gcp", {"bucket": "released", "machine_type": "e2-medium"})
-    expected = {"google_compute_instance.node", "google_project_iam_custom_role.kagero", "google_storage_bucket.backups"}
+    expected = {
+        "google_compute_instance.node",
+        "google_project_iam_custom_role.kagero",
+        "google_storage_bucket.backups",
+    }
     assert changed == expected, changed
 
 
