@@ -62,13 +62,13 @@ impl Signs {
 #[derive(Args, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct RuleArgs {
-    /// Lower scores are better, and 0 is a wrong answer
+    /// Lower scores are better
     #[arg(long)]
     minimize: bool,
     /// Higher scores are better [default, unless a named run was made with --minimize]
     #[arg(long, conflicts_with = "minimize")]
     maximize: bool,
-    /// A score of 0 is a valid answer, also when minimizing
+    /// A score of 0 is a valid answer, not a wrong one
     #[arg(long)]
     allow_zero: bool,
     /// Negative scores among positive ones are valid answers, also when minimizing
@@ -126,9 +126,8 @@ impl Rules {
 
     /// The score, if its answer is valid. Testers give a wrong answer 0 or -1, which could beat every right one.
     pub fn valid(self, score: Option<f64>) -> Option<f64> {
-        let zero_could_win = self.minimizes() || self.negatives == Negatives::Points;
         score.filter(|score| match *score {
-            0.0 => self.allows_zero || !zero_could_win,
+            0.0 => self.allows_zero,
             ..0.0 => self.negatives != Negatives::Wrong,
             _ => true,
         })
@@ -161,11 +160,9 @@ impl Rules {
             (true, true, true) => best / score,
             (true, ..) => (best + 1.0) / (score + 1.0),
             (false, true, true) => score / best,
-            (false, true, false) => 1.0,
-            (false, false, false) if self.allows_zero => 1.0,
+            (false, _, false) => 1.0,
             // More than an invalid answer earns, and less than any positive score.
-            (false, false, true) if self.allows_zero => f64::EPSILON,
-            (false, false, _) => 0.0,
+            (false, false, true) => f64::EPSILON,
         };
         Some(100.0 * ratio)
     }

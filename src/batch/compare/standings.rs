@@ -119,6 +119,15 @@ mod tests {
         Standings::new(scores, rules).among(&cases).remove(1)
     }
 
+    #[test]
+    fn a_zero_is_a_wrong_answer_in_both_directions() {
+        let scores = [vec![Some(4.0), Some(4.0)], vec![Some(6.0), Some(0.0)]];
+        for direction in [Direction::Maximize, Direction::Minimize] {
+            let standing = second(&scores, direction);
+            assert_eq!((standing.invalid, standing.mean_of_valid), (1, Some(6.0)));
+        }
+    }
+
     /// From 0 to 1, and the same for the same seed.
     fn uniform(seed: [u32; 4]) -> f64 {
         let hash = digest(&SHA256, seed.map(u32::to_le_bytes).as_flattened());

@@ -228,7 +228,7 @@ impl Course {
             summary.crowding(),
             negatives_warning(negative),
             (zeros > 0).then(|| {
-                format!("{zeros} cases scored 0. They are wrong answers that flatter the mean; see --best and --allow-zero")
+                format!("{zeros} cases scored 0. They are wrong answers that count in the mean; see --best and --allow-zero")
             }),
             (relative.is_none() && !self.prepared.plan.best.is_empty())
                 .then(|| "a score is negative, so the run has no relative score".to_owned()),
