@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
@@ -29,7 +30,7 @@ pub const EXAMPLES: &str = "Examples:
   kagero revoke node/spot-7         a possibly compromised worker: it is disconnected, and its pods move
   kagero revoke token/spot          a join token, and all nodes that joined with it
 
-Takes effect within 5 seconds, on open connections too. Nodes with the cluster's secret cannot be revoked: replace the secret
+Ends after 5 seconds, when open connections are closed too. Nodes with the cluster's secret cannot be revoked: replace the secret
 (`kagero secret --help`). To undo: kubectl edit configmap kagero-revoked -n kube-system
 
 Exit codes: 0 done, 1 failed, 2 bad usage.";
@@ -39,6 +40,8 @@ const INGRESSES_PATH: &str = "/apis/networking.k8s.io/v1/ingresses";
 const CONFIG_MAP_NAME: &str = "kagero-revoked";
 /// The maximum number of attempts to write the ConfigMap. An attempt fails if another client writes at the same time.
 const ATTEMPTS_MAX: usize = 5;
+/// Nodes check their open connections within this time.
+const EFFECT_TIME: Duration = Duration::from_secs(5);
 
 /// The user, token or node whose credentials are revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +108,7 @@ pub async fn revoke(client: &Client, subject: &Subject) -> anyhow::Result<()> {
         secrets.extend(secrets_named_by(&client.get(INGRESSES_PATH).await?));
     }
     add_revocation(client, data_key, name).await?;
+    tokio::time::sleep(EFFECT_TIME).await;
     crate::output::print(format_args!("revoked {name}\n"));
     if affected_nodes.is_empty() {
         print_stderr(format_args!(
