@@ -45,7 +45,7 @@ reasons! {
     "answers": SiteFailing;
     "rules": SiteMisconfigured;
     "guards": Unguarded;
-    "certificate": CertificateMissing, CertificateInvalid, CertificateExpiring, NodeCertificateNotRenewed;
+    "certificate": CertificateMissing, CertificatePending, CertificateInvalid, CertificateExpiring, NodeCertificateNotRenewed;
     "data": ClaimPending, ClaimWithoutData, VolumeFailed;
     "space": VolumeFilling, DiskFilling, StateFilling;
     "backups": BackupFailing, BackupOverdue;

@@ -221,6 +221,11 @@ impl Entry<'_> {
             .vitals()
             .any(|(_, vitals)| vitals.orders_certificates);
         if is_ordered && self.hosts.iter().any(|host| !host.starts_with('*')) {
+            let reason = match self.reports.trouble(IngressEffect::OrderFailed) {
+                Some(_) => finding.reason,
+                None => Reason::CertificatePending,
+            };
+            let finding = Finding { reason, ..finding };
             return self.while_ordered(
                 finding.cause(format!("the order for Secret {key} is not complete")),
             );

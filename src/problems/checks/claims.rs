@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kagero_csi::volumes::is_registered;
 use kagero_records::backup_tasks::ClaimData;
 use kagero_records::problems::{Object, Volume};
 use kagero_records::usage::Supply;
@@ -11,8 +12,8 @@ use kagero_records::vitals::VolumeSpace;
 use kagero_records::volume_leases::FAILOVER_CONDITION;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::storage::{
-    SELECTED_NODE, annotation, bound_volume, class_name, class_of, folder_node, phase,
-    requested_bytes, volume_phase, waits_for_first_consumer,
+    LOCAL_PATH, SELECTED_NODE, STORAGE_PROVISIONER, annotation, bound_volume, class_name, class_of,
+    folder_node, phase, requested_bytes, volume_phase, waits_for_first_consumer,
 };
 
 use super::machines::{AMPLE_BYTES, is_below};
@@ -133,6 +134,9 @@ impl Check<'_> {
             "VolumeMismatch",
             "RestoreFailed",
         ];
+        // The controller names the provisioner that it waits for.
+        let missing_driver = annotation(&claim.metadata, STORAGE_PROVISIONER)
+            .filter(|it| *it != LOCAL_PATH && !is_registered(&facts.cache, it));
         let cause = match (
             last_warning(facts, &self.object, &reasons),
             class_name(claim),
@@ -141,7 +145,10 @@ impl Check<'_> {
             (None, Some(name)) if class.is_none() && !name.is_empty() => {
                 format!("there is no StorageClass {name}")
             }
-            (None, _) => "no volume was made or found for it".to_owned(),
+            (None, _) => missing_driver.map_or_else(
+                || "no volume was made or found for it".to_owned(),
+                |driver| format!("no machine has its storage driver {driver}, and no other program has made a volume"),
+            ),
         };
         let finding = self
             .about(Reason::ClaimPending, "is not made")

@@ -55,7 +55,7 @@ fn check_status(
         )
         .cause(status.message)
         .remedy(format!(
-            "correct the spec, or mend the cause and repeat `kagero tenant create {name}`"
+            "correct the spec, or mend the cause and run `kagero tenant set {name}`"
         ));
         findings.add(Some(&metadata), finding.since(since).patience(minutes(2)));
     }

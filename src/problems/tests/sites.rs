@@ -212,6 +212,12 @@ fn a_certificate_from_its_order_to_its_end() {
     assert_has(&lab.expect(0, &["CertificateMissing"]).cause, "secretName");
     lab.patch(INGRESS, json!({"spec": {"tls": [{"secretName": "tls"}]}}));
     assert_has(&lab.expect(2, &["CertificateMissing"]).remedy, "acme-email");
+    let ordering = Vitals {
+        orders_certificates: true,
+        ..Vitals::default()
+    };
+    lab.set_vitals("n1", ordering);
+    assert_has(&lab.expect(0, &["CertificatePending"]).remedy, "DNS");
     lab.set_vitals("n1", with_trouble(IngressEffect::OrderFailed));
     assert_eq!(lab.expect(0, &["CertificateMissing"]).cause, "its words");
     lab.set_vitals("n1", Vitals::default());

@@ -35,6 +35,18 @@ fn bound() -> Lab {
     lab
 }
 
+#[test]
+fn a_claim_that_waits_for_a_missing_driver_names_it() {
+    let mut lab = Lab::new();
+    lab.world.create(
+        "storageclasses",
+        json!({"metadata": {"name": "fast"}, "provisioner": "disk.example.com"}),
+    );
+    claim(&mut lab);
+    let cause = lab.expect(1, &["ClaimPending"]).cause.clone();
+    assert_has(&cause, "storage driver disk.example.com");
+}
+
 /// `KubePersistentVolumeErrors`
 #[test]
 fn a_claim_without_a_volume_and_a_volume_that_has_failed() {
