@@ -7,6 +7,7 @@
 
 mod addresses;
 mod archive;
+mod certificates;
 mod cp;
 mod dormant;
 mod down;

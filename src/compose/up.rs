@@ -24,7 +24,7 @@ use crate::program::Compose;
 use crate::rollout::Rollout;
 use crate::translate::tree::ROOT;
 use crate::translate::{self, Project, REVISION_LABEL};
-use crate::{Options, addresses, helper, images, level, power, removal, transfer};
+use crate::{Options, addresses, certificates, helper, images, level, power, removal, transfer};
 
 #[derive(Args, Debug)]
 pub struct UpArgs {
@@ -97,6 +97,7 @@ pub async fn execute(
         let objects = roll_out(&namespace, &plan, &renewed).await?;
         name_unsent_files(&namespace, &plan).await;
         addresses::check_hosts(&namespace, &objects).await?;
+        certificates::wait(&namespace, &objects).await;
         print(addresses::summary(
             plan.workloads(),
             &objects,
