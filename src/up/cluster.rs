@@ -47,10 +47,20 @@ pub fn name(node: &Node) -> &str {
 
 /// A machine that was installed anew may have left a Node with another name.
 pub fn node_at(nodes: &[Node], address: IpAddr) -> Option<&Node> {
-    let is_at = |node: &&Node| {
-        address_of(node, "InternalIP").and_then(|it| it.parse().ok()) == Some(address)
+    let there = nodes.iter().filter(|node| is_at(node, address));
+    there.max_by_key(|node| is_ready(node))
+}
+
+pub fn is_at(node: &Node, address: IpAddr) -> bool {
+    address_of(node, "InternalIP").and_then(|it| it.parse().ok()) == Some(address)
+}
+
+pub async fn delete_node(client: &Client, name: &str) -> anyhow::Result<()> {
+    let delete = async || match client.delete(&format!("/api/v1/nodes/{name}")).await {
+        Err(error) if error.code() != Some(404) => Err(error.into()),
+        _ => Ok(()),
     };
-    nodes.iter().filter(is_at).max_by_key(|node| is_ready(node))
+    gate::wait(PATIENCE, delete).await
 }
 
 impl Cluster {

@@ -7,6 +7,7 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
+use kagero_client::client::Client;
 use kagero_client::notify::NotifyArgs;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::{roll, text_file};
@@ -18,8 +19,8 @@ use crate::home::{Entry, Home, HomeChoice, Record, host};
 use crate::machine::{Facts, Machine, Process};
 use crate::plan::{self, Action, Step, Wishes};
 use crate::programs::Program;
-use crate::settings::{self, RESERVED_KEYS};
-use crate::{all, checks, install, knock, report};
+use crate::settings::{self, INIT, RESERVED_KEYS};
+use crate::{all, checks, install, knock, report, volumes};
 
 /// The end of the command's `--help`.
 pub const UP_EXAMPLES: &str = "Examples:
@@ -123,10 +124,11 @@ impl UpArgs {
         }
         let entries: Vec<_> = targets.iter().map(|it| it.entry.clone()).collect();
         let (settings, environment) = plan::remembered(targets.iter().map(|it| &it.step));
-        let record = Record {
+        let mut record = Record {
             machines: entries,
             settings,
             environment,
+            lost: home.record()?.lost,
         };
         home.save_secret(&secret_text)?;
         home.save(&record)?;
@@ -134,7 +136,16 @@ impl UpArgs {
         let cluster = Cluster::new(&secret)?;
         let nodes = Box::pin(change(&cluster, &mut targets, &record.machines)).await?;
         home.provide_kubeconfig(&secret, &record.machines).await?;
+        let client = cluster.client(&record.machines[0])?;
+        if !record.lost.is_empty() {
+            Box::pin(end_succession(&client, &mut targets, &nodes, &record)).await?;
+            record.lost.clear();
+            home.save(&record)?;
+        }
         Box::pin(verify(&cluster, &mut targets, &nodes, &record)).await?;
+        if self.backups.as_ref().is_some_and(|url| !url.is_empty()) {
+            Box::pin(volumes::save_the_unsaved(&client)).await?;
+        }
         if [&self.notify, &self.heartbeat]
             .into_iter()
             .flatten()
@@ -146,7 +157,13 @@ impl UpArgs {
             .execute()
             .await?;
         }
-        print(report::summary(&home, targets.len(), &record.settings));
+        let stranded = volumes::without_machine(&client).await?;
+        print(report::summary(
+            &home,
+            targets.len(),
+            &record.settings,
+            &stranded,
+        ));
         Ok(())
     }
 
@@ -398,6 +415,35 @@ async fn change(
         ));
     }
     Ok(nodes)
+}
+
+/// After the loss of all machines: takes `init` back, with which a machine that is installed anew could form a second
+/// cluster, and deletes the lost machines' Nodes, which have come back with the state.
+async fn end_succession(
+    client: &Client,
+    targets: &mut [Target],
+    nodes: &[Node],
+    record: &Record,
+) -> anyhow::Result<()> {
+    for Target { machine, step, .. } in targets {
+        if step.settings.remove(INIT).is_some() {
+            step.action = Action::Rewrite;
+            install::stage_settings(machine, step).await?;
+            install::carry_out(machine, step).await?;
+        }
+    }
+    let all: Vec<Node> = cluster::list(client, "nodes").await?;
+    let is_ours = |node: &Node| {
+        nodes
+            .iter()
+            .any(|it| cluster::name(it) == cluster::name(node))
+    };
+    for node in all.iter().filter(|node| !is_ours(node)) {
+        if record.lost.iter().any(|it| cluster::is_at(node, *it)) {
+            cluster::delete_node(client, cluster::name(node)).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Tries what a ready node does not prove: the pods' network and the backups.

@@ -38,6 +38,9 @@ pub struct Record {
     /// What the machines had in common. It counts only when none has a node.
     pub settings: Settings,
     pub environment: Environment,
+    /// The addresses of the machines that were given up while no cluster answered, until `up` has made one again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<IpAddr>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]

@@ -70,11 +70,11 @@ pub async fn stage_settings(machine: &mut Machine, step: &Step) -> anyhow::Resul
         .await
 }
 
-/// Installs what is staged, and starts or restarts the node unless only its seeds change.
+/// Installs what is staged, and starts or restarts the node unless the step only rewrites its settings.
 pub async fn carry_out(machine: &mut Machine, step: &Step) -> anyhow::Result<()> {
     let (flag, doing) = match step.action {
         Action::Nothing => return Ok(()),
-        Action::Rewrite => ("--no-start", "writing the seeds"),
+        Action::Rewrite => ("--no-start", "writing the settings"),
         Action::Start => ("--restart", "installing"),
         Action::Restart => ("--restart", "restarting"),
     };

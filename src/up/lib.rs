@@ -17,6 +17,7 @@ mod remove;
 mod report;
 mod settings;
 mod shell;
+mod volumes;
 
 pub use command::{UP_EXAMPLES, UpArgs};
 pub use home::current_cluster;

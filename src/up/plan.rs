@@ -9,7 +9,8 @@ use crate::home::Record;
 use crate::machine::{Facts, Process};
 use crate::programs::{VERSION, sha256};
 use crate::settings::{
-    self, API_PORT, Environment, PEER_PORT, PERSONAL_KEYS, RESERVED_KEYS, SECRET_PATH, Settings,
+    self, API_PORT, Environment, INIT, PEER_PORT, PERSONAL_KEYS, RESERVED_KEYS, SECRET_PATH,
+    Settings,
 };
 
 pub const UNIT: &str = include_str!("../../deploy/kagero.service");
@@ -35,7 +36,7 @@ pub struct Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Nothing,
-    /// Only the seeds change, which a running node does not need.
+    /// Only settings change that a running node does not need, such as the seeds.
     Rewrite,
     Start,
     Restart,
@@ -93,6 +94,11 @@ pub fn steps(machines: &[&Facts], record: &Record, wishes: &Wishes) -> anyhow::R
         settings.insert("seeds".to_owned(), seeds.clone().into());
         grant(&mut settings, &wishes.settings);
         grant(&mut environment, &wishes.environment);
+        // The store's owner is gone, which new seeds cannot know.
+        let is_heir = !record.lost.is_empty() && machines.iter().all(|it| it.settings.is_none());
+        if is_heir && facts.address == machines[0].address && settings.contains_key("snapshots") {
+            settings.insert(INIT.to_owned(), "true".into());
+        }
         Ok(compare(
             facts,
             settings,

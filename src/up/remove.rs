@@ -18,7 +18,7 @@ use crate::home::{Entry, HomeChoice, host};
 use crate::install::{self, INSTALLED_PROGRAM};
 use crate::machine::{Machine, Process};
 use crate::plan::{self, Action, Step};
-use crate::settings;
+use crate::{settings, volumes};
 
 /// The end of the command's `--help`.
 pub const REMOVE_EXAMPLES: &str = "Examples:
@@ -93,6 +93,7 @@ impl RemoveArgs {
                  with new machines would make a second one from its backups. If {destination} is really gone, add --with-volumes"
             );
             Box::pin(replace_seed(&entry, &record.machines)).await?;
+            record.lost.push(entry.address);
             home.save(&record)?;
             print(format_args!(
                 "No machine answers, so only this computer has forgotten {destination}. It keeps the secret and the settings for `kagero up`.\n"
@@ -154,11 +155,7 @@ impl RemoveArgs {
             // A claim may have got a volume there meanwhile.
             self.check_volumes(client, node, &nodes).await?;
             self.erase(machine).await?;
-            let delete = async || match client.delete(&format!("/api/v1/nodes/{name}")).await {
-                Err(error) if error.code() != Some(404) => Err(error.into()),
-                _ => Ok(()),
-            };
-            gate::wait(PATIENCE, delete).await?;
+            cluster::delete_node(client, name).await?;
             wait_until_forgotten(client, entry).await
         });
         if is_running {
@@ -204,17 +201,11 @@ impl RemoveArgs {
             folder_node(volume) == Some(cluster::name(node))
                 || nodes.len() > 1 && usable.eq([cluster::name(node)])
         };
-        let describe = |volume: &PersistentVolume| match volume
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.claim_ref.as_ref())
-        {
-            Some(claim) => [&claim.namespace, &claim.name]
-                .map(|it| it.as_deref().unwrap_or_default())
-                .join("/"),
-            None => volume.metadata.name.clone().unwrap_or_default(),
-        };
-        let names: Vec<_> = volumes.iter().filter(is_only_there).map(describe).collect();
+        let names: Vec<_> = volumes
+            .iter()
+            .filter(is_only_there)
+            .map(volumes::describe)
+            .collect();
         ensure!(
             names.is_empty() || self.with_volumes,
             "it has the only current copy of the volumes {}. Move or delete them first (deploy/docs/guides/volumes.md), or give \

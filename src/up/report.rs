@@ -24,8 +24,13 @@ const PROTECTIONS: [(&str, &str); 5] = [
     ),
 ];
 
-/// `settings` are those that all machines have.
-pub fn summary(home: &Home, machine_count: usize, settings: &Settings) -> String {
+/// `settings` are those that all machines have. The `stranded` claims have lost their machine.
+pub fn summary(
+    home: &Home,
+    machine_count: usize,
+    settings: &Settings,
+    stranded: &[String],
+) -> String {
     let missing = PROTECTIONS
         .iter()
         .filter(|(key, _)| !settings.contains_key(*key));
@@ -36,11 +41,15 @@ pub fn summary(home: &Home, machine_count: usize, settings: &Settings) -> String
             "the loss of one machine, which stops the cluster: three outlive it",
         );
     }
-    let mut lines = vec![
-        format!(
-            "The cluster `{}` runs. Next: `kagero compose up`, `kagero ui` or kubectl.",
-            home.name
+    let next = match stranded {
+        [] => ". Next: `kagero compose up`, `kagero ui` or kubectl.".to_owned(),
+        _ => format!(
+            ", without the data of {}. Next: `kagero backup restore`.",
+            stranded.join(", ")
         ),
+    };
+    let mut lines = vec![
+        format!("The cluster `{}` runs{next}", home.name),
         format!(
             "Keep a copy of {} in a safe place: it opens the cluster and its backups.",
             home.secret_path().display()

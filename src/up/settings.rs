@@ -12,6 +12,8 @@ pub type Environment = BTreeMap<String, String>;
 pub const PEER_PORT: u16 = 7443;
 pub const API_PORT: u16 = 6443;
 pub const SECRET_PATH: &str = "/etc/kagero/secret";
+/// The setting with which one machine takes over the backups of a lost cluster.
+pub const INIT: &str = "init";
 /// These cannot be the same on all machines, or `up` chooses them.
 pub const RESERVED_KEYS: [&str; 12] = [
     "name",
@@ -24,7 +26,7 @@ pub const RESERVED_KEYS: [&str; 12] = [
     "secret",
     "token",
     "seeds",
-    "init",
+    INIT,
     "config",
 ];
 /// A new machine does not take these from the others.

@@ -40,6 +40,8 @@ export function raftPanel({ status, members }) {
   if (!problem && !isOld()) record(members, status.term, now);
   const isLearner = (/** @type {Member} */ member) => Number(member.role === "learner");
   const voters = members.filter((member) => !isLearner(member) && !isSilent(member));
+  // One or two machines cannot have the wanted number.
+  const seats = Math.max(voters.length, Math.min(status.votersWanted, members.length));
   // The lanes of a new tab are stretched to the time that it has seen.
   const seen = Math.min(WINDOW_MS, Math.max(1000, ...[...lanes.values()].map(({ spans }) => now - spans[0].from)));
   const percent = (/** @type {number} */ ms) => `${((ms / seen) * 100).toFixed(1)}%`;
@@ -56,7 +58,7 @@ export function raftPanel({ status, members }) {
   });
   const titles = ["Member", "Role", `Last ${duration(seen)}`, "Term", "Index"];
   return [
-    heading("Raft", h("span", { title: problem }, problem ? "no leader answers" : `${voters.length} of ${status.votersWanted} voters answer`)),
+    heading("Raft", h("span", { title: problem }, problem ? "no leader answers" : `${voters.length} of ${seats} voters answer`)),
     h("div.scroll", {}, h("table", {}, h("thead", {}, h("tr", {}, titles.map((title) => h("th", {}, title)))), h("tbody", {}, rows))),
   ];
 }

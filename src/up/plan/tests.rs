@@ -112,10 +112,25 @@ fn after_the_loss_of_all_machines_the_laptop_knows_the_backups() {
         settings,
         environment,
         machines: Vec::new(),
+        lost: vec![empty(1).address],
     };
     let step = &steps(&[&empty(2)], &record, &wishes(&[])).unwrap()[0];
     assert_eq!(step.settings["snapshots"], "s3://b");
     assert_eq!(settings::seeds(&step.settings), ["10.0.0.2:7443"]);
+
+    let founders = |machines: &[&Facts], record: &Record| -> Vec<bool> {
+        let steps = steps(machines, record, &wishes(&[])).unwrap();
+        steps
+            .iter()
+            .map(|it| it.settings.contains_key(INIT))
+            .collect()
+    };
+    assert_eq!(founders(&[&empty(2), &empty(3)], &record), [true, false]);
+    let mut member = [empty(3)];
+    up(&mut member, &wishes(&[("snapshots", "s3://b")]));
+    assert_eq!(founders(&[&empty(2), &member[0]], &record), [false, false]);
+    let lost = Vec::new();
+    assert_eq!(founders(&[&empty(2)], &Record { lost, ..record }), [false]);
 }
 
 #[test]
