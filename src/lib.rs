@@ -22,6 +22,8 @@
 
 pub mod cli;
 mod offered;
+#[cfg(target_os = "linux")]
 mod retired;
 
+#[cfg(target_os = "linux")]
 pub use offered::{actors, agent, control, env, http, node, raft, resource, schedule, store};

@@ -4,9 +4,17 @@ use std::process::ExitCode;
 
 /// mimalloc is better than the C library's allocator at returning freed memory to the system. This matters because a
 /// node runs for months, and its memory use should shrink when objects are deleted.
+#[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+#[cfg(not(target_os = "linux"))]
+fn main() -> ExitCode {
+    let arguments: Vec<_> = std::env::args_os().collect();
+    kagero_batch::runner::run_if_asked(&arguments).unwrap_or_else(|| kagero::cli::main(arguments))
+}
+
+#[cfg(target_os = "linux")]
 fn main() -> ExitCode {
     // `kagero pause` is the idle process that keeps a pod's namespaces alive. Handle this subcommand before any setup.
     // The process runs as long as its pod, so any memory that the setup used would stay in use.

@@ -25,6 +25,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Other", &[]),
 ];
 
+/// The listed commands that other systems lack.
+#[cfg(not(target_os = "linux"))]
+pub(super) const LINUX_ONLY: [&str; 6] = ["run", "dev", "demo", "doctor", "reset", "uninstall"];
+
 /// Scripts read the commands from `Commands:` to the first empty line, each after two spaces.
 pub(super) fn with_groups(program: Command) -> Command {
     let place = |command: &Command| {

@@ -8,12 +8,10 @@ use kagero_client::access::Credentials;
 use kagero_client::addresses::parse_api;
 use kagero_client::kubeconfig;
 use kagero_client::secret_source::SecretSource;
-use kagero_env::clock::{Clock, SystemClock};
-use kagero_env::entropy::Entropy;
+use kagero_io::clock::{Clock, SystemClock};
+use kagero_io::entropy::Entropy;
 use kagero_resource::request::names;
 use kagero_trust::{ADMINS, ClusterSecret, INGRESS_LABEL, JoinTokenIssuer, TokenScope};
-
-use super::run::parse_label;
 
 pub(super) const SECRET_EXAMPLES: &str = "Example:
   (umask 077; kagero secret > secret)      once for each cluster; then copy the file to every machine
@@ -105,6 +103,20 @@ fn parse_node_pattern(text: &str) -> Result<String, String> {
     names::node_name_error(&text.replace('*', "a")).map_or(Ok(text.to_owned()), |problem| {
         Err(format!("no node can have a name like `{text}`: {problem}"))
     })
+}
+
+/// Parses a Node's label, and checks it by the same rules as the API.
+pub(super) fn parse_label(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text
+        .split_once('=')
+        .ok_or_else(|| format!("`{text}` is not KEY=VALUE"))?;
+    if let Some(problem) = names::qualified_name_error(key) {
+        return Err(format!("key `{key}`: {problem}"));
+    }
+    if let Some(problem) = names::label_value_error(value) {
+        return Err(format!("value `{value}` of `{key}`: {problem}"));
+    }
+    Ok((key.to_owned(), value.to_owned()))
 }
 
 /// Parses a label that a token allows. `KEY=*` allows any value, so only the key is checked.

@@ -3,38 +3,58 @@
 //!
 //! `run` starts a node in this process. Most other commands start `kagero run` as child processes, or send HTTP
 //! requests to a node like any other client. `kubeconfig`, `token`, `image` and `secret` (except `image push` and `secret rotate`)
-//! contact no node.
+//! contact no node. On other systems than Linux, the commands that run a node or work on its machine are left out.
 
 mod backup_tasks;
+#[cfg(target_os = "linux")]
 mod change_reporter;
+#[cfg(target_os = "linux")]
 mod cluster;
+#[cfg(target_os = "linux")]
 mod demo;
+#[cfg(target_os = "linux")]
 mod dev;
+#[cfg(target_os = "linux")]
 mod directory;
+#[cfg(target_os = "linux")]
 mod doctor;
 mod help;
+#[cfg(target_os = "linux")]
 mod helper;
+#[cfg(target_os = "linux")]
 mod identity;
 mod image;
 mod issue;
+#[cfg(target_os = "linux")]
 mod leftovers;
+#[cfg(target_os = "linux")]
 mod machine;
+#[cfg(target_os = "linux")]
 mod manifests;
 mod own_cluster;
+#[cfg(target_os = "linux")]
 pub mod pause;
+#[cfg(target_os = "linux")]
 mod progress;
+#[cfg(target_os = "linux")]
 mod real_env;
+#[cfg(target_os = "linux")]
 mod reset;
+#[cfg(target_os = "linux")]
 pub mod run;
 mod settings;
+#[cfg(target_os = "linux")]
 mod signals;
 mod tenant;
+#[cfg(target_os = "linux")]
 mod uninstall;
 mod unlisted;
+#[cfg(target_os = "linux")]
 pub mod web;
 
 use std::ffi::OsString;
 use std::future::Future;
+#[cfg(target_os = "linux")]
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
@@ -44,7 +64,7 @@ use futures::future::LocalBoxFuture;
 use kagero_batch::BatchError;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::{backup, evict, recover, revoke, roll, rotate, seal, status};
-use kagero_env::timers;
+use kagero_io::timers;
 
 pub use crate::offered::cli::{access, client, secret_source};
 
@@ -78,12 +98,15 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run one node
+    #[cfg(target_os = "linux")]
     #[command(after_help = run::EXAMPLES)]
     Run(Box<run::RunArgs>),
     /// Run a cluster of node processes on this machine, until Ctrl-C
+    #[cfg(target_os = "linux")]
     #[command(after_help = dev::EXAMPLES)]
     Dev(dev::DevArgs),
     /// Start a cluster, run pods on it, kill its leader's machine and watch it heal
+    #[cfg(target_os = "linux")]
     #[command(after_help = demo::EXAMPLES)]
     Demo(demo::DemoArgs),
     /// Generate a cluster secret
@@ -138,12 +161,15 @@ pub enum Command {
     #[command(after_help = kagero_batch::EXAMPLES)]
     Batch(kagero_batch::BatchArgs),
     /// Check whether this machine can be a node, and print how to mend it; also takes all options of `run`
+    #[cfg(target_os = "linux")]
     #[command(after_help = doctor::EXAMPLES, mut_args = doctor::hide_node_option)]
     Doctor(Box<doctor::DoctorArgs>),
     /// Set this machine's copies of the cluster's state aside, so that it starts empty
+    #[cfg(target_os = "linux")]
     #[command(after_help = reset::EXAMPLES)]
     Reset(reset::ResetArgs),
     /// Remove a node and everything it created from this machine
+    #[cfg(target_os = "linux")]
     #[command(after_help = uninstall::EXAMPLES)]
     Uninstall(uninstall::UninstallArgs),
     /// Print a shell's completion script: bash, zsh, fish, elvish or powershell
@@ -154,12 +180,15 @@ pub enum Command {
     /// Print the version, and the commit that the program was built from
     Version,
     /// Hold a pod's namespaces open (the entry point of its image)
+    #[cfg(target_os = "linux")]
     #[command(hide = true)]
     Pause,
     /// Run a user's `dev` or `demo` with the rights for the pods' network (the command of their helper container)
+    #[cfg(target_os = "linux")]
     #[command(hide = true)]
     Helper(helper::inside::HelperArgs),
     /// Run the demo's web server
+    #[cfg(target_os = "linux")]
     #[command(hide = true)]
     Web {
         /// Port to listen on; 0 picks a free one
@@ -191,6 +220,16 @@ pub enum RuntimeChoice {
 
 /// Parses the command line, runs the command and returns its exit code.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
+    #[cfg(not(target_os = "linux"))]
+    if arguments
+        .get(1)
+        .is_some_and(|it| help::LINUX_ONLY.iter().any(|name| it == name))
+    {
+        print_stderr(
+            "error: this command runs nodes, and so needs Linux: use it on a server or in a virtual machine. `kagero up` makes servers a cluster from here",
+        );
+        return EXIT_USAGE.into();
+    }
     if let Some(code) = unlisted::run_if_asked(&arguments) {
         return code;
     }
@@ -201,6 +240,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         .or_else(|error| own_cluster::parse(&arguments, error))
     {
         Ok(cli) => cli,
+        #[cfg(target_os = "linux")]
         Err(error) if arguments.get(1).is_some_and(|command| command == "doctor") => {
             return doctor::execute_without_settings(&arguments, error);
         }
@@ -211,8 +251,11 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         }
     };
     match cli.command {
+        #[cfg(target_os = "linux")]
         Command::Run(arguments) => arguments.execute(),
+        #[cfg(target_os = "linux")]
         Command::Dev(arguments) => run_in_actix(arguments.execute()),
+        #[cfg(target_os = "linux")]
         Command::Demo(arguments) => run_if_usable(arguments.check(), arguments.execute()),
         Command::Secret { command: None } => {
             issue::print_new_secret();
@@ -249,8 +292,11 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
                 }
             })
         }),
+        #[cfg(target_os = "linux")]
         Command::Doctor(doctor) => doctor.execute(&arguments),
+        #[cfg(target_os = "linux")]
         Command::Reset(arguments) => arguments.execute(),
+        #[cfg(target_os = "linux")]
         Command::Uninstall(arguments) => run_in_actix(arguments.execute()),
         Command::Completion { shell } => {
             // Written to memory first, because `generate` panics if it cannot write.
@@ -269,11 +315,14 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
             ));
             ExitCode::SUCCESS
         }
+        #[cfg(target_os = "linux")]
         Command::Pause => {
             pause::pause();
             ExitCode::SUCCESS
         }
+        #[cfg(target_os = "linux")]
         Command::Helper(arguments) => exit_code(arguments.execute()),
+        #[cfg(target_os = "linux")]
         Command::Web { port } => run_in_actix(async move { Ok(web::web(port).await?) }),
     }
 }
@@ -295,12 +344,15 @@ fn run_in_actix(command: impl Future<Output = anyhow::Result<()>> + 'static) -> 
 
 fn run_boxed(command: LocalBoxFuture<'static, anyhow::Result<()>>) -> ExitCode {
     let command = async {
-        let join_result = kagero_env::task::spawn(command).await;
+        let join_result = kagero_io::task::spawn(command).await;
         join_result.unwrap_or_else(|join_error| std::panic::resume_unwind(join_error.into_panic()))
     };
+    #[cfg(target_os = "linux")]
     let system = actix_rt::System::with_tokio_rt(|| {
         kagero_env::lanes::runtime().expect("creating the tokio runtime should succeed")
     });
+    #[cfg(not(target_os = "linux"))]
+    let system = actix_rt::System::new();
     timers::align(); // long timers then fire together, so the process wakes up less often
     exit_code(system.block_on(command))
 }
@@ -339,6 +391,7 @@ fn exit_code(result: anyhow::Result<()>) -> ExitCode {
 }
 
 /// The name of a container runtime, as it is written after `--runtime`.
+#[cfg(target_os = "linux")]
 fn runtime_name(runtime: RuntimeChoice) -> String {
     let value = runtime.to_possible_value();
     value
@@ -348,6 +401,7 @@ fn runtime_name(runtime: RuntimeChoice) -> String {
 }
 
 /// Whether standard error is a terminal that may show colours: <https://no-color.org>.
+#[cfg(target_os = "linux")]
 fn should_use_colour() -> bool {
     let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     std::io::stderr().is_terminal() && !is_disabled

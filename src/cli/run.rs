@@ -16,6 +16,7 @@ use kagero_node::Options;
 use kagero_resource::PodSecurity;
 use kagero_resource::request::names;
 
+use super::issue::parse_label;
 use super::{RuntimeChoice, machine, manifests, real_env};
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -359,20 +360,6 @@ fn parse_node_name(text: &str) -> Result<String, String> {
     names::node_name_error(text).map_or(Ok(text.to_owned()), |problem| {
         Err(format!("`{text}` is not a valid node name: {problem}"))
     })
-}
-
-/// Parses a Node's label, and checks it by the same rules as the API.
-pub(super) fn parse_label(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text
-        .split_once('=')
-        .ok_or_else(|| format!("`{text}` is not KEY=VALUE"))?;
-    if let Some(problem) = names::qualified_name_error(key) {
-        return Err(format!("key `{key}`: {problem}"));
-    }
-    if let Some(problem) = names::label_value_error(value) {
-        return Err(format!("value `{value}` of `{key}`: {problem}"));
-    }
-    Ok((key.to_owned(), value.to_owned()))
 }
 
 /// Parses the address of a name server. The port is optional.

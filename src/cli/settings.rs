@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches};
+use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
 use kagero_client::output::print_stderr;
 use kagero_client::text_file;
 use kagero_resource::schema::document::DocumentError;
@@ -18,6 +18,7 @@ use kagero_resource::schema::document::yaml::{self, Scalars};
 use serde_json::{Map, Value};
 
 use super::Cli;
+#[cfg(target_os = "linux")]
 use super::run::RunArgs;
 
 /// Why the settings are invalid.
@@ -100,8 +101,9 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
 }
 
 /// Parses the flags and the file's content of a node that runs elsewhere, so without this process's variables.
+#[cfg(target_os = "linux")]
 pub(super) fn parse_node(flags: &[&str], file: &Map<String, Value>) -> Result<RunArgs, String> {
-    let command = RunArgs::augment_args(Command::new("run").no_binary_name(true));
+    let command = <RunArgs as clap::Args>::augment_args(Command::new("run").no_binary_name(true));
     let command = command.mut_args(|flag| flag.env(None));
     let mut arguments: Vec<String> = flags.iter().map(ToString::to_string).collect();
     for (key, value) in file {

@@ -1,10 +1,10 @@
 //! What `kagero tenant` needs to know about this program.
 
 use kagero_client::push::Package;
-use kagero_host::docker::Program;
 use serde_json::{Map, Value};
 
 /// Stand in for the flags that each member gets in its pod.
+#[cfg(target_os = "linux")]
 const MEMBER_FLAGS: [&str; 5] = [
     "--runtime=none",
     "--secret=/etc/kagero/secret",
@@ -15,14 +15,35 @@ const MEMBER_FLAGS: [&str; 5] = [
 
 pub(super) struct ThisProgram;
 
+#[cfg(target_os = "linux")]
 impl kagero_tenant::Program for ThisProgram {
     fn package(&self) -> anyhow::Result<Package> {
-        Ok(Program::current()?.package()?)
+        Ok(pack_program()?)
     }
 
     fn check_settings(&self, settings: &Map<String, Value>) -> Result<(), String> {
         super::settings::parse_node(&MEMBER_FLAGS, settings)?.check()
     }
+}
+
+#[cfg(not(target_os = "linux"))]
+impl kagero_tenant::Program for ThisProgram {
+    fn package(&self) -> anyhow::Result<Package> {
+        anyhow::bail!("it is no program for Linux: leave out --local")
+    }
+
+    /// This program has no node to parse them. The host's leader checks them before it changes anything.
+    fn check_settings(&self, _: &Map<String, Value>) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+#[cfg(target_os = "linux")]
+pub(super) fn pack_program() -> Result<Package, kagero_images::ImageError> {
+    let program = kagero_host::docker::Program::current();
+    program
+        .map_err(|error| kagero_images::ImageError::Store(error.to_string()))?
+        .package()
 }
 
 #[cfg(test)]

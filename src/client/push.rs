@@ -8,8 +8,9 @@ use std::path::Path;
 use anyhow::Context;
 use clap::Args;
 pub use kagero_image_format::Package;
+use kagero_protocol::push::{PROGRAM_PATH, StoredProgram};
 pub use source::{from_engine, from_file};
-use transfer::Transfer;
+use transfer::{REPLY_TIMEOUT, Transfer, check_processors};
 
 use crate::client::Client;
 use crate::cluster_choice::ClusterChoice;
@@ -73,4 +74,16 @@ pub async fn push(
         needs_node: true,
     };
     Box::pin(transfer.run(client)).await
+}
+
+/// Like [`push`], for the program of the node that answers.
+#[doc(hidden)]
+pub async fn store_nodes_program(client: &Client, namespace: &str) -> anyhow::Result<String> {
+    let client = client.clone().with_timeout(REPLY_TIMEOUT);
+    let path = format!("{PROGRAM_PATH}?namespace={namespace}");
+    let answer = client.post(&path, &serde_json::json!({})).await;
+    let answer = answer.context("making an image of the nodes' program")?;
+    let stored: StoredProgram = serde_json::from_value(answer)?;
+    check_processors(&stored.architectures, &stored.node_architectures, true)?;
+    Ok(stored.image)
 }

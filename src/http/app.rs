@@ -156,6 +156,7 @@ fn routes(config: &mut web::ServiceConfig) {
         .service(route_get(backup_tasks::CLAIMS_PATH, backups::claims))
         .service(route_post("/kagero/v1/evictions", eviction::evict))
         .service(resource(push::PATH).route(to(web::post(), images::push)))
+        .service(resource(push::PROGRAM_PATH).route(to(web::post(), images::store_program)))
         .service(route_get(
             "/.well-known/openid-configuration",
             tokens::discovery,

@@ -88,6 +88,8 @@ pub struct Extras {
     pub watchman: Option<Recipient<AskLeader>>,
     /// The setting `image-quota`.
     pub image_bytes_max: Option<u64>,
+    /// With it, the node stores its program as an image on request.
+    pub program: Option<kagero_keeping::registry::PackProgram>,
 }
 
 impl Deref for Context {

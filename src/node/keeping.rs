@@ -39,6 +39,8 @@ pub struct Keeping {
     pub kubernetes_version: Option<kagero_resource::ReportedVersion>,
     /// The most that `kagero image push` may bring the folder of pushed images to.
     pub image_bytes_max: Option<u64>,
+    /// With it, the node stores its program as an image on request.
+    pub program: Option<kagero_keeping::registry::PackProgram>,
     /// With it, the node takes part in the list of problems.
     pub watching: Option<Watching>,
     /// Whether the node, while it leads, keeps the end of failed containers' logs in the state.

@@ -516,6 +516,7 @@ async fn start_parts(
     let extras = kagero_http::Extras {
         watchman: watchman.clone().map(Addr::recipient),
         image_bytes_max: keeping.image_bytes_max,
+        program: keeping.program,
     };
     let services = (backups, registry, extras);
     api_lane::start(api_port, &env, &options, &actors, services, moving).await?;

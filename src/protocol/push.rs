@@ -16,6 +16,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Takes a POST, with the query parameters `namespace` and `name`.
 pub const PATH: &str = "/kagero/v1/images";
+/// Takes a POST, with the query parameter `namespace`. The node stores its own program, and answers [`StoredProgram`].
+pub const PROGRAM_PATH: &str = "/kagero/v1/images/program";
+/// The name of an image of Kagero, before [`name_for_pods`].
+pub const PROGRAM_NAME: &str = concat!("kagero:", env!("CARGO_PKG_VERSION"));
 /// The value of the header `Upgrade`.
 pub const PROTOCOL: &str = "kagero-push/1";
 /// Begins the name of each image. Nobody can register this domain, so an older node does not pull from a stranger.
@@ -56,6 +60,18 @@ pub enum Reply {
         /// The reason.
         message: String,
     },
+}
+
+/// A node's program as an image.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StoredProgram {
+    /// Its name for pods.
+    pub image: String,
+    /// The processors that it runs on.
+    pub architectures: Vec<String>,
+    /// The processors of the cluster's nodes.
+    pub node_architectures: BTreeSet<String>,
 }
 
 /// The name by which pods run an image. It includes the digest, so it never stands for other content.

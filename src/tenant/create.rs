@@ -1,4 +1,4 @@
-//! `kagero tenant create`, `upgrade` and `image`.
+//! `kagero tenant create`, `set`, `upgrade` and `image`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,8 +7,10 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use kagero_client::client::Client;
 use kagero_client::output::{print, print_stderr};
+use kagero_client::push::store_nodes_program;
 use kagero_client::{push, status, text_file};
 use kagero_io::entropy::Entropy;
+use kagero_protocol::push::PROGRAM_NAME;
 use kagero_records::tenants::{Spec, State, TenantStatus};
 use kagero_trust::ClusterSecret;
 use serde_json::json;
@@ -89,8 +91,41 @@ pub struct CreateArgs {
     tenant_secret: Option<PathBuf>,
 }
 
+/// The arguments of `kagero tenant set`.
+#[derive(Args, Debug)]
+pub struct SetArgs {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    options: Options,
+}
+
+impl SetArgs {
+    pub async fn execute(self, client: &Client, program: &dyn Program) -> anyhow::Result<()> {
+        Tenant::load(client, &self.target.name).await?;
+        let create = CreateArgs {
+            target: self.target,
+            options: self.options,
+            tenant_secret: None,
+        };
+        create.apply(client, program, |_, _| Ok(())).await
+    }
+}
+
+/// Gets the tenant and its server, once the change is made.
+type HandOver = fn(&Tenant, &str) -> anyhow::Result<()>;
+
 impl CreateArgs {
     pub async fn execute(self, client: &Client, program: &dyn Program) -> anyhow::Result<()> {
+        self.apply(client, program, print_kubeconfig).await
+    }
+
+    async fn apply(
+        self,
+        client: &Client,
+        program: &dyn Program,
+        hand_over: HandOver,
+    ) -> anyhow::Result<()> {
         let (name, order) = (&self.target.name, self.target.order(client));
         let (cluster, own) = (Objects::of_cluster(client), name.objects(client));
         let (namespace, host, before, stored_secret) = futures::try_join!(
@@ -145,7 +180,7 @@ impl CreateArgs {
                 .await?;
             }
             if spec.image.is_empty() {
-                spec.image = push_program(client, &name.namespace(), program).await?;
+                spec.image = store_nodes_program(client, &name.namespace()).await?;
             }
             if inputs != old_inputs {
                 spec.secret_name = store_inputs(&own, name, &inputs).await?;
@@ -170,7 +205,7 @@ impl CreateArgs {
         }
         // Only now: nobody must store anything while a member may found a cluster.
         let tenant = Tenant::load(client, name).await?;
-        let server = hand_over(client, &tenant, &status).await?;
+        let server = report(client, &tenant, &status, hand_over).await?;
         if stored.is_some_and(|it| it.1.worker_settings() != tenant.plan.worker_settings()) {
             print_stderr(format_args!(
                 "warning: joined machines keep their settings until you run the line of `kagero tenant token {name}` there, with --restart"
@@ -235,15 +270,16 @@ async fn store_inputs(
     Ok(Some(own_name))
 }
 
-/// Prints the kubeconfig, and returns its server.
-async fn hand_over(
+/// Says how the tenant is, and returns its server.
+async fn report(
     client: &Client,
     tenant: &Tenant,
     status: &TenantStatus,
+    hand_over: HandOver,
 ) -> anyhow::Result<String> {
     let name = &tenant.name;
     let (server, answer) = address::reach(client, tenant, address::ADDRESS_WAIT).await?;
-    print_kubeconfig(tenant, &server)?;
+    hand_over(tenant, &server)?;
     if status.ready_members < status.members {
         let (ready, all) = (status.ready_members, status.members);
         print_stderr(format_args!(
@@ -312,34 +348,39 @@ async fn warn_if_not_restored(
     Ok(())
 }
 
-pub async fn print_image(client: &Client, program: &dyn Program) -> anyhow::Result<()> {
-    print(push_program(client, SHARED_IMAGES, program).await? + "\n");
-    Ok(())
+#[derive(Args, Debug)]
+pub struct ImageArgs {
+    /// Push this program instead, which must be one for Linux and the host's processors
+    #[arg(long)]
+    local: bool,
 }
 
-async fn push_program(
-    client: &Client,
-    namespace: &str,
-    program: &dyn Program,
-) -> anyhow::Result<String> {
-    let package = program
-        .package()
-        .context("making an image of this program")?;
-    let image = concat!("kagero:", env!("CARGO_PKG_VERSION"));
-    push::push(client, namespace, image, &package).await
+impl ImageArgs {
+    pub async fn execute(self, client: &Client, program: &dyn Program) -> anyhow::Result<()> {
+        let image = if self.local {
+            let package = program.package();
+            let package = package.context("making an image of this program")?;
+            push::push(client, SHARED_IMAGES, PROGRAM_NAME, &package).await?
+        } else {
+            check_host(client).await?;
+            store_nodes_program(client, SHARED_IMAGES).await?
+        };
+        print(image + "\n");
+        Ok(())
+    }
 }
 
 #[derive(Args, Debug)]
 pub struct UpgradeArgs {
     #[command(flatten)]
     target: Target,
-    /// Image whose entry point is Kagero [default: this program, pushed to the host]
+    /// Image whose entry point is Kagero [default: the host's program]
     #[arg(long, value_name = "IMAGE", value_parser = parse_image)]
     image: Option<String>,
 }
 
 impl UpgradeArgs {
-    pub async fn execute(self, client: &Client, program: &dyn Program) -> anyhow::Result<()> {
+    pub async fn execute(self, client: &Client) -> anyhow::Result<()> {
         let name = &self.target.name;
         let order = self.target.order(client);
         let (current, before) =
@@ -347,7 +388,7 @@ impl UpgradeArgs {
         let mut spec = before.spec.clone().with_context(|| name.unknown())?;
         spec.image = match &self.image {
             Some(image) => image.clone(),
-            None => push_program(client, &name.namespace(), program).await?,
+            None => store_nodes_program(client, &name.namespace()).await?,
         };
         let status = Box::pin(order.carry_out(before.spec.as_ref(), spec)).await?;
         order.wait_for_nested().await?;

@@ -48,8 +48,9 @@ pub const EXAMPLES: &str = "Examples:
   kagero tenant create shop > shop.kubeconfig
   kagero tenant token shop                       prints the line that joins a machine
   kagero tenant create ci --nested 2 --manifests add-ons > ci.kubeconfig
-  kagero tenant upgrade shop                     to this program's version
-  kagero tenant image                            prints an image of this program, for Tenants in Git
+  kagero tenant set shop --memory 2Gi
+  kagero tenant upgrade shop                     to the host's version
+  kagero tenant image                            prints an image of the host's program, for Tenants in Git
   kagero tenant delete ci";
 
 /// What the commands need of the program that runs them.
@@ -74,6 +75,8 @@ pub struct TenantArgs {
 enum TenantCommand {
     /// Create a tenant, or change the given options of one, and print its administrator's kubeconfig
     Create(Box<create::CreateArgs>),
+    /// Change the given options of a tenant
+    Set(Box<create::SetArgs>),
     /// Print the line that makes a machine a worker of a tenant
     Token(token::TokenArgs),
     /// Print another administrator's kubeconfig, which can be revoked alone
@@ -82,11 +85,11 @@ enum TenantCommand {
     Revoke(credentials::RevokeArgs),
     /// Replace a tenant's secret, in two steps
     Rotate(credentials::RotateArgs),
-    /// Push this program to the host as an image, and print its name for a Tenant's spec
-    Image,
+    /// Store the host's program as an image, and print its name for a Tenant's spec
+    Image(create::ImageArgs),
     /// List the tenants
     List(list::ListArgs),
-    /// Give a tenant this program's version, one member at a time
+    /// Give a tenant the host's version, one member at a time
     Upgrade(create::UpgradeArgs),
     /// Delete a tenant with its state and its secret
     Delete(delete::DeleteArgs),
@@ -98,13 +101,14 @@ impl TenantArgs {
         let client = self.cluster.client().await?;
         match self.command {
             TenantCommand::Create(create) => Box::pin(create.execute(&client, program)).await,
+            TenantCommand::Set(set) => Box::pin(set.execute(&client, program)).await,
             TenantCommand::Token(token) => token.execute(&client).await,
             TenantCommand::Kubeconfig(kubeconfig) => Box::pin(kubeconfig.execute(&client)).await,
             TenantCommand::Revoke(revoke) => Box::pin(revoke.execute(&client)).await,
             TenantCommand::Rotate(rotate) => Box::pin(rotate.execute(&client)).await,
-            TenantCommand::Image => create::print_image(&client, program).await,
+            TenantCommand::Image(image) => image.execute(&client, program).await,
             TenantCommand::List(list) => list.execute(&client).await,
-            TenantCommand::Upgrade(upgrade) => Box::pin(upgrade.execute(&client, program)).await,
+            TenantCommand::Upgrade(upgrade) => Box::pin(upgrade.execute(&client)).await,
             TenantCommand::Delete(delete) => Box::pin(delete.execute(&client)).await,
         }
     }

@@ -45,7 +45,7 @@ pub struct Options {
     /// Memory of each nested node [default: 2Gi]
     #[arg(long, value_name = "QUANTITY", value_parser = parse_memory)]
     nested_memory: Option<String>,
-    /// Image whose entry point is Kagero [default: this program, pushed to the host]
+    /// Image whose entry point is Kagero [default: the host's program]
     #[arg(long, value_name = "IMAGE", value_parser = parse_image)]
     image: Option<String>,
     /// Object store for the tenant's backups: s3://, az:// or gs://BUCKET/PATH. Needs --env-file

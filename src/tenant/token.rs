@@ -48,7 +48,7 @@ impl TokenArgs {
         );
         if host.node_address().or(record.address).is_none() {
             print_stderr(format_args!(
-                "warning: the host listens on loopback, so other machines can join only after `kagero tenant create {name} --address IP`"
+                "warning: the host listens on loopback, so other machines can join only after `kagero tenant set {name} --address IP`"
             ));
         }
         print_stderr(

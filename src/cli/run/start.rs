@@ -139,6 +139,7 @@ impl RunArgs {
         let interval = &self.secret.state.backup_volumes;
         keeping.backup_volumes.clone_from(interval);
         keeping.image_bytes_max = self.secret.state.image_quota;
+        keeping.program = Some(crate::cli::tenant::pack_program);
         keeping.kubernetes_version = self.secret.state.kubernetes_version;
         let keeps_copies = keeping.reserved.is_some();
         keeping.lacks_disk = self.local_snapshots && !keeps_copies;

@@ -21,7 +21,7 @@ use crate::output::print_stderr;
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
 const RETRIES_MAX: u32 = 4;
 /// Before a member replies, it may copy gigabytes from or to other members.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(300);
 const BYTES_PER_MB: f64 = 1e6;
 
 pub(super) struct Transfer<'a> {
@@ -75,7 +75,7 @@ impl Transfer<'_> {
         else {
             bail!("the server did not say which layers it needs");
         };
-        self.check_processors(&architectures)?;
+        check_processors(&self.package.architectures, &architectures, self.needs_node)?;
         let megabytes = |offer: &Offer| offer.sizes.values().sum::<u64>() as f64 / BYTES_PER_MB;
         let all = megabytes(&offer);
         offer.sizes.retain(|digest, _| blobs.contains(digest));
@@ -99,25 +99,6 @@ impl Transfer<'_> {
         }
     }
 
-    fn check_processors(&self, of_nodes: &BTreeSet<String>) -> anyhow::Result<()> {
-        let of_image = &self.package.architectures;
-        let Some(other) = of_nodes.iter().find(|it| !of_image.contains(it)) else {
-            return Ok(());
-        };
-        let problem = format!(
-            "the image is for {}, and does not run on the nodes with {other}",
-            of_image.join(" and ")
-        );
-        ensure!(
-            !self.needs_node || of_image.iter().any(|it| of_nodes.contains(it)),
-            "{problem}: build it for linux/{other}. If other nodes will join, use `kagero image push --any-architecture`"
-        );
-        print_stderr(format_args!(
-            "warning: {problem}: give its pods a nodeSelector for kubernetes.io/arch"
-        ));
-        Ok(())
-    }
-
     async fn send_blobs(
         &self,
         sizes: &BTreeMap<Digest, u64>,
@@ -132,6 +113,28 @@ impl Transfer<'_> {
         }
         output.flush().await
     }
+}
+
+pub(super) fn check_processors(
+    of_image: &[String],
+    of_nodes: &BTreeSet<String>,
+    needs_node: bool,
+) -> anyhow::Result<()> {
+    let Some(other) = of_nodes.iter().find(|it| !of_image.contains(it)) else {
+        return Ok(());
+    };
+    let problem = format!(
+        "the image is for {}, and does not run on the nodes with {other}",
+        of_image.join(" and ")
+    );
+    ensure!(
+        !needs_node || of_image.iter().any(|it| of_nodes.contains(it)),
+        "{problem}: build it for linux/{other}. If other nodes will join, use `kagero image push --any-architecture`"
+    );
+    print_stderr(format_args!(
+        "warning: {problem}: give its pods a nodeSelector for kubernetes.io/arch"
+    ));
+    Ok(())
 }
 
 #[derive(Debug, thiserror::Error)]

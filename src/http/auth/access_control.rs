@@ -179,7 +179,12 @@ pub(crate) async fn admit(
     let context = server.for_request(identity.flow_name(), controls.unwrap_or_default());
     if !route::is_below_api(path)
         && !node_reports::is_report(request.method(), path)
-        && ![push::PATH, kagero_records::problems::PATH].contains(&path)
+        && ![
+            push::PATH,
+            push::PROGRAM_PATH,
+            kagero_records::problems::PATH,
+        ]
+        .contains(&path)
     {
         context
             .authorize_path(&identity, request.request(), path)

@@ -1,5 +1,5 @@
 //! `/kagero/v1/images`: the route behind `kagero image push`. It authorizes the client, and passes its connection to
-//! `actors/keeping/registry`.
+//! `actors/keeping/registry`. `/kagero/v1/images/program` stores the node's own program instead.
 //!
 //! Whoever may create pods in a namespace already chooses what runs there, and so may push images for it.
 
@@ -7,9 +7,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix_web::http::header::UPGRADE;
-use actix_web::{HttpMessage, HttpRequest, web};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 use kagero_env::memory::Class;
-use kagero_protocol::push::PROTOCOL;
+use kagero_protocol::errors::stopping;
+use kagero_protocol::push::{PROGRAM_NAME, PROTOCOL};
 use kagero_resource::Status;
 use kagero_resource::limits::truncated;
 use kagero_resource::rbac::Access;
@@ -45,10 +46,7 @@ pub(crate) async fn push(request: HttpRequest, context: web::Data<Context>) -> A
     let registry = node.and_then(|node| node.registry.clone());
     let registry = registry.ok_or_else(|| Status::unknown_path(request.path()))?;
     let memory = Arc::new(context.budget.memory.reserve(Class::Streams, PUSH_BYTES)?);
-    let audited = (
-        "kagero.dev/image".to_owned(),
-        truncated(&format!("{namespace}/{name}")),
-    );
+    let audited = audited(&namespace, &name);
     let relay = async move |mut client| {
         let (mut near_end, far_end) = duplex(BUFFER_BYTES);
         let (owner, registrys_share) = (namespace.clone(), Arc::clone(&memory));
@@ -73,10 +71,38 @@ pub(crate) async fn push(request: HttpRequest, context: web::Data<Context>) -> A
         }
     };
     let mut response = connection.upgrade.switch_to(PROTOCOL, relay);
+    response.extensions_mut().insert(audited);
+    Ok(response)
+}
+
+pub(crate) async fn store_program(request: HttpRequest, context: web::Data<Context>) -> Answer {
+    let query = Query::parse(request.query_string())?;
+    let namespace = query.text("namespace");
+    let (identity, access) = (Identity::of(&request)?, permission(namespace));
+    let _seat = context
+        .authorize_and_take_seat(&identity, &request, &access)
+        .await?;
+    let node = context.local_node.as_ref();
+    let registry = node.and_then(|node| node.registry.clone());
+    let (registry, pack) = registry
+        .zip(context.extras.program)
+        .ok_or_else(|| Status::unknown_path(request.path()))?;
+    let (bytes_max, owner) = (context.extras.image_bytes_max, namespace.to_owned());
+    // The registry's task outlives the request, so that it leaves no unfinished blob.
+    let stored = registry.call(async move |registry| {
+        let task = kagero_env::task::spawn(registry.store_program(bytes_max, owner, pack));
+        task.await.unwrap_or_else(|_| Err(stopping()))
+    });
+    let mut response = HttpResponse::Ok().json(stored.await.map_err(|_| stopping())??);
     response
         .extensions_mut()
-        .insert(AuditAnnotations([audited].into()));
+        .insert(audited(namespace, PROGRAM_NAME));
     Ok(response)
+}
+
+fn audited(namespace: &str, name: &str) -> AuditAnnotations {
+    let image = truncated(&format!("{namespace}/{name}"));
+    AuditAnnotations([("kagero.dev/image".to_owned(), image)].into())
 }
 
 fn permission(namespace: &str) -> Access<'_> {

@@ -36,6 +36,8 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use self::image_service::ImageService;
+#[doc(hidden)]
+pub use self::receive::PackProgram;
 use super::membership::joiner::apis::FindReplicas;
 
 /// The largest manifest, in bytes, as in other registries.

@@ -1,24 +1,39 @@
 //! The member's side of `kagero image push` (`protocol/push.rs`). The API has authorized the client for the namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use futures::stream::{self, StreamExt};
 use kagero_env::volumes::run_blocking;
-use kagero_images::Digest;
+use kagero_images::{Digest, ImageError, Package};
 use kagero_protocol::images::BLOB_CHUNK_BYTES;
 use kagero_protocol::push;
-use kagero_protocol::push::{Offer, Reply, STALL_TIMEOUT};
+use kagero_protocol::push::{Offer, PROGRAM_NAME, Reply, STALL_TIMEOUT, StoredProgram};
 use kagero_resource::Status;
 use kagero_resource::cache::nodes::NO_RUNTIME;
 use kagero_store::View;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, DuplexStream, copy, sink};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::quota::{self, Room};
 use super::{Registry, invalid, retention};
+
+/// Makes an image of the running program. Blocks.
+pub type PackProgram = fn() -> Result<Package, ImageError>;
+
+/// An offer that the limits allow.
+struct Admitted {
+    image: String,
+    missing: BTreeSet<Digest>,
+    /// The processors of the cluster's nodes.
+    architectures: BTreeSet<String>,
+    room: Option<Room>,
+}
 
 impl Registry {
     /// Receives the image `name`, and tells the client the result.
@@ -60,6 +75,65 @@ impl Registry {
         client: &mut DuplexStream,
     ) -> Result<String, Status> {
         let offer: Offer = in_time(push::receive(client)).await?;
+        let admitted = self.admit(bytes_max, namespace, name, &offer).await?;
+        let wanted = Reply::Wanted {
+            blobs: admitted.missing.clone(),
+            architectures: admitted.architectures.clone(),
+        };
+        in_time(push::send(client, &wanted)).await?;
+        // The client's consent. It may leave instead, having seen the nodes' processors.
+        in_time(push::receive::<()>(client)).await?;
+        for blob in &admitted.missing {
+            self.receive_blob(blob, offer.sizes[blob], client).await?;
+        }
+        self.complete(admitted, offer.digest).await
+    }
+
+    /// Stores this node's program as if a client had pushed it.
+    #[doc(hidden)]
+    pub async fn store_program(
+        self: Rc<Self>,
+        bytes_max: Option<u64>,
+        namespace: String,
+        pack: PackProgram,
+    ) -> Result<StoredProgram, Status> {
+        // Each package is a temporary file as large as the program.
+        static PACKING: Semaphore = Semaphore::const_new(1);
+        let _packing = PACKING.acquire().await;
+        let failed = |error: &dyn Display| {
+            Status::internal(format!("cannot make an image of the program: {error}"))
+        };
+        let package = Arc::new(run_blocking(pack).await.map_err(|it| failed(&it))?);
+        let offer = Offer {
+            digest: package.digest.clone(),
+            sizes: package.sizes(),
+        };
+        let admitted = self
+            .admit(bytes_max, &namespace, PROGRAM_NAME, &offer)
+            .await?;
+        for blob in &admitted.missing {
+            let offsets = (0..offer.sizes[blob]).step_by(BLOB_CHUNK_BYTES as usize);
+            let chunks = stream::iter(offsets).then(async |offset| {
+                let (package, blob) = (Arc::clone(&package), blob.clone());
+                let chunk = run_blocking(move || package.read(&blob, offset, BLOB_CHUNK_BYTES));
+                Ok(chunk.await.map_err(|it| failed(&it))?.into())
+            });
+            self.write(blob, chunks.boxed_local()).await?;
+        }
+        Ok(StoredProgram {
+            architectures: package.architectures.clone(),
+            node_architectures: admitted.architectures.clone(),
+            image: self.complete(admitted, offer.digest).await?,
+        })
+    }
+
+    async fn admit(
+        self: &Rc<Self>,
+        bytes_max: Option<u64>,
+        namespace: &str,
+        name: &str,
+        offer: &Offer,
+    ) -> Result<Admitted, Status> {
         let image = push::name_for_pods(namespace, name, &offer.digest);
         let image = image.map_err(|error| invalid(&error))?;
         let (view, checked) = (self.service.view().await?, image.clone());
@@ -81,22 +155,26 @@ impl Registry {
             quota::total(missing.iter().map(|blob| &offer.sizes[blob])),
         );
         let room = run_blocking(move || bytes_max.map(|max| Room::reserve(&blobs, bytes, max)));
-        let room = room.await.transpose()?;
-        let wanted = Reply::Wanted {
-            blobs: missing.clone(),
+        Ok(Admitted {
+            room: room.await.transpose()?,
+            image,
+            missing,
             architectures,
-        };
-        in_time(push::send(client, &wanted)).await?;
-        // The client's consent. It may leave instead, having seen the nodes' processors.
-        in_time(push::receive::<()>(client)).await?;
-        for blob in &missing {
-            self.receive_blob(blob, offer.sizes[blob], client).await?;
-        }
+        })
+    }
+
+    /// Names an image whose missing blobs have been written.
+    async fn complete(
+        self: &Rc<Self>,
+        admitted: Admitted,
+        digest: Digest,
+    ) -> Result<String, Status> {
+        let Admitted { image, room, .. } = admitted;
         drop(room);
         // Other pushes may have ended meanwhile, and the offer need not name all blobs.
-        let sizes = self.gather(&image, &offer.digest).await?;
+        let sizes = self.gather(&image, &digest).await?;
         self.check_quota(&image, sizes.clone()).await?;
-        self.name_image(image.clone(), offer.digest, sizes.into_keys().collect())
+        self.name_image(image.clone(), digest, sizes.into_keys().collect())
             .await?;
         if let Err(error) = self.service.remove_older_than(&image).await {
             tracing::warn!(image, %error, "cannot remove older images; the next push tries again");

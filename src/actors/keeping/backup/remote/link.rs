@@ -27,7 +27,7 @@ const STORE_TIMEOUT: Duration = TRANSFER_TIMEOUT.saturating_mul(3);
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(3 * 3_600);
 
 const NO_STORE: &str = "backups need an object store, and the cluster has none: give the nodes with the secret the \
-                        setting `snapshots: URL`, or a tenant `kagero tenant create NAME --snapshots URL`";
+                        setting `snapshots: URL`, or a tenant `kagero tenant set NAME --snapshots URL`";
 const OUTDATED: &str = "the nodes with the secret run a release without backups for this node: upgrade them, or a \
                         tenant with `kagero tenant upgrade`";
 
