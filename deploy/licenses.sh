@@ -3,7 +3,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 export LC_ALL=C
-target=${1:?name a target, such as x86_64-unknown-linux-musl}
+target=${1:?name a target, such as x86_64-unknown-linux-gnu}
 sources=${CARGO_HOME:-$HOME/.cargo}/registry/src
 
 tree=$(cargo tree --locked --quiet --color never -p kagero --target "$target" --edges normal --prefix none --format '{p}: {l}')
@@ -21,7 +21,8 @@ cat LICENSE - <<END
 
 ================================================================================
 The program contains Rust's standard library (MIT OR Apache-2.0, by the Rust
-Project Contributors), and if it is static, musl (MIT, by Rich Felker and others).
+Project Contributors). A packaged one also has LLVM's libunwind (Apache-2.0 WITH
+LLVM-exception) and Zig's compiler runtime (MIT, by the Zig contributors).
 
 It is built from these crates, unchanged. Their source is in Rust's public
 registry, under these names and versions. Their licence files follow.
@@ -39,10 +40,3 @@ echo "$sums" | sort | awk '
   $1 != sum { if (file) print_text(); print "\n================================================================================" }
   { sum = $1; file = substr($0, length(sum) + 3); print substr(file, index(file, "/") + 1) }
   END { print_text() }'
-# It comes with musl-gcc, which the static build needs.
-for file in /usr/share/doc/musl/copyright /usr/share/licenses/musl*/COPYRIGHT; do
-  if [ -f "$file" ]; then
-    printf '\n================================================================================\nmusl\n\n'
-    cat "$file"
-  fi
-done

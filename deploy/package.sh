@@ -1,43 +1,77 @@
 #!/bin/sh
-# Builds a program that runs on every Linux (static, musl), and packs it: a Debian package, and an archive with install.sh.
-# SHA256SUMS has the checksums of both. KAGERO_PACKAGES names another folder for the three files.
+# deploy/package.sh [linux-amd64|linux-arm64|macos-arm64]…: builds and packs the program, by default for this machine.
+# Each gets an archive, and Linux also a Debian package. They go to target/package or KAGERO_PACKAGES, with SHA256SUMS.
 #
-#   deploy/package.sh                       # into target/package; needs rustup, and musl-gcc (Debian: musl-tools)
-#   KAGERO=target/release/kagero deploy/package.sh      # packs a program that is already built; needs cargo, for the licences
+#   deploy/package.sh linux-amd64 linux-arm64 macos-arm64     # on any Linux; cross.sh says what it installs
+#   KAGERO=target/release/kagero deploy/package.sh            # packs a program that is already built; needs cargo, for the licences
 set -eu
 umask 022
 cd "$(dirname "$0")/.."
 
+# The oldest that looks names up without further libraries, which the image `kagero.dev/self` would lack.
+glibc=2.34
+packages=${KAGERO_PACKAGES:-target/package}
+fail() { echo "package.sh: $*" >&2; exit 1; }
+
 case $(uname -m) in
-  x86_64) machine=x86_64 debian=amd64 ;;
-  aarch64) machine=aarch64 debian=arm64 ;;
-  *) echo "package.sh: no package for $(uname -m)" >&2; exit 1 ;;
+  x86_64) own=linux-amd64 ;;
+  aarch64) own=linux-arm64 ;;
+  *) own=$(uname -m) ;;
 esac
-target=$machine-unknown-linux-musl
-if [ -z "${KAGERO:-}" ]; then
-  command -v musl-gcc >/dev/null || { echo "package.sh: musl-gcc is missing; on Debian: apt-get install musl-tools" >&2; exit 1; }
-  rustup target add "$target"
-  cargo build --locked --profile dist --target "$target" --bin kagero
-  KAGERO=${CARGO_TARGET_DIR:-target}/$target/dist/kagero
+[ $# -gt 0 ] || set -- "$own"
+if [ $# -gt 1 ]; then
+  for platform; do deploy/package.sh "$platform"; done
+  exit
 fi
-version=$("$KAGERO" version | cut -d ' ' -f 2)
-[ -n "$version" ] || { echo "package.sh: $KAGERO names no version; set KAGERO to a program that runs on this machine" >&2; exit 1; }
+platform=$1 processor=${1#*-}
+case $platform in
+  linux-amd64) target=x86_64-unknown-linux-gnu suffix=.$glibc ;;
+  linux-arm64) target=aarch64-unknown-linux-gnu suffix=.$glibc ;;
+  macos-arm64) target=aarch64-apple-darwin suffix= ;;
+  *) fail "no package for $platform: choose linux-amd64, linux-arm64 or macos-arm64" ;;
+esac
+
+if [ -n "${KAGERO:-}" ]; then
+  [ "$platform" = "$own" ] || fail "KAGERO must name a program for this machine, so unset it for $platform"
+  program=$KAGERO version=$("$KAGERO" version | cut -d ' ' -f 2)
+  [ -n "$version" ] || fail "$KAGERO names no version; set KAGERO to a program that runs on this machine"
+else
+  # A folder for each, because their compilers may differ.
+  built=${CARGO_TARGET_DIR:-target}/cross/$platform
+  deploy/cross.sh "$target" cargo-zigbuild rustc --locked --profile dist --target "$target$suffix" --target-dir "$built" --bin kagero \
+    -- -L "framework=$PWD/deploy/macos"
+  program=$built/$target/dist/kagero version=$(cargo pkgid --locked kagero | sed 's/.*[@#]//')
+fi
 # For dpkg, only `~` puts 0.2.0-rc.1 before 0.2.0.
 debian_version=$(echo "$version" | sed 's/-/~/')
-packages=${KAGERO_PACKAGES:-target/package}
 out=$(mktemp -d)
 trap 'rm -rf "$out"' EXIT
-mkdir -p "$out/archive" "$out/root/DEBIAN" "$out/root/etc/kagero"
 
-install -m 0755 "$KAGERO" "$out/archive/kagero"
-install -m 0755 deploy/install.sh "$out/archive/"
-install -m 0644 deploy/kagero.service deploy/config.yaml "$out/archive/"
+# Moves what was made to the others of this version.
+publish() {
+  mkdir -p "$packages"
+  mv "$out"/kagero* "$packages/"
+  (cd "$packages" && sha256sum -- kagero[-_]"$version"[-_]* > SHA256SUMS)
+  ls -l "$packages"
+}
+
+mkdir "$out/archive"
+install -m 0755 "$program" "$out/archive/kagero"
 deploy/licenses.sh "$target" > "$out/archive/kagero-licenses.txt"
+if [ "$platform" != macos-arm64 ]; then
+  install -m 0755 deploy/install.sh "$out/archive/"
+  install -m 0644 deploy/kagero.service deploy/config.yaml "$out/archive/"
+fi
 # Only files: tar would give the mode and owner of an entry `.` to the folder in which the archive is unpacked.
-(cd "$out/archive" && tar --owner 0 --group 0 -czf "../kagero-$version-linux-$debian.tar.gz" -- ./*)
+(cd "$out/archive" && tar --owner 0 --group 0 -czf "../kagero-$version-$platform.tar.gz" -- ./*)
+if [ "$platform" = macos-arm64 ]; then
+  publish
+  exit
+fi
 
+mkdir -p "$out/root/DEBIAN" "$out/root/etc/kagero"
 # The unit names /usr/local/bin, which belongs to the machine's owner; packages use /usr/bin.
-install -D -m 0755 "$KAGERO" "$out/root/usr/bin/kagero"
+install -D -m 0755 "$program" "$out/root/usr/bin/kagero"
 mkdir -p "$out/root/lib/systemd/system"
 sed 's|/usr/local/bin/kagero|/usr/bin/kagero|' deploy/kagero.service > "$out/root/lib/systemd/system/kagero.service"
 install -m 0600 deploy/config.yaml "$out/root/etc/kagero/config.yaml"
@@ -45,7 +79,8 @@ install -D -m 0644 "$out/archive/kagero-licenses.txt" "$out/root/usr/share/doc/k
 cat > "$out/root/DEBIAN/control" <<END
 Package: kagero
 Version: $debian_version
-Architecture: $debian
+Architecture: $processor
+Depends: libc6 (>= $glibc)
 Maintainer: The Kagero authors <kagero@localhost>
 Section: admin
 Priority: optional
@@ -79,9 +114,5 @@ set -e
 if [ "$1" = remove ] && [ -d /run/systemd/system ]; then /usr/bin/kagero uninstall --keep-data; fi
 END
 chmod 0755 "$out/root/DEBIAN/postinst" "$out/root/DEBIAN/prerm"
-dpkg-deb --root-owner-group -Zgzip --build "$out/root" "$out/kagero_${version}_$debian.deb" >/dev/null
-rm -r "$out/root" "$out/archive" "$out/text"
-(cd "$out" && sha256sum -- *.deb *.tar.gz > SHA256SUMS)
-mkdir -p "$packages"
-mv "$out"/* "$packages/"
-ls -l "$packages"
+dpkg-deb --root-owner-group -Zgzip --build "$out/root" "$out/kagero_${version}_$processor.deb" >/dev/null
+publish

@@ -23,8 +23,9 @@ jobs:
     strategy:
       matrix:
         include:
-          - { architecture: amd64, runner: ubuntu-24.04 }
-          - { architecture: arm64, runner: ubuntu-24.04-arm }
+          - { platform: linux-amd64, runner: ubuntu-24.04 }
+          - { platform: linux-arm64, runner: ubuntu-24.04-arm }
+          - { platform: macos-arm64, runner: ubuntu-24.04 }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     env:
@@ -33,11 +34,8 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - name: Install the compilers
-        run: |
-          sudo apt-get update -q
-          sudo apt-get install -qy musl-tools
-          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
+      - name: Install the compiler
+        run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
       - name: Compare the tag with the version
         if: github.event_name == 'push'
         run: |
@@ -51,12 +49,13 @@ jobs:
             exit 1
           fi
       - name: Build the packages
-        run: deploy/package.sh
+        run: deploy/package.sh ${{ matrix.platform }}
       - name: Run the demo from each package
+        if: startsWith(matrix.platform, 'linux')
         run: sudo env PACKAGES=target/package tests/manual/installs package
       - uses: actions/upload-artifact@v6
         with:
-          name: ${{ matrix.architecture }}
+          name: ${{ matrix.platform }}
           path: target/package/
           if-no-files-found: error
 
@@ -75,7 +74,7 @@ jobs:
         run: |
           mkdir release
           mv built/*/kagero* release/
-          cat built/{amd64,arm64}/SHA256SUMS > release/SHA256SUMS
+          cat built/*/SHA256SUMS > release/SHA256SUMS
           cd release
           sha256sum --check --strict SHA256SUMS
       - name: Publish
