@@ -2,7 +2,7 @@
 //! local folder here, and then downloaded again. The volume is encrypted on the way, as in a cluster with a secret.
 //!
 //! `cargo bench --bench volume -- --dir DIR` writes 1 GB of files in DIR, and removes them. Network time is not
-//! included. The figures are in `deploy/docs/reference/further-figures.md`.
+//! included.
 
 #![allow(
     clippy::print_stdout,

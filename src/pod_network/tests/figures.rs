@@ -1,4 +1,4 @@
-//! Benchmarks of the pod network. They check nothing. Run them on an idle machine, as `deploy/docs/reference/further-figures.md` describes.
+//! Benchmarks of the pod network. They check nothing. Run them on an idle machine, as `tests/bench/README.md` describes.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 #![allow(

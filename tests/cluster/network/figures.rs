@@ -167,7 +167,7 @@ fn measure_memory_with_pods(lab: &Lab, api: &Client) {
 }
 
 #[test]
-#[ignore = "a benchmark: see deploy/docs/reference/further-figures.md"]
+#[ignore = "a benchmark: see tests/bench/README.md"]
 fn figures_of_a_cluster() {
     let mut lab = Lab::new(NODES, Setup::IPV4);
     if let Ok(program) = std::env::var("KAGERO") {

@@ -24,7 +24,7 @@ MACHINE_MIB, MEMORY_MB_MAX = 1_536, 1_000
 # Protects the machine that runs the attacks.
 MEMORY_MB_KILL = 3_000
 WAIT_SECONDS_MAX = 2
-# Known weaknesses must not get worse: their waits in deploy/docs/reference/denial-of-service.md, plus a half.
+# Known weaknesses must not get worse: their waits in README.md, plus a half.
 KNOWN_WAIT_SECONDS_MAX = {"patches_of_the_other_clients_objects": 9, "policies_on_the_other_clients_writes": 3.6}
 # An attack ends with this code if it finds by itself that the other user waits.
 WAITED_EXIT_CODE = 3
