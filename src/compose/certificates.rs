@@ -7,7 +7,7 @@ use kagero_client::output::print_stderr;
 use kagero_records::problems::{Overview, PATH, Problem};
 use serde_json::Value;
 
-use crate::json::name;
+use crate::json::{name, text};
 use crate::namespace::Namespace;
 
 /// An order that succeeds takes seconds.
@@ -16,7 +16,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Only warns of a site without a certificate: its services run, and its DNS name may follow later.
 pub async fn wait(namespace: &Namespace, objects: &[Value]) {
     let secured = objects.iter().filter(|it| it["spec"]["tls"].is_array());
-    let ingresses: Vec<_> = secured.map(name).collect();
+    let ingresses: Vec<_> = secured
+        .map(|it| (name(it), text(&it["spec"]["rules"][0]["host"])))
+        .collect();
     if ingresses.is_empty() {
         return;
     }
@@ -44,8 +46,12 @@ pub async fn wait(namespace: &Namespace, objects: &[Value]) {
     }
 }
 
-/// What is wrong with the certificates. Fails while waiting may change that.
-fn judge(overview: &Overview, namespace: &str, ingresses: &[&str]) -> anyhow::Result<Vec<String>> {
+/// What is wrong with the certificates of these Ingresses, each with its host. Fails while waiting may change that.
+fn judge(
+    overview: &Overview,
+    namespace: &str,
+    ingresses: &[(&str, &str)],
+) -> anyhow::Result<Vec<String>> {
     let lists = [&overview.problems, &overview.pending, &overview.silenced];
     let entries: Vec<_> = lists
         .into_iter()
@@ -53,10 +59,11 @@ fn judge(overview: &Overview, namespace: &str, ingresses: &[&str]) -> anyhow::Re
         .flat_map(Problem::with_effects)
         .collect();
     let mut warnings = Vec::new();
-    for ingress in ingresses {
+    for (ingress, host) in ingresses {
         let mut sites = overview.sites.iter();
-        let site =
-            sites.find(|it| it.namespace == namespace && it.ingress == *ingress && it.has_tls);
+        let site = sites.find(|it| {
+            it.namespace == namespace && it.ingress == *ingress && it.host == *host && it.has_tls
+        });
         let Some(site) = site else {
             anyhow::bail!("the cluster has not looked at the Ingress {ingress} yet");
         };
@@ -87,19 +94,18 @@ mod tests {
 
     #[test]
     fn an_open_order_is_awaited_and_a_failed_one_is_told() {
-        let judged = |reason: &str, ingress: &str| {
+        let judged = |reason: &str, host: &str| {
             let entry = json!({"id": "1", "object": {"kind": "Ingress", "namespace": "shop", "name": "web"}, "reason": reason,
                 "severity": "critical", "since": "2027-01-01T00:00:00Z", "summary": "none", "cause": "why", "remedy": "do"});
-            let site =
-                json!({"namespace": "shop", "ingress": "web", "hasTls": true, "problems": ["1"]});
+            let site = json!({"namespace": "shop", "ingress": "web", "host": "a", "hasTls": true, "problems": ["1"]});
             let overview = serde_json::from_value(json!({"pending": [entry], "sites": [site]}));
-            judge(&overview.unwrap(), "shop", &[ingress]).ok()
+            judge(&overview.unwrap(), "shop", &[("web", host)]).ok()
         };
-        assert_eq!(judged("CertificatePending", "web"), None);
+        assert_eq!(judged("CertificatePending", "a"), None);
         assert_eq!(judged("SiteFailing", "unseen"), None);
-        assert_eq!(judged("SiteFailing", "web"), Some(vec![]));
+        assert_eq!(judged("SiteFailing", "a"), Some(vec![]));
         assert_eq!(
-            judged("CertificateMissing", "web"),
+            judged("CertificateMissing", "a"),
             Some(vec!["none: why\n  do".to_owned()])
         );
     }

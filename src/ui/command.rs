@@ -12,6 +12,9 @@ use crate::cluster::Cluster;
 use crate::lookup::is_name;
 use crate::server::Server;
 
+const IS_MACOS: bool = cfg!(target_os = "macos");
+const OPENER: &str = if IS_MACOS { "open" } else { "xdg-open" };
+
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
   kagero ui                          the current context's cluster, in your browser
@@ -49,17 +52,17 @@ impl UiArgs {
         // Without a desktop, xdg-open would start a text browser.
         let desktop = ["DISPLAY", "WAYLAND_DISPLAY", "BROWSER"].map(std::env::var_os);
         if !self.no_open
-            && desktop.iter().any(Option::is_some)
+            && (IS_MACOS || desktop.iter().any(Option::is_some))
             && let Err(error) = open(&server.single_use_link()).await
         {
-            print_stderr(format_args!("xdg-open: {error}; open the link yourself"));
+            print_stderr(format_args!("{OPENER}: {error}; open the link yourself"));
         }
         std::future::pending().await
     }
 }
 
 async fn open(link: &str) -> anyhow::Result<()> {
-    let mut command = Command::new("xdg-open");
+    let mut command = Command::new(OPENER);
     command.arg(link).process_group(0); // Ctrl-C must not end the browser
     command.stdin(Stdio::null()).stdout(Stdio::null());
     let status = command.stderr(Stdio::null()).status().await?;

@@ -20,7 +20,8 @@ use crate::machine::{Facts, Machine, Process};
 use crate::plan::{self, Action, Step, Wishes};
 use crate::programs::Program;
 use crate::settings::{self, INIT, RESERVED_KEYS};
-use crate::{all, checks, install, knock, report, volumes};
+use crate::volumes::Claims;
+use crate::{all, checks, install, knock, report};
 
 /// The end of the command's `--help`.
 pub const UP_EXAMPLES: &str = "Examples:
@@ -137,14 +138,18 @@ impl UpArgs {
         let nodes = Box::pin(change(&cluster, &mut targets, &record.machines)).await?;
         home.provide_kubeconfig(&secret, &record.machines).await?;
         let client = cluster.client(&record.machines[0])?;
+        let had_init =
+            !record.lost.is_empty() && targets.iter().any(|it| it.step.settings.contains_key(INIT));
         if !record.lost.is_empty() {
             Box::pin(end_succession(&client, &mut targets, &nodes, &record)).await?;
             record.lost.clear();
             home.save(&record)?;
         }
         Box::pin(verify(&cluster, &mut targets, &nodes, &record)).await?;
+        // Only machines that were all empty have got `init`.
+        let claims = Box::pin(Claims::read(&client, had_init)).await?;
         if self.backups.as_ref().is_some_and(|url| !url.is_empty()) {
-            Box::pin(volumes::save_the_unsaved(&client)).await?;
+            Box::pin(claims.save_the_unsaved(&client)).await?;
         }
         if [&self.notify, &self.heartbeat]
             .into_iter()
@@ -157,12 +162,16 @@ impl UpArgs {
             .execute()
             .await?;
         }
-        let stranded = volumes::without_machine(&client).await?;
+        if had_init && cluster::status(&client).await?.epoch == 0 {
+            print_stderr(
+                "warning: the store had no backup, so the cluster is empty. If its URL is wrong, erase the nodes with `kagero uninstall`, and begin again",
+            );
+        }
         print(report::summary(
             &home,
             targets.len(),
             &record.settings,
-            &stranded,
+            &claims.without_data,
         ));
         Ok(())
     }

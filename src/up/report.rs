@@ -24,7 +24,7 @@ const PROTECTIONS: [(&str, &str); 5] = [
     ),
 ];
 
-/// `settings` are those that all machines have. The `stranded` claims have lost their machine.
+/// `settings` are those that all machines have. The `stranded` claims lack their data.
 pub fn summary(
     home: &Home,
     machine_count: usize,

@@ -15,7 +15,10 @@ pub(super) struct Interruptions {
 impl Interruptions {
     pub(super) fn listen() -> std::io::Result<Self> {
         let process_status = std::fs::read_to_string("/proc/self/status");
-        let is_under_nohup = process_status.is_ok_and(|text| ignores_hang_up(&text));
+        // Without `/proc` that is not known, and the signal keeps the effect that it has.
+        let is_under_nohup = process_status
+            .ok()
+            .is_none_or(|text| ignores_hang_up(&text));
         let hang_up = (!is_under_nohup).then(|| signal(SignalKind::hangup()));
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,

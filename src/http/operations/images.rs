@@ -15,6 +15,7 @@ use kagero_resource::Status;
 use kagero_resource::limits::truncated;
 use kagero_resource::rbac::Access;
 use tokio::io::{copy_bidirectional_with_sizes, duplex};
+use tokio::sync::Semaphore;
 
 use crate::auth::access_control::until_permission_lost;
 use crate::auth::identity::Identity;
@@ -76,6 +77,8 @@ pub(crate) async fn push(request: HttpRequest, context: web::Data<Context>) -> A
 }
 
 pub(crate) async fn store_program(request: HttpRequest, context: web::Data<Context>) -> Answer {
+    // Each package is a temporary file as large as the program. Who waits keeps a seat, which bounds the queue.
+    static PACKING: Semaphore = Semaphore::const_new(1);
     let query = Query::parse(request.query_string())?;
     let namespace = query.text("namespace");
     let (identity, access) = (Identity::of(&request)?, permission(namespace));
@@ -88,9 +91,13 @@ pub(crate) async fn store_program(request: HttpRequest, context: web::Data<Conte
         .zip(context.extras.program)
         .ok_or_else(|| Status::unknown_path(request.path()))?;
     let (bytes_max, owner) = (context.extras.image_bytes_max, namespace.to_owned());
+    let packing = PACKING.acquire().await;
     // The registry's task outlives the request, so that it leaves no unfinished blob.
     let stored = registry.call(async move |registry| {
-        let task = kagero_env::task::spawn(registry.store_program(bytes_max, owner, pack));
+        let task = kagero_env::task::spawn(async move {
+            let _packing = packing;
+            registry.store_program(bytes_max, owner, pack).await
+        });
         task.await.unwrap_or_else(|_| Err(stopping()))
     });
     let mut response = HttpResponse::Ok().json(stored.await.map_err(|_| stopping())??);

@@ -17,7 +17,6 @@ use kagero_resource::cache::nodes::NO_RUNTIME;
 use kagero_store::View;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, DuplexStream, copy, sink};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::quota::{self, Room};
@@ -97,9 +96,6 @@ impl Registry {
         namespace: String,
         pack: PackProgram,
     ) -> Result<StoredProgram, Status> {
-        // Each package is a temporary file as large as the program.
-        static PACKING: Semaphore = Semaphore::const_new(1);
-        let _packing = PACKING.acquire().await;
         let failed = |error: &dyn Display| {
             Status::internal(format!("cannot make an image of the program: {error}"))
         };
