@@ -68,9 +68,10 @@ on() { ssh -n "root@10.0.0.$1" "${@:2}"; }
 step() { echo "$SECONDS s: $*"; }
 
 # Boots the empty machine nNUMBER at 10.0.0.NUMBER. It cannot change the kernel's settings, except those of its own network.
+# A second argument is another host name. If the folder $work/backups exists, the machine has it as /backups.
 boot() {
   local root=$work/n$1
-  cp -a "$debian" "$root" && echo "n$1" >"$root/etc/hostname" && install -D -m 0600 "$work/key.pub" "$root/root/.ssh/authorized_keys"
+  cp -a "$debian" "$root" && echo "${2:-n$1}" >"$root/etc/hostname" && install -D -m 0600 "$work/key.pub" "$root/root/.ssh/authorized_keys"
   systemctl --root="$root" --quiet mask systemd-{sysctl,binfmt,modules-load,pstore,random-seed}.service e2scrub_reap.service {getty,timers}.target
   ip netns add "n$1" && ip link add "n$1" up master lan type veth peer name eth0 address "02:00:00:00:00:0$1" netns "n$1"
   printf '%s\n' 'link set eth0 up' "address add 10.0.0.$1/24 dev eth0" 'route add default via 10.0.0.254' | ip -n "n$1" -batch -
@@ -83,6 +84,7 @@ boot() {
     # shellcheck disable=SC2016 # the machine's shell expands it
     exec nsenter --net="/run/netns/n$1" unshare --mount --pid --uts --ipc --cgroup --kill-child bash -ec '
       mount --bind $0 $0; cd $0
+      if [ -d ../backups ]; then mkdir backups; mount --bind ../backups backups; fi
       mount -t proc proc proc; mount --bind proc/sys/net proc/sys/net; mount --rbind proc/sys proc/sys; mount -o remount,bind,ro proc/sys
       mount -t sysfs -o ro sysfs sys; mount -t tmpfs -o mode=755 tmpfs sys/fs/cgroup
       grep -E "^\S+ /sys/fs/cgroup/" /proc/mounts | while read -r _ at type options _; do mkdir .$at; mount -t $type -o $options $type .$at; done
