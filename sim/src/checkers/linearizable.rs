@@ -397,18 +397,21 @@ impl RequestChecker<'_> {
         mut acknowledged_deletions: Vec<(Revision, Revision, &Operation)>,
     ) -> Result<(), NotLinearizable> {
         acknowledged_deletions.sort_by_key(|(ceiling, floor, _)| (*ceiling, *floor));
-        let mut removals: BTreeSet<Revision> = self
-            .states_of(name)
+        let states = self.states_of(name);
+        let mut removals: BTreeSet<Revision> = states
             .iter()
-            .filter(|version| version.content.is_none())
-            // An object that is missing at the start of an epoch was not deleted.
-            .filter(|version| {
-                !self
-                    .applied_history
-                    .initial_states()
-                    .contains_key(&version.valid_from)
+            .enumerate()
+            .filter(|(_, version)| version.content.is_none())
+            // An object that is missing at the start of an epoch may have been lost. If that epoch has a later write than
+            // the object's last, it was deleted in the log's tail, which no replica has applied.
+            .filter(|(index, version)| {
+                let initial_states = self.applied_history.initial_states();
+                initial_states.get(&version.valid_from).is_none_or(|kept| {
+                    let last = &states[index - 1];
+                    kept.values().any(|it| it.revision > last.mod_revision)
+                })
             })
-            .map(|version| version.valid_from)
+            .map(|(_, version)| version.valid_from)
             .collect();
         for (ceiling, floor, operation) in acknowledged_deletions {
             let first = removals.range(floor + 1..).next().copied();

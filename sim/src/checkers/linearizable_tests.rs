@@ -296,6 +296,26 @@ fn reading_a_lost_write_in_the_new_epoch_is_a_stale_read() {
 }
 
 #[test]
+fn a_deletion_that_a_new_epoch_acknowledges_is_not_a_lost_object() {
+    let verdict = |kept: &[_]| {
+        let mut applied = history_with_changes(&[
+            (4, "a", None, Some("1")),
+            (5, "b", None, Some("2")),
+            (6, "c", None, Some("3")),
+            ((1 << 40) + 1, "d", None, Some("4")),
+        ]);
+        applied
+            .add_initial_state("n1", 1 << 40, initial_state(kept))
+            .unwrap();
+        let deletion = operation("b", 1, 2, Request::Delete, Answer::Deleted);
+        check(&[deletion], &applied).is_ok()
+    };
+    assert!(verdict(&[("a", 4, "1"), ("c", 6, "3")]));
+    assert!(!verdict(&[("a", 4, "1")]), "the epoch went back");
+    assert!(!verdict(&[("a", 4, "1"), ("b", 5, "2"), ("c", 6, "3")]));
+}
+
+#[test]
 fn a_write_that_a_new_epoch_acknowledges_must_be_in_its_first_state() {
     let verdict = |kept: &[_], answer| {
         let mut applied = history_with_changes(&[

@@ -163,3 +163,9 @@ fn a_replacement_pod_is_surplus_when_the_lost_machine_returns() {
 fn the_gate_stays_closed_while_a_vanished_machine_has_a_vote() {
     assert_passes_without(&[], "operators", 192);
 }
+
+/// A new epoch acknowledges a deletion from the log's tail.
+#[test]
+fn a_deletion_outlives_its_epoch() {
+    assert_passes_without(&[], "operators", 78);
+}
