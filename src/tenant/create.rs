@@ -386,25 +386,24 @@ impl UpgradeArgs {
         let (current, before) =
             futures::try_join!(Tenant::load(client, name), Box::pin(Before::read(&order)))?;
         let mut spec = before.spec.clone().with_context(|| name.unknown())?;
-        spec.image = match &self.image {
-            Some(image) => image.clone(),
-            None => {
-                let image = store_nodes_program(client, &name.namespace()).await?;
-                let (own, hosts) = (
-                    &current.record,
-                    Record {
-                        image,
-                        ..Record::default()
-                    },
-                );
-                ensure!(
-                    own.is_at_most(hosts.version()) || !hosts.is_at_most(own.version()),
-                    "{name} runs {}, which is later than the host's {}: upgrade the host, or name an --image",
-                    own.version(),
-                    hosts.version()
-                );
-                hosts.image
-            }
+        spec.image = if let Some(image) = &self.image {
+            image.clone()
+        } else {
+            let image = store_nodes_program(client, &name.namespace()).await?;
+            let (own, hosts) = (
+                &current.record,
+                Record {
+                    image,
+                    ..Record::default()
+                },
+            );
+            ensure!(
+                own.is_at_most(hosts.version()) || !hosts.is_at_most(own.version()),
+                "{name} runs {}, which is later than the host's {}: upgrade the host, or name an --image",
+                own.version(),
+                hosts.version()
+            );
+            hosts.image
         };
         let status = Box::pin(order.carry_out(before.spec.as_ref(), spec)).await?;
         order.wait_for_nested().await?;

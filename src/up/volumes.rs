@@ -29,7 +29,7 @@ pub fn describe(volume: &PersistentVolume) -> String {
 
 /// The claims that have a volume, with what the leader knows of them.
 pub struct Claims {
-    claims: Vec<PersistentVolumeClaim>,
+    bound: Vec<PersistentVolumeClaim>,
     overview: Overview,
     /// Those whose data is not on a machine of the cluster, as `namespace/name`.
     pub without_data: Vec<String>,
@@ -68,7 +68,7 @@ impl Claims {
             .map(|it| key(it).join("/"))
             .collect();
         Ok(Self {
-            claims,
+            bound: claims,
             overview,
             without_data,
         })
@@ -86,7 +86,7 @@ impl Claims {
                 && !saved.any(|it| [&*it.namespace, &it.claim] == key(claim))
         };
         // The restore comes first.
-        if !self.without_data.is_empty() || !self.claims.iter().any(is_unsaved) {
+        if !self.without_data.is_empty() || !self.bound.iter().any(is_unsaved) {
             return Ok(());
         }
         print_stderr("saving the volumes");
