@@ -110,6 +110,12 @@ fn start_three_voters() -> Machines {
         machines.start(name, listen, &[]);
     }
     await_voters(&machines, "n1", 3);
+    // A voter registers its Node a moment later, and each must get a pod.
+    until("three nodes are ready", FORMATION_TIMEOUT, || {
+        let nodes = machines.kubectl_ok("n1", &["get", "nodes"]);
+        let is_done = nodes.matches(" Ready ").count() == 3;
+        is_done.then_some(()).ok_or(nodes)
+    });
     machines.kubectl_ok(
         "n1",
         &["create", "configmap", "before", "--from-literal=k=v"],

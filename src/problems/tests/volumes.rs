@@ -39,7 +39,7 @@ fn bound() -> Lab {
 fn a_claim_that_waits_for_a_missing_driver_names_it() {
     let mut lab = Lab::new();
     lab.world.create(
-        "storageclasses",
+        "storageclasses.storage.k8s.io",
         json!({"metadata": {"name": "fast"}, "provisioner": "disk.example.com"}),
     );
     claim(&mut lab);
