@@ -215,7 +215,7 @@ pub struct RpcClient {
 struct Answered {
     address: String,
     attempt: u64,
-    answered: wire::Answered,
+    frame: wire::Answered,
 }
 
 /// A connection ended.
@@ -464,11 +464,11 @@ async fn forward_answers(
 ) {
     let error = loop {
         match inbox.next().await {
-            Some(Ok(ToCaller::Answer(answered))) => {
+            Some(Ok(ToCaller::Answer(frame))) => {
                 rpc_client.do_send(Answered {
                     address: address.clone(),
                     attempt,
-                    answered,
+                    frame,
                 });
             }
             Some(Err(ConnectionError::Incompatible(incompatibility))) => {
@@ -493,21 +493,21 @@ impl Handler<Answered> for RpcClient {
         Answered {
             address,
             attempt,
-            answered,
+            frame,
         }: Answered,
         ctx: &mut Self::Context,
     ) {
         let Some(channel) = self.channel(&address, attempt) else {
             return;
         };
-        if let Some(reply) = channel.in_flight.remove(&answered.id) {
-            let answer = answered.answer.map_err(RpcError::Refused);
+        if let Some(reply) = channel.in_flight.remove(&frame.id) {
+            let answer = frame.answer.map_err(RpcError::Refused);
             let trusted = answer.and_then(|answer| {
                 let trusted = answer.trusted_part(&channel.peer_role);
                 trusted.ok_or_else(|| RpcError::Lost(format!("{address} sent an untrusted answer")))
             });
             // The caller's deadline may have passed.
-            let _ = reply.send(trusted.map(|answer| (answer, answered.warning)));
+            let _ = reply.send(trusted.map(|answer| (answer, frame.warning)));
         } else if channel.peer_role != PeerRole::Member {
             // Disconnect. Otherwise a worker could send unrequested answers, and keep this thread busy decoding them.
             let error = RpcError::Lost("the node sent an answer that matches no call".to_owned());
