@@ -132,6 +132,8 @@ pub struct Client {
     failover: Option<Rc<Failover>>,
     address: String,
     namespace: Option<String>,
+    /// The kubeconfig's context that chose the cluster.
+    context: Option<String>,
     timeout: Duration,
 }
 
@@ -147,8 +149,19 @@ impl Client {
             failover: None,
             address,
             namespace,
+            context: None,
             timeout: TIMEOUT_DEFAULT,
         }
+    }
+
+    pub(crate) fn in_context(mut self, context: &str) -> Self {
+        self.context = Some(context.to_owned());
+        self
+    }
+
+    /// The name of the kubeconfig's context that chose the cluster, if one did.
+    pub fn context(&self) -> Option<&str> {
+        self.context.as_deref()
     }
 
     /// Lets the client go on with other members. Its network must verify them, unless it has no credentials.

@@ -24,6 +24,7 @@ use super::client::transport::Transport;
 use super::client::{Client, ClientError};
 use super::kubeconfig::profile::Profile;
 use super::kubeconfig::{self};
+use super::output::print_stderr;
 use super::secret_source::SecretSource;
 
 const NO_CLUSTER_ADVICE: &str = "No kubeconfig was found, and no node runs here. Name a cluster with KUBECONFIG, \
@@ -69,6 +70,13 @@ impl ClusterChoice {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Like [`Self::client`], for a command that changes something: it first names the cluster.
+    pub async fn client_for_change(&self) -> anyhow::Result<Client> {
+        let client = self.client().await?;
+        name_cluster(client.context(), client.address());
+        Ok(client)
     }
 
     /// Logs in. The client goes on with another member when its own fails.
@@ -217,6 +225,14 @@ impl ApiChoice {
     }
 }
 
+/// Tells the user, on standard error, which cluster the command is about to change.
+pub fn name_cluster(context: Option<&str>, server: &str) {
+    match context {
+        Some(context) => print_stderr(format_args!("cluster: {context} ({server})")),
+        None => print_stderr(format_args!("cluster: {server}")),
+    }
+}
+
 /// Only `--server` also takes the URL of a node without a secret.
 fn server_address(server: &str) -> anyhow::Result<String> {
     if server.starts_with("http://") {
@@ -292,6 +308,7 @@ async fn log_in(profile: &Profile, node: Option<&str>) -> anyhow::Result<Client>
         .await
         .context(origin.clone())?;
     let client = Client::logged_in(login, address.to_owned(), profile.namespace.clone());
+    let client = client.in_context(&profile.context);
     Ok(if may_ask_others {
         client.with_failover(hints)
     } else {

@@ -16,6 +16,7 @@ use crate::text_file;
 pub(crate) struct Profile {
     /// The files and the context's name, for messages.
     pub(crate) origin: String,
+    pub(crate) context: String,
     pub(crate) server: Server,
     pub(crate) cluster: Entry,
     pub(crate) user: Entry,
@@ -86,6 +87,7 @@ impl Profile {
             namespace: context.text("namespace"),
             cluster,
             origin,
+            context: name,
         })
     }
 
