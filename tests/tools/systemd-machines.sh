@@ -3,6 +3,7 @@
 #
 # Source it with the script's arguments, in the checkout. It starts the script again in namespaces of its own, so all
 # processes, mounts and devices end with it. That side is 10.0.0.254, and works in the folder $work.
+# A script that is not directly in tests/manual names its path in $entry.
 debian=${KAGERO_SYSTEMD_DEBIAN:-/var/tmp/kagero-systemd-sudo-debian}
 
 fail() {
@@ -42,7 +43,7 @@ if [ -z "${INSIDE:-}" ]; then
     --include=systemd,systemd-sysv,dbus,openssh-server,sudo,busybox-static bookworm "$debian" http://deb.debian.org/debian
   work=$(mktemp -d /var/tmp/kagero-machines-XXXX)
   trap 'within 30 remove_cgroups "*"; rm -rf --one-file-system "$work"' EXIT
-  INSIDE=$work unshare --mount --pid --net --mount-proc --fork --kill-child "tests/manual/${0##*/}" "$@"
+  INSIDE=$work unshare --mount --pid --net --mount-proc --fork --kill-child "${entry:-tests/manual/${0##*/}}" "$@"
   exit
 fi
 

@@ -1,0 +1,32 @@
+# shellcheck shell=bash
+# A server whose address has changed is taken back by naming it, with its volume.
+
+# move N TO: machine N is at 10.0.0.TO from now on.
+move() {
+  ip -n "n$1" -4 address flush dev eth0
+  printf '%s\n' "address add 10.0.0.$2/24 dev eth0" 'route add default via 10.0.0.254' | ip -n "n$1" -batch -
+  ip neighbour flush dev lan
+  within 30 on "$2" true
+}
+mkdir backups
+boot 1
+kagero up root@203.0.113.1 --backups file:///backups
+start_database
+
+step 'the only server moves, and its node starts again in vain'
+move 1 4
+on 4 systemctl restart --no-block kagero
+refused 'If it has a new address, name that' kagero up
+kagero up root@203.0.113.4
+within 60 has_row
+kagero backup save
+
+step 'one of three moves while its node runs'
+boot 2 && boot 3
+kagero up root@203.0.113.2 c
+move 1 1
+kagero up root@203.0.113.1
+ready 3
+within 60 has_row
+on 2 '! grep 10.0.0.4 /etc/kagero/config.yaml'
+changes_nothing kagero up
