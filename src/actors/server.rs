@@ -28,11 +28,14 @@ use kagero_machine::worker::agent::NodeAgent;
 use kagero_machine::worker::session::{
     LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded, SessionOpened, SessionSlowed,
 };
-use kagero_protocol::dial::{Accepted, AcceptedConnection, receive_any_hello};
+use kagero_protocol::dial::{Accepted, AcceptedConnection, Reads, receive_any_hello};
 use kagero_protocol::inquiry::{self, Inquiry};
+use kagero_protocol::retired;
 use kagero_protocol::roles::Role;
 use kagero_protocol::streams::ToPod;
-use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener, ToLeader, ToNode};
+use kagero_protocol::wire::{
+    Answer, Answered, Call, FromDialler, FromListener, ToCaller, ToLeader, ToNode,
+};
 use kagero_resource::Status;
 pub use pod_streams::PodStreams;
 pub use router::PeerRouter;
@@ -134,10 +137,26 @@ impl PeerPort {
         }
     }
 
-    async fn answer(&self, call: Call, peer_role: &PeerRole) -> Result<Answer, Status> {
-        if let Call::Commit(commit) = call {
-            return router::commit(&self.peer, *commit).await;
+    async fn answer(&self, id: u64, call: Call, peer_role: &PeerRole, reads: Reads) -> Answered {
+        let Call::Commit(commit) = call else {
+            return Answered::new(id, self.route(call, peer_role).await);
+        };
+        let is_retired_form = !reads.warnings && retired::takes_warning(&commit);
+        let mut committed = match router::commit(&self.peer, *commit).await {
+            Ok(committed) => committed,
+            Err(status) => return Answered::new(id, Err(status)),
+        };
+        if is_retired_form {
+            retired::put_warning_among_outcomes(&mut committed);
         }
+        Answered {
+            id,
+            answer: Ok(Answer::Committed(committed.outcomes)),
+            warning: committed.warning,
+        }
+    }
+
+    async fn route(&self, call: Call, peer_role: &PeerRole) -> Result<Answer, Status> {
         let peer_role = peer_role.portable();
         let answer = async move |router: Rc<PeerRouter>| {
             PeerRouter::clone(&router).answer(call, &peer_role()).await
@@ -184,7 +203,7 @@ async fn accept(
                                 mut inbox,
                                 from,
                             },
-                            unpacks,
+                            reads,
                         )) => {
                             if !is_member {
                                 inbox.limit_frame_size(UNTRUSTED_FRAME_BYTES_MAX);
@@ -192,7 +211,7 @@ async fn accept(
                             let peer = port.peer.clone();
                             let conversation = Box::pin(async move {
                                 let _slot = slot;
-                                converse(outbox, inbox, port, (address, &peer_role), unpacks).await;
+                                converse(outbox, inbox, port, (address, &peer_role), reads).await;
                             });
                             // Only Raft's connections begin with an introduction.
                             let Some(introduction) = from.filter(|_| is_member) else {
@@ -231,7 +250,7 @@ async fn converse(
     inbox: Inbox<FromDialler>,
     port: Rc<PeerPort>,
     (address, peer_role): (SocketAddr, &PeerRole),
-    unpacks: bool,
+    reads: Reads,
 ) {
     let role = port.workers.role(peer_role);
     let conversation = async {
@@ -243,7 +262,7 @@ async fn converse(
             inbox,
             port.clone(),
             (address, peer_role, role),
-            unpacks,
+            reads,
         )
         .await;
     };
@@ -279,10 +298,10 @@ async fn answer_once(
 ) {
     if let Some(Ok(FromDialler::Call { id, call })) = inbox.next().await {
         let answer = match call.required_role() {
-            Role::Unauthenticated => port.answer(call, peer_role).await,
+            Role::Unauthenticated => port.route(call, peer_role).await,
             Role::Worker | Role::Member => Err(not_allowed(peer_role)),
         };
-        reply(outbox, id, answer).await;
+        reply(outbox, Answered::new(id, answer)).await;
     }
 }
 
@@ -293,7 +312,7 @@ async fn serve_connection(
     mut inbox: Inbox<FromDialler>,
     port: Rc<PeerPort>,
     (address, peer_role, role): (SocketAddr, &PeerRole, Role),
-    unpacks: bool,
+    reads: Reads,
 ) {
     let outbox = Rc::new(outbox);
     let call_permits = Arc::new(Semaphore::new(CALLS_MAX));
@@ -312,7 +331,7 @@ async fn serve_connection(
                 let Some(id) = on_refused_frame(&frame, address, &mut has_warned) else {
                     break;
                 };
-                reply(&outbox, id, Err(not_allowed(peer_role))).await;
+                reply(&outbox, Answered::new(id, Err(not_allowed(peer_role)))).await;
             }
             Some(Ok(FromDialler::Raft(envelopes))) => {
                 let delivered = window.deliver(&port.peer, EnvelopesReceived(envelopes));
@@ -325,7 +344,7 @@ async fn serve_connection(
                 let peer_role = peer_role.clone();
                 kagero_env::task::spawn(async move {
                     let _slot = slot;
-                    reply(&outbox, id, port.answer(call, &peer_role).await).await;
+                    reply(&outbox, port.answer(id, call, &peer_role, reads).await).await;
                 });
             }
             Some(Ok(FromDialler::Session(open @ ToNode::Open { .. }))) if session_id.is_none() => {
@@ -360,7 +379,7 @@ async fn serve_connection(
             Some(Ok(FromDialler::WatchState)) => {
                 return port
                     .followers
-                    .serve((peer_role, unpacks), &outbox, &mut inbox)
+                    .serve((peer_role, reads.packed_updates), &outbox, &mut inbox)
                     .await;
             }
             Some(Ok(
@@ -425,9 +444,9 @@ fn session_opened(message: ToNode, to_leader: mpsc::Sender<ToLeader>) -> Option<
 }
 
 /// Sends the response to a call. If sending fails, the caller notices the broken connection or reaches its deadline.
-async fn reply(outbox: &Outbox<FromListener>, id: u64, answer: Result<Answer, Status>) {
-    let answer = FromListener::Answer { id, answer };
-    if let Err(SendError::TooLarge { bytes }) = outbox.send_when_ready(&answer).await {
+async fn reply(outbox: &Outbox<FromListener>, answered: Answered) {
+    let (id, frame) = (answered.id, ToCaller::Answer(answered));
+    if let Err(SendError::TooLarge { bytes }) = outbox.send_successor(&frame).await {
         let reason = format!("the call ran, but its answer ({bytes} bytes) is too large to send");
         let answer = Err(Status::internal(reason));
         drop(outbox.send(&FromListener::Answer { id, answer }));

@@ -18,7 +18,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kagero_resource::request::names::{config_key_error, dns_label_error, dns_subdomain_error};
 use kagero_trust::ClusterSecret;
-use kagero_trust::sealed_object::{HEADER_BYTES, OpenError, PIECE_BYTES, SealedObject};
+use kagero_trust::sealed_object::{HEADER_BYTES, OpenError, PIECE_BYTES, SealedObject, SealingKey};
 use serde_json::{Map, Value, json};
 
 use crate::api::{take, text};
@@ -45,14 +45,28 @@ pub fn seal(document: &Value, secret: &ClusterSecret) -> Result<Value, SealError
     let parts = Parts::read(document, secret).map_err(SealError)?;
     let mut sealed = parts.document(API_VERSION, KIND);
     for (key, value) in &parts.values {
-        let path = parts.path(key);
-        let salt = secret.derive(&format!("salt of {path} {}", STANDARD.encode(value)));
-        let (header, mut object) = SealedObject::create(secret, &path, salt);
-        let mut piece = value.clone();
-        object.seal_piece(&mut piece, true);
-        sealed["sealedData"][key] = STANDARD.encode([header, piece].concat()).into();
+        let value = seal_value(&parts.path(key), value, secret);
+        sealed["sealedData"][key] = STANDARD.encode(value).into();
     }
     Ok(sealed)
+}
+
+/// Seals one value with the newest secret. Equal arguments give equal bytes.
+pub fn seal_value(path: &str, value: &[u8], secret: &ClusterSecret) -> Vec<u8> {
+    let salt = secret.derive(&format!("salt of {path} {}", STANDARD.encode(value)));
+    let (header, mut object) = SealedObject::create(secret, path, salt);
+    let mut piece = value.to_vec();
+    object.seal_piece(&mut piece, true);
+    [header, piece].concat()
+}
+
+/// Opens the result of [`seal_value`], if one of `keys` has sealed it.
+pub fn open_value(path: &str, sealed: &[u8], keys: &[SealingKey]) -> Result<Vec<u8>, OpenError> {
+    let (header, piece) = sealed
+        .split_at_checked(HEADER_BYTES)
+        .ok_or(OpenError::Changed)?;
+    let mut object = SealedObject::open_with(keys, path, header)?;
+    Ok(object.open_piece(&mut piece.to_vec(), true)?.to_vec())
 }
 
 /// Opens a sealed Secret for the cluster.
@@ -105,7 +119,7 @@ impl Parts {
         };
         for (key, value) in entries(document, "sealedData")? {
             let sealed = decode(value).ok_or(OpenError::Changed);
-            sealed.and_then(|sealed| parts.open_value(key, sealed, secret)).map_err(|error| match error {
+            sealed.and_then(|sealed| parts.open_value(key, &sealed, secret)).map_err(|error| match error {
                 OpenError::Secret(other) => format!(
                     "sealedData.{key} was sealed with another cluster secret ({}, not {}); seal the Secret again",
                     other.escape_debug(),
@@ -136,19 +150,16 @@ impl Parts {
     fn open_value(
         &mut self,
         key: &str,
-        mut sealed: Vec<u8>,
+        sealed: &[u8],
         secret: &ClusterSecret,
     ) -> Result<(), OpenError> {
         let path = self.path(key);
-        let (header, piece) = sealed
-            .split_at_mut_checked(HEADER_BYTES)
-            .ok_or(OpenError::Changed)?;
-        let value = SealedObject::open(secret, &path, header)?.open_piece(piece, true)?;
-        self.values.insert(key.to_owned(), value.to_vec());
+        let value = open_value(&path, sealed, &SealingKey::all(secret))?;
+        self.values.insert(key.to_owned(), value);
         let newer = secret
             .split()
             .into_iter()
-            .take_while(|one| SealedObject::open(one, &path, header).is_err());
+            .take_while(|one| SealedObject::open(one, &path, sealed).is_err());
         self.oldest_secret = self.oldest_secret.max(newer.count());
         Ok(())
     }

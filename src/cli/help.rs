@@ -65,7 +65,7 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
-    use crate::cli::Cli;
+    use crate::cli::invocation::Invocation;
 
     #[test]
     fn the_groups_have_the_same_commands_as_claps_list() {
@@ -85,8 +85,8 @@ mod tests {
             names.sort();
             names
         };
-        let names = listed(with_groups(Cli::command()));
-        assert_eq!(names, listed(Cli::command()));
+        let names = listed(with_groups(Invocation::command()));
+        assert_eq!(names, listed(Invocation::command()));
         for name in GROUPS.iter().flat_map(|(_, names)| *names) {
             assert!(names.iter().any(|it| it == name), "{name}");
         }

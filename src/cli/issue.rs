@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 use kagero_client::access::Credentials;
 use kagero_client::addresses::parse_api;
-use kagero_client::kubeconfig;
-use kagero_client::secret_source::SecretSource;
+use kagero_client::secret_source::{SecretChoice, SecretSource};
+use kagero_client::{duration, kubeconfig};
 use kagero_io::clock::{Clock, SystemClock};
 use kagero_io::entropy::Entropy;
 use kagero_resource::request::names;
@@ -26,7 +26,7 @@ To replace it in a running cluster: kagero secret rotate";
 
 pub(super) const KUBECONFIG_EXAMPLES: &str = "Examples:
   kagero kubeconfig --secret secret --server 10.0.0.1:6443 > ~/.kube/config        an administrator
-  kagero kubeconfig alice --group dev --for 90d --secret secret --server 10.0.0.1:6443 > alice.yaml
+  kagero kubeconfig alice --group dev --for 90d > alice.yaml       for the current context, if `kagero up` made it
 
 No node is contacted. The file contains a private key. To revoke it before it expires: kagero revoke user/alice";
 
@@ -44,7 +44,7 @@ The cluster does not store the token, so it works as long as the cluster's secre
 
 /// Arguments of `kagero token`.
 #[derive(Args, Debug)]
-pub struct TokenArgs {
+pub(super) struct IssueToken {
     /// Name of the token, used to revoke it
     #[arg(value_name = "NAME", value_parser = parse_token_name)]
     pub name: String,
@@ -61,15 +61,14 @@ pub struct TokenArgs {
     /// expiry]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_validity)]
     pub validity: Option<Duration>,
-    /// File or vault with the cluster's secret
-    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: SecretSource,
+    #[command(flatten)]
+    pub cluster: SecretChoice,
 }
 
-impl TokenArgs {
+impl IssueToken {
     /// Prints the token.
-    pub(super) async fn execute(self) -> anyhow::Result<()> {
-        let secret = self.secret.read().await?;
+    pub(super) async fn execute(self, secret: SecretSource) -> anyhow::Result<()> {
+        let secret = secret.read().await?;
         let now = SystemTime::from(SystemClock::new().wall_time());
         let expires_at = self.validity.map(|validity| now + validity);
         let expires_at =
@@ -90,7 +89,7 @@ impl TokenArgs {
 }
 
 /// Checks the name of a token.
-fn parse_token_name(text: &str) -> Result<String, String> {
+pub(super) fn parse_token_name(text: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
     let is_valid = !text.is_empty() && text.len() <= 63 && text.chars().all(is_allowed);
     is_valid.then(|| text.to_owned()).ok_or_else(|| {
@@ -99,7 +98,7 @@ fn parse_token_name(text: &str) -> Result<String, String> {
 }
 
 /// Checks a pattern for node names. The pattern must be a valid node name if each `*` is replaced by a letter.
-fn parse_node_pattern(text: &str) -> Result<String, String> {
+pub(super) fn parse_node_pattern(text: &str) -> Result<String, String> {
     names::node_name_error(&text.replace('*', "a")).map_or(Ok(text.to_owned()), |problem| {
         Err(format!("no node can have a name like `{text}`: {problem}"))
     })
@@ -120,7 +119,7 @@ pub(super) fn parse_label(text: &str) -> Result<(String, String), String> {
 }
 
 /// Parses a label that a token allows. `KEY=*` allows any value, so only the key is checked.
-fn parse_allowed_label(text: &str) -> Result<(String, String), String> {
+pub(super) fn parse_allowed_label(text: &str) -> Result<(String, String), String> {
     if text.split('=').next() == Some(INGRESS_LABEL) {
         return Err(format!(
             "the label {INGRESS_LABEL} gives away the keys of all Ingresses: use --serve-ingresses for that"
@@ -134,21 +133,22 @@ fn parse_allowed_label(text: &str) -> Result<(String, String), String> {
 
 /// The longest time for which a kubeconfig or a token may be valid. The limit exists because a later version of Kagero
 /// may derive the cluster's certificate authorities in another way.
-const VALIDITY_DAYS_MAX: u64 = 3_650;
+const VALIDITY_MAX: Duration = Duration::from_secs(3_650 * 24 * 3_600);
+/// It also refuses `1m`, which may be meant as a month.
+const VALIDITY_MIN: Duration = Duration::from_secs(3_600);
 
 /// Arguments of `kagero kubeconfig`.
 #[derive(Args, Debug)]
-pub struct KubeconfigArgs {
+pub(super) struct IssueKubeconfig {
     /// User name [default: admin, with full access]
     #[arg(value_name = "USER")]
     pub user: Option<String>,
-    /// File or vault with the cluster's secret
-    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: SecretSource,
+    #[command(flatten)]
+    pub cluster: SecretChoice,
     /// The nodes' --api-address, the API address of any node, or a load balancer in front of the nodes. Kagero's commands go on with
-    /// further ones when the first fails
-    #[arg(long, value_name = "HOST[:PORT],…", value_parser = parse_servers)]
-    pub server: String,
+    /// further ones when the first fails [default: without --secret, the context's]
+    #[arg(long, visible_alias = "api", value_name = "HOST[:PORT],…", value_parser = parse_servers)]
+    pub server: Option<String>,
     /// Group of the user; may be repeated. `kagero:admins` has full access
     #[arg(long = "group", value_name = "GROUP")]
     pub groups: Vec<String>,
@@ -163,10 +163,10 @@ pub(super) fn print_new_secret() {
     kagero_client::output::print(format_args!("{secret}\n"));
 }
 
-impl KubeconfigArgs {
-    /// Prints the kubeconfig.
-    pub(super) async fn execute(self) -> anyhow::Result<()> {
-        let secret = self.secret.read().await?;
+impl IssueKubeconfig {
+    /// Prints the kubeconfig. `servers` are separated by commas.
+    pub(super) async fn execute(self, secret: SecretSource, servers: String) -> anyhow::Result<()> {
+        let secret = secret.read().await?;
         let mut groups = self.groups.clone();
         if self.user.is_none() && groups.is_empty() {
             groups.push(ADMINS.to_owned());
@@ -174,7 +174,7 @@ impl KubeconfigArgs {
         let user = self.user.as_deref().unwrap_or("admin");
         let credentials = Credentials::issue(&secret, user, &groups, self.validity)?;
         let name = format!("kagero-{}", secret.fingerprint());
-        let servers: Vec<_> = self.server.split(',').collect();
+        let servers: Vec<_> = servers.split(',').collect();
         kagero_client::output::print(kubeconfig::render_with_spares(
             &name,
             &servers,
@@ -189,28 +189,16 @@ impl KubeconfigArgs {
     }
 }
 
-fn parse_servers(text: &str) -> Result<String, String> {
+pub(super) fn parse_servers(text: &str) -> Result<String, String> {
     let servers: Result<Vec<_>, _> = text.split(',').map(parse_api).collect();
     Ok(servers?.join(","))
 }
 
 /// Parses a duration such as `12h`, `90d` or `1y`.
-fn parse_validity(text: &str) -> Result<Duration, String> {
-    const SECONDS_PER_HOUR: u64 = 3_600;
-    let invalid = || format!("`{text}` is not a time such as 12h, 90d or 1y, of at most 10y");
-    let unit = text.chars().next_back().ok_or_else(invalid)?;
-    let hours_per_unit = match unit {
-        'h' => 1,
-        'd' => 24,
-        'y' => 365 * 24,
-        _ => return Err(invalid()),
-    };
-    let number: u64 = text[..text.len() - 1].parse().map_err(|_| invalid())?;
-    let hours = number.saturating_mul(hours_per_unit);
-    let is_valid = (1..=VALIDITY_DAYS_MAX * 24).contains(&hours);
-    is_valid
-        .then(|| Duration::from_secs(hours * SECONDS_PER_HOUR))
-        .ok_or_else(invalid)
+pub(super) fn parse_validity(text: &str) -> Result<Duration, String> {
+    let allowed = VALIDITY_MIN..=VALIDITY_MAX;
+    let validity = duration::parse(text).ok().filter(|it| allowed.contains(it));
+    validity.ok_or_else(|| format!("`{text}` is not a time such as 12h, 90d or 1y, of at most 10y"))
 }
 
 #[cfg(test)]

@@ -1,11 +1,9 @@
-//! The command line: `run`, `dev`, `demo`, `secret`, `kubeconfig`, `token`, `revoke`, `status`, `evict`, `image`, `recover`, `backup`, `doctor`
-//! and some small commands.
+//! The command line. [`invocation`] lists the commands, and [`main`] runs them.
 //!
 //! `run` starts a node in this process. Most other commands start `kagero run` as child processes, or send HTTP
 //! requests to a node like any other client. `kubeconfig`, `token`, `image` and `secret` (except `image push` and `secret rotate`)
 //! contact no node. On other systems than Linux, the commands that run a node or work on its machine are left out.
 
-mod backup_tasks;
 #[cfg(target_os = "linux")]
 mod change_reporter;
 #[cfg(target_os = "linux")]
@@ -24,6 +22,7 @@ mod helper;
 #[cfg(target_os = "linux")]
 mod identity;
 mod image;
+mod invocation;
 mod issue;
 #[cfg(target_os = "linux")]
 mod leftovers;
@@ -40,6 +39,7 @@ mod progress;
 mod real_env;
 #[cfg(target_os = "linux")]
 mod reset;
+mod retired;
 #[cfg(target_os = "linux")]
 pub mod run;
 mod settings;
@@ -48,162 +48,32 @@ mod signals;
 mod tenant;
 #[cfg(target_os = "linux")]
 mod uninstall;
-mod unlisted;
 #[cfg(target_os = "linux")]
 pub mod web;
 
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::future::Future;
 #[cfg(target_os = "linux")]
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
-use clap_complete::Shell;
+use clap::{CommandFactory, ValueEnum};
 use futures::future::LocalBoxFuture;
+use invocation::{Invocation, SecretAction};
 use kagero_batch::BatchError;
+use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::{print, print_stderr};
-use kagero_client::{backup, evict, recover, revoke, roll, rotate, seal, status};
+use kagero_client::secret_source::SecretSource;
 use kagero_io::timers;
 
+pub use self::retired::{Cli, Command, SecretCommand};
 pub use crate::offered::cli::{access, client, secret_source};
 
 /// Exit code of a command that failed.
 const EXIT_FAILED: u8 = 1;
 /// Exit code after an invalid command line or configuration.
 const EXIT_USAGE: u8 = 2;
-
-const EXAMPLES: &str = "Examples:
-  kagero demo                      see a cluster lose its leader and carry on
-  kagero dev                       a cluster on this machine, until Ctrl-C
-  kagero up root@a root@b root@c   a cluster on three servers
-  kagero run --name n1 --listen 127.0.0.1:7443 --api 127.0.0.1:6443 --init
-  kagero status -o json
-  kagero completion bash > /etc/bash_completion.d/kagero
-
-Exit codes: 0 done, 1 failed, 2 bad usage or configuration.";
-
-/// Runs containers on short-lived machines, with the Kubernetes API and an in-memory control plane.
-#[derive(Debug, Parser)]
-#[command(name = "kagero", version, after_help = EXAMPLES)]
-#[command(subcommand_required = true, arg_required_else_help = true)]
-#[command(subcommands = unlisted::commands())]
-pub struct Cli {
-    /// The command to run.
-    #[command(subcommand)]
-    pub command: Command,
-}
-
-/// The commands.
-#[derive(Debug, Subcommand)]
-pub enum Command {
-    /// Run one node
-    #[cfg(target_os = "linux")]
-    #[command(after_help = run::EXAMPLES)]
-    Run(Box<run::RunArgs>),
-    /// Run a cluster of node processes on this machine, until Ctrl-C
-    #[cfg(target_os = "linux")]
-    #[command(after_help = dev::EXAMPLES)]
-    Dev(dev::DevArgs),
-    /// Start a cluster, run pods on it, kill its leader's machine and watch it heal
-    #[cfg(target_os = "linux")]
-    #[command(after_help = demo::EXAMPLES)]
-    Demo(demo::DemoArgs),
-    /// Generate a cluster secret
-    #[command(after_help = issue::SECRET_EXAMPLES)]
-    Secret {
-        /// What to do with the secret instead.
-        #[command(subcommand)]
-        command: Option<SecretCommand>,
-    },
-    /// Encrypt Secrets with the cluster secret, so that they can live in a repository
-    #[command(after_help = seal::EXAMPLES)]
-    Seal(seal::SealArgs),
-    /// Generate a kubeconfig from the cluster secret
-    #[command(after_help = issue::KUBECONFIG_EXAMPLES)]
-    Kubeconfig(issue::KubeconfigArgs),
-    /// Generate a token that lets machines join as workers without the cluster secret
-    #[command(after_help = issue::TOKEN_EXAMPLES)]
-    Token(issue::TokenArgs),
-    /// Revoke the access of a user, a join token or a worker
-    #[command(after_help = revoke::EXAMPLES)]
-    Revoke(revoke::RevokeArgs),
-    /// Show a cluster's problems, members, nodes and pods
-    #[command(after_help = status::EXAMPLES, arg = status::check_flag())]
-    Status(status::StatusArgs),
-    /// Show a cluster live in the browser
-    #[command(after_help = kagero_ui::EXAMPLES)]
-    Ui(kagero_ui::UiArgs),
-    /// Give each tenant a cluster of its own, whose control plane runs in pods of this one
-    #[command(after_help = kagero_tenant::EXAMPLES)]
-    Tenant(kagero_tenant::TenantArgs),
-    /// Announce that a node's machine will be removed
-    #[command(after_help = evict::EXAMPLES)]
-    Evict(evict::EvictArgs),
-    /// Run a command, such as an upgrade, for one node at a time without losing quorum
-    #[command(after_help = roll::EXAMPLES)]
-    Roll(roll::RollArgs),
-    /// Push an image to the cluster; import, pull, list and remove images of --runtime kagero on this machine
-    #[command(after_help = image::EXAMPLES)]
-    Image(image::ImageArgs),
-    /// Recover a cluster that has permanently lost a majority of its voters
-    #[command(after_help = recover::EXAMPLES)]
-    Recover(recover::RecoverArgs),
-    /// Save, list and verify backups, and restore deleted objects and lost volumes from them
-    #[command(after_help = backup::EXAMPLES)]
-    #[command(mut_subcommand("restore", backup::command_line::extend_restore))]
-    #[command(subcommands = backup::command_line::subcommands())]
-    Backup(backup::BackupArgs),
-    /// Run a Compose or Swarm stack file on the cluster
-    #[command(after_help = kagero_compose::EXAMPLES)]
-    Compose(Box<kagero_compose::ComposeArgs>),
-    /// Run a local program for many cases on the cluster, and compare the scores
-    #[command(after_help = kagero_batch::EXAMPLES)]
-    Batch(kagero_batch::BatchArgs),
-    /// Check whether this machine can be a node, and print how to mend it; also takes all options of `run`
-    #[cfg(target_os = "linux")]
-    #[command(after_help = doctor::EXAMPLES, mut_args = doctor::hide_node_option)]
-    Doctor(Box<doctor::DoctorArgs>),
-    /// Set this machine's copies of the cluster's state aside, so that it starts empty
-    #[cfg(target_os = "linux")]
-    #[command(after_help = reset::EXAMPLES)]
-    Reset(reset::ResetArgs),
-    /// Remove a node and everything it created from this machine
-    #[cfg(target_os = "linux")]
-    #[command(after_help = uninstall::EXAMPLES)]
-    Uninstall(uninstall::UninstallArgs),
-    /// Print a shell's completion script: bash, zsh, fish, elvish or powershell
-    Completion {
-        /// The shell.
-        shell: Shell,
-    },
-    /// Print the version, and the commit that the program was built from
-    Version,
-    /// Hold a pod's namespaces open (the entry point of its image)
-    #[cfg(target_os = "linux")]
-    #[command(hide = true)]
-    Pause,
-    /// Run a user's `dev` or `demo` with the rights for the pods' network (the command of their helper container)
-    #[cfg(target_os = "linux")]
-    #[command(hide = true)]
-    Helper(helper::inside::HelperArgs),
-    /// Run the demo's web server
-    #[cfg(target_os = "linux")]
-    #[command(hide = true)]
-    Web {
-        /// Port to listen on; 0 picks a free one
-        #[arg(long, env = "PORT", default_value_t = 8080)]
-        port: u16,
-    },
-}
-
-/// The subcommands of `kagero secret`.
-#[derive(Debug, Subcommand)]
-pub enum SecretCommand {
-    /// Replace the secret of a running cluster without restarts
-    #[command(after_help = rotate::EXAMPLES)]
-    Rotate(rotate::RotateArgs),
-}
 
 /// Values of `--runtime`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -230,60 +100,75 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         );
         return EXIT_USAGE.into();
     }
-    if let Some(code) = unlisted::run_if_asked(&arguments) {
-        return code;
-    }
-    if let Some(code) = backup_tasks::run_if_asked(&arguments) {
-        return code;
-    }
-    let cli = match settings::parse(arguments.clone())
-        .or_else(|error| own_cluster::parse(&arguments, error))
-    {
-        Ok(cli) => cli,
+    let invocation = match invocation::parse(arguments.clone()) {
+        Ok(invocation) => invocation,
         #[cfg(target_os = "linux")]
         Err(error) if arguments.get(1).is_some_and(|command| command == "doctor") => {
             return doctor::execute_without_settings(&arguments, error);
         }
         Err(settings::SettingsError::Usage(error)) => return report_usage(&error),
-        Err(error) => {
-            print_stderr(format_args!("error: {error}"));
-            return EXIT_USAGE.into();
-        }
+        Err(error) => return refuse(error),
     };
-    match cli.command {
+    match invocation {
         #[cfg(target_os = "linux")]
-        Command::Run(arguments) => arguments.execute(),
+        Invocation::Run(arguments) => arguments.execute(),
         #[cfg(target_os = "linux")]
-        Command::Dev(arguments) => run_in_actix(arguments.execute()),
+        Invocation::Dev(arguments) => run_in_actix(arguments.execute()),
         #[cfg(target_os = "linux")]
-        Command::Demo(arguments) => run_if_usable(arguments.check(), arguments.execute()),
-        Command::Secret { command: None } => {
+        Invocation::Demo(arguments) => run_if_usable(arguments.check(), arguments.execute()),
+        Invocation::Secret { command: None } => {
             issue::print_new_secret();
             ExitCode::SUCCESS
         }
-        Command::Secret {
-            command: Some(SecretCommand::Rotate(arguments)),
-        } => run_in_actix(arguments.execute()),
-        Command::Seal(arguments) => run_in_actix(arguments.execute()),
-        Command::Kubeconfig(arguments) => run_in_actix(arguments.execute()),
-        Command::Token(arguments) => run_in_actix(arguments.execute()),
-        Command::Revoke(arguments) => run_in_actix(arguments.execute()),
-        Command::Status(arguments) => run_in_actix(arguments.execute()),
-        Command::Ui(arguments) => run_in_actix(arguments.execute()),
-        Command::Tenant(arguments) => run_in_actix(arguments.execute(&tenant::ThisProgram)),
-        Command::Evict(arguments) => run_in_actix(arguments.execute()),
-        Command::Roll(arguments) => run_in_actix(arguments.execute()),
-        Command::Image(arguments) => run_in_actix(arguments.execute()),
-        Command::Recover(arguments) => run_if_usable(arguments.check(), arguments.execute()),
-        Command::Backup(arguments) => run_in_actix(arguments.execute()),
-        Command::Compose(arguments) => run_in_actix(async {
+        Invocation::Secret {
+            command: Some(SecretAction::Rotate(arguments)),
+        } => with_secret(&arguments.cluster.clone(), |secret| {
+            arguments.execute(secret)
+        }),
+        Invocation::Seal(arguments) => with_secret(&arguments.cluster.choice(), |secret| {
+            arguments.execute(secret)
+        }),
+        Invocation::Kubeconfig(arguments) => {
+            match own_cluster::secret_of(&arguments.cluster.choice()) {
+                Ok((secret, servers)) => match arguments.server.clone().or(servers) {
+                    Some(servers) => run_in_actix(arguments.execute(secret, servers)),
+                    None => refuse("with --secret, name the cluster's API with --server HOST"),
+                },
+                Err(error) => refuse(error),
+            }
+        }
+        Invocation::Token(arguments) => with_secret(&arguments.cluster.choice(), |secret| {
+            arguments.execute(secret)
+        }),
+        Invocation::Revoke(arguments) => run_in_actix(arguments.execute()),
+        Invocation::Status(arguments) => run_in_actix(async {
+            let is_well = arguments.execute().await?;
+            is_well
+                .then_some(())
+                .ok_or(AlreadyReported(EXIT_FAILED).into())
+        }),
+        Invocation::Up(arguments) => run_in_actix(arguments.execute()),
+        Invocation::Remove(arguments) => run_in_actix(arguments.execute()),
+        Invocation::Diff(arguments) => run_in_actix(arguments.execute()),
+        Invocation::Gate(arguments) => run_in_actix(arguments.execute()),
+        Invocation::Notify(arguments) => run_in_actix(arguments.execute()),
+        Invocation::Ui(arguments) => run_in_actix(arguments.execute()),
+        Invocation::Tenant(arguments) => run_in_actix(arguments.execute(&tenant::ThisProgram)),
+        Invocation::Evict(arguments) => run_in_actix(arguments.execute()),
+        Invocation::Roll(arguments) => {
+            run_in_actix(arguments.execute(own_cluster::destinations_of))
+        }
+        Invocation::Image(arguments) => run_in_actix(arguments.execute()),
+        Invocation::Recover(arguments) => run_if_usable(arguments.check(), arguments.execute()),
+        Invocation::Backup(arguments) => run_in_actix(arguments.execute()),
+        Invocation::Compose(arguments) => run_in_actix(async {
             let outcome = arguments.execute().await;
             outcome.map_err(|error| match error.downcast_ref() {
                 Some(kagero_compose::ExitedWith(code)) => AlreadyReported(*code).into(),
                 None => error,
             })
         }),
-        Command::Batch(arguments) => run_in_actix(async {
+        Invocation::Batch(arguments) => run_in_actix(async {
             arguments.execute().await.map_err(|error| match error {
                 BatchError::Failed(error) => error,
                 BatchError::Usage(error) => {
@@ -293,19 +178,19 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
             })
         }),
         #[cfg(target_os = "linux")]
-        Command::Doctor(doctor) => doctor.execute(&arguments),
+        Invocation::Doctor(doctor) => doctor.execute(&arguments),
         #[cfg(target_os = "linux")]
-        Command::Reset(arguments) => arguments.execute(),
+        Invocation::Reset(arguments) => arguments.execute(),
         #[cfg(target_os = "linux")]
-        Command::Uninstall(arguments) => run_in_actix(arguments.execute()),
-        Command::Completion { shell } => {
+        Invocation::Uninstall(arguments) => run_in_actix(arguments.execute()),
+        Invocation::Completion { shell } => {
             // Written to memory first, because `generate` panics if it cannot write.
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "kagero", &mut script);
+            clap_complete::generate(shell, &mut Invocation::command(), "kagero", &mut script);
             print(String::from_utf8_lossy(&script));
             ExitCode::SUCCESS
         }
-        Command::Version => {
+        Invocation::Version => {
             print(concat!(
                 "kagero ",
                 env!("CARGO_PKG_VERSION"),
@@ -316,14 +201,14 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
             ExitCode::SUCCESS
         }
         #[cfg(target_os = "linux")]
-        Command::Pause => {
+        Invocation::Pause => {
             pause::pause();
             ExitCode::SUCCESS
         }
         #[cfg(target_os = "linux")]
-        Command::Helper(arguments) => exit_code(arguments.execute()),
+        Invocation::Helper(arguments) => exit_code(arguments.execute()),
         #[cfg(target_os = "linux")]
-        Command::Web { port } => run_in_actix(async move { Ok(web::web(port).await?) }),
+        Invocation::Web { port } => run_in_actix(async move { Ok(web::web(port).await?) }),
     }
 }
 
@@ -364,11 +249,25 @@ fn run_if_usable(
 ) -> ExitCode {
     match check {
         Ok(()) => run_in_actix(command),
-        Err(problem) => {
-            print_stderr(format_args!("error: {problem}"));
-            EXIT_USAGE.into()
-        }
+        Err(problem) => refuse(problem),
     }
+}
+
+/// Runs a command that needs the secret of the chosen cluster.
+fn with_secret<F: Future<Output = anyhow::Result<()>> + 'static>(
+    cluster: &ClusterChoice,
+    command: impl FnOnce(SecretSource) -> F,
+) -> ExitCode {
+    match own_cluster::secret_of(cluster) {
+        Ok((secret, _)) => run_in_actix(command(secret)),
+        Err(error) => refuse(error),
+    }
+}
+
+/// Reports bad usage that clap cannot see.
+fn refuse(problem: impl Display) -> ExitCode {
+    print_stderr(format_args!("error: {problem:#}"));
+    EXIT_USAGE.into()
 }
 
 /// The error for a child process that failed with this exit code. The child has printed its own error message.
@@ -413,6 +312,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
+        Invocation::command().debug_assert();
         Cli::command().debug_assert();
     }
 }

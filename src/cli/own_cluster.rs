@@ -1,39 +1,27 @@
-//! Gives the commands that need a secret that of the current cluster, if `kagero up` has made it.
+//! Gives commands what `kagero up` keeps on this computer about the chosen context's cluster.
 
-use std::ffi::OsString;
-
-use clap::CommandFactory;
-use clap::error::ErrorKind;
+use anyhow::Context;
+use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::print_stderr;
+use kagero_client::roll::Destinations;
+use kagero_client::secret_source::SecretSource;
 
-use super::Cli;
-use super::settings::{self, SettingsError};
+const REMEDY: &str = "name the cluster's secret with --secret FILE";
 
-/// Parses a command line again, with the flags that it lacks. Any other `error` stays.
-pub(super) fn parse(arguments: &[OsString], error: SettingsError) -> Result<Cli, SettingsError> {
-    let lacks_flag = matches!(&error, SettingsError::Usage(it) if it.kind() == ErrorKind::MissingRequiredArgument);
-    match lacks_flag.then(|| completed(arguments)).flatten() {
-        Some(arguments) => settings::parse(arguments),
-        None => Err(error),
+/// The secret that a flag or a variable names. Else that of the context, with its servers separated by commas.
+pub(super) fn secret_of(choice: &ClusterChoice) -> anyhow::Result<(SecretSource, Option<String>)> {
+    if let Some(secret) = &choice.secret {
+        return Ok((secret.clone(), None));
     }
+    let (context, _) = choice.chosen_context().context(REMEDY)?.context(REMEDY)?;
+    let (secret, servers) = kagero_up::current_cluster().with_context(|| {
+        format!("`kagero up` keeps no secret for the context {context}: {REMEDY}")
+    })?;
+    print_stderr(format_args!("using the secret in {}", secret.display()));
+    Ok((SecretSource::File(secret), Some(servers.join(","))))
 }
 
-fn completed(arguments: &[OsString]) -> Option<Vec<OsString>> {
-    let matches = Cli::command()
-        .ignore_errors(true)
-        .try_get_matches_from(arguments)
-        .ok()?;
-    let (command @ ("kubeconfig" | "token" | "seal"), matches) = matches.subcommand()? else {
-        return None;
-    };
-    if matches.contains_id("secret") {
-        return None;
-    }
-    let (secret, servers) = kagero_up::current_cluster()?;
-    print_stderr(format_args!("using the secret in {}", secret.display()));
-    let mut added: Vec<OsString> = vec!["--secret".into(), secret.into()];
-    if command == "kubeconfig" && !matches.contains_id("server") {
-        added.push(format!("--server={}", servers.join(",")).into());
-    }
-    Some([&arguments[..2], &added, &arguments[2..]].concat())
+/// Empty for a context that `kagero up` has not made.
+pub(super) fn destinations_of(_context: &str) -> anyhow::Result<Destinations> {
+    Ok(Vec::new())
 }

@@ -9,15 +9,17 @@ use std::any::TypeId;
 use std::ffi::OsString;
 use std::path::Path;
 
+#[cfg(target_os = "linux")]
+use clap::FromArgMatches;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
+use clap::{ArgMatches, Command, CommandFactory};
 use kagero_client::output::print_stderr;
 use kagero_client::text_file;
 use kagero_resource::schema::document::DocumentError;
 use kagero_resource::schema::document::yaml::{self, Scalars};
 use serde_json::{Map, Value};
 
-use super::Cli;
+use super::invocation::Invocation;
 #[cfg(target_os = "linux")]
 use super::run::RunArgs;
 
@@ -61,32 +63,18 @@ pub enum SettingsError {
     },
 }
 
-/// Parses the command line, the `KAGERO_*` variables and the file of `--config`.
-pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
-    let matches = super::help::with_groups(Cli::command()).try_get_matches_from(&arguments)?;
+/// Parses the command line again with the settings in the file of `--config`, if `matches` name one.
+pub(super) fn with_file(
+    arguments: Vec<OsString>,
+    matches: ArgMatches,
+) -> Result<ArgMatches, SettingsError> {
     let Some((name, subcommand_matches)) = matches.subcommand() else {
-        return Ok(Cli::from_arg_matches(&matches)?);
+        return Ok(matches);
     };
     let Ok(Some(path)) = subcommand_matches.try_get_one::<std::path::PathBuf>("config") else {
-        let mut cli = Cli::from_arg_matches(&matches)?;
-        let choice = match &mut cli.command {
-            super::Command::Ui(ui) => ui.cluster.decide(subcommand_matches),
-            super::Command::Status(status) => status.choose_cluster(subcommand_matches),
-            super::Command::Backup(backup) => backup.cluster.decide(subcommand_matches),
-            super::Command::Batch(batch) => batch.choose_cluster(subcommand_matches),
-            super::Command::Compose(compose) => compose.cluster.decide(subcommand_matches),
-            super::Command::Evict(evict) => evict.cluster.decide(subcommand_matches),
-            super::Command::Image(image) => image.choose_cluster(subcommand_matches),
-            super::Command::Recover(recover) => recover.cluster.decide(subcommand_matches),
-            super::Command::Revoke(revoke) => revoke.cluster.decide(subcommand_matches),
-            super::Command::Roll(roll) => roll.cluster.decide(subcommand_matches),
-            super::Command::Tenant(tenant) => tenant.cluster.decide(subcommand_matches),
-            _ => Ok(()),
-        };
-        choice.map_err(|error| error.format(&mut Cli::command()))?;
-        return Ok(cli);
+        return Ok(matches);
     };
-    let root_command = Cli::command();
+    let root_command = Invocation::command();
     // `doctor` must refuse the same files as the node.
     let name = if name == "doctor" { "run" } else { name };
     let command = root_command
@@ -95,9 +83,8 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
     let file_arguments = arguments_from_file(path, command, subcommand_matches)?;
     let path = path.display().to_string();
     let merged_matches =
-        Cli::command().try_get_matches_from(arguments.into_iter().chain(file_arguments));
-    let merged_matches = merged_matches.map_err(|error| SettingsError::Value { path, error })?;
-    Ok(Cli::from_arg_matches(&merged_matches)?)
+        Invocation::command().try_get_matches_from(arguments.into_iter().chain(file_arguments));
+    merged_matches.map_err(|error| SettingsError::Value { path, error })
 }
 
 /// Parses the flags and the file's content of a node that runs elsewhere, so without this process's variables.
@@ -237,7 +224,7 @@ mod tests {
     use std::io::Write;
 
     use super::*;
-    use crate::cli::Command as KageroCommand;
+    use crate::cli::invocation::parse;
     use crate::cli::run::RunArgs;
 
     fn parse_run(file: &str, flags: &[&str]) -> Result<RunArgs, SettingsError> {
@@ -246,8 +233,8 @@ mod tests {
         let mut arguments: Vec<OsString> = ["kagero", "run", "--config"].map(Into::into).into();
         arguments.push(config.path().into());
         arguments.extend(flags.iter().map(Into::into));
-        match parse(arguments)?.command {
-            KageroCommand::Run(run) => Ok(*run),
+        match parse(arguments)? {
+            Invocation::Run(run) => Ok(*run),
             other => panic!("expected the `run` command, got {other:?}"),
         }
     }
@@ -345,7 +332,7 @@ mod tests {
     fn the_sample_has_every_setting_and_still_parses_when_uncommented() {
         parse_run(SAMPLE_CONFIG, &[]).unwrap();
         parse_run(&uncommented_sample(), &[]).unwrap();
-        let root_command = Cli::command();
+        let root_command = Invocation::command();
         let command = root_command.find_subcommand("run").unwrap();
         let visible_arguments = command
             .get_arguments()
@@ -365,7 +352,7 @@ mod tests {
 
     #[test]
     fn the_sample_shows_the_defaults() {
-        let root_command = Cli::command();
+        let root_command = Invocation::command();
         let command = root_command.find_subcommand("run").unwrap();
         let file = yaml::file(&uncommented_sample(), Scalars::Text)
             .unwrap()

@@ -1,15 +1,19 @@
-//! [`ClusterChoice`] and [`ApiChoice`]: the flags that say which cluster a command talks to, and with which credentials.
+//! [`ClusterChoice`]: the flags that say which cluster a command talks to, and with which credentials.
+//!
+//! The rule is the same for all commands: a flag, else its variable, else the kubeconfig's current context. The commands
+//! that stop nodes have one exception, [`ClusterChoice::or_local_node`].
 //!
 //! A node that a flag names must answer the first request itself. Only then does the client know other members.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args};
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use kagero_io::tcp::Tcp;
 use kagero_trust::ClusterSecret;
 
@@ -26,53 +30,187 @@ use super::kubeconfig::profile::Profile;
 use super::kubeconfig::{self};
 use super::output::print_stderr;
 use super::secret_source::SecretSource;
+use super::status;
+
+pub use super::retired::ApiChoice;
 
 const NO_CLUSTER_ADVICE: &str = "No kubeconfig was found, and no node runs here. Name a cluster with KUBECONFIG, \
     or start one: `kagero dev` on this machine, `kagero up` on servers";
 const WRONG_SECRET_ADVICE: &str =
     "Check that the secret is this cluster's, and that the port is the API's (6443 by default)";
+/// The installed service's settings. A machine that has them is a node, also while the service is stopped.
+const NODE_CONFIG_FILE: &str = "/etc/kagero/config.yaml";
+/// How long a node on this machine may take to show itself. A longer silence counts as a node that hangs.
+const LOCAL_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const PLAIN_SCHEME: &str = "http://";
 
-/// `--server`, `--kubeconfig`, `--context` and `--secret`.
-#[derive(Args, Debug, Default)]
+/// `--server` or `--api`, `--kubeconfig`, `--context` and `--secret`.
+#[derive(Clone, Debug, Default)]
 pub struct ClusterChoice {
-    /// Any node's API: HOST, HOST:PORT or https://HOST:PORT [default: the kubeconfig's, otherwise this machine's]
-    #[arg(long, global = true, env = "KAGERO_SERVER", value_name = "URL")]
+    /// A node's API: `HOST`, `HOST:PORT` or a URL. `http://` is for a node without a secret.
     pub server: Option<String>,
-    /// Kubeconfig to use [default: kubectl's]
-    #[arg(long, global = true, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
+    /// The kubeconfig, in place of kubectl's.
     pub kubeconfig: Option<PathBuf>,
-    /// Context of the kubeconfig [default: its current context]
-    #[arg(long, global = true, value_name = "NAME")]
+    /// The context, in place of the current one.
     pub context: Option<String>,
-    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
-    #[arg(long, global = true, env = "KAGERO_SECRET", value_name = "FILE")]
+    /// The cluster's secret, in place of a kubeconfig.
     pub secret: Option<SecretSource>,
 }
 
+// As the user writes them. The node has two spellings, each with its variable.
+#[derive(Args)]
+struct ClusterFlags {
+    /// Any node's API: HOST, HOST:PORT or https://HOST:PORT [default: the kubeconfig's, otherwise this machine's]
+    #[arg(long, global = true, env = "KAGERO_SERVER", value_name = "URL")]
+    server: Option<String>,
+    /// Like --server; without credentials for that node, it uses plain HTTP
+    #[arg(long, global = true, env = "KAGERO_API", value_name = "HOST:PORT", value_parser = parse_api)]
+    api: Option<String>,
+    /// Kubeconfig to use [default: kubectl's]
+    #[arg(long, global = true, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+    /// Context of the kubeconfig [default: its current context]
+    #[arg(long, global = true, value_name = "NAME")]
+    context: Option<String>,
+    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
+    #[arg(long, global = true, env = "KAGERO_SECRET", value_name = "FILE")]
+    secret: Option<SecretSource>,
+}
+
+impl Args for ClusterChoice {
+    fn augment_args(command: Command) -> Command {
+        ClusterFlags::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        ClusterFlags::augment_args_for_update(command)
+    }
+}
+
+impl FromArgMatches for ClusterChoice {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let flags = ClusterFlags::from_arg_matches(matches)?;
+        Ok(Self {
+            server: flags.server.or(flags.api),
+            kubeconfig: flags.kubeconfig,
+            context: flags.context,
+            secret: flags.secret,
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        let new = Self::from_arg_matches(matches)?;
+        *self = Self {
+            server: new.server.or(self.server.take()),
+            kubeconfig: new.kubeconfig.or(self.kubeconfig.take()),
+            context: new.context.or(self.context.take()),
+            secret: new.secret.or(self.secret.take()),
+        };
+        Ok(())
+    }
+}
+
 impl ClusterChoice {
-    /// Decides whether `server` or `kubeconfig` selects the cluster. A flag takes precedence over an environment
-    /// variable. If both come from the environment, `server` is used. Giving both as flags is an error.
+    /// Drops the variables that compete with a flag, and refuses flags that contradict each other. Among variables,
+    /// `KAGERO_SERVER` comes first, then `KAGERO_API`, `KAGERO_KUBECONFIG` and `KAGERO_SECRET`.
     pub fn decide(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        if is_flag(matches, "kubeconfig") && is_flag(matches, "server") {
-            let problem = "--server and --kubeconfig each name a cluster: use only one of them";
-            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, problem));
-        }
-        decide(
-            matches,
-            ("server", &mut self.server),
-            &mut self.kubeconfig,
-            &mut self.secret,
-        )?;
-        match self.server.as_deref().map(server_address) {
-            Some(Err(error)) => {
-                let problem = format!("--server: {error:#}");
-                Err(clap::Error::raw(ErrorKind::ValueValidation, problem))
+        self.decide_among(matches, ["server", "api"])
+    }
+
+    /// Like [`Self::decide`], for the commands that scripts run on a node. The variables that the node itself reads,
+    /// `KAGERO_API` and `KAGERO_SECRET`, come before the others.
+    #[doc(hidden)]
+    pub fn decide_near_node(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.prefer_secret(matches);
+        self.decide_among(matches, ["api", "server"])
+    }
+
+    /// `spellings` are the ids of the node's two flags, in the order of their variables.
+    fn decide_among(
+        &mut self,
+        matches: &ArgMatches,
+        spellings: [&str; 2],
+    ) -> Result<(), clap::Error> {
+        for rival in ["kubeconfig", "api"] {
+            if is_flag(matches, "server") && is_flag(matches, rival) {
+                let problem =
+                    format!("--server and --{rival} each name a cluster: use only one of them");
+                return Err(clap::Error::raw(ErrorKind::ArgumentConflict, problem));
             }
-            _ => Ok(()),
+        }
+        let given = || spellings.into_iter().filter(|id| matches.contains_id(id));
+        let spelling = given().find(|id| is_flag(matches, id)).or(given().next());
+        if let Some(id) = spelling {
+            self.server = matches.get_one(id).cloned();
+        }
+        self.drop_variables(matches, spelling.is_some_and(|id| is_flag(matches, id)))?;
+        if let Some(Err(error)) = self.server.as_deref().map(server_address) {
+            let problem = format!("--server: {error:#}");
+            return Err(clap::Error::raw(ErrorKind::ValueValidation, problem));
+        }
+        if spelling == Some("api") {
+            self.allow_plain_http();
+        }
+        Ok(())
+    }
+
+    /// Lets the secret replace a kubeconfig that only a variable names.
+    pub(crate) fn prefer_secret(&mut self, matches: &ArgMatches) {
+        if self.secret.is_some() && !is_flag(matches, "kubeconfig") && self.context.is_none() {
+            self.kubeconfig = None;
         }
     }
 
+    /// Drops the variables that compete with a flag.
+    pub(crate) fn drop_variables(
+        &mut self,
+        matches: &ArgMatches,
+        is_node_a_flag: bool,
+    ) -> Result<(), clap::Error> {
+        if is_flag(matches, "kubeconfig") || is_flag(matches, "context") {
+            if self.secret.is_some() && is_flag(matches, "secret") {
+                let problem =
+                    "--secret replaces a kubeconfig: use it without --kubeconfig and --context";
+                return Err(clap::Error::raw(ErrorKind::ArgumentConflict, problem));
+            }
+            self.secret = None;
+            self.server.take_if(|_| !is_node_a_flag);
+        } else if self.server.is_some() {
+            self.kubeconfig = None;
+        }
+        Ok(())
+    }
+
+    /// Takes the node at `server`, a `host:port`, for one without a secret if there are no credentials for it.
+    pub(crate) fn allow_plain_http(&mut self) {
+        let (Some(address), None) = (&self.server, &self.secret) else {
+            return;
+        };
+        // An unrelated or unusable kubeconfig must not stand in the way to a node on this machine.
+        let is_local = is_loopback(address) && !self.names_kubeconfig();
+        let is_plain = match self.profile() {
+            Ok(None) => true,
+            Ok(Some(profile)) => is_local && profile.server.address != *address,
+            Err(_) => is_local,
+        };
+        if is_plain {
+            self.server = Some(format!("{PLAIN_SCHEME}{address}"));
+        }
+    }
+
+    /// On a node, chooses that node unless a node or a kubeconfig is named. A script that stops it must not disrupt
+    /// whichever cluster kubectl points to there.
+    pub(crate) async fn or_local_node(mut self) -> Self {
+        let names_nothing = self.server.is_none() && !self.names_kubeconfig();
+        if names_nothing && (self.secret.is_some() || is_node().await) {
+            self.server = Some(API_ADDRESS_DEFAULT.to_owned());
+            self.allow_plain_http();
+        }
+        self
+    }
+
     /// Like [`Self::client`], for a command that changes something: it first names the cluster.
+    #[doc(hidden)]
     pub async fn client_for_change(&self) -> anyhow::Result<Client> {
         let client = self.client().await?;
         name_cluster(client.context(), client.address());
@@ -81,83 +219,20 @@ impl ClusterChoice {
 
     /// Logs in. The client goes on with another member when its own fails.
     pub async fn client(&self) -> anyhow::Result<Client> {
-        let mut choice = ApiChoice {
-            api: None,
-            kubeconfig: self.kubeconfig.clone(),
-            context: self.context.clone(),
-            secret: self.secret.clone(),
-        };
-        let Some(server) = &self.server else {
-            return choice.client().await;
-        };
-        let address = server_address(server).context("--server")?;
-        if server.starts_with("http://") {
-            return Ok(plain_client(&address));
+        let node = self.node()?;
+        let (server, node) = (self.server.as_deref().unwrap_or_default(), node.as_deref());
+        let address = node.unwrap_or(API_ADDRESS_DEFAULT);
+        if server.starts_with(PLAIN_SCHEME) {
+            return Ok(plain_client(address));
         }
-        choice.api = Some(address);
-        if choice.secret_to_use().is_some() {
-            return choice.client().await;
-        }
-        match choice.profile()? {
-            Some(profile) if profile.server.is_secure => {
-                log_in(&profile, choice.api.as_deref()).await
-            }
-            _ => bail!("no credentials for {server}: {CREDENTIALS_HINT}"),
-        }
-    }
-}
-
-/// Like [`ClusterChoice`], for the commands that name a node with `--api`.
-#[derive(Args, Clone, Debug, Default)]
-pub struct ApiChoice {
-    /// API of any node [default: 127.0.0.1:6443; with --kubeconfig or --context, the kubeconfig's]
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", value_parser = parse_api)]
-    pub api: Option<String>,
-    /// Kubeconfig to use [default: kubectl's]
-    #[arg(long, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
-    pub kubeconfig: Option<PathBuf>,
-    /// Context of the kubeconfig [default: its current context]
-    #[arg(long, value_name = "NAME")]
-    pub context: Option<String>,
-    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
-    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: Option<SecretSource>,
-}
-
-impl ApiChoice {
-    /// Lets flags take precedence over environment variables, and the secret over the kubeconfig's variable.
-    pub fn decide(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        if self.secret.is_some() && !is_flag(matches, "kubeconfig") && self.context.is_none() {
-            self.kubeconfig = None;
-        }
-        decide(
-            matches,
-            ("api", &mut self.api),
-            &mut self.kubeconfig,
-            &mut self.secret,
-        )
-    }
-
-    /// Logs in. The client goes on with another member when its own fails.
-    pub async fn client(&self) -> anyhow::Result<Client> {
-        let api = self.api.as_deref();
-        let address = api.unwrap_or(API_ADDRESS_DEFAULT);
         if let Some(source) = self.secret_to_use() {
             return administrator_client(&source.read().await?, address);
         }
-        let profile = if api.is_some_and(is_loopback) && !self.names_kubeconfig() {
-            // A node on this machine may have no secret. An unrelated or unusable kubeconfig must not stand in the way.
-            self.profile()
-                .ok()
-                .flatten()
-                .filter(|profile| profile.server.address == address)
-        } else {
-            self.profile()?
-        };
-        match profile {
-            Some(profile) => log_in(&profile, api).await,
-            None if api.is_some() => Ok(plain_client(address)),
-            None => {
+        match (self.profile()?, node) {
+            (Some(profile), _) if profile.server.is_secure || !server.starts_with("https://") => {
+                log_in(&profile, node).await
+            }
+            (None, None) => {
                 let network = Advised::on(
                     Rc::new(Tcp),
                     io::ErrorKind::ConnectionRefused,
@@ -165,35 +240,21 @@ impl ApiChoice {
                 );
                 Ok(Client::new(network, address).with_failover(Hints::default()))
             }
+            _ => bail!("no credentials for {server}: {CREDENTIALS_HINT}"),
         }
     }
 
-    /// Chooses the node on this machine, unless a node or a kubeconfig is named. A script for that node must not
-    /// disrupt whichever cluster kubectl points to.
-    pub(crate) fn or_local_node(&self) -> Self {
-        let mut choice = self.clone();
-        if self.names_nothing() {
-            choice.api = Some(API_ADDRESS_DEFAULT.to_owned());
-        }
-        choice
+    /// The name of the chosen context, and the `host:port` of its server. `None` if there is no kubeconfig.
+    #[doc(hidden)]
+    pub fn chosen_context(&self) -> anyhow::Result<Option<(String, String)>> {
+        Ok(self.profile()?.map(|it| (it.context, it.server.address)))
     }
 
-    /// Adds the remedy to the error of a first request, if [`Self::or_local_node`] chose a node that does not answer.
-    pub(crate) fn explain(&self, error: anyhow::Error) -> anyhow::Error {
-        match error.downcast_ref() {
-            Some(
-                ClientError::Connect { .. }
-                | ClientError::Timeout { .. }
-                | ClientError::Broken { .. },
-            ) if self.names_nothing() => anyhow!(
-                "{error:#}; choose a cluster with --kubeconfig FILE, --context NAME or --api HOST:PORT"
-            ),
-            _ => error,
-        }
-    }
-
-    fn names_nothing(&self) -> bool {
-        self.api.is_none() && !self.names_kubeconfig()
+    /// The `host:port` of the node that a flag or a variable names.
+    #[doc(hidden)]
+    pub fn node(&self) -> anyhow::Result<Option<String>> {
+        let address = self.server.as_deref().map(server_address);
+        address.transpose().context("--server")
     }
 
     fn names_kubeconfig(&self) -> bool {
@@ -204,7 +265,7 @@ impl ApiChoice {
     fn secret_to_use(&self) -> Option<&SecretSource> {
         self.secret
             .as_ref()
-            .filter(|_| self.api.is_some() || !self.names_kubeconfig())
+            .filter(|_| self.server.is_some() || !self.names_kubeconfig())
     }
 
     /// `None` if there is no kubeconfig.
@@ -233,9 +294,38 @@ pub fn name_cluster(context: Option<&str>, server: &str) {
     }
 }
 
+/// Whether this machine is configured as a node, or one answers at the default address.
+async fn is_node() -> bool {
+    // Only a node has a folder of that name that its other users may not read.
+    if Path::new(NODE_CONFIG_FILE).try_exists().unwrap_or(true) {
+        return true;
+    }
+    let local = Client::new(Rc::new(Tcp), API_ADDRESS_DEFAULT).with_timeout(LOCAL_ANSWER_TIMEOUT);
+    match local.get(status::PATH).await {
+        Ok(_) | Err(ClientError::Timeout { .. }) => true,
+        // A node with a secret refuses plain HTTP with a Status. Docker Desktop's Kubernetes, on this port, sends text.
+        Err(ClientError::Refused { reason, .. }) => !reason.is_empty(),
+        Err(_) => false,
+    }
+}
+
+/// Adds the remedy to the error of a first request, if this machine's node does not answer.
+pub(crate) fn explain(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref() {
+        Some(
+            ClientError::Connect { address, .. }
+            | ClientError::Timeout { address, .. }
+            | ClientError::Broken { address, .. },
+        ) if address == API_ADDRESS_DEFAULT => anyhow::anyhow!(
+            "{error:#}; choose a cluster with --kubeconfig FILE, --context NAME or --server HOST"
+        ),
+        _ => error,
+    }
+}
+
 /// Only `--server` also takes the URL of a node without a secret.
 fn server_address(server: &str) -> anyhow::Result<String> {
-    if server.starts_with("http://") {
+    if server.starts_with(PLAIN_SCHEME) {
         return kubeconfig::host_and_port(server);
     }
     parse_api(server).map_err(anyhow::Error::msg)
@@ -244,28 +334,6 @@ fn server_address(server: &str) -> anyhow::Result<String> {
 /// Whether the option is on the command line, as opposed to the environment.
 pub(crate) fn is_flag(matches: &ArgMatches, id: &str) -> bool {
     matches.value_source(id) == Some(ValueSource::CommandLine)
-}
-
-/// Drops the variables that compete with a flag. Among variables, a node's address precedes a kubeconfig.
-fn decide(
-    matches: &ArgMatches,
-    (node_id, node): (&str, &mut Option<String>),
-    kubeconfig: &mut Option<PathBuf>,
-    secret: &mut Option<SecretSource>,
-) -> Result<(), clap::Error> {
-    let has_secret_flag = secret.is_some() && is_flag(matches, "secret");
-    if is_flag(matches, "kubeconfig") || is_flag(matches, "context") {
-        if has_secret_flag {
-            let problem =
-                "--secret replaces a kubeconfig: use it without --kubeconfig and --context";
-            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, problem));
-        }
-        *secret = None;
-        node.take_if(|_| !is_flag(matches, node_id));
-    } else if node.is_some() {
-        *kubeconfig = None;
-    }
-    Ok(())
 }
 
 /// A client with all rights, which begins with the node at `address`.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::SignedDuration;
 
-const EXPECTED: &str = "expected a duration such as 500ms, 90s, 5m or 1h30m";
+const EXPECTED: &str = "expected a duration such as 500ms, 30s, 5m or 1h30m";
 const SECONDS_PER_DAY: u64 = 24 * 3_600;
 /// The units that jiff leaves to a calendar, in seconds.
 const LONG_UNITS: [(char, u64); 2] = [('d', SECONDS_PER_DAY), ('y', 365 * SECONDS_PER_DAY)];
@@ -22,7 +22,7 @@ pub fn parse(text: &str) -> Result<Duration, &'static str> {
 /// Like [`parse`], but refuses zero.
 pub fn parse_positive(text: &str) -> Result<Duration, &'static str> {
     let duration = parse(text).ok().filter(|it| !it.is_zero());
-    duration.ok_or("expected a duration above zero, such as 500ms, 90s, 5m or 1h30m")
+    duration.ok_or("expected a duration above zero, such as 500ms, 30s, 5m or 1h30m")
 }
 
 /// Like [`parse`], and a plain number is seconds.

@@ -8,17 +8,19 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use jiff::SignedDuration;
 use kagero_protocol::messages::{EVICT_MS_MAX, Evict, Evicted};
 
 use super::client::ClientError;
-use super::cluster_choice::ApiChoice;
+use super::cluster_choice::{ClusterChoice, explain};
+use super::duration;
 use super::output::OutputFormat;
+
+pub use super::retired::EvictArgs;
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
   kagero evict n2 --in 30s                             n2's machine goes away in 30 seconds
-  kagero evict n2 --in 2m --api 10.0.0.1:6443          through any node's API
+  kagero evict n2 --in 2m --server 10.0.0.1            through any node's API
   kagero evict n2 --in 0s -o json | jq -r .deadline
 
 Until 10 minutes before the deadline, the node works as usual. Then it hands over leadership and its vote if others can take
@@ -32,25 +34,26 @@ pub const PATH: &str = "/kagero/v1/evictions";
 
 /// Arguments of `kagero evict`.
 #[derive(Args, Debug)]
-pub struct EvictArgs {
+pub struct EvictNode {
     /// The node's name
     #[arg(value_name = "NODE")]
     pub node: String,
     /// Time until the machine is removed, e.g. 30s, 2m or 1m30s
-    #[arg(long = "in", value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    #[arg(long = "in", value_name = "DURATION", default_value = "30s", value_parser = parse_notice)]
     pub within: Duration,
     /// The cluster.
     #[command(flatten)]
-    pub cluster: ApiChoice,
+    pub cluster: ClusterChoice,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     pub output: OutputFormat,
 }
 
-impl EvictArgs {
+impl EvictNode {
     /// Sends the announcement.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let client = self.cluster.or_local_node().client().await?;
+        let cluster = self.cluster.or_local_node().await;
+        let client = cluster.client_for_change().await?;
         let request = serde_json::to_value(Evict {
             node: self.node.clone(),
             in_ms: u64::try_from(self.within.as_millis()).context("--in")?,
@@ -65,7 +68,7 @@ impl EvictArgs {
             ),
             answer => answer
                 .with_context(|| format!("asking {}", client.current_address()))
-                .map_err(|error| self.cluster.explain(error))?,
+                .map_err(explain)?,
         };
         let eviction: Evicted = serde_json::from_value(answer).context("not a kagero API")?;
         crate::output::print(match self.output {
@@ -79,12 +82,9 @@ impl EvictArgs {
     }
 }
 
-/// Parses a duration such as `1m30s`.
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let hint = "expected a duration such as 30s, 2m or 1m30s";
-    let signed_duration: SignedDuration = text.parse().map_err(|_| hint.to_owned())?;
-    let duration =
-        Duration::try_from(signed_duration).map_err(|_| format!("{hint}, not a negative one"))?;
+/// Parses the time until a machine goes away.
+pub(crate) fn parse_notice(text: &str) -> Result<Duration, String> {
+    let duration = duration::parse(text)?;
     if duration > Duration::from_millis(EVICT_MS_MAX) {
         return Err("expected no more than a day".to_owned());
     }
@@ -105,14 +105,14 @@ mod tests {
             ("24h", 86_400),
         ] {
             assert_eq!(
-                parse_duration(text),
+                parse_notice(text),
                 Ok(Duration::from_secs(seconds)),
                 "{text}"
             );
         }
-        assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
+        assert_eq!(parse_notice("500ms"), Ok(Duration::from_millis(500)));
         for text in ["", "30", "soon", "-5s", "25h", "30 s ago", "9999999999999h"] {
-            assert!(parse_duration(text).is_err(), "{text}");
+            assert!(parse_notice(text).is_err(), "{text}");
         }
     }
 }

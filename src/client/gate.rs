@@ -1,28 +1,27 @@
 //! `kagero gate`, and the way of all commands to the gate for planned restarts. It needs no gate on the nodes.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kagero_protocol::gate::{self, Budget, Facts, Farewell, Process, Refusal, Stop};
+use kagero_protocol::gate::{self, Budget, Facts, Farewell, Process, Stop};
 use kagero_protocol::messages::{ClusterStatus, MemberStatus};
 use kagero_resource::cache::nodes::ALL_NODES_PATH;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, sleep};
 
 use crate::addresses::ip;
 use crate::client::Client;
-use crate::cluster_choice::ApiChoice;
-use crate::output::{print, print_stderr};
-use crate::status;
+use crate::cluster_choice::{ClusterChoice, explain};
+use crate::output::print;
+use crate::wait::{self, Deadline, Timeout, Unmet};
+use crate::{duration, status};
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
   kagero gate n2 && ssh n2 reboot
-  kagero gate n2 --process --wait 300 && ssh n2 systemctl restart kagero
+  kagero gate n2 --process --timeout 5m && ssh n2 systemctl restart kagero
 
 The answer is yes if a clean stop leaves the cluster its majority and its state, and breaks no disruption budget. It reserves
 nothing, so ask for the next node only after this one has stopped. `kagero roll` asks the same gate.
@@ -31,9 +30,6 @@ Exit codes: 0 yes, 1 no or no answer, 2 bad usage.";
 
 /// How long one particular node may take to answer. The time is short, because a firewall may drop the request.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// An ordinary restart is over sooner, and needs no explanation.
-const QUIET_PERIOD: Duration = Duration::from_secs(5);
 
 /// Arguments of `kagero gate`.
 #[derive(Args, Debug)]
@@ -44,26 +40,31 @@ pub struct GateArgs {
     /// Only the node's process stops; its pods keep running, so their budgets do not count
     #[arg(long)]
     process: bool,
-    /// How long to wait for a yes
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
-    wait: u32,
+    #[command(flatten)]
+    timeout: Timeout<0>,
+    /// The same as --timeout
+    #[arg(long, value_name = "SECONDS", value_parser = duration::parse_limit, conflicts_with = "timeout")]
+    wait: Option<Duration>,
     /// The cluster.
     #[command(flatten)]
-    pub cluster: ApiChoice,
+    pub cluster: ClusterChoice,
 }
 
 impl GateArgs {
     /// Fails unless the cluster can spare the node.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let client = self.cluster.or_local_node().client().await?;
+        let client = self.cluster.or_local_node().await.client().await?;
         let stop = if self.process {
             Stop::Process
         } else {
             Stop::Machine
         };
-        let patience = Duration::from_secs(self.wait.into());
-        let answer = wait(patience, async || ask(&client, &self.node, stop).await).await;
-        answer.map_err(|error| self.cluster.explain(error))?;
+        let deadline = self.timeout.or(self.wait).deadline();
+        if deadline.has_passed() {
+            ask(&client, &self.node, stop).await.map_err(explain)?;
+        } else {
+            wait_for_yes(&client, &self.node, stop, deadline).await?;
+        }
         print(format!("the cluster can spare {}\n", self.node));
         Ok(())
     }
@@ -75,24 +76,23 @@ pub(crate) async fn ask(client: &Client, name: &str, stop: Stop) -> anyhow::Resu
     answer.with_context(|| format!("{name} must not stop now"))
 }
 
-/// Repeats a question until the answer is yes. Fails after `patience`, or at once if waiting cannot help.
+/// Asks until the answer is yes.
+pub(crate) async fn wait_for_yes(
+    client: &Client,
+    name: &str,
+    stop: Stop,
+    deadline: Deadline,
+) -> anyhow::Result<()> {
+    wait::until(deadline, async || Ok(ask(client, name, stop).await?)).await
+}
+
+/// Repeats a question until the answer is yes.
 pub async fn wait(
     patience: Duration,
     mut question: impl AsyncFnMut() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let (started_at, mut told) = (Instant::now(), BTreeSet::new());
-    while let Err(error) = Box::pin(question()).await {
-        let may_pass = error.downcast_ref().is_none_or(Refusal::is_temporary);
-        if !may_pass || started_at.elapsed() >= patience {
-            return Err(error);
-        }
-        let reason = format!("{error:#}");
-        if started_at.elapsed() >= QUIET_PERIOD && told.insert(reason.clone()) {
-            print_stderr(format_args!("waiting: {reason}"));
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
+    let condition = async || question().await.map_err(Unmet::passing);
+    wait::until(Deadline::after(patience), condition).await
 }
 
 /// Fails until the restarted node `name` has its place again.

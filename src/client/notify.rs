@@ -9,9 +9,10 @@ use serde_json::json;
 
 use crate::cluster_choice::ClusterChoice;
 use crate::output::print;
+use crate::wait::Timeout;
 
-/// The node waits 20 s for the leader, which waits 10 s for its receivers.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// A node answers sooner, whatever the leader does.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
@@ -20,6 +21,9 @@ pub const EXAMPLES: &str = "Examples:
 /// Arguments of `kagero notify`.
 #[derive(Args, Debug)]
 pub struct NotifyArgs {
+    // The node waits 20 s for the leader, which waits 10 s for its receivers.
+    #[command(flatten)]
+    timeout: Timeout<30>,
     /// The cluster.
     #[command(flatten)]
     pub cluster: ClusterChoice,
@@ -28,9 +32,11 @@ pub struct NotifyArgs {
 impl NotifyArgs {
     /// Fails unless each receiver has accepted its call.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let client = self.cluster.client().await?.with_timeout(TIMEOUT);
+        let client = self.cluster.client().await?.with_timeout(ANSWER_TIMEOUT);
         let address = client.current_address();
-        let answer = match client.post(TRIAL_PATH, &json!({})).await {
+        let (deadline, request) = (self.timeout.deadline(), json!({}));
+        let trial = client.post(TRIAL_PATH, &request);
+        let answer = match deadline.bound("the trial has no result", trial).await? {
             Err(error) if error.code() == Some(404) => {
                 bail!("{address} runs a release that sends no messages: upgrade it")
             }

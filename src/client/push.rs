@@ -15,6 +15,7 @@ use transfer::{REPLY_TIMEOUT, Transfer, check_processors};
 use crate::client::Client;
 use crate::cluster_choice::ClusterChoice;
 use crate::output::print;
+use crate::wait::{Timeout, UNLIMITED};
 
 /// Arguments of `kagero image push`.
 #[derive(Args, Debug)]
@@ -31,6 +32,8 @@ pub struct PushArgs {
     /// Push even if no node has the image's processor yet
     #[arg(long)]
     any_architecture: bool,
+    #[command(flatten)]
+    timeout: Timeout<UNLIMITED>,
     /// The cluster.
     #[command(flatten)]
     pub cluster: ClusterChoice,
@@ -39,7 +42,8 @@ pub struct PushArgs {
 impl PushArgs {
     /// Runs the command.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let client = self.cluster.client().await?;
+        let client = self.cluster.client_for_change().await?;
+        let deadline = self.timeout.deadline();
         let package = if source::is_archive(&self.image) {
             from_file(Path::new(&self.image)).await?
         } else {
@@ -54,7 +58,8 @@ impl PushArgs {
             package: &package,
             needs_node: !self.any_architecture,
         };
-        print(transfer.run(&client).await? + "\n");
+        let stored = deadline.bound("the image is not stored", transfer.run(&client));
+        print(stored.await?? + "\n");
         Ok(())
     }
 }

@@ -13,12 +13,14 @@ use clap::Args;
 use comfy_table::{Table, presets};
 use kagero_protocol::former_names;
 use kagero_protocol::messages::{ClusterStatus, Recover, Recovery, RecoveryMember};
-use tokio::time::{Instant, sleep};
 
 use super::client::Client;
-use super::cluster_choice::ApiChoice;
+use super::cluster_choice::{ClusterChoice, explain, name_cluster};
+use super::gate;
 use super::output::OutputFormat;
-use super::status;
+use super::wait::{self, Deadline, Timeout, not_yet};
+
+pub use super::retired::RecoverArgs;
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
@@ -37,22 +39,16 @@ pub const PATH: &str = "/kagero/v1/recovery";
 /// Timeout of a request. It is long because the node waits some seconds for members that do not answer, and may also
 /// wait for the object store (see the timeouts in `actors/keeping/recovery.rs`).
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the cluster may take to serve requests again. A recovery continues from the Raft log of one survivor, the
-/// *winner*. The winner becomes the leader at once, but the node that this command talks to must first find the new
-/// leader.
-const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Delay between two checks whether the node serves the new epoch.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `kagero recover`.
 #[derive(Args, Debug)]
-#[command(mut_arg("api", |api| api.help(
-    "API address of a surviving node [default: 127.0.0.1:6443; with --kubeconfig or --context, the kubeconfig's]"
+#[command(mut_arg("server", |server| server.help(
+    "The API of a surviving node: HOST, HOST:PORT or https://HOST:PORT [default: on a node its own, otherwise the kubeconfig's]"
 )))]
-pub struct RecoverArgs {
+pub struct RecoverCluster {
     /// The cluster.
     #[command(flatten)]
-    pub cluster: ApiChoice,
+    pub cluster: ClusterChoice,
     /// Nodes to treat as permanently lost
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub dead: Vec<String>,
@@ -62,12 +58,15 @@ pub struct RecoverArgs {
     /// Only show what would be done
     #[arg(long)]
     pub dry_run: bool,
+    /// The limit for the plan, and again for the recovery.
+    #[command(flatten)]
+    pub timeout: Timeout<90>,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     pub output: OutputFormat,
 }
 
-impl RecoverArgs {
+impl RecoverCluster {
     /// Checks that the user can be asked for confirmation, if that is needed.
     pub fn check(&self) -> Result<(), String> {
         let needs_confirmation = !self.yes && !self.dry_run;
@@ -79,12 +78,16 @@ impl RecoverArgs {
 
     /// Shows the plan, asks for confirmation, and recovers the cluster.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let client = self.cluster.or_local_node().client().await?;
+        let cluster = self.cluster.clone().or_local_node().await;
+        let client = cluster.client().await?;
         let client = client.without_failover().with_timeout(REQUEST_TIMEOUT);
+        if !self.dry_run {
+            name_cluster(client.context(), client.address());
+        }
         let dead: BTreeSet<String> = self.dead.iter().cloned().collect();
-        let plan = request_recovery(&client, &dead, None)
-            .await
-            .map_err(|error| self.cluster.explain(error))?;
+        let plan = request_recovery(&client, &dead, None);
+        let plan = self.timeout.deadline().bound("no plan came", plan);
+        let plan = plan.await?.map_err(explain)?;
         if self.dry_run {
             return self.print(&plan);
         }
@@ -94,8 +97,12 @@ impl RecoverArgs {
             bail!("not confirmed; nothing was changed");
         }
         let plan_token = Some(plan.confirm.clone());
-        let recovery = request_recovery(&client, &dead, plan_token).await?;
-        let status = wait_for_epoch(&client, recovery.record.epoch).await?;
+        // The user's time to think does not count.
+        let deadline = self.timeout.deadline();
+        let recovery = request_recovery(&client, &dead, plan_token);
+        let reason = "no answer came; `kagero status` shows whether the recovery took place";
+        let recovery = deadline.bound(reason, recovery).await??;
+        let status = wait_for_epoch(&client, recovery.record.epoch, deadline).await?;
         match self.output {
             OutputFormat::Json => self.print(&recovery),
             OutputFormat::Table => {
@@ -153,27 +160,21 @@ pub fn ask_confirmation(question: &str) -> anyhow::Result<bool> {
 }
 
 /// Waits until the node serves the new epoch.
-async fn wait_for_epoch(client: &Client, epoch: u64) -> anyhow::Result<ClusterStatus> {
-    let deadline = Instant::now() + SERVE_TIMEOUT;
-    loop {
-        let problem = match client.get(status::PATH).await {
-            Ok(answer) => {
-                let status: ClusterStatus = serde_json::from_value(answer)?;
-                if status.epoch >= epoch {
-                    return Ok(status);
-                }
-                format!("it serves epoch {}", status.epoch)
-            }
-            Err(error) => error.to_string(),
-        };
-        if Instant::now() >= deadline {
-            bail!(
-                "epoch {epoch} began, but {} does not serve it: {problem}",
-                client.address()
-            );
+async fn wait_for_epoch(
+    client: &Client,
+    epoch: u64,
+    deadline: Deadline,
+) -> anyhow::Result<ClusterStatus> {
+    let serving = wait::until(deadline, async || {
+        let status = gate::cluster_status(client).await?;
+        if status.epoch < epoch {
+            return not_yet(format!("it serves epoch {}", status.epoch));
         }
-        sleep(POLL_INTERVAL).await;
-    }
+        Ok(status)
+    });
+    let address = client.address();
+    let problem = || format!("epoch {epoch} began, but {address} does not serve it");
+    serving.await.with_context(problem)
 }
 
 fn render(recovery: &Recovery) -> String {

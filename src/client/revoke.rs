@@ -6,11 +6,13 @@
 //! (`control/revoked_nodes.rs`). The revoked machines may still have the Secrets of their pods, and those of the
 //! Ingresses that they served, so the command lists these Secrets.
 
+mod effect;
+mod known;
+
 use std::collections::BTreeSet;
 use std::str::FromStr;
-use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use kagero_protocol::registration::read_registration;
 use kagero_records::traffic::named_secrets;
@@ -20,18 +22,24 @@ use kagero_trust::INGRESS_LABEL;
 use serde_json::{Value, json};
 
 use super::client::{Client, ClientError, Patch};
-use super::cluster_choice::ApiChoice;
+use super::cluster_choice::ClusterChoice;
 use super::status::items;
 use crate::output::print_stderr;
+use crate::wait::{Deadline, Timeout};
+
+pub use super::retired::RevokeArgs;
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
   kagero revoke user/alice          her kubeconfigs; ServiceAccounts and their tokens are deleted with kubectl
   kagero revoke node/spot-7         a possibly compromised worker: it is disconnected, and its pods move
   kagero revoke token/spot          a join token, and all nodes that joined with it
+  kagero revoke user/bob --force    a name of which the cluster has no trace
 
-Ends after 5 seconds, when open connections are closed too. Nodes with the cluster's secret cannot be revoked: replace the secret
-(`kagero secret --help`). To undo: kubectl edit configmap kagero-revoked -n kube-system
+Credentials are issued without the cluster. So it knows only the users in its role bindings, its workers, and their tokens, and
+takes any other name for a typing error. The command ends when the members have refused the name for 5 seconds, by which time
+they have closed its connections. Nodes with the cluster's secret cannot be revoked: replace the secret (`kagero secret --help`).
+To undo: kubectl edit configmap kagero-revoked -n kube-system
 
 Exit codes: 0 done, 1 failed, 2 bad usage.";
 
@@ -40,15 +48,38 @@ const INGRESSES_PATH: &str = "/apis/networking.k8s.io/v1/ingresses";
 const CONFIG_MAP_NAME: &str = "kagero-revoked";
 /// The maximum number of attempts to write the ConfigMap. An attempt fails if another client writes at the same time.
 const ATTEMPTS_MAX: usize = 5;
-/// Nodes check their open connections within this time.
-const EFFECT_TIME: Duration = Duration::from_secs(5);
 
 /// The user, token or node whose credentials are revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
-    /// The key in the ConfigMap's `data`: `users`, `tokens` or `nodes`.
-    data_key: &'static str,
+    kind: Kind,
     name: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    User,
+    Token,
+    Node,
+}
+
+impl Kind {
+    /// The key in the ConfigMap's `data`.
+    fn data_key(self) -> &'static str {
+        match self {
+            Self::User => "users",
+            Self::Token => "tokens",
+            Self::Node => "nodes",
+        }
+    }
+}
+
+impl Subject {
+    fn is_listed_in(&self, config_map: &Value) -> bool {
+        let names = config_map["data"][self.kind.data_key()].as_str();
+        let mut names = names.unwrap_or_default().lines();
+        names.any(|line| line.trim() == self.name)
+    }
 }
 
 impl FromStr for Subject {
@@ -57,83 +88,111 @@ impl FromStr for Subject {
     fn from_str(text: &str) -> Result<Self, String> {
         let invalid = || format!("`{text}`: expected user/NAME, token/NAME or node/NAME");
         let (kind, name) = text.split_once('/').ok_or_else(invalid)?;
-        let data_key = match kind {
-            "user" => "users",
-            "token" => "tokens",
-            "node" => "nodes",
+        let kind = match kind {
+            "user" => Kind::User,
+            "token" => Kind::Token,
+            "node" => Kind::Node,
             _ => return Err(invalid()),
         };
         let is_valid_name = !name.trim().is_empty() && !name.contains(['\n', '\r']);
         let name = name.trim().to_owned();
         is_valid_name
-            .then_some(Self { data_key, name })
+            .then_some(Self { kind, name })
             .ok_or_else(invalid)
     }
 }
 
 /// Arguments of `kagero revoke`.
 #[derive(Args, Debug)]
-#[command(mut_arg("api", |api| api.help(
-    "API of any node [default: the kubeconfig's; with --secret or without a kubeconfig, this machine's]"
-)))]
-pub struct RevokeArgs {
-    /// Subject to revoke: user/NAME, token/NAME or node/NAME
-    #[arg(value_name = "SUBJECT")]
-    pub whose: Subject,
+pub struct Revoke {
+    /// What to revoke.
+    #[command(flatten)]
+    pub revocation: Revocation,
+    /// The limit for the revocation to take effect.
+    #[command(flatten)]
+    pub timeout: Timeout<60>,
     /// The cluster.
     #[command(flatten)]
-    pub cluster: ApiChoice,
+    pub cluster: ClusterChoice,
 }
 
-impl RevokeArgs {
-    /// Writes the name into the ConfigMap, and prints the consequences.
+/// The arguments that `kagero revoke` and `kagero tenant revoke` share.
+#[derive(Args, Debug)]
+pub struct Revocation {
+    /// Subject to revoke: user/NAME, token/NAME or node/NAME
+    #[arg(value_name = "SUBJECT")]
+    pub subject: Subject,
+    /// Revoke the name even if the cluster has no trace of it
+    #[arg(long)]
+    pub force: bool,
+}
+
+impl Revoke {
+    /// Revokes in the chosen cluster.
     pub async fn execute(self) -> anyhow::Result<()> {
-        revoke(&self.cluster.client().await?, &self.whose).await
+        let client = self.cluster.client_for_change().await?;
+        let deadline = self.timeout.deadline();
+        self.revocation.carry_out(&client, deadline).await
     }
 }
 
-/// Writes the name into the ConfigMap of this cluster, and prints the consequences.
-#[doc(hidden)]
-pub async fn revoke(client: &Client, subject: &Subject) -> anyhow::Result<()> {
-    let Subject { data_key, name } = subject;
-    let nodes = client.get(ALL_NODES_PATH).await;
-    let nodes = nodes.with_context(|| format!("asking {}", client.current_address()))?;
-    let affected_nodes = affected_nodes(items(&nodes), subject)?;
-    let mut secrets = BTreeSet::new();
-    for (node, _) in &affected_nodes {
-        let pods_path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
-        secrets.extend(secrets_read_by(&client.get(&pods_path).await?));
-    }
-    if has_ingress_keys(items(&nodes), &affected_nodes) {
-        secrets.extend(secrets_named_by(&client.get(INGRESSES_PATH).await?));
-    }
-    add_revocation(client, data_key, name).await?;
-    tokio::time::sleep(EFFECT_TIME).await;
-    crate::output::print(format_args!("revoked {name}\n"));
-    if affected_nodes.is_empty() {
-        print_stderr(format_args!(
-            "This holds for the cluster at {}. It has no list of credentials, so it cannot tell whether the name is right.",
-            client.current_address()
-        ));
-    }
-    for (node, token) in &affected_nodes {
-        crate::output::print(format_args!(
-            "node {node} is cut off; its pods are replaced elsewhere\n"
-        ));
-        if *data_key == "nodes" {
+impl Revocation {
+    /// Writes the name into the ConfigMap, waits until that has its effect, and prints the consequences.
+    pub async fn carry_out(&self, client: &Client, deadline: Deadline) -> anyhow::Result<()> {
+        let subject = &self.subject;
+        let reason = "no answer came, so the name may not be revoked";
+        let (affected_nodes, secrets) = deadline.bound(reason, self.write(client)).await??;
+        let names: Vec<_> = affected_nodes.iter().map(|(name, _)| &**name).collect();
+        let effect = effect::wait_for(client, subject, &names, deadline).await;
+        if effect.is_ok() {
+            crate::output::print(format_args!("revoked {}\n", subject.name));
+            for node in names {
+                crate::output::print(format_args!(
+                    "node {node} is cut off; its pods are replaced elsewhere\n"
+                ));
+            }
+        }
+        // Also after a timeout: when the command is repeated, the Nodes are gone.
+        if let (Kind::Node, [(_, token)]) = (subject.kind, &affected_nodes[..]) {
             print_stderr(format_args!(
                 "Its machine still has the join token, which may allow other names. If somebody has read it, give the other \
-                     nodes a new token, then revoke token/{token} in the same way."
+                 nodes a new token, then revoke token/{token} in the same way."
             ));
         }
+        if !secrets.is_empty() {
+            print_stderr(
+                "These Secrets were on the nodes, so whoever has a machine knows them. Replace them:",
+            );
+            secrets.iter().for_each(print_stderr);
+        }
+        effect.context("the revocation is written, but may not hold everywhere yet")
     }
-    if !secrets.is_empty() {
-        print_stderr(
-            "These Secrets were on the nodes, so whoever has a machine knows them. Replace them:",
+
+    /// Returns the [`affected_nodes`], and the Secrets that they had.
+    async fn write(
+        &self,
+        client: &Client,
+    ) -> anyhow::Result<(Vec<(String, String)>, BTreeSet<String>)> {
+        let subject = &self.subject;
+        let nodes = client.get(ALL_NODES_PATH).await;
+        let nodes = nodes.with_context(|| format!("asking {}", client.current_address()))?;
+        let affected_nodes = affected_nodes(items(&nodes), subject)?;
+        ensure!(
+            self.force || !affected_nodes.is_empty() || known::has_trace(client, subject).await?,
+            "{}. Nothing was revoked. If the name is right, add --force",
+            known::describe_unknown(subject)
         );
-        secrets.iter().for_each(print_stderr);
+        let mut secrets = BTreeSet::new();
+        for (node, _) in &affected_nodes {
+            let pods_path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
+            secrets.extend(secrets_read_by(&client.get(&pods_path).await?));
+        }
+        if has_ingress_keys(items(&nodes), &affected_nodes) {
+            secrets.extend(secrets_named_by(&client.get(INGRESSES_PATH).await?));
+        }
+        add_revocation(client, subject).await?;
+        Ok((affected_nodes, secrets))
     }
-    Ok(())
 }
 
 /// The nodes that lose their rights. Each item is a node's name and the name of the token with which the node joined.
@@ -144,15 +203,15 @@ fn affected_nodes(nodes: &[Value], subject: &Subject) -> anyhow::Result<Vec<(Str
         let Some((_, contact)) = read_registration(&node) else {
             continue;
         };
-        match (subject.data_key, contact.token) {
-            ("nodes", None) if contact.name == subject.name => bail!(
+        match (subject.kind, contact.token) {
+            (Kind::Node, None) if contact.name == subject.name => bail!(
                 "node {} has the cluster's secret, so only another secret takes its rights away: `kagero secret --help`",
                 subject.name
             ),
-            ("nodes", Some(token)) if contact.name == subject.name => {
+            (Kind::Node, Some(token)) if contact.name == subject.name => {
                 affected.push((contact.name, token));
             }
-            ("tokens", Some(token)) if token == subject.name => {
+            (Kind::Token, Some(token)) if token == subject.name => {
                 affected.push((contact.name, token));
             }
             _ => {}
@@ -194,16 +253,18 @@ fn secrets_named_by(ingresses: &Value) -> BTreeSet<String> {
     secrets.map(|key| format!("  {key}")).collect()
 }
 
-/// Adds `name` as a new line to the ConfigMap's value for `data_key`.
-async fn add_revocation(client: &Client, data_key: &str, name: &str) -> anyhow::Result<()> {
-    let path = format!("{CONFIG_MAPS_PATH}/{CONFIG_MAP_NAME}");
+fn config_map_path() -> String {
+    format!("{CONFIG_MAPS_PATH}/{CONFIG_MAP_NAME}")
+}
+
+/// Adds the name as a new line to the ConfigMap.
+async fn add_revocation(client: &Client, subject: &Subject) -> anyhow::Result<()> {
+    let (path, data_key, name) = (config_map_path(), subject.kind.data_key(), &subject.name);
     for _ in 0..ATTEMPTS_MAX {
         let write_result = match client.get(&path).await {
+            Ok(config_map) if subject.is_listed_in(&config_map) => return Ok(()),
             Ok(config_map) => {
                 let revoked_names = config_map["data"][data_key].as_str().unwrap_or_default();
-                if revoked_names.lines().any(|line| line.trim() == name) {
-                    return Ok(());
-                }
                 let lines = format!("{}\n{name}\n", revoked_names.trim_end());
                 let version = &config_map["metadata"]["resourceVersion"];
                 let patch_body = json!({

@@ -8,10 +8,11 @@ mod cluster;
 mod evictions;
 mod interruptions;
 
+use std::net::IpAddr;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use cluster::{Cluster, NodeState};
 use evictions::Evictions;
@@ -21,21 +22,26 @@ use kagero_io::clock::{Clock, SystemClock};
 use kagero_protocol::gate::{Budget, Refusal, Stop};
 use kagero_resource::cache::nodes::{TERMINATION_NOTICE, TerminationNotice};
 use tokio::process::Command;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::cluster_choice::ApiChoice;
+use super::cluster_choice::{ClusterChoice, explain};
 use crate::client::{Client, ClientError};
 use crate::gate;
+use crate::outcome::Outcome;
 use crate::output::print_stderr;
+use crate::wait::{self, Deadline, TimedOut, Timeout, UNLIMITED, Unmet, Wait, not_yet};
+
+pub use super::retired::RollArgs;
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
-  kagero roll 'ssh root@$ADDRESS reboot'
-  kagero roll 'ssh -J me@203.0.113.1 me@$ADDRESS sudo systemctl restart kagero'      through a jump host
-  kagero roll --nodes n2,n3 'ssh root@$ADDRESS systemctl restart kagero'
-  kagero roll --drain 'ssh root@$ADDRESS ./new-kernel.sh'                            a script that reboots
+  kagero roll 'ssh $SSH sudo reboot'
+  kagero roll --nodes n2,n3 'ssh $SSH sudo systemctl restart kagero'
+  kagero roll --drain 'ssh $SSH ./new-kernel.sh'                  a script that reboots
+  kagero roll 'ssh -J me@203.0.113.1 me@$ADDRESS sudo reboot'     without `kagero up`, through a jump host
 
-For each node, the command is run by sh on this machine, with the node's name in $NODE and its address in $ADDRESS. Pods keep
+For each node, the command is run by sh on this machine, with the node's name in $NODE and its address in $ADDRESS. $SSH is the
+machine as you named it to `kagero up`, with its user, alias or port; in other clusters it is the address too. Pods keep
 running while a node's process restarts. They are moved to other nodes first if the command contains the word reboot, shutdown,
 poweroff, halt or kexec, or with --drain. The next node follows when this one is ready with a new process, or if the old process
 still runs after two minutes. Each node waits until the cluster can spare it (see `kagero gate`), and a drain respects
@@ -75,7 +81,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Arguments of `kagero roll`.
 #[derive(Args, Debug)]
-pub struct RollArgs {
+#[command(mut_arg("timeout", |timeout| timeout.help(
+    "How long all nodes together may take, such as 30m [default: each may take 5m at the gate, and 15m to come back]"
+)))]
+pub struct Roll {
     /// Command to run with sh for each node
     #[arg(value_name = "COMMAND")]
     pub command: String,
@@ -89,18 +98,29 @@ pub struct RollArgs {
     /// Move no pods first and ignore their disruption budgets, even if the command reboots the machine
     #[arg(long, conflicts_with = "drain")]
     pub no_drain: bool,
+    /// The limit for all nodes.
+    #[command(flatten)]
+    pub timeout: Timeout<UNLIMITED>,
     /// The cluster.
     #[command(flatten)]
-    pub cluster: ApiChoice,
+    pub cluster: ClusterChoice,
 }
 
-impl RollArgs {
-    /// Runs the command for one node after the other.
-    pub async fn execute(self) -> anyhow::Result<()> {
-        let client = self.cluster.or_local_node().client().await?;
-        let cluster = Cluster::connect(client)
-            .await
-            .map_err(|error| self.cluster.explain(error))?;
+/// What `ssh` takes for the machines of a context's cluster, each after its node's address.
+pub type Destinations = Vec<(IpAddr, String)>;
+
+impl Roll {
+    /// Runs the command for one node after the other. `destinations_of` gets the name of the chosen context.
+    pub async fn execute(
+        self,
+        destinations_of: fn(&str) -> anyhow::Result<Destinations>,
+    ) -> anyhow::Result<()> {
+        let choice = self.cluster.clone().or_local_node().await;
+        let client = choice.client_for_change().await?;
+        let destinations = client.context().map(destinations_of).transpose()?;
+        let destinations = destinations.unwrap_or_default();
+        let deadline = self.timeout.deadline();
+        let cluster = Cluster::connect(client, deadline).await.map_err(explain)?;
         let (_, mut nodes) = cluster.describe().await?;
         for name in &self.nodes {
             if !nodes.iter().any(|node| node.name == *name) {
@@ -112,14 +132,25 @@ impl RollArgs {
         let drains = self.drains(nodes.len());
         nodes.retain(is_selected);
         // Refuse before the first node is touched. Later, the cluster gets time to recover from each restart.
-        let check = gate::wait(START_TIMEOUT, async || check_all(&cluster, &nodes).await);
+        let check = async || Ok(check_all(&cluster, &nodes).await?);
+        let check = wait::until(deadline.or_after(START_TIMEOUT), check);
         check.await.context("refused")?;
-        let mut interruptions = Interruptions::listen()?;
-        for node in &nodes {
-            self.roll_node(&cluster, &node.name, drains, &mut interruptions)
-                .await?;
+        let (mut interruptions, mut outcome) = (Interruptions::listen()?, Outcome::default());
+        for (index, NodeState { name, .. }) in nodes.iter().enumerate() {
+            let result = if index > 0 && deadline.has_passed() {
+                Err(anyhow!("the time of --timeout is over"))
+            } else {
+                let restart = Box::pin(self.restart(&cluster, name, &destinations));
+                roll_node(&cluster, name, drains, &mut interruptions, restart).await
+            };
+            if let Err(cause) = result {
+                let left: Vec<_> = nodes[index..].iter().map(|node| &*node.name).collect();
+                let remedy = format!("To go on, repeat this with --nodes {}", left.join(","));
+                outcome.undone(format!("the roll has stopped at {name}"), cause, remedy);
+                break;
+            }
         }
-        Ok(())
+        outcome.finish()
     }
 
     /// Whether the pods leave each node before its command runs. If a reboot is hidden in a script, the node drains
@@ -131,40 +162,42 @@ impl RollArgs {
         self.drain || (reboots && node_count > 1 && !self.no_drain)
     }
 
-    /// Restarts the node, and waits until it has its place again.
-    async fn roll_node(
+    /// Runs the user's command, and waits until the node is back.
+    async fn restart(
         &self,
         cluster: &Cluster,
         name: &str,
-        drains: bool,
-        interruptions: &mut Interruptions,
+        destinations: &Destinations,
     ) -> anyhow::Result<()> {
-        spare(
-            cluster,
-            name,
-            drains,
-            interruptions,
-            Box::pin(self.restart(cluster, name)),
-        )
-        .await?;
-        // Only now, because a node with a notice gets no vote.
-        interruptions
-            .race(wait_for_place(&cluster.client, name))
-            .await
-    }
-
-    /// Runs the user's command, and waits until the node is back.
-    async fn restart(&self, cluster: &Cluster, name: &str) -> anyhow::Result<()> {
         let node = cluster.node(name).await?;
+        let destination = destinations
+            .iter()
+            .find(|(address, _)| node.address.parse() == Ok(*address));
         print_stderr(format_args!("{name}: {}", self.command));
-        let exit_status = Command::new("sh")
+        let mut shell = Command::new("sh");
+        shell
             .args(["-c", &self.command])
             .env("NODE", name)
             .env("ADDRESS", &node.address)
-            .status()
-            .await?;
+            .env("SSH", destination.map_or(&node.address, |(_, it)| it));
+        // It is not killed, because half an upgrade is worse than a late one.
+        let reason = "the command has not ended, and goes on";
+        let exit_status = cluster.deadline.bound(reason, shell.status()).await??;
         wait_until_back(cluster, &node, exit_status).await
     }
+}
+
+/// Restarts the node, and waits until it has its place again.
+async fn roll_node(
+    cluster: &Cluster,
+    name: &str,
+    drains: bool,
+    interruptions: &mut Interruptions,
+    restart: Action<'_>,
+) -> anyhow::Result<()> {
+    spare(cluster, name, drains, interruptions, restart).await?;
+    // Only now, because a node with a notice gets no vote.
+    interruptions.race(wait_for_place(cluster, name)).await
 }
 
 /// What stops a node. It starts when the cluster can spare that node.
@@ -173,30 +206,43 @@ pub type Action<'a> = LocalBoxFuture<'a, anyhow::Result<()>>;
 
 /// Lets `restart` replace the process of the node `name`, and waits until the new one has its place.
 #[doc(hidden)]
-pub async fn restart_node(client: &Client, name: &str, restart: Action<'_>) -> anyhow::Result<()> {
-    let cluster = Cluster::connect(client.clone()).await?;
-    wait_at_gate(client, name, Stop::Process).await?;
+pub async fn restart_node(
+    client: &Client,
+    name: &str,
+    deadline: Deadline,
+    restart: Action<'_>,
+) -> anyhow::Result<()> {
+    let cluster = Cluster::connect(client.clone(), deadline).await?;
+    wait_at_gate(&cluster, name, Stop::Process).await?;
     let node = cluster.node(name).await?;
     restart.await?;
     wait_until_back(&cluster, &node, ExitStatus::default()).await?;
-    wait_for_place(client, name).await
+    wait_for_place(&cluster, name).await
 }
 
 /// Drains the node `name`, and lets `removal` take it out of the cluster.
 #[doc(hidden)]
-pub async fn remove_node(client: &Client, name: &str, removal: Action<'_>) -> anyhow::Result<()> {
-    let cluster = Cluster::connect(client.clone()).await?;
+pub async fn remove_node(
+    client: &Client,
+    name: &str,
+    deadline: Deadline,
+    removal: Action<'_>,
+) -> anyhow::Result<()> {
+    let cluster = Cluster::connect(client.clone(), deadline).await?;
     spare(&cluster, name, true, &mut Interruptions::listen()?, removal).await
 }
 
-async fn wait_at_gate(client: &Client, name: &str, stop: Stop) -> anyhow::Result<()> {
-    gate::wait(HEAL_TIMEOUT, async || gate::ask(client, name, stop).await).await
+async fn wait_at_gate(cluster: &Cluster, name: &str, stop: Stop) -> anyhow::Result<()> {
+    let deadline = cluster.deadline.or_after(HEAL_TIMEOUT);
+    gate::wait_for_yes(&cluster.client, name, stop, deadline).await
 }
 
-async fn wait_for_place(client: &Client, name: &str) -> anyhow::Result<()> {
-    let has_returned =
-        async || gate::check_return(&gate::facts(client, name, Stop::Process).await?, name);
-    gate::wait(HEAL_TIMEOUT, has_returned).await
+async fn wait_for_place(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
+    wait::until(cluster.deadline.or_after(HEAL_TIMEOUT), async || {
+        let facts = gate::facts(&cluster.client, name, Stop::Process).await?;
+        gate::check_return(&facts, name).map_err(Unmet::passing)
+    })
+    .await
 }
 
 /// Runs `action` when the cluster can spare the node. Removes its own cordon, whatever has happened.
@@ -207,7 +253,7 @@ async fn spare(
     interruptions: &mut Interruptions,
     action: Action<'_>,
 ) -> anyhow::Result<()> {
-    let mut evictions = Evictions::new(&cluster.client, name);
+    let mut evictions = Evictions::new(&cluster.client, name, cluster.deadline);
     let work = async {
         if drains {
             evictions.run(interruptions).await?;
@@ -215,7 +261,7 @@ async fn spare(
         drain_and_act(cluster, name, drains, interruptions, action).await
     };
     let outcome = Box::pin(work).await;
-    let undoing = gate::wait(WITHDRAW_TIMEOUT, async || {
+    let undoing = wait::until(Deadline::after(WITHDRAW_TIMEOUT), async || {
         unless_gone(evictions.uncordon().await)
     });
     if let Err(error) = interruptions.race(undoing).await {
@@ -259,7 +305,7 @@ async fn drain_and_act(
         // Another machine may have been lost while the pods were moving.
         let stop = if drains { Stop::Machine } else { Stop::Process };
         interruptions
-            .race(wait_at_gate(&cluster.client, name, stop))
+            .race(wait_at_gate(cluster, name, stop))
             .await?;
         interruptions.race(action).await
     };
@@ -275,10 +321,10 @@ async fn drain_and_act(
 }
 
 /// A deleted Node has no mark to remove.
-fn unless_gone(outcome: anyhow::Result<()>) -> anyhow::Result<()> {
+fn unless_gone(outcome: anyhow::Result<()>) -> Result<(), Unmet> {
     match outcome {
         Err(error) if error.downcast_ref().and_then(ClientError::code) == Some(404) => Ok(()),
-        outcome => outcome,
+        outcome => Ok(outcome?),
     }
 }
 
@@ -317,16 +363,23 @@ async fn wait_until_drained(cluster: &Cluster, name: &str) -> anyhow::Result<()>
     print_stderr(format_args!(
         "{name}: its pods and its leadership move to other nodes"
     ));
-    let started_at = Instant::now();
-    while started_at.elapsed() < DRAIN_TIMEOUT && !cluster.is_drained(name).await? {
+    let wait = Wait::new(cluster.deadline.at_most(DRAIN_TIMEOUT));
+    let drain = wait.every(POLL_INTERVAL).quietly().until(async || {
+        if cluster.is_drained(name).await? {
+            return Ok(());
+        }
         let budgets = gate::budgets(&cluster.client, name).await?;
         if let Some(budget) = budgets.into_iter().find(Budget::is_exceeded) {
-            return Err(Refusal::Budget(budget))
-                .context(format!("the drain of {name} was given up"));
+            let error = anyhow::Error::new(Refusal::Budget(budget));
+            let error = error.context(format!("the drain of {name} was given up"));
+            return Err(Unmet::Failed(error));
         }
-        sleep(POLL_INTERVAL).await;
+        not_yet(format!("{name} is not drained"))
+    });
+    match drain.await {
+        Err(error) if error.is::<TimedOut>() && !cluster.deadline.has_passed() => Ok(()),
+        result => result,
     }
-    Ok(())
 }
 
 /// Waits until the node is ready with a new process. It watches the node, because the command's exit status is
@@ -338,40 +391,45 @@ async fn wait_until_back(
 ) -> anyhow::Result<()> {
     let name = &old.name;
     let started_at = Instant::now();
-    loop {
-        sleep(POLL_INTERVAL).await;
-        let problem = match cluster.describe().await {
-            Err(error) => format!("{error:#}"),
-            Ok((status, _)) if status.cluster_id != cluster.id => bail!(
+    let wait = Wait::new(cluster.deadline.or_after(RESTART_TIMEOUT));
+    let back = wait.every(POLL_INTERVAL).quietly().until(async || {
+        // The rights are proven. A node that has just started may refuse a login until it has the state.
+        let (status, nodes) = cluster.describe().await.map_err(Unmet::passing)?;
+        if status.cluster_id != cluster.id {
+            return Err(Unmet::Failed(anyhow!(
                 "{name} has come back in another cluster ({}, not {}), which does not have your objects; see \
                  deploy/docs/runbooks/lost-machines.md",
                 status.cluster_id,
                 cluster.id
-            ),
-            Ok((_, nodes)) => match nodes.iter().find(|node| node.name == *name && node.ready) {
-                None => "its Node is not ready".to_owned(),
-                Some(node) if node.incarnation != old.incarnation => {
-                    let seconds = started_at.elapsed().as_secs();
-                    print_stderr(format_args!("{name}: back after {seconds} s"));
-                    return Ok(());
-                }
-                Some(_) if !exit_status.success() && started_at.elapsed() > FAILURE_TIMEOUT => {
-                    bail!("{name}: the command failed ({exit_status}), and the node still runs")
-                }
-                Some(_) if started_at.elapsed() > UNCHANGED_TIMEOUT => {
-                    print_stderr(format_args!("{name}: still has the same process"));
-                    return Ok(());
-                }
-                Some(_) => "it has no new process".to_owned(),
-            },
-        };
-        if started_at.elapsed() > RESTART_TIMEOUT {
-            bail!(
-                "{name} is not back after {} s ({exit_status}): {problem}; the other nodes are untouched",
-                RESTART_TIMEOUT.as_secs()
-            );
+            )));
         }
-    }
+        let waited = started_at.elapsed();
+        let problem = match nodes.iter().find(|node| node.name == *name && node.ready) {
+            None => "its Node is not ready",
+            Some(node) if node.incarnation != old.incarnation => {
+                return Ok(format!("back after {} s", waited.as_secs()));
+            }
+            Some(_) if !exit_status.success() && waited > FAILURE_TIMEOUT => {
+                return Err(Unmet::Failed(anyhow!(
+                    "{name}: the command failed ({exit_status}), and the node still runs"
+                )));
+            }
+            Some(_) if waited > UNCHANGED_TIMEOUT => {
+                return Ok("still has the same process".to_owned());
+            }
+            Some(_) => "it has no new process",
+        };
+        not_yet(problem)
+    });
+    let news = back.await.map_err(|error| {
+        if error.is::<TimedOut>() {
+            error.context(format!("{name} is not back ({exit_status})"))
+        } else {
+            error
+        }
+    })?;
+    print_stderr(format_args!("{name}: {news}"));
+    Ok(())
 }
 
 /// Withdraws the notice that drained the node, and puts back the notice that the node had before, if any. Otherwise the
@@ -385,7 +443,7 @@ async fn withdraw_notice(
         let outcome = cluster.set_notice(name, earlier_notice).await;
         unless_gone(outcome.inspect(|()| print_stderr(format_args!("{name}: takes pods again"))))
     };
-    gate::wait(WITHDRAW_TIMEOUT, withdraw).await
+    wait::until(Deadline::after(WITHDRAW_TIMEOUT), withdraw).await
 }
 
 #[cfg(test)]
@@ -394,12 +452,13 @@ mod tests {
 
     #[test]
     fn pods_move_only_for_a_reboot_or_on_request() {
-        let arguments = |command: &str, drain, no_drain| RollArgs {
+        let arguments = |command: &str, drain, no_drain| Roll {
             command: command.to_owned(),
             nodes: Vec::new(),
             drain,
             no_drain,
-            cluster: ApiChoice::default(),
+            timeout: Timeout::default(),
+            cluster: ClusterChoice::default(),
         };
         for (command, reboots) in [
             ("ssh root@$ADDRESS systemctl restart kagero", false),

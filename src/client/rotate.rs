@@ -29,19 +29,25 @@ use kagero_protocol::wire::{Answer, Call, Contact, FromDialler, FromListener};
 use kagero_records::backups::{self, KEY_ANSWER, STATE_NAMESPACE};
 use kagero_resource::cache::nodes::ALL_NODES_PATH;
 use kagero_trust::{BYTE_ORDER_MARK, ClusterSecret};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
+use super::access::API_ADDRESS_DEFAULT;
 use super::backup::LIST_PATH;
 use super::client::Client;
-use super::cluster_choice::administrator_client;
+use super::cluster_choice::{ClusterChoice, administrator_client, name_cluster};
 use super::secret_source::{SecretSource, SecretStore};
 use super::status::items;
 use crate::output::print_stderr;
+use crate::wait::{Deadline, Timeout, UNLIMITED, Unmet, Wait, not_yet};
+
+pub use super::retired::RotateArgs;
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Example, on a machine of the cluster or one that reaches the nodes' ports:
   kagero secret rotate --secret secret --api 10.0.0.1:6443            add a new secret alongside the old one
   kagero secret rotate --secret secret --api 10.0.0.1:6443 --finish   remove the old secret
+
+Without --secret, it takes the current context, and the secret that `kagero up` keeps for it.
 
 The first command writes the new secret above the old one into the file, lists the machines to copy it to, and waits until all nodes
 accept both. Then make new kubeconfigs and join tokens. The second command removes the old secret in the same way, and credentials derived
@@ -55,8 +61,8 @@ Exit codes: 0 done, 1 failed, 2 bad usage.";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often the leader's word on the backups is asked for. Together this outlasts its timeout for the store.
-const KEY_POLLS_MAX: usize = 15;
+/// How long to wait for the leader's word on the backups. This outlasts its timeout for the store.
+const KEY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many nodes are checked at the same time.
 const CONCURRENT_CHECKS: usize = 16;
 /// The maximum number of names in one line of output.
@@ -64,16 +70,19 @@ const NAMES_SHOWN_MAX: usize = 8;
 
 /// Arguments of `kagero secret rotate`.
 #[derive(Args, Debug)]
-pub struct RotateArgs {
-    /// File or vault with the cluster's secret; this command updates it
-    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: SecretSource,
-    /// API of any node, HOST:PORT
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = crate::addresses::parse_api)]
-    pub api: String,
+#[command(mut_arg("secret", |secret| secret.help(
+    "File or vault with the cluster's secret; this command updates it [default: the one that `kagero up` keeps for the context]"
+)))]
+pub struct RotateSecret {
+    /// The cluster.
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
     /// Remove the old secret, once all nodes accept the new one
     #[arg(long)]
     pub finish: bool,
+    /// The limit for the whole step.
+    #[command(flatten)]
+    pub timeout: Timeout<UNLIMITED>,
 }
 
 /// Which secrets a node accepts.
@@ -88,6 +97,8 @@ enum AcceptedSecrets {
     /// The node accepted neither secret, or did not answer.
     Neither,
 }
+
+const ACCEPTS_NEW: [AcceptedSecrets; 2] = [AcceptedSecrets::Both, AcceptedSecrets::New];
 
 /// The checks that together show which secrets a node accepts.
 struct SecretChecks {
@@ -156,15 +167,26 @@ pub struct Rotation<'a> {
     pub api: &'a str,
     /// Whether the old secret is removed.
     pub finish: bool,
+    /// When to give up waiting for the nodes.
+    pub deadline: Deadline,
 }
 
-impl RotateArgs {
-    /// Begins, continues or finishes a rotation.
-    pub async fn execute(self) -> anyhow::Result<()> {
+impl RotateSecret {
+    /// Begins, continues or finishes a rotation of `secret`, which the caller has found for the chosen cluster.
+    pub async fn execute(self, secret: SecretSource) -> anyhow::Result<()> {
+        let chosen = match self.cluster.secret {
+            Some(_) => None,
+            None => self.cluster.chosen_context()?,
+        };
+        let (context, server) = chosen.unzip();
+        let api = self.cluster.node()?.or(server);
+        let api = api.as_deref().unwrap_or(API_ADDRESS_DEFAULT);
+        name_cluster(context.as_deref(), api);
         let rotation = Rotation {
-            store: &self.secret.open()?,
-            api: &self.api,
+            store: &secret.open()?,
+            api,
             finish: self.finish,
+            deadline: self.timeout.deadline(),
         };
         rotation.run().await
     }
@@ -199,11 +221,12 @@ impl Rotation<'_> {
         } else {
             [&old_client, &new_client]
         };
-        let nodes = self.list_nodes(clients).await?;
+        let nodes = self
+            .deadline
+            .bound("no answer came", self.list_nodes(clients));
+        let nodes = nodes.await??;
         if self.finish {
-            let lagging_names = checks
-                .lagging_nodes(&nodes, &[AcceptedSecrets::Both, AcceptedSecrets::New])
-                .await;
+            let lagging_names = checks.lagging_nodes(&nodes, &ACCEPTS_NEW).await;
             if !lagging_names.is_empty() {
                 bail!(
                     "these nodes do not accept the new secret yet, or do not answer, and would be shut out: {}. Wait for them: leave out \
@@ -223,15 +246,16 @@ impl Rotation<'_> {
                     store.argument()
                 );
             }
-            if let Err(reason) = await_former_key(&new_client, &checks).await {
+            if let Err(reason) = await_former_key(&new_client, &checks, self.deadline).await {
                 bail!(
-                    "the backups and moved volumes in the object store still need the old secret: {reason}. Mend that, and run this \
+                    "the backups and moved volumes in the object store still need the old secret: {reason:#}. Mend that, and run this \
                      again. If it cannot wait, keep a copy of the old secret, and remove its line on all machines yourself"
                 );
             }
-            // All nodes have the new secret. Give them time to replace the connections that still use the old secret,
-            // so that no write fails.
-            sleep(2 * RECONNECT_INTERVAL).await;
+            // Nodes that have had the new secret this long have replaced the connections that use the old one, so no
+            // write fails.
+            self.wait_for_nodes(clients, &checks, &ACCEPTS_NEW, 2 * RECONNECT_INTERVAL)
+                .await?;
             store.write(&first_line(&stored_text)).await?;
             print_stderr(format_args!("{store} has only the new secret now."));
         } else if let Some(new_text) = new_text {
@@ -244,9 +268,9 @@ impl Rotation<'_> {
         let expected_states = if self.finish {
             &[AcceptedSecrets::New][..]
         } else {
-            &[AcceptedSecrets::Both, AcceptedSecrets::New]
+            &ACCEPTS_NEW
         };
-        self.wait_for_nodes(clients, &checks, expected_states)
+        self.wait_for_nodes(clients, &checks, expected_states, Duration::ZERO)
             .await?;
         self.print_result();
         Ok(())
@@ -271,38 +295,31 @@ impl Rotation<'_> {
             .collect())
     }
 
-    /// Waits until every node is in one of the `expected_states`.
+    /// Waits until every node has been in one of the `expected_states` for `hold_time`.
     async fn wait_for_nodes(
         &self,
         clients: [&Client; 2],
         checks: &SecretChecks,
         expected_states: &[AcceptedSecrets],
+        hold_time: Duration,
     ) -> anyhow::Result<()> {
-        let mut last_line = String::new();
-        loop {
-            let nodes = self.list_nodes(clients).await;
-            let line = match &nodes {
-                Ok(nodes) => {
-                    let lagging_names = checks.lagging_nodes(nodes, expected_states).await;
-                    if lagging_names.is_empty() {
-                        return Ok(());
-                    }
-                    let ready_count = nodes.len() - lagging_names.len();
-                    format!(
-                        "{ready_count} of {} nodes; waiting for {}",
-                        nodes.len(),
-                        format_names(&lagging_names)
-                    )
-                }
-                // The cluster may be without a leader.
-                Err(error) => format!("{error:#}"),
-            };
-            if line != last_line {
-                print_stderr(&line);
-                last_line = line;
+        let wait = Wait::new(self.deadline).every(POLL_INTERVAL);
+        let all_nodes = wait.holding(hold_time).until(async || {
+            // A node that is between two secrets may refuse either.
+            let nodes = self.list_nodes(clients).await.map_err(Unmet::passing)?;
+            let lagging_names = checks.lagging_nodes(&nodes, expected_states).await;
+            if lagging_names.is_empty() {
+                return Ok(());
             }
-            sleep(POLL_INTERVAL).await;
-        }
+            not_yet(format!(
+                "{} of {} nodes have made the step, but not {}",
+                nodes.len() - lagging_names.len(),
+                nodes.len(),
+                format_names(&lagging_names)
+            ))
+        });
+        let remedy = "the step is not complete; run the command again to go on";
+        all_nodes.await.context(remedy)
     }
 
     fn print_result(&self) {
@@ -389,7 +406,11 @@ impl SecretCheck {
 }
 
 /// Waits until the leader has read the key of the older backups back from the object store, if there is one.
-async fn await_former_key(client: &Client, checks: &SecretChecks) -> Result<(), String> {
+async fn await_former_key(
+    client: &Client,
+    checks: &SecretChecks,
+    deadline: Deadline,
+) -> anyhow::Result<()> {
     // 412: the cluster has no object store. Any other failure is for the leader to tell.
     if matches!(client.get(LIST_PATH).await, Err(error) if error.code() == Some(412)) {
         return Ok(());
@@ -398,24 +419,22 @@ async fn await_former_key(client: &Client, checks: &SecretChecks) -> Result<(), 
         .map(|check| check.secret.fingerprint())
         .join("-");
     let path = format!("/api/v1/namespaces/{STATE_NAMESPACE}");
-    let mut reason = String::new();
-    for _ in 0..KEY_POLLS_MAX {
-        let answer = client.get(&path).await.map(|namespace| {
-            let text = namespace["metadata"]["annotations"][KEY_ANSWER].as_str()?;
-            let answer: backups::Answer = serde_json::from_str(text).ok()?;
-            (answer.request == request).then_some(answer)
-        });
-        reason = match answer {
-            Ok(Some(answer)) if !answer.backup.is_empty() => return Ok(()),
-            Ok(Some(answer)) if !answer.error.is_empty() => answer.error,
-            Ok(Some(_)) => "the leader is still saving a snapshot".to_owned(),
-            Ok(None) => "the leader has not saved their key. It needs this version of Kagero, the setting `snapshots`, \
-                         and the new secret in the first line".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        sleep(POLL_INTERVAL).await;
-    }
-    Err(reason)
+    let wait = Wait::new(deadline.or_after(KEY_TIMEOUT));
+    wait.until(async || {
+        let namespace = client.get(&path).await?;
+        let text = namespace["metadata"]["annotations"][KEY_ANSWER].as_str();
+        let answer = text.and_then(|text| serde_json::from_str::<backups::Answer>(text).ok());
+        match answer.filter(|answer| answer.request == request) {
+            Some(answer) if !answer.backup.is_empty() => Ok(()),
+            Some(answer) if !answer.error.is_empty() => not_yet(answer.error),
+            Some(_) => not_yet("the leader is still saving a snapshot"),
+            None => not_yet(
+                "the leader has not saved their key. It needs this version of Kagero, the setting `snapshots`, and the new \
+                 secret in the first line",
+            ),
+        }
+    })
+    .await
 }
 
 /// A network that uses TLS, with the same kind of certificates as a node that has `secret`.

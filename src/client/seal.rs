@@ -16,8 +16,10 @@ use serde_json::Value;
 
 use crate::client::Client;
 use crate::kubeconfig::write_private;
-use crate::secret_source::SecretSource;
+use crate::secret_source::{SecretChoice, SecretSource};
 use crate::status::items;
+
+pub use crate::retired::SealArgs;
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
@@ -35,27 +37,28 @@ const SEPARATOR: &str = "---\n";
 
 /// Arguments of `kagero seal`.
 #[derive(Args, Debug)]
-pub struct SealArgs {
-    /// File or vault with the cluster's secret
-    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    secret: SecretSource,
+pub struct Seal {
+    /// The cluster's secret.
+    #[command(flatten)]
+    pub cluster: SecretChoice,
     /// Print the Secrets with their values
     #[arg(long)]
-    open: bool,
+    pub(crate) open: bool,
     /// Replace the files instead of printing; comments are dropped
     #[arg(long, requires = "files", conflicts_with = "open")]
-    in_place: bool,
+    pub(crate) in_place: bool,
     /// YAML or JSON files with Secrets, sealed or not; without any, standard input
     #[arg(value_name = "FILE")]
-    files: Vec<PathBuf>,
+    pub(crate) files: Vec<PathBuf>,
 }
 
 type Conversion = fn(&Value, &ClusterSecret) -> Result<Value, SealError>;
 
-impl SealArgs {
-    /// Seals or opens all inputs. Writes nothing if one of them is refused.
-    pub async fn execute(self) -> anyhow::Result<()> {
-        let secret = self.secret.read().await?;
+impl Seal {
+    /// Seals or opens all inputs with `secret`, which the caller has found for the chosen cluster.
+    /// Writes nothing if one of them is refused.
+    pub async fn execute(self, secret: SecretSource) -> anyhow::Result<()> {
+        let secret = secret.read().await?;
         let conversion = if self.open {
             sealed::open_as_text
         } else {

@@ -8,12 +8,14 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::Context;
+use clap::{ArgMatches, Args};
 use kagero_cloud::Web;
 use kagero_cloud::vault::{Vault, VaultAddress};
 use kagero_io::clock::SystemClock;
 use kagero_io::entropy::Entropy;
 use kagero_trust::ClusterSecret;
 
+use super::cluster_choice::ClusterChoice;
 use super::kubeconfig::write_private;
 use super::output::print_stderr;
 use super::text_file;
@@ -30,6 +32,40 @@ pub enum SecretSource {
     File(PathBuf),
     /// In a cloud's vault.
     Vault(VaultAddress),
+}
+
+/// The part of [`ClusterChoice`] for the commands that need a cluster's secret, and contact no node.
+#[derive(Args, Debug, Default)]
+pub struct SecretChoice {
+    /// File or vault with the cluster's secret [default: the one that `kagero up` keeps for the context]
+    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
+    pub secret: Option<SecretSource>,
+    /// Kubeconfig to use [default: kubectl's]
+    #[arg(long, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+    /// Context of the kubeconfig [default: its current context]
+    #[arg(long, value_name = "NAME")]
+    context: Option<String>,
+}
+
+impl SecretChoice {
+    /// Drops the variables that compete with a flag, as [`ClusterChoice::decide`] does.
+    pub fn decide(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        let mut choice = self.choice();
+        choice.drop_variables(matches, false)?;
+        self.secret = choice.secret;
+        Ok(())
+    }
+
+    /// The same flags as a choice of a cluster.
+    pub fn choice(&self) -> ClusterChoice {
+        ClusterChoice {
+            server: None,
+            kubeconfig: self.kubeconfig.clone(),
+            context: self.context.clone(),
+            secret: self.secret.clone(),
+        }
+    }
 }
 
 /// An opened [`SecretSource`], which can be read and written many times.

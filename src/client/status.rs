@@ -10,7 +10,7 @@ mod transports;
 use std::collections::BTreeMap;
 
 use anyhow::Context;
-use clap::{Arg, ArgAction, ArgMatches, Args};
+use clap::{ArgMatches, Args};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kagero_apply::manifests::record::Record;
@@ -30,6 +30,8 @@ use super::cluster_choice::{ClusterChoice, is_flag};
 use super::cost;
 use super::output::{OutputFormat, table};
 
+pub use super::retired::StatusArgs;
+
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
   kagero status                                  of the current context's cluster
@@ -44,7 +46,7 @@ pub const PATH: &str = "/kagero/v1/status";
 
 /// Arguments of `kagero status`.
 #[derive(Args, Debug)]
-pub struct StatusArgs {
+pub struct ShowStatus {
     /// The cluster.
     #[command(flatten)]
     pub cluster: ClusterChoice,
@@ -54,18 +56,9 @@ pub struct StatusArgs {
     /// Show this month's cost of the cloud machines instead
     #[arg(long)]
     pub cost: bool,
-}
-
-/// The name of the flag `--check`.
-pub const CHECK: &str = "check";
-
-/// The flag `--check`, which [`StatusArgs`], a released type, has no field for.
-pub fn check_flag() -> Arg {
-    Arg::new(CHECK)
-        .long(CHECK)
-        .action(ArgAction::SetTrue)
-        .conflicts_with("cost")
-        .help("Show only the problems. Exit with 1 if there is one, or if that cannot be known")
+    /// Show only the problems. Exit with 1 if there is one, or if that cannot be known
+    #[arg(long, conflicts_with = "cost")]
+    pub check: bool,
 }
 
 /// Everything that `kagero status` shows.
@@ -120,9 +113,16 @@ impl NodeSummary {
     }
 }
 
-impl StatusArgs {
-    /// Gets the status and prints it.
-    pub async fn execute(self) -> anyhow::Result<()> {
+impl ShowStatus {
+    /// Prints the status. Returns false if `--check` has found a problem.
+    pub async fn execute(self) -> anyhow::Result<bool> {
+        if self.check {
+            return self.check().await;
+        }
+        self.show().await.map(|()| true)
+    }
+
+    async fn show(self) -> anyhow::Result<()> {
         let client = self.cluster.client().await?;
         if self.cost {
             return cost::show(&client, self.output).await;
@@ -153,8 +153,7 @@ impl StatusArgs {
     }
 
     /// Prints the problems, and returns whether all is well.
-    #[doc(hidden)]
-    pub async fn check(self) -> anyhow::Result<bool> {
+    async fn check(self) -> anyhow::Result<bool> {
         let client = self.cluster.client().await?;
         let health = problems::fetch(&client).await;
         let health = health.map_err(|why| anyhow::anyhow!("the problems are not known: {why}"))?;
@@ -165,15 +164,17 @@ impl StatusArgs {
         });
         Ok(is_well)
     }
+}
 
-    /// See [`ClusterChoice::decide`].
-    pub fn choose_cluster(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        // Scripts rely on `status` ignoring --secret beside --kubeconfig.
-        if is_flag(matches, "kubeconfig") && self.cluster.context.is_none() {
-            self.cluster.secret = None;
-        }
-        self.cluster.decide(matches)
+/// [`ClusterChoice::decide`] for `kagero status`. Scripts rely on its ignoring `--secret` beside `--kubeconfig`.
+pub fn choose_cluster(
+    cluster: &mut ClusterChoice,
+    matches: &ArgMatches,
+) -> Result<(), clap::Error> {
+    if is_flag(matches, "kubeconfig") && cluster.context.is_none() {
+        cluster.secret = None;
     }
+    cluster.decide(matches)
 }
 
 async fn fetch_overview(client: &Client, cluster: Value) -> anyhow::Result<Overview> {

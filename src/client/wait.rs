@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use kagero_protocol::gate::Refusal;
+use kagero_resource::Status;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::client::ClientError;
@@ -86,6 +87,9 @@ pub fn may_pass(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| {
         if let Some(refusal) = cause.downcast_ref::<Refusal>() {
             return refusal.is_temporary() && !matches!(refusal, Refusal::UnknownNode(_));
+        }
+        if let Some(status) = cause.downcast_ref::<Status>() {
+            return matches!(status.code, 429 | 500..);
         }
         matches!(
             cause.downcast_ref(),
@@ -202,6 +206,19 @@ impl Deadline {
         match self.remaining() {
             Some(remaining) if remaining <= limit => self,
             _ => Self::after(limit),
+        }
+    }
+
+    /// This deadline if it has a limit, and else `limit` from now. It gives each step of a long command a limit of its
+    /// own, which `--timeout` replaces.
+    #[must_use]
+    pub fn or_after(self, limit: Duration) -> Self {
+        match self.end {
+            Some(_) => self,
+            None => Self {
+                is_of_flag: self.is_of_flag,
+                ..Self::after(limit)
+            },
         }
     }
 

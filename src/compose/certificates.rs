@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kagero_client::gate;
 use kagero_client::output::print_stderr;
-use kagero_records::problems::{Overview, PATH, Problem};
+use kagero_records::problems::{Overview, PATH, Problem, Reason};
 use serde_json::Value;
 
 use crate::json::{name, text};
@@ -52,12 +52,6 @@ fn judge(
     namespace: &str,
     ingresses: &[(&str, &str)],
 ) -> anyhow::Result<Vec<String>> {
-    let lists = [&overview.problems, &overview.pending, &overview.silenced];
-    let entries: Vec<_> = lists
-        .into_iter()
-        .flatten()
-        .flat_map(Problem::with_effects)
-        .collect();
     let mut warnings = Vec::new();
     for (ingress, host) in ingresses {
         let mut sites = overview.sites.iter();
@@ -67,16 +61,19 @@ fn judge(
         let Some(site) = site else {
             anyhow::bail!("the cluster has not looked at the Ingress {ingress} yet");
         };
-        for entry in entries.iter().filter(|it| site.problems.contains(&it.id)) {
+        for (reason, entry) in overview
+            .entries()
+            .filter(|(_, it)| site.problems.contains(&it.id))
+        {
             let Problem {
                 summary,
                 cause,
                 remedy,
                 ..
             } = entry;
-            match &*entry.reason {
-                "CertificatePending" => anyhow::bail!("{summary}: {cause}"),
-                "CertificateMissing" | "CertificateInvalid" => {
+            match reason {
+                Reason::CertificatePending => anyhow::bail!("{summary}: {cause}"),
+                Reason::CertificateMissing | Reason::CertificateInvalid => {
                     warnings.push(format!("{summary}: {cause}\n  {remedy}"));
                 }
                 _ => {}

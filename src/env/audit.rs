@@ -124,8 +124,7 @@ mod tests {
 
     use super::*;
 
-    /// A writer that accepts one line each time the test sends a permit. Once the sender of the permits is dropped, the
-    /// writer accepts all lines.
+    /// A writer that shows each line to the test, and then blocks until the test drops the sender of the permits.
     struct SlowWriter {
         permits: Receiver<()>,
         sender: Sender<String>,
@@ -133,9 +132,9 @@ mod tests {
 
     impl Write for SlowWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            let _ = self.permits.recv();
             let line = String::from_utf8_lossy(bytes).into_owned();
             self.sender.send(line).map_err(io::Error::other)?;
+            let _ = self.permits.recv();
             Ok(bytes.len())
         }
 
@@ -148,25 +147,17 @@ mod tests {
     fn the_log_reports_how_many_lines_were_dropped_for_a_slow_reader() {
         let ((permit_sender, permits), (sender, written_lines)) = (channel(), channel());
         let log = AuditLog::new(AuditLevel::All, SlowWriter { permits, sender });
-        // The writer thread takes at most one line from the queue, so 9 or 10 lines are dropped.
-        let total = QUEUE_LINES_MAX + 10;
-        (0..total).for_each(|number| log.write(json!({ "number": number })));
+        // Once the writer thread is stuck in the first line, nothing leaves the queue.
+        log.write(json!({ "number": 0 }));
+        assert_eq!(written_lines.recv().unwrap(), "{\"number\":0}\n");
+        (1..=QUEUE_LINES_MAX + 10).for_each(|number| log.write(json!({ "number": number })));
         drop(permit_sender);
-        let first = written_lines.recv().unwrap();
-        assert_eq!(first, "{\"number\":0}\n");
-        let written_count = 1 + written_lines.iter().take(QUEUE_LINES_MAX - 1).count();
-        // By now the queue has space again.
+        for number in 1..=QUEUE_LINES_MAX {
+            let line = written_lines.recv().unwrap();
+            assert_eq!(line, format!("{{\"number\":{number}}}\n"));
+        }
         log.write(json!({}));
-        let last = written_lines
-            .iter()
-            .find(|line| line.contains("missing"))
-            .unwrap();
-        let last: Value = serde_json::from_str(&last).unwrap();
-        let missing = last["missingBefore"].as_u64().unwrap() as usize;
-        assert!(
-            (9..=10).contains(&missing) && written_count + missing >= total - 1,
-            "{missing}"
-        );
+        assert_eq!(written_lines.recv().unwrap(), "{\"missingBefore\":10}\n");
     }
 
     #[test]

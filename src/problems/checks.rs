@@ -12,6 +12,7 @@ mod machines;
 mod pods;
 mod scaling;
 mod services;
+mod settings;
 mod sites;
 mod tenants;
 mod workloads;
@@ -24,6 +25,7 @@ use crate::finding::Findings;
 /// Causes are checked before their effects, which name them.
 pub(crate) fn run(findings: &mut Findings<'_>, outages: &Outages) -> (Vec<Site>, Vec<Volume>) {
     fleet::check(findings);
+    settings::check(findings);
     machines::check(findings, outages);
     devices::check(findings);
     cluster::check(findings);

@@ -26,6 +26,8 @@ pub struct Facts {
     pub nodes: BTreeMap<String, NodeAnswer>,
     /// The level of namespaces without a label.
     pub pod_security: PodSecurity,
+    /// The settings of which not all nodes have the right value.
+    pub disagreements: Vec<Disagreement>,
     /// Raft's voters.
     pub votes: Votes,
     /// The memory that the state takes, and that it may take, in bytes.
@@ -50,6 +52,37 @@ pub struct Facts {
 
 /// A node's vitals, or why there are none.
 pub type NodeAnswer = Result<Arc<Vitals>, String>;
+
+/// A setting that must be the same on all nodes, and is not.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Disagreement {
+    /// Its name.
+    pub setting: &'static str,
+    /// Each value, with the nodes that have it. With `fixed`, only the wrong ones.
+    pub values: Vec<(SettingValue, Vec<String>)>,
+    /// Set if it cannot change any more.
+    pub fixed: Option<Fixed>,
+}
+
+/// What a problem may tell of a node's value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SettingValue {
+    /// None is given, and there is no default.
+    Unset,
+    /// The given text, or the default.
+    Text(String),
+    /// It is a secret.
+    Secret,
+}
+
+/// The cluster's side of a setting that cannot change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fixed {
+    /// The value that is in effect.
+    pub value: String,
+    /// Why it stays.
+    pub reason: &'static str,
+}
 
 /// Raft's voters.
 #[derive(Clone, Debug, Default)]

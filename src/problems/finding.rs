@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use kagero_records::problems::{Object, Problem, Severity};
+use kagero_records::problems::{Object, Problem, Reason, Severity};
 use kagero_resource::cache::Cached;
 use kagero_resource::limits::without_middle;
 
 use crate::facts::Facts;
-use crate::reason::Reason;
 use crate::silence::{self, Silence};
 
 /// Causes quote users' texts. With this bound, the longest list stays far below the size of a frame.

@@ -4,12 +4,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use kagero_records::problems::{Overview, Problem, Severity};
+use kagero_records::problems::{Overview, Problem, Reason, Severity};
 
 use crate::checks::{self, Outages};
 use crate::facts::Facts;
 use crate::finding::{Finding, Findings, minutes};
-use crate::reason::Reason;
 
 /// The most entries in each part of an overview. All parts together then fit a frame between nodes.
 const ENTRIES_MAX: usize = 1_000;

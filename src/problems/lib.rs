@@ -8,7 +8,6 @@ mod evidence;
 mod facts;
 mod finding;
 mod judge;
-mod reason;
 mod silence;
 pub mod telling;
 #[cfg(test)]
@@ -16,7 +15,6 @@ mod tests;
 mod visible;
 mod words;
 
-pub use facts::{Facts, Fleet, NodeAnswer, Votes};
+pub use facts::{Disagreement, Facts, Fixed, Fleet, NodeAnswer, SettingValue, Votes};
 pub use judge::{Judge, Judgement};
-pub use reason::Reason;
 pub use visible::{Right, restrict};

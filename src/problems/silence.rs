@@ -6,13 +6,12 @@ use jiff::tz::TimeZone;
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_records::backups::STATE_NAMESPACE;
-use kagero_records::problems::{CLUSTER_KIND, SILENCE};
+use kagero_records::problems::{CLUSTER_KIND, Reason, SILENCE};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::storage::annotation;
 
 use crate::facts::Facts;
 use crate::finding::{Finding, object_of};
-use crate::reason::Reason;
 
 pub(crate) enum Silence {
     Off,

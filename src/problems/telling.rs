@@ -13,12 +13,11 @@ use std::time::Duration;
 pub use formats::{Format, Post};
 use jiff::{SignedDuration, Timestamp};
 use kagero_backoff::Backoff;
-use kagero_records::problems::{Object, Problem, Severity};
+use kagero_records::problems::{Object, Problem, Reason, Severity};
 use serde::{Deserialize, Serialize};
 
 use crate::Judgement;
 use crate::finding::minutes;
-use crate::reason::Reason;
 
 /// An evicted machine is mostly back within this time, and with it what it has taken down.
 const EVICTION_DELAY: SignedDuration = minutes(10);

@@ -4,6 +4,7 @@ mod cluster;
 mod devices;
 mod drivers;
 pub(crate) mod machines;
+mod settings;
 pub(crate) mod sites;
 mod volumes;
 mod workloads;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use kagero_control::world::Reconcile;
 use kagero_control::{Bootstrap, RootCa, controllers};
-use kagero_records::problems::{Overview, Problem};
+use kagero_records::problems::{Overview, Problem, Reason};
 use kagero_records::vitals::Vitals;
 use kagero_resource::world::{World, template};
 use serde_json::{Value, json};
@@ -244,7 +245,7 @@ pub(crate) fn assert_has(text: &str, part: &str) {
 #[test]
 fn the_manual_has_each_reason_and_names_tests_that_exist() {
     let page = include_str!("../../deploy/docs/reference/problems.md");
-    for reason in crate::Reason::ALL {
+    for reason in Reason::ALL {
         assert_has(page, &format!("`{}`", reason.name()));
     }
     let tests = [

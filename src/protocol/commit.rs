@@ -32,27 +32,13 @@ pub struct Commit {
     pub transactions: Vec<(ProposalId, Transaction)>,
 }
 
-/// A bit in the sequence numbers of a node that calls [`take_warning`]. Release 617c2f7c never counts so far.
-pub const TAKES_WARNING: u64 = 1 << 62;
-
-/// The leader's warning that it may not keep a [`Commit`], as an extra outcome after those of the transactions. The answer
-/// is a released type, and has no other place for it. Only for a commit with [`TAKES_WARNING`].
-pub fn warning_outcome(warning: String) -> Outcome {
-    Outcome::Conflict {
-        key: warning,
-        actual: 0,
-    }
-}
-
-/// Removes the [`warning_outcome`] from the answer to a commit of `count` transactions, if it has one.
-pub fn take_warning(
-    outcomes: &mut Vec<Result<Outcome, ProposeError>>,
-    count: usize,
-) -> Option<String> {
-    match outcomes.split_off(count.min(outcomes.len())).pop()? {
-        Ok(Outcome::Conflict { key, .. }) => Some(key),
-        _ => None,
-    }
+/// The leader's answer to a [`Commit`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Committed {
+    /// The outcome of each transaction, in order.
+    pub outcomes: Vec<Result<Outcome, ProposeError>>,
+    /// Why the changes may not outlast a crash or a reboot.
+    pub warning: Option<String>,
 }
 
 /// Why a proposal was not executed, or why its outcome is unknown.

@@ -12,11 +12,12 @@ use kagero_io::frames::{Budget, Inbox, Outbox, probe_first_version, read_hello, 
 pub use kagero_io::frames::{ConnectionError, Incompatibility};
 use kagero_io::network::{BoxStream, Network, PeerRole};
 use kagero_raft::PeerId;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::inquiry::Inquiry;
-use super::wire::{FromDialler, FromListener};
+use super::wire::{FromDialler, FromListener, ToCaller};
 
 /// While the cluster's secret is being rotated, no call is sent on a connection that is older than this.
 pub const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,6 +48,18 @@ struct Hello {
     /// Whether the dialling node reads the packed updates of `actors/keeping/follow/packing.rs`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     unpacks: bool,
+    /// Whether the dialling node reads the warnings of [`ToCaller`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    reads_warnings: bool,
+}
+
+/// What a dialling node reads that earlier releases do not.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Reads {
+    /// It comes from [`dial_to_follow`].
+    pub packed_updates: bool,
+    /// It comes from [`dial_for_calls`].
+    pub warnings: bool,
 }
 
 impl Hello {
@@ -58,6 +71,7 @@ impl Hello {
             backups_of: None,
             inquiry: None,
             unpacks: false,
+            reads_warnings: false,
         }
     }
 }
@@ -189,16 +203,35 @@ pub async fn dial_any_role(
     address: &str,
     from: Option<PeerIntroduction>,
 ) -> Result<(Connection, PeerRole), DialError> {
-    let (stream, peer_role) = connect(
-        network,
-        address,
-        Hello {
-            from,
-            ..Hello::new()
-        },
-    )
-    .await?;
-    let (outbox, mut inbox): Connection = frames::open(stream);
+    let hello = Hello {
+        from,
+        ..Hello::new()
+    };
+    open_any_role(network, address, hello).await
+}
+
+/// The two halves of a connection that carries only calls.
+pub type CallConnection = (Outbox<FromDialler>, Inbox<ToCaller>);
+
+/// Like [`dial_any_role`], for calls.
+pub async fn dial_for_calls(
+    network: &dyn Network,
+    address: &str,
+) -> Result<(CallConnection, PeerRole), DialError> {
+    let hello = Hello {
+        reads_warnings: true,
+        ..Hello::new()
+    };
+    open_any_role(network, address, hello).await
+}
+
+async fn open_any_role<R: DeserializeOwned>(
+    network: &dyn Network,
+    address: &str,
+    hello: Hello,
+) -> Result<((Outbox<FromDialler>, Inbox<R>), PeerRole), DialError> {
+    let (stream, peer_role) = connect(network, address, hello).await?;
+    let (outbox, mut inbox) = frames::open(stream);
     if peer_role != PeerRole::Member {
         inbox.limit_values(WORKER_VALUES_MAX);
     }
@@ -258,8 +291,8 @@ pub async fn receive_hello_with_budget(
 
 /// An incoming connection, by the frames that it carries.
 pub enum Accepted {
-    /// Those of `wire.rs`, and whether it comes from [`dial_to_follow`].
-    General(AcceptedConnection, bool),
+    /// Those of `wire.rs`.
+    General(AcceptedConnection, Reads),
     /// It comes from [`dial_for_backups`], with this name. Nothing has proved the name.
     Backups(BoxStream, String),
     /// It brings this question.
@@ -292,7 +325,10 @@ pub async fn receive_any_hello(
             inbox,
             from: hello.from,
         },
-        hello.unpacks,
+        Reads {
+            packed_updates: hello.unpacks,
+            warnings: hello.reads_warnings,
+        },
     ))
 }
 

@@ -17,6 +17,7 @@ pub mod parts;
 pub mod push;
 pub mod recovery;
 pub mod registration;
+pub mod retired;
 pub mod roles;
 pub mod standing;
 pub mod streams;

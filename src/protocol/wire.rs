@@ -165,6 +165,36 @@ pub enum FromListener {
     TopicRefused(String),
 }
 
+/// Frames from the side that listens, on a connection for calls. It succeeds [`FromListener`] there.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ToCaller {
+    /// Without a warning, it has the bytes of [`FromListener::Answer`].
+    Answer(Answered),
+}
+
+/// The answer to a call.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Answered {
+    /// The call's id.
+    pub id: u64,
+    /// The answer, or the error.
+    pub answer: Result<Answer, Status>,
+    /// What the user on whose behalf the call was made should know.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+impl Answered {
+    /// Without a warning.
+    pub fn new(id: u64, answer: Result<Answer, Status>) -> Self {
+        Self {
+            id,
+            answer,
+            warning: None,
+        }
+    }
+}
+
 /// A request to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Call {

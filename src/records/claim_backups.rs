@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::storage::annotation;
@@ -24,11 +24,24 @@ pub const REFILL_FROM: &str = "kagero.dev/refill-from";
 pub const NAME_PREFIX: &str = "kagero-backups.";
 /// The entry of such a ConfigMap.
 pub const ENTRY: &str = "backups";
+/// The shortest time between two backups, because each freezes the volume's pods.
+pub const INTERVAL_MIN: SignedDuration = SignedDuration::from_mins(1);
+const INTERVAL_MAX: SignedDuration = SignedDuration::from_hours(365 * 24);
 
 /// The text of the time between a claim's backups; `None` if it gets none.
 pub fn interval_of(claim: &ObjectMeta) -> Option<&str> {
     let text = annotation(claim, INTERVAL).or_else(|| annotation(claim, DEFAULT_INTERVAL));
     text.filter(|text| *text != NEVER)
+}
+
+/// Reads the time between two backups.
+pub fn parse_interval(text: &str) -> Result<SignedDuration, String> {
+    let days = text.strip_suffix('d').and_then(|n| n.parse::<u16>().ok());
+    let days = days.map(|days| SignedDuration::from_hours(i64::from(days) * 24));
+    let interval = days.or_else(|| text.parse().ok());
+    let interval = interval.filter(|interval| (INTERVAL_MIN..=INTERVAL_MAX).contains(interval));
+    interval
+        .ok_or_else(|| format!("{text:.40} is not a time from 1m to 365d, such as 30m, 6h or 1d"))
 }
 
 /// A time as it is written in the names of objects.

@@ -11,6 +11,7 @@ pub mod ledger;
 pub mod machines;
 pub mod pod_network;
 pub mod problems;
+pub mod settings;
 pub mod site_traffic;
 pub mod tenants;
 pub mod traffic;

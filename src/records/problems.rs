@@ -1,6 +1,9 @@
 //! The list of problems, as the leader gives it to `kagero status`, the page and notifications.
 
+mod reason;
+
 use jiff::Timestamp;
+pub use reason::Reason;
 use serde::{Deserialize, Serialize};
 
 /// The API path of the [`Overview`].
@@ -79,7 +82,7 @@ pub struct Problem {
     pub id: String,
     /// What is wrong.
     pub object: Object,
-    /// One word for programs, such as `SiteDown`.
+    /// The name of a [`Reason`], or a word of a later release.
     pub reason: String,
     /// Its own, or that of its worst effect.
     pub severity: Severity,
@@ -129,6 +132,13 @@ pub struct Overview {
 }
 
 impl Overview {
+    /// All problems, also pending and silenced ones, and their effects. Reasons of later releases are left out.
+    pub fn entries(&self) -> impl Iterator<Item = (Reason, &Problem)> {
+        let lists = [&self.problems, &self.pending, &self.silenced];
+        let all = lists.into_iter().flatten().flat_map(Problem::with_effects);
+        all.filter_map(|it| Some((Reason::of_name(&it.reason)?, it)))
+    }
+
     /// Keeps what is about objects of the wanted kind and namespace. An effect whose cause goes stands by itself.
     pub fn retain(&mut self, mut is_wanted: impl FnMut(&str, &str) -> bool) {
         self.sites.retain(|it| is_wanted("Ingress", &it.namespace));
@@ -229,4 +239,28 @@ pub struct Delivery {
     pub receiver: String,
     /// `None` if the receiver has accepted it.
     pub failure: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_entries_are_those_of_all_lists_with_their_effects() {
+        let entry = |reason: &str, effects| {
+            json!({"id": "1", "object": {"kind": "Node"}, "reason": reason, "severity": "warning",
+                "since": "2027-01-01T00:00:00Z", "summary": "", "cause": "", "remedy": "", "effects": effects})
+        };
+        let alone = |reason| json!([entry(reason, json!([]))]);
+        let overview = json!({"problems": [entry("OfALaterRelease", alone("SiteDown"))],
+            "pending": alone("NodeDown"), "silenced": alone("BackupOverdue")});
+        let overview: Overview = serde_json::from_value(overview).unwrap();
+        let reasons: Vec<_> = overview.entries().map(|(reason, _)| reason).collect();
+        assert_eq!(
+            reasons,
+            [Reason::SiteDown, Reason::NodeDown, Reason::BackupOverdue]
+        );
+    }
 }

@@ -4,6 +4,7 @@ use kagero_resource::ObjectKey;
 use serde::{Deserialize, Serialize};
 
 use crate::devices::DeviceTrouble;
+use crate::settings::Report;
 use crate::site_traffic::SiteTraffic;
 use crate::usage::Supply;
 
@@ -33,6 +34,9 @@ pub struct Vitals {
     pub has_heartbeat: bool,
     /// Whether it has the setting `acme-email`.
     pub orders_certificates: bool,
+    /// `None` from earlier releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub settings: Option<Report>,
 }
 
 /// The file system of a claim.

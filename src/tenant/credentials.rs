@@ -11,8 +11,9 @@ use kagero_client::access::Credentials;
 use kagero_client::client::Client;
 use kagero_client::kubeconfig;
 use kagero_client::output::{print, print_stderr};
-use kagero_client::revoke::{Subject, revoke};
+use kagero_client::revoke::Revocation;
 use kagero_client::rotate::{Keyring, Rotation};
+use kagero_client::wait::Deadline;
 use kagero_protocol::wire::Contact;
 use kagero_trust::{ADMINS, ClusterSecret};
 use serde_json::json;
@@ -42,7 +43,7 @@ pub fn print_kubeconfig(tenant: &Tenant, server: &str) -> anyhow::Result<()> {
         &credentials,
     ));
     print_stderr(format_args!(
-        "To take this kubeconfig back: kagero tenant revoke {} user/{user}",
+        "To take this kubeconfig back: kagero tenant revoke {} user/{user} --force",
         tenant.name
     ));
     Ok(())
@@ -67,8 +68,8 @@ impl KubeconfigArgs {
 pub struct RevokeArgs {
     /// The tenant
     name: Name,
-    /// Subject to revoke: user/NAME, token/NAME or node/NAME
-    subject: Subject,
+    #[command(flatten)]
+    revocation: Revocation,
 }
 
 impl RevokeArgs {
@@ -76,7 +77,8 @@ impl RevokeArgs {
         let tenant = Tenant::load(client, &self.name).await?;
         let (server, answer) = address::reach(client, &tenant, address::ADDRESS_WAIT).await?;
         answer.with_context(|| self.name.unreachable())?;
-        revoke(&address::client(&tenant.secret, &server)?, &self.subject).await
+        let client = address::client(&tenant.secret, &server)?;
+        self.revocation.carry_out(&client, Deadline::NEVER).await
     }
 }
 
@@ -123,6 +125,7 @@ impl RotateArgs {
                 store: &store,
                 api: &server,
                 finish: self.finish,
+                deadline: Deadline::NEVER,
             }
             .run(),
         )

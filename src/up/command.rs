@@ -411,6 +411,7 @@ async fn change(
         roll::restart_node(
             &cluster.client(witness)?,
             cluster::name(node),
+            kagero_client::wait::Deadline::NEVER,
             Box::pin(install::carry_out(machine, step)),
         )
         .await?;

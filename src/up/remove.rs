@@ -159,7 +159,7 @@ impl RemoveArgs {
             wait_until_forgotten(client, entry).await
         });
         if is_running {
-            roll::remove_node(client, name, removal).await
+            roll::remove_node(client, name, kagero_client::wait::Deadline::NEVER, removal).await
         } else {
             removal.await
         }

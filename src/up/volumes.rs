@@ -9,7 +9,7 @@ use kagero_client::client::Client;
 use kagero_client::gate;
 use kagero_client::output::print_stderr;
 use kagero_records::claim_backups::interval_of;
-use kagero_records::problems::{Overview, PATH, Problem};
+use kagero_records::problems::{Overview, PATH, Reason};
 use kagero_resource::cache::storage::{folder_node, volume_name};
 
 use crate::cluster::{self, PATIENCE};
@@ -54,11 +54,9 @@ impl Claims {
                 .iter()
                 .find(|it| it.metadata.name.as_deref() == volume_name(claim));
             let is_gone = |name| are_disks_new || nodes.iter().all(|it| cluster::name(it) != name);
-            let lists = [&overview.problems, &overview.pending, &overview.silenced];
-            let mut entries = lists.into_iter().flatten().flat_map(Problem::with_effects);
             volume.and_then(folder_node).is_some_and(is_gone)
-                || entries.any(|it| {
-                    it.reason == "ClaimWithoutData"
+                || overview.entries().any(|(reason, it)| {
+                    reason == Reason::ClaimWithoutData
                         && [&*it.object.namespace, &it.object.name] == key(claim)
                 })
         };
@@ -90,7 +88,7 @@ impl Claims {
             return Ok(());
         }
         print_stderr("saving the volumes");
-        let saved = save(client, SAVE_PATIENCE).await?;
+        let saved = save(client, kagero_client::wait::Deadline::after(SAVE_PATIENCE)).await?;
         crate::all(saved.iter().map(|it| match &*it.error {
             "" => Ok(()),
             error => bail!("{} has no backup: {error}", it.what),

@@ -122,3 +122,48 @@ fn a_deleted_namespace_comes_back_with_its_data_as_after_a_power_cut() {
     let output = backup(&["restore", "--namespace", "shop"]);
     assert!(output.contains("0 restored"), "{output}");
 }
+
+#[test]
+fn a_restore_is_undone_while_the_restored_pods_do_not_run() {
+    let seeds: [String; 1] = reserve_addresses();
+    let (mut machines, store) = (Machines::new(&seeds), tempfile::tempdir().unwrap());
+    let url = format!("file://{}", store.path().display());
+    machines.start("n1", &seeds[0], &["--snapshots", &url]);
+    let api = machines.get("n1").api.clone();
+    let backup =
+        |arguments: &[&str]| machines.kagero(&[&["backup", "--api", &api], arguments].concat());
+    let kubectl = |line: &str| machines.kubectl_ok("n1", &line.split(' ').collect::<Vec<_>>());
+    until("the node is there", FORMATION_TIMEOUT, || {
+        let output = machines.kubectl("n1", &["cordon", "n1"]);
+        let is_done = output.status.success();
+        is_done.then_some(()).ok_or_else(|| format!("{output:?}"))
+    });
+    kubectl("create deployment web --image none -- sleep 600");
+    until("the state is saved", STEP_TIMEOUT, || {
+        match backup(&["save"]) {
+            (0, ..) => Ok(()),
+            (_, _, errors) => Err(errors),
+        }
+    });
+    let list: Value = serde_json::from_str(&backup(&["list", "-o", "json"]).1).unwrap();
+    let snapshots = list["snapshots"].as_array().unwrap().iter();
+    let id = snapshots.filter_map(|it| it["id"].as_str()).max().unwrap();
+
+    kubectl("delete deployment web");
+    let (code, output, errors) = backup(&["restore", "--from", id, "--timeout", "3s"]);
+    assert_eq!(code, 1, "{output}{errors}");
+    for part in [
+        "left undone",
+        "deployments.apps default/web has",
+        "--timeout",
+    ] {
+        assert!(errors.contains(part), "{errors}");
+    }
+
+    kubectl("delete deployment web");
+    kubectl("uncordon n1");
+    let (code, output, errors) = backup(&["restore", "--from", id]);
+    assert_eq!(code, 0, "{output}{errors}");
+    let ready = kubectl("get deployment web -o jsonpath={.status.readyReplicas}");
+    assert_eq!(ready, "1");
+}

@@ -1,6 +1,7 @@
 //! Tests the command line: exit codes, standard output and standard error, and the precedence of flags, environment
 //! and configuration file.
 
+mod choice;
 mod kubeconfigs;
 mod mirror;
 

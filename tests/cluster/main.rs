@@ -22,6 +22,7 @@ mod recover;
 mod registry;
 mod restic;
 mod restore;
+mod revoke;
 mod streams;
 mod ui;
 mod upgrade;

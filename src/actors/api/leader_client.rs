@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::Addr;
+use actix::{Addr, MailboxError};
 use commit::ProposalIds;
 use commit_window::CommitWindow;
 use futures::StreamExt;
@@ -293,13 +293,7 @@ impl LeaderClient {
             call,
             deadline,
         };
-        match self.rpc_client.send(request).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(RpcError::Refused(status))) => Err(status),
-            Ok(Err(error @ RpcError::TooLarge { .. })) => Err(Status::too_large(error.to_string())),
-            Ok(Err(RpcError::NotSent(_))) => Err(errors::not_leader()),
-            Ok(Err(RpcError::Lost(_))) | Err(_) => Err(outcome_unknown()),
-        }
+        forwarded(self.rpc_client.send(request).await)
     }
 
     /// Runs `job` on the pool, in the flow of `request`. It gets the state that is the newest when its turn comes, so a
@@ -320,6 +314,17 @@ impl LeaderClient {
         let retry_at = deadline.min(deadline_in(RETRY_DELAY_MS));
         // The result is ignored, because the caller tries again in both cases: after a new state and after a timeout.
         let _ = timeout_at(retry_at, self.cluster_view.changed()).await;
+    }
+}
+
+/// The result of a call to the leader, as [`LeaderClient::forward`] describes it.
+fn forwarded<T>(result: Result<Result<T, RpcError>, MailboxError>) -> Result<T, Status> {
+    match result {
+        Ok(Ok(answer)) => Ok(answer),
+        Ok(Err(RpcError::Refused(status))) => Err(status),
+        Ok(Err(error @ RpcError::TooLarge { .. })) => Err(Status::too_large(error.to_string())),
+        Ok(Err(RpcError::NotSent(_))) => Err(errors::not_leader()),
+        Ok(Err(RpcError::Lost(_))) | Err(_) => Err(outcome_unknown()),
     }
 }
 

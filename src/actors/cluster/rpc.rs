@@ -13,14 +13,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use futures::future::LocalBoxFuture;
+use futures::future::{Either, LocalBoxFuture};
 use kagero_env::frames::{
     ConnectionError, Inbox, Incompatibility, Outbox, SendError, probe_first_version,
 };
 use kagero_env::network::{Network, PeerRole};
+use kagero_protocol::commit::{Commit, Committed};
 pub use kagero_protocol::dial::RECONNECT_INTERVAL;
-use kagero_protocol::dial::{Connection, DialError, dial_any_role};
-use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener};
+use kagero_protocol::dial::{CallConnection, DialError, dial_for_calls};
+use kagero_protocol::retired;
+use kagero_protocol::wire::{self, Answer, Call, FromDialler, ToCaller};
 use kagero_resource::Status;
 use kagero_trust::ClusterSecret;
 use tokio::sync::oneshot;
@@ -48,6 +50,18 @@ pub struct RpcRequest {
     pub address: String,
     /// The request.
     pub call: Call,
+    /// The time after which the caller no longer needs the answer.
+    pub deadline: Instant,
+}
+
+/// Send transactions to the leader. Unlike an [`RpcRequest`], it also gives the leader's warning.
+#[derive(Message)]
+#[rtype(result = "Result<Committed, RpcError>")]
+pub struct CommitRequest {
+    /// The `host:port` at which the leader listens for other nodes.
+    pub address: String,
+    /// The transactions.
+    pub commit: Box<Commit>,
     /// The time after which the caller no longer needs the answer.
     pub deadline: Instant,
 }
@@ -96,7 +110,9 @@ impl From<SendError> for RpcError {
     }
 }
 
-type ReplySender = oneshot::Sender<Result<Answer, RpcError>>;
+/// An answer, with its warning.
+type Reply = Result<(Answer, Option<String>), RpcError>;
+type ReplySender = oneshot::Sender<Reply>;
 
 /// A call that is sent once the connection is open.
 struct QueuedCall {
@@ -199,8 +215,7 @@ pub struct RpcClient {
 struct Answered {
     address: String,
     attempt: u64,
-    id: u64,
-    answer: Result<Answer, Status>,
+    frame: wire::Answered,
 }
 
 /// A connection ended.
@@ -228,7 +243,7 @@ impl RpcClient {
     fn connect(&mut self, address: &str, attempt: u64, ctx: &mut Context<Self>) {
         let (network, address) = (self.network.clone(), address.to_owned());
         let connecting = async move {
-            let result = dial_any_role(network.as_ref(), &address, None).await;
+            let result = dial_for_calls(network.as_ref(), &address).await;
             let result = result.map_err(|error| match error {
                 DialError::Connection(ConnectionError::Incompatible(incompatibility)) => {
                     RpcError::incompatible(&address, &incompatibility)
@@ -278,7 +293,7 @@ impl RpcClient {
         &mut self,
         address: String,
         attempt: u64,
-        result: Result<(Connection, PeerRole), RpcError>,
+        result: Result<(CallConnection, PeerRole), RpcError>,
         ctx: &mut Context<Self>,
     ) {
         let first_id = self.last_call_id + 1;
@@ -351,15 +366,48 @@ impl Actor for RpcClient {
 impl Handler<RpcRequest> for RpcClient {
     type Result = LocalBoxFuture<'static, Result<Answer, RpcError>>;
 
-    fn handle(
+    fn handle(&mut self, request: RpcRequest, ctx: &mut Self::Context) -> Self::Result {
+        let reply = self.call(request, ctx);
+        Box::pin(async { Ok(reply.await?.0) })
+    }
+}
+
+impl Handler<CommitRequest> for RpcClient {
+    type Result = LocalBoxFuture<'static, Result<Committed, RpcError>>;
+
+    fn handle(&mut self, request: CommitRequest, ctx: &mut Self::Context) -> Self::Result {
+        let count = request.commit.transactions.len();
+        let request = RpcRequest {
+            address: request.address,
+            call: Call::Commit(request.commit),
+            deadline: request.deadline,
+        };
+        let reply = self.call(request, ctx);
+        Box::pin(async move {
+            match reply.await? {
+                (Answer::Committed(outcomes), warning) if outcomes.len() >= count => {
+                    let mut committed = Committed { outcomes, warning };
+                    retired::take_warning_from_outcomes(&mut committed, count);
+                    Ok(committed)
+                }
+                (other, _) => Err(RpcError::Refused(Status::internal(format!(
+                    "the leader sent an unexpected answer: {other:?}"
+                )))),
+            }
+        })
+    }
+}
+
+impl RpcClient {
+    fn call(
         &mut self,
         RpcRequest {
             address,
             call,
             deadline,
         }: RpcRequest,
-        ctx: &mut Self::Context,
-    ) -> Self::Result {
+        ctx: &mut Context<Self>,
+    ) -> impl Future<Output = Reply> + use<> {
         let (reply, answer) = oneshot::channel();
         self.drain_if_outdated(&address);
         let is_new = !self.channels.contains_key(&address);
@@ -375,7 +423,7 @@ impl Handler<RpcRequest> for RpcClient {
         channel.remove_abandoned_calls();
         if channel.in_flight.len() + channel.queued.len() >= CALLS_WAITING_MAX {
             let reason = format!("{CALLS_WAITING_MAX} calls wait for {address} already");
-            return Box::pin(async { Err(RpcError::NotSent(reason)) });
+            return Either::Left(std::future::ready(Err(RpcError::NotSent(reason))));
         }
         // Without TLS, a node of the first version closes the connection only after dialling has succeeded. Joining
         // nodes must tell it from a dead node.
@@ -391,7 +439,7 @@ impl Handler<RpcRequest> for RpcClient {
                 deadline,
             },
         );
-        Box::pin(async move {
+        Either::Right(async move {
             let answer = timeout_at(deadline, answer).await;
             if let (Ok(Ok(Err(RpcError::Lost(_)))), Some(network)) = (&answer, probe_network)
                 && let Some(incompatibility) = probe_first_version(&*network, &address).await
@@ -409,22 +457,20 @@ impl Handler<RpcRequest> for RpcClient {
 
 /// Passes each answer to the client actor, until the connection ends.
 async fn forward_answers(
-    mut inbox: Inbox<FromListener>,
+    mut inbox: Inbox<ToCaller>,
     address: String,
     attempt: u64,
     rpc_client: Addr<RpcClient>,
 ) {
     let error = loop {
         match inbox.next().await {
-            Some(Ok(FromListener::Answer { id, answer })) => {
+            Some(Ok(ToCaller::Answer(frame))) => {
                 rpc_client.do_send(Answered {
                     address: address.clone(),
                     attempt,
-                    id,
-                    answer,
+                    frame,
                 });
             }
-            Some(Ok(other)) => break RpcError::Lost(format!("unexpected frame {other:?}")),
             Some(Err(ConnectionError::Incompatible(incompatibility))) => {
                 break RpcError::incompatible(&address, &incompatibility);
             }
@@ -447,22 +493,21 @@ impl Handler<Answered> for RpcClient {
         Answered {
             address,
             attempt,
-            id,
-            answer,
+            frame,
         }: Answered,
         ctx: &mut Self::Context,
     ) {
         let Some(channel) = self.channel(&address, attempt) else {
             return;
         };
-        if let Some(reply) = channel.in_flight.remove(&id) {
-            let answer = answer.map_err(RpcError::Refused);
+        if let Some(reply) = channel.in_flight.remove(&frame.id) {
+            let answer = frame.answer.map_err(RpcError::Refused);
             let trusted = answer.and_then(|answer| {
                 let trusted = answer.trusted_part(&channel.peer_role);
                 trusted.ok_or_else(|| RpcError::Lost(format!("{address} sent an untrusted answer")))
             });
             // The caller's deadline may have passed.
-            let _ = reply.send(trusted);
+            let _ = reply.send(trusted.map(|answer| (answer, frame.warning)));
         } else if channel.peer_role != PeerRole::Member {
             // Disconnect. Otherwise a worker could send unrequested answers, and keep this thread busy decoding them.
             let error = RpcError::Lost("the node sent an answer that matches no call".to_owned());

@@ -37,7 +37,6 @@ pub use kagero_records::backups::{ANSWER, Answer, INTERVAL, KEEP, REQUEST, STATE
 use kagero_resource::cache::storage::{RESTORE_FROM, annotation};
 use kagero_resource::{PatchType, Reply, Request, ResourceName, Status, Verb, Writer};
 pub use restore::{Outcome, RestoreReport, RestoreRequest};
-pub use schedule::parse_interval;
 use serde::Deserialize;
 use serde_json::json;
 pub use service::{BackupList, Backups, SnapshotContent};

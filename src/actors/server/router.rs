@@ -28,7 +28,7 @@ use kagero_keeping::recovery::{GetRecoveryReport, RecoveryCoordinator};
 use kagero_keeping::registry::image_service::ImageService;
 use kagero_machine::worker::agent::NodeAgent;
 use kagero_machine::worker::session::{GetCurrentLeader, LeaderSession};
-use kagero_protocol::commit::{Commit, TAKES_WARNING, warning_outcome};
+use kagero_protocol::commit::{Commit, Committed};
 use kagero_protocol::errors;
 use kagero_protocol::wire::{Answer, Call, Contact, Identity};
 use kagero_raft::{ClusterId, PeerId};
@@ -89,20 +89,16 @@ fn bootstrap_error(refused: BootstrapRefused) -> Status {
     Status::new(code, reason, refused.to_string())
 }
 
-pub(super) async fn commit(peer: &Addr<RaftPeer>, commit: Commit) -> Result<Answer, Status> {
+pub(super) async fn commit(peer: &Addr<RaftPeer>, commit: Commit) -> Result<Committed, Status> {
     // If this node loses its leadership, it may learn the outcomes much later than the new leader. After the
     // timeout, the caller can ask the new leader.
     let limit = Duration::from_millis(COMMIT_TIMEOUT_MS);
-    let first = commit.transactions.first();
-    let takes_warning = first.is_some_and(|(id, _)| id.sequence & TAKES_WARNING != 0);
     let proposal = Propose::of(commit, WriteOrigin::Client);
     let outcomes = timeout(limit, peer.send(proposal)).await;
     let outcomes = outcomes.ok().and_then(Result::ok);
-    let mut outcomes = outcomes.ok_or_else(errors::outcome_unknown)?;
-    if takes_warning && let Ok(Some(warning)) = peer.send(GetWarning).await {
-        outcomes.push(Ok(warning_outcome(warning)));
-    }
-    Ok(Answer::Committed(outcomes))
+    let outcomes = outcomes.ok_or_else(errors::outcome_unknown)?;
+    let warning = peer.send(GetWarning).await.ok().flatten();
+    Ok(Committed { outcomes, warning })
 }
 
 impl PeerRouter {
@@ -149,7 +145,7 @@ impl PeerRouter {
                 };
                 self.join(admit, forward).await.map(Answer::Joined)
             }
-            Call::Commit(call) => commit(&self.peer, *call).await,
+            Call::Commit(call) => Ok(Answer::Committed(commit(&self.peer, *call).await?.outcomes)),
             Call::GetClusterStatus => {
                 let status = self.store_service.send(GetStatusIfLeading).await;
                 status.map_err(stopping)?.map(Answer::ClusterStatus)

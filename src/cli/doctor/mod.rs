@@ -31,10 +31,11 @@ use redact::Redactor;
 use report::{Finding, Report};
 use tokio::time::timeout;
 
+use super::invocation::Invocation;
 use super::run::RunArgs;
 use super::run::preview::Preview;
 use super::settings::SettingsError;
-use super::{Cli, EXIT_FAILED, EXIT_USAGE};
+use super::{EXIT_FAILED, EXIT_USAGE};
 
 pub(super) const EXAMPLES: &str = "Examples:
   sudo kagero doctor                  with the settings of the installed service, if there is one
@@ -93,7 +94,7 @@ impl DoctorArgs {
 /// For a command whose settings could not be parsed. A mistake in a file or a variable is a finding like any other.
 pub(super) fn execute_without_settings(arguments: &[OsString], error: SettingsError) -> ExitCode {
     let redactor = Redactor::new(None);
-    let only_flags = Cli::command().mut_subcommand("doctor", |doctor| {
+    let only_flags = Invocation::command().mut_subcommand("doctor", |doctor| {
         doctor.mut_args(|option| option.env(None))
     });
     let parsed = only_flags

@@ -6,17 +6,14 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::*;
-use crate::cli::{Command, settings};
+use crate::cli::invocation::{self, Invocation};
 
 fn options(flags: &str) -> RunArgs {
     let words = ["kagero", "run"]
         .into_iter()
         .chain(flags.split_whitespace());
-    match settings::parse(words.map(Into::into).collect())
-        .unwrap()
-        .command
-    {
-        Command::Run(options) => *options,
+    match invocation::parse(words.map(Into::into).collect()).unwrap() {
+        Invocation::Run(options) => *options,
         _ => panic!("another command"),
     }
 }

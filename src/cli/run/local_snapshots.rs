@@ -65,7 +65,7 @@ pub(super) struct StateArgs {
 }
 
 fn check_interval(text: &str) -> Result<String, String> {
-    kagero_keeping::backup::parse_interval(text).map(|_| text.to_owned())
+    kagero_records::claim_backups::parse_interval(text).map(|_| text.to_owned())
 }
 
 /// The open folder. No other process can open or reset it meanwhile.

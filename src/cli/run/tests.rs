@@ -1,15 +1,15 @@
 //! Tests for the parsing and validation of the arguments of `kagero run`.
 
 use super::*;
-use crate::cli::{Cli, Command};
+use crate::cli::invocation::Invocation;
 use clap::Parser;
 
 fn parse(flags: &str) -> Result<RunArgs, clap::Error> {
     let words = ["kagero", "run"]
         .into_iter()
         .chain(flags.split_whitespace());
-    match Cli::try_parse_from(words)?.command {
-        Command::Run(arguments) => Ok(*arguments),
+    match Invocation::try_parse_from(words)? {
+        Invocation::Run(arguments) => Ok(*arguments),
         other => panic!("expected the `run` command, got {other:?}"),
     }
 }

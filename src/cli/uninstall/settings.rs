@@ -13,9 +13,9 @@ use kagero_client::output::print_stderr;
 use kagero_env::runtime::RuntimeOptions;
 
 use crate::cli::identity::{Identity, record};
+use crate::cli::invocation::{self, Invocation};
 use crate::cli::reset::JOURNAL_FOLDER;
 use crate::cli::run::local_snapshots;
-use crate::cli::{Command, settings};
 
 pub(in crate::cli) const CONFIG_FILE: &str = "/etc/kagero/config.yaml";
 /// The environment file, which the systemd unit also reads.
@@ -93,7 +93,7 @@ pub(in crate::cli) fn default_node() -> anyhow::Result<RuntimeOptions> {
 }
 
 fn runtime_options_of(arguments: Vec<OsString>) -> anyhow::Result<RuntimeOptions> {
-    let Command::Run(run) = settings::parse(arguments)?.command else {
+    let Invocation::Run(run) = invocation::parse(arguments)? else {
         bail!("the arguments were not parsed as `kagero run`");
     };
     run.runtime_options(&Identity::of(&run)?.own.name)

@@ -107,9 +107,6 @@ pub(super) fn report(report: &RestoreReport, is_dry_run: bool) -> String {
     lines.push(format!(
         "{count} {restored}, {existing} existing and left alone."
     ));
-    if !report.restored.is_empty() && !is_dry_run {
-        lines.push("Pods may still be starting: `kagero status` shows what waits.".to_owned());
-    }
     if report.restored.is_empty() && report.failed.is_empty() {
         let hint = "Nothing of this snapshot is missing. To use an older one of `kagero backup list`, add --from ID.";
         lines.push(hint.to_owned());

@@ -15,20 +15,16 @@ use kagero_resource::cache::storage::{folder_node, phase, volume_name};
 use kagero_resource::request::names;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
 
 use super::{LIST_PATH, decode};
-use crate::client::{Client, ClientError, Patch};
-use crate::output::print_stderr;
+use crate::client::{Client, Patch};
 use crate::status::items;
+use crate::wait::{self, Deadline, not_yet};
 
 /// Each request has a connection of its own.
 const PARALLEL_REQUESTS_MAX: usize = 16;
-/// The pause between two looks at an answer is an eighth of the wait so far, within these bounds.
-const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
-const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
-/// After this time the command says what it waits for.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// The time for the state if the claims have used up all. One stuck claim must not cost the snapshot.
+const LATE_STATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result for one claim, or for the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -55,10 +51,11 @@ impl Saved {
     }
 }
 
-/// Backs up everything, and waits for at most `timeout` for the claims, and as long again for the state.
-pub async fn save(client: &Client, timeout: Duration) -> anyhow::Result<Vec<Saved>> {
+/// Backs up everything: first the claims, then the state.
+pub async fn save(client: &Client, deadline: Deadline) -> anyhow::Result<Vec<Saved>> {
     // This fails at once if the object store is missing or down.
-    decode::<BackupList>(client, client.get(LIST_PATH).await)?;
+    let list = deadline.bound("the object store is not listed", client.get(LIST_PATH));
+    decode::<BackupList>(client, list.await?)?;
     let claims = client.get("/api/v1/persistentvolumeclaims").await?;
     let mut requests = Vec::new();
     for claim in items(&claims) {
@@ -83,7 +80,7 @@ pub async fn save(client: &Client, timeout: Duration) -> anyhow::Result<Vec<Save
         .buffered(PARALLEL_REQUESTS_MAX)
         .collect()
         .await;
-    let (mut results, deadline) = (Vec::new(), Instant::now() + timeout);
+    let mut results = Vec::new();
     for (what, path, asked) in requested {
         let result = match asked {
             Some(Ok(())) => await_answer(client, &what, &path, deadline).await,
@@ -92,13 +89,24 @@ pub async fn save(client: &Client, timeout: Duration) -> anyhow::Result<Vec<Save
         };
         results.push(Saved::new(what, result));
     }
+    let deadline = if deadline.has_passed() {
+        Deadline::after(LATE_STATE_TIMEOUT)
+    } else {
+        deadline
+    };
+    results.push(save_state(client, deadline).await);
+    Ok(results)
+}
+
+/// Backs up only the state.
+pub async fn save_state(client: &Client, deadline: Deadline) -> Saved {
     let path = format!("/api/v1/namespaces/{STATE_NAMESPACE}");
     let state = async {
-        request(client, &path).await?;
-        await_answer(client, "the state", &path, Instant::now() + timeout).await
+        let asked = deadline.bound("no answer came", request(client, &path));
+        asked.await??;
+        await_answer(client, "the state", &path, deadline).await
     };
-    results.push(Saved::new("state".to_owned(), state.await));
-    Ok(results)
+    Saved::new("state".to_owned(), state.await)
 }
 
 async fn request(client: &Client, path: &str) -> anyhow::Result<()> {
@@ -113,27 +121,15 @@ async fn await_answer(
     client: &Client,
     what: &str,
     path: &str,
-    deadline: Instant,
+    deadline: Deadline,
 ) -> anyhow::Result<Answer> {
-    let start = Instant::now();
-    let mut speak_at = Some(start + SILENCE_MAX);
-    loop {
-        match poll(client, path).await {
-            Ok(Some(answer)) => return Ok(answer),
-            Ok(None) => {}
-            // The cluster elects a leader.
-            Err(error) if error.downcast_ref().and_then(ClientError::code) == Some(503) => {}
-            Err(error) => return Err(error),
-        }
-        anyhow::ensure!(
-            Instant::now() < deadline,
-            "no answer within --timeout; the backup may still be running, or its node has an older version"
-        );
-        if speak_at.take_if(|time| *time <= Instant::now()).is_some() {
-            print_stderr(format_args!("waiting for the backup of {what}"));
-        }
-        sleep((start.elapsed() / 8).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
-    }
+    wait::until(deadline, async || match poll(client, path).await? {
+        Some(answer) => Ok(answer),
+        None => not_yet(format!(
+            "no answer for {what}; its backup may still be running, or its node has an older version"
+        )),
+    })
+    .await
 }
 
 /// Reads an object's answer. Fails if the object is a claim that no node will answer for.

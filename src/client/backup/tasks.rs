@@ -2,40 +2,45 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use kagero_io::entropy::Entropy;
 use kagero_records::backup_tasks::{TASKS_PATH, Task, TaskCall, TaskNews};
 use kagero_records::backups::{BackupList, Outcome, RestoreReport, RestoreRequest};
 use kagero_records::claim_backups::{Access, Backup, Verified};
 use kagero_resource::request::names;
 use serde_json::{Value, from_value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::{LIST_PATH, RESTORE_PATH, decode, render, show};
+use super::{LIST_PATH, RESTORE_PATH, decode, render, restored, show};
 use crate::client::{Client, ClientError};
 use crate::output::{OutputFormat, print_stderr};
+use crate::wait::{Deadline, Unmet, Wait, not_yet};
 
 /// A member answers each call within seconds. Only one of release 617c2f7c restores all objects first.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// How long calls may miss the member that has the task, as behind a load balancer.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(30);
+/// The pause between calls is short, because the member holds each until it has news.
+const CALL_INTERVAL: Duration = Duration::from_millis(100);
+const UNDER_WAY: &str =
+    "the cluster is still at work, and goes on; `kagero status` shows what waits";
 
 /// Waits for a task, and returns its result. Prints its progress on standard error.
-pub async fn run(client: &Client, task: Task) -> anyhow::Result<Value> {
+pub async fn run(client: &Client, task: Task, deadline: Deadline) -> anyhow::Result<Value> {
     let client = client.clone().with_timeout(CALL_TIMEOUT);
     let mut call = TaskCall {
         id: names::uid(&mut Entropy::from_system()),
         start: Some(task),
     };
     let mut last_news = Instant::now();
-    loop {
+    let wait = Wait::new(deadline).every(CALL_INTERVAL).quietly();
+    wait.until(async || {
         let answer = client.post(TASKS_PATH, &json!(call)).await;
         let is_astray = answer
             .as_ref()
             .is_err_and(|error| matches!(error.code(), None | Some(410 | 503)));
         if is_astray && call.start.is_none() && last_news.elapsed() < SEARCH_TIME_MAX {
-            sleep(SEARCH_TIME_MAX / 100).await;
-            continue;
+            return not_yet("the member that has the task does not answer");
         }
         last_news = Instant::now();
         let is_unknown =
@@ -43,16 +48,17 @@ pub async fn run(client: &Client, task: Task) -> anyhow::Result<Value> {
         if let Some(Task::Restore(request)) = call.start.take()
             && is_unknown
         {
-            return Ok(json!(restore_by_older_member(&client, &request).await?));
+            let report = restore_by_older_member(&client, &request).await;
+            return Ok(json!(report.map_err(Unmet::Failed)?));
         }
-        let news: TaskNews = decode(&client, answer)?;
+        // A task that may have begun is not begun again.
+        let news: TaskNews = decode(&client, answer).map_err(Unmet::Failed)?;
         for line in news.progress {
             print_stderr(line.replace(char::is_control, " "));
         }
-        if let Some(result) = news.result {
-            return Ok(result);
-        }
-    }
+        news.result.map_or_else(|| not_yet(UNDER_WAY), Ok)
+    })
+    .await
 }
 
 async fn restore_by_older_member(
@@ -87,29 +93,21 @@ async fn restore_by_older_member(
 pub(super) async fn execute(
     client: &Client,
     task: Task,
-    timeout: Option<Duration>,
+    deadline: Deadline,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let running = Box::pin(run(client, task.clone()));
-    let result = tokio::time::timeout(timeout.unwrap_or(Duration::MAX), running)
-        .await
-        .ok();
-    let result = result.context(
-        "not done within --timeout; the cluster goes on, and `kagero status` shows what waits",
-    )??;
+    let result = run(client, task.clone(), deadline).await?;
     match task {
         Task::Restore(request) | Task::Refill { request, .. } => {
             let report: RestoreReport = from_value(result)?;
             show(output, &report, render::report(&report, request.dry_run))?;
-            let (count, id) = (report.failed.len(), &report.snapshot);
-            ensure!(
-                count == 0 || !id.is_empty(),
-                "the claim does not have its data"
-            );
-            ensure!(
-                count == 0,
-                "objects that are not restored: {count}; to go on, repeat this with --from {id}"
-            );
+            if request.dry_run {
+                restored::failures(&report).finish()?;
+            } else {
+                restored::outcome(client, &report, deadline)
+                    .await
+                    .finish()?;
+            }
         }
         Task::Discard { namespace, .. } => {
             let discarded: Vec<Backup> = from_value(result)?;

@@ -18,6 +18,7 @@ use crate::client::Client;
 use crate::cluster_choice::ClusterChoice;
 use crate::exec::{Exec, Output};
 use crate::output::{print, print_stderr};
+use crate::wait::{Timeout, UNLIMITED};
 
 /// The end of the command's `--help`.
 pub const EXAMPLES: &str = "Examples:
@@ -36,6 +37,8 @@ pub struct DiffArgs {
     /// Assume this value of the setting manifests-mode: folders or whole [default: the cluster's]
     #[arg(long, value_name = "MODE")]
     pub mode: Option<Mode>,
+    #[command(flatten)]
+    timeout: Timeout<UNLIMITED>,
     /// The cluster.
     #[command(flatten)]
     pub cluster: ClusterChoice,
@@ -54,6 +57,12 @@ struct Section {
 impl DiffArgs {
     /// Prints the changes. Fails if a folder would.
     pub async fn execute(self) -> anyhow::Result<()> {
+        let deadline = self.timeout.deadline();
+        let reason = "the comparison is not complete";
+        deadline.bound(reason, self.compare()).await?
+    }
+
+    async fn compare(self) -> anyhow::Result<()> {
         let checkout = check_out_folder(&self.folder)?;
         let client = self.cluster.client().await?;
         let before = match client.get(PATH).await {

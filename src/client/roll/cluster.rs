@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::client::{Client, Patch};
 use crate::status::items;
+use crate::wait::Deadline;
 use crate::{evict, gate};
 
 /// What the cluster's Node object says about a node.
@@ -48,16 +49,20 @@ pub(super) struct Cluster {
     /// The cluster's id when the command began.
     pub(super) id: String,
     pub(super) client: Client,
+    /// The whole command's. Without a limit, each step has its own.
+    pub(super) deadline: Deadline,
 }
 
 impl Cluster {
     /// Asks the cluster for its id.
-    pub(super) async fn connect(client: Client) -> anyhow::Result<Self> {
+    pub(super) async fn connect(client: Client, deadline: Deadline) -> anyhow::Result<Self> {
         let mut cluster = Self {
             id: String::new(),
             client,
+            deadline,
         };
-        cluster.id = cluster.status().await?.cluster_id;
+        let status = deadline.bound("no answer came", cluster.status()).await??;
+        cluster.id = status.cluster_id;
         Ok(cluster)
     }
 

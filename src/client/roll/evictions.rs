@@ -13,32 +13,32 @@ use super::interruptions::Interruptions;
 use crate::client::{Client, Patch};
 use crate::gate;
 use crate::output::print_stderr;
+use crate::wait::{self, Deadline, Unmet};
 
 pub(super) struct Evictions<'a> {
     client: &'a Client,
     node: &'a str,
+    deadline: Deadline,
     /// Whether this command may have cordoned the node. An operator's cordon stays.
     has_cordoned: bool,
 }
 
 impl<'a> Evictions<'a> {
-    pub(super) fn new(client: &'a Client, node: &'a str) -> Self {
+    pub(super) fn new(client: &'a Client, node: &'a str, deadline: Deadline) -> Self {
         Self {
             client,
             node,
+            deadline,
             has_cordoned: false,
         }
     }
 
     /// Returns when the gate lets the machine stop. However it ends, [`Self::uncordon`] must follow.
     pub(super) async fn run(&mut self, interruptions: &mut Interruptions) -> anyhow::Result<()> {
-        let mut is_exceeded = false;
-        let first_answer = gate::wait(HEAL_TIMEOUT, async || {
-            is_exceeded = self.exceeded_budget().await?.is_some();
-            Ok(())
+        let first_answer = wait::until(self.deadline.or_after(HEAL_TIMEOUT), async || {
+            Ok(self.exceeded_budget().await?)
         });
-        interruptions.race(first_answer).await?;
-        if is_exceeded {
+        if interruptions.race(first_answer).await?.is_some() {
             // Not interrupted, because the undoing could then overtake the request.
             self.cordon().await?;
             interruptions.race(self.evict_surplus()).await?;
@@ -67,17 +67,14 @@ impl<'a> Evictions<'a> {
         let pods = gate::pods_on(self.client, self.node).await?.into_iter();
         let pods = pods.filter_map(|pod| pod.metadata.namespace.zip(pod.metadata.name));
         let mut left: BTreeSet<_> = pods.collect();
-        let mut is_done = false;
-        while !is_done {
-            let step = gate::wait(HEAL_TIMEOUT, async || {
-                match self.exceeded_budget().await? {
-                    Some(budget) => self.evict_one(budget, &mut left).await?,
-                    None => is_done = true,
-                }
-                Ok(())
-            });
-            step.await?;
-        }
+        let mut evict_next = async || -> Result<bool, Unmet> {
+            let Some(budget) = self.exceeded_budget().await? else {
+                return Ok(false);
+            };
+            self.evict_one(budget, &mut left).await?;
+            Ok(true)
+        };
+        while wait::until(self.deadline.or_after(HEAL_TIMEOUT), &mut evict_next).await? {}
         Ok(())
     }
 
@@ -86,20 +83,28 @@ impl<'a> Evictions<'a> {
         &self,
         budget: Budget,
         left: &mut BTreeSet<(String, String)>,
-    ) -> anyhow::Result<()> {
+    ) -> Result<(), Unmet> {
         let mut pods = budget
             .pods
             .iter()
             .map(|pod| (budget.namespace.clone(), pod.clone()));
         let Some(pod) = pods.find(|pod| budget.allowed > 0 && left.contains(pod)) else {
             let error = anyhow::Error::new(Refusal::Budget(budget));
-            return Err(error.context(format!("{} cannot be drained", self.node)));
+            return Err(error
+                .context(format!("{} cannot be drained", self.node))
+                .into());
         };
         let (namespace, name) = &pod;
         let path = format!("/api/v1/namespaces/{namespace}/pods/{name}/eviction");
         let eviction =
             json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}});
-        self.client.post(&path, &eviction).await?;
+        match self.client.post(&path, &eviction).await {
+            // The pod has gone or changed since the gate saw it.
+            Err(error) if matches!(error.code(), Some(404 | 409)) => {
+                return Err(Unmet::passing(error));
+            }
+            answer => answer?,
+        };
         print_stderr(format_args!("{}: evicted {namespace}/{name}", self.node));
         left.remove(&pod);
         Ok(())

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use jiff::SignedDuration;
-use kagero_records::problems::{Overview, PATH, Problem};
+use kagero_records::problems::{Overview, PATH, Problem, Reason};
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
@@ -32,14 +32,10 @@ pub(crate) async fn about_backups(client: &Client) -> Vec<String> {
         Ok(overview) => overview,
         Err(why) => return vec![format!("it is not known whether backups fail: {why}")],
     };
-    let entries = [&overview.problems, &overview.pending, &overview.silenced];
-    let entries = entries
-        .into_iter()
-        .flatten()
-        .flat_map(Problem::with_effects);
-    entries
-        .filter(|it| matches!(&*it.reason, "BackupFailing" | "BackupOverdue"))
-        .map(|it| format!("{}: {}", it.summary, it.cause))
+    overview
+        .entries()
+        .filter(|(reason, _)| matches!(reason, Reason::BackupFailing | Reason::BackupOverdue))
+        .map(|(_, it)| format!("{}: {}", it.summary, it.cause))
         .collect()
 }
 

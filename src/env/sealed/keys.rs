@@ -45,7 +45,7 @@ pub async fn keep(
 }
 
 /// Adds all keys to which links lead from `keys`. The nearest come first, so an older key cannot displace one.
-pub(super) async fn with_former(
+pub async fn with_former(
     objects: &dyn Objects,
     mut keys: Vec<SealingKey>,
 ) -> Result<Vec<SealingKey>, ObjectsError> {

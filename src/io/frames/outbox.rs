@@ -112,6 +112,10 @@ impl<S> Outbox<S> {
 impl<S: Serialize> Outbox<S> {
     /// Queues a message. Never waits.
     pub fn send(&self, message: &S) -> Result<(), SendError> {
+        self.push(message)
+    }
+
+    fn push(&self, message: &impl Serialize) -> Result<(), SendError> {
         if self.is_closed() {
             return Err(SendError::Closed);
         }
@@ -123,8 +127,14 @@ impl<S: Serialize> Outbox<S> {
     /// Waits until no more than [`OUTBOX_READY_BYTES_MAX`] bytes are unsent, then queues a message. For senders that
     /// can wait but must not lose anything, such as a log stream.
     pub async fn send_when_ready(&self, message: &S) -> Result<(), SendError> {
+        self.send_successor(message).await
+    }
+
+    /// Like [`Self::send_when_ready`], for a message of the type that succeeds a released `S`.
+    #[doc(hidden)]
+    pub async fn send_successor(&self, message: &impl Serialize) -> Result<(), SendError> {
         self.shared.wait_until_drained().await;
-        self.send(message)
+        self.push(message)
     }
 }
 

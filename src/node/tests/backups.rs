@@ -4,6 +4,7 @@
 use kagero_client::backup::save::save;
 use kagero_client::backup::{CONTENT_PATH, LIST_PATH, RESTORE_PATH};
 use kagero_client::client::{Client, Patch};
+use kagero_client::wait::Deadline;
 use kagero_cluster::testing::host::retry_until_ok;
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
@@ -54,7 +55,11 @@ async fn create(client: &Client, path: &str, name: &str, mut object: Value) -> V
 }
 
 async fn save_state(client: &Client) -> String {
-    let state = save(client, MINUTE).await.unwrap().pop().unwrap();
+    let state = save(client, Deadline::after(MINUTE))
+        .await
+        .unwrap()
+        .pop()
+        .unwrap();
     assert_eq!(state.error, "");
     state.backup
 }
@@ -238,7 +243,7 @@ async fn a_stateful_set_is_not_restored_without_its_data_unless_the_operator_say
         sleep(MINUTE / 2).await;
         let events = client.get(&format!("{NAMESPACE}/events")).await.unwrap();
         assert_eq!(events.to_string().matches(expected).count(), 1, "{events}");
-        let saved = save(&client, MINUTE).await.unwrap();
+        let saved = save(&client, Deadline::after(MINUTE)).await.unwrap();
         assert!(saved[0].error.contains(expected), "{saved:?}");
     }
 }
@@ -268,11 +273,13 @@ async fn bad_days_are_named_and_an_idle_cluster_keeps_no_further_snapshots() {
     let error = error_of(&format!("snapshot={id}")).await;
     assert!(error.contains("cannot be read"), "{error}");
     bucket.broken.set(true);
-    let error = save(&client, MINUTE).await.unwrap_err();
+    let error = save(&client, Deadline::after(MINUTE)).await.unwrap_err();
     assert!(format!("{error:#}").contains("out of order"), "{error:#}");
 
     let without_store = Host::start(&net, alone(4), 4).await;
-    let error = save(&without_store.client(&net), MINUTE).await.unwrap_err();
+    let error = save(&without_store.client(&net), Deadline::after(MINUTE))
+        .await
+        .unwrap_err();
     assert!(
         format!("{error:#}").contains("`snapshots: URL`"),
         "{error:#}"

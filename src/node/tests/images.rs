@@ -5,6 +5,7 @@ use std::fs;
 use kagero_client::backup::RESTORE_PATH;
 use kagero_client::backup::save::save;
 use kagero_client::client::Client;
+use kagero_client::wait::Deadline;
 use kagero_cluster::testing::host::{env, eventually};
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
@@ -87,7 +88,11 @@ impl Site {
 
     /// The snapshot's id, and the error.
     async fn save(&self) -> (String, String) {
-        let state = save(&self.client, MINUTE).await.unwrap().pop().unwrap();
+        let state = save(&self.client, Deadline::after(MINUTE))
+            .await
+            .unwrap()
+            .pop()
+            .unwrap();
         (state.backup, state.error)
     }
 

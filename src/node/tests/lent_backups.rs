@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kagero_client::backup::save::save;
 use kagero_client::client::{Client, Patch};
+use kagero_client::wait::Deadline;
 use kagero_cluster::testing::host::{env, eventually};
 use kagero_env::entropy::Entropy;
 use kagero_env::network::PeerRole;
@@ -85,7 +86,7 @@ async fn save_and_restore(client: &Client, node: &str, disk: &MemoryDisk) -> Str
         .for_each(|data| "rows".clone_into(data));
     let hourly = json!({"metadata": {"annotations": {INTERVAL: "1h"}}});
     client.patch(CLAIM, Patch::Merge, &hourly).await.unwrap();
-    let saved = save(client, Duration::from_secs(60))
+    let saved = save(client, Deadline::after(Duration::from_secs(60)))
         .await
         .unwrap()
         .remove(0);

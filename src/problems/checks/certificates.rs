@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::networking::v1::{Ingress, IngressTLS};
-use kagero_records::problems::{Object, Site};
+use kagero_records::problems::{Object, Reason, Site};
 use kagero_records::traffic::RENEW_AT_ANNOTATION;
 use kagero_records::vitals::IngressEffect;
 use kagero_resource::ObjectKey;
@@ -22,7 +22,6 @@ use x509_cert::ext::pkix::name::GeneralName;
 use super::sites::{Reports, title};
 use crate::facts::Facts;
 use crate::finding::{Finding, minutes, object_of};
-use crate::reason::Reason;
 use crate::words::{kubectl, span};
 
 /// A certificate is a problem for the last quarter of its life, and at most this long. Renewals begin at a third.

@@ -6,7 +6,7 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kagero_csi::volumes::is_registered;
 use kagero_records::backup_tasks::ClaimData;
-use kagero_records::problems::{Object, Volume};
+use kagero_records::problems::{Object, Reason, Volume};
 use kagero_records::usage::Supply;
 use kagero_records::vitals::VolumeSpace;
 use kagero_records::volume_leases::FAILOVER_CONDITION;
@@ -19,7 +19,6 @@ use kagero_resource::cache::storage::{
 use super::machines::{AMPLE_BYTES, is_below};
 use crate::evidence::last_warning;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
-use crate::reason::Reason;
 use crate::words::{bytes, count, kubectl, span};
 
 const FREE_PERCENT_MIN: u64 = 10;

@@ -2,12 +2,11 @@
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
-use kagero_records::problems::{CLUSTER_KIND, Object};
+use kagero_records::problems::{CLUSTER_KIND, Object, Reason};
 use kagero_resource::cache::nodes::{is_ready, join_token};
 
 use crate::facts::Facts;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
-use crate::reason::Reason;
 use crate::words::{bytes, count, kubectl};
 
 const STATE_FILLING_PERCENT: u64 = 85;

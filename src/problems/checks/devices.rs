@@ -2,13 +2,12 @@
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kagero_records::devices::{DeviceTroubleKind, is_device_resource};
-use kagero_records::problems::Object;
+use kagero_records::problems::{Object, Reason};
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::pods::{node_name, other_requests};
 
 use crate::facts::Facts;
 use crate::finding::{Finding, Findings, minutes, object_of};
-use crate::reason::Reason;
 
 pub(super) fn check(findings: &mut Findings<'_>) {
     let facts = findings.facts;

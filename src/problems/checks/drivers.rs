@@ -4,13 +4,12 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kagero_csi::attachment::Attachment;
 use kagero_csi::report::Report;
 use kagero_csi::volumes::{DriverVolume, is_built_in, mounted_volumes};
-use kagero_records::problems::Object;
+use kagero_records::problems::{Object, Reason};
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::pods::node_name;
 use kagero_resource::{Cache, ObjectKey};
 
 use crate::finding::{Finding, Findings, minutes, object_of};
-use crate::reason::Reason;
 
 pub(super) fn check(findings: &mut Findings<'_>) {
     let cache = &findings.facts.cache;

@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::Node;
 use kagero_records::ledger::{LEDGER_NAME, LEDGER_NAMESPACE, Ledger};
 use kagero_records::machines::Power;
-use kagero_records::problems::Object;
+use kagero_records::problems::{Object, Reason};
 use kagero_resource::cache::nodes::is_ready;
 
 use crate::evidence::recent_warning;
 use crate::facts::Facts;
 use crate::finding::{Finding, Findings, minutes};
-use crate::reason::Reason;
 use crate::words::count;
 
 const BUDGET_LOW_SHARE: f64 = 0.9;

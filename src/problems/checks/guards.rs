@@ -3,13 +3,13 @@
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{Namespace, PodTemplateSpec, ReplicationController};
+use kagero_records::problems::Reason;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::{Cached, controller_of};
 use kagero_resource::forbids_probe_hosts;
 use serde_json::json;
 
 use crate::finding::{Finding, Findings, object_of};
-use crate::reason::Reason;
 use crate::words::kubectl;
 
 pub(super) fn check(findings: &mut Findings<'_>) {

@@ -4,14 +4,13 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{CronJob, Job, JobCondition};
 use k8s_openapi::api::core::v1::Pod;
-use kagero_records::problems::Object;
+use kagero_records::problems::{Object, Reason};
 use kagero_resource::cache::controller_of;
 use kagero_resource::cron::{Schedule, time_zone};
 
 use super::pods::{Census, Tally, containers, diagnose, ending};
 use crate::evidence::last_warning;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
-use crate::reason::Reason;
 use crate::words::{kubectl, span};
 
 /// A Job without `activeDeadlineSeconds` is overdue after this time, as for kubernetes-mixin.

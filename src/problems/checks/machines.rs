@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
 use kagero_records::machines::Power;
-use kagero_records::problems::Object;
+use kagero_records::problems::{Object, Reason};
 use kagero_records::usage::Supply;
 use kagero_records::vitals::Vitals;
 use kagero_resource::ObjectKey;
@@ -14,11 +14,10 @@ use kagero_resource::cache::nodes::{
 };
 use kagero_resource::cache::shutdown::shuts_down;
 
-use super::fleet;
+use super::{fleet, settings};
 use crate::evidence::recent_warning;
 use crate::facts::Facts;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
-use crate::reason::Reason;
 use crate::words::{bytes, count, kubectl, span};
 
 /// A cloud may have no Spot capacity for half an hour.
@@ -126,7 +125,7 @@ fn about(node: &Node, reason: Reason, what: &str) -> Finding {
     Finding::new(object, reason, summary)
 }
 
-fn away_since(node: &Node) -> Option<Timestamp> {
+pub(super) fn away_since(node: &Node) -> Option<Timestamp> {
     let created = time_of(node.metadata.creation_timestamp.as_ref());
     condition(node, "Ready").and_then(changed_at).or(created)
 }
@@ -388,6 +387,7 @@ fn unset(facts: &Facts, node: &Node, vitals: &Vitals) -> Option<Finding> {
     )
     .cause("other voters have it, and nothing is sent while this one leads")
     .remedy("give all nodes with the secret the same value, and restart them")
-    .patience(minutes(5));
+    .patience(minutes(5))
+    .because(Some(settings::id(setting)));
     Some(finding)
 }

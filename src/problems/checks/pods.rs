@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
-use kagero_records::problems::Object;
+use kagero_records::problems::{Object, Reason};
 use kagero_resource::cache::pods::{condition, node_name};
 use kagero_resource::cache::storage::claims_of;
 use kagero_resource::cache::{PodSummary, controller_of};
@@ -14,7 +14,6 @@ use kagero_resource::{Cache, ObjectKey};
 use super::{devices, drivers};
 use crate::evidence::last_warning;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
-use crate::reason::Reason;
 use crate::words::{count, kubectl};
 
 /// So many pods of one controller are looked at.

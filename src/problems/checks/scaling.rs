@@ -3,12 +3,11 @@
 use jiff::SignedDuration;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kagero_records::problems::Object;
+use kagero_records::problems::{Object, Reason};
 use kagero_resource::selector::Labels;
 
 use super::pods::owner_of;
 use crate::finding::{Finding, Findings, minutes, object_of};
-use crate::reason::Reason;
 use crate::words::{count, kubectl};
 
 /// As for kubernetes-mixin.

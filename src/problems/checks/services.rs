@@ -8,14 +8,13 @@ use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{PodTemplateSpec, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kagero_records::problems::{Backend, Object};
+use kagero_records::problems::{Backend, Object, Reason};
 use kagero_resource::cache::ports::{assignment, is_load_balancer};
 use kagero_resource::cache::{PodSummary, SERVICE_NAME_LABEL};
 use kagero_resource::{Cache, ObjectKey};
 
 use super::pods::owner_of;
 use crate::finding::{Finding, Findings, minutes, object_of};
-use crate::reason::Reason;
 use crate::words::kubectl;
 
 /// For so many Services the cause is sought among the pods of their namespace. So the time stays linear.

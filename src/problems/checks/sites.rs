@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass, IngressServiceBackend};
-use kagero_records::problems::{Backend, Object, Site};
+use kagero_records::problems::{Backend, Object, Reason, Site};
 use kagero_records::site_traffic::{Failure, Origin, SiteTraffic};
 use kagero_records::vitals::{IngressEffect, IngressTrouble};
 use kagero_resource::ObjectKey;
@@ -21,7 +21,6 @@ use super::services::{Endpoints, Outage, check_load_balancers};
 use crate::evidence::last_warning;
 use crate::facts::Facts;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
-use crate::reason::Reason;
 use crate::words::{count, kubectl};
 
 /// A site that has worked is a problem as soon as it is down. A new one has this time to come up.

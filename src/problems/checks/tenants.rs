@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Namespace;
-use kagero_records::problems::{Object, Severity};
+use kagero_records::problems::{Object, Reason, Severity};
 use kagero_records::tenants::{KEY_PREFIX, Phase, State, TenantObject};
 use kagero_resource::ObjectKey;
 
 use crate::finding::{Finding, Findings, minutes, object_of};
-use crate::reason::Reason;
 use crate::words::count;
 
 const TENANT_LABEL: &str = "kagero.dev/tenant";

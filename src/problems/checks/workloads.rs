@@ -3,14 +3,13 @@
 use jiff::SignedDuration;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
-use kagero_records::problems::Object;
+use kagero_records::problems::{Object, Reason};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::{Cached, controller_of};
 
 use super::pods::{Census, Tally, containers, diagnose, ending};
 use crate::evidence::last_warning;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
-use crate::reason::Reason;
 use crate::words::{count, kubectl};
 
 /// A StatefulSet or a DaemonSet replaces one pod at a time, and has no deadline of its own.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
 
-use clap::CommandFactory;
 use kagero::resource::validate::ingress::served::{Dialect, NGINX, TRAEFIK_SERVICE};
 use kagero::resource::validate::ingress::syntax::VARIABLES;
 
@@ -105,7 +104,7 @@ fn flag_tables(command: &clap::Command, parent_commands: &str) -> String {
 
 #[test]
 fn the_reference_lists_the_flags_of_the_program() {
-    let mut cli = kagero::cli::Cli::command();
+    let mut cli = kagero::cli::Cli::of_program();
     cli.build();
     let expected: String = cli
         .get_subcommands()

@@ -20,10 +20,11 @@ use kagero_cluster::raft::cluster_view::ClusterView;
 pub(super) use kagero_cluster::raft::peer::Outcomes;
 use kagero_cluster::raft::peer::Propose;
 use kagero_cluster::raft::state_quota::WriteOrigin;
-use kagero_protocol::commit::{Commit, ProposeError, TAKES_WARNING, take_warning};
+use kagero_cluster::rpc::CommitRequest;
+use kagero_protocol::commit::{Commit, Committed, ProposeError};
 use kagero_protocol::errors::{is_not_leader, is_outcome_unknown, no_leader, outcome_unknown};
 use kagero_protocol::parts::split_by_size;
-use kagero_protocol::wire::{Answer, Call};
+use kagero_protocol::retired::TAKES_WARNING;
 use kagero_raft::{PeerId, Rejected};
 use kagero_resource::Status;
 use kagero_store::{Operation, Outcome, ProposalId, Revision, Transaction};
@@ -31,7 +32,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::write::Committer;
-use super::{LeaderClient, LeaderLocation, deadline_in, unexpected_answer};
+use super::{LeaderClient, LeaderLocation, deadline_in, forwarded};
 
 /// The first sequence number in the ids of the transactions that a node sends to the leader. The Raft peer numbers its
 /// own proposals from 1, so the two ranges do not overlap.
@@ -197,16 +198,18 @@ impl LeaderClient {
     ) -> Result<Outcomes, Status> {
         let mut led_term = self.led_term.clone();
         let leader_changed = led_term.wait_for(|term| *term > commit.term);
-        let call = Call::Commit(Box::new(commit.clone()));
+        let request = CommitRequest {
+            address,
+            commit: Box::new(commit.clone()),
+            deadline,
+        };
         tokio::select! {
             biased;
-            answer = self.forward(address, call, deadline) => match answer? {
-                Answer::Committed(mut outcomes) if outcomes.len() >= commit.transactions.len() => {
-                    self.leaders_warning.replace(take_warning(&mut outcomes, commit.transactions.len()));
-                    Ok(outcomes)
-                }
-                other => Err(unexpected_answer(&other)),
-            },
+            result = self.rpc_client.send(request) => {
+                let Committed { outcomes, warning } = forwarded(result)?;
+                self.leaders_warning.replace(warning);
+                Ok(outcomes)
+            }
             Ok(_) = leader_changed => Err(outcome_unknown()),
         }
     }

@@ -3,12 +3,9 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_records::backups::{INTERVAL, KEEP};
-use kagero_records::claim_backups::interval_of;
+use kagero_records::claim_backups::{INTERVAL_MIN, interval_of, parse_interval};
 use kagero_resource::cache::storage::annotation;
 
-/// Each backup freezes the volume's pods.
-const INTERVAL_MIN: SignedDuration = SignedDuration::from_mins(1);
-const INTERVAL_MAX: SignedDuration = SignedDuration::from_hours(365 * 24);
 const KEEP_DEFAULT: usize = 24;
 /// Bounds the storage, and the length of listings.
 const KEEP_MAX: usize = 200;
@@ -54,16 +51,6 @@ impl Schedule {
         };
         !(-INTERVAL_MIN..delay).contains(&now.duration_since(since))
     }
-}
-
-/// Reads the time between two backups.
-pub fn parse_interval(text: &str) -> Result<SignedDuration, String> {
-    let days = text.strip_suffix('d').and_then(|n| n.parse::<u16>().ok());
-    let days = days.map(|days| SignedDuration::from_hours(i64::from(days) * 24));
-    let interval = days.or_else(|| text.parse().ok());
-    let interval = interval.filter(|interval| (INTERVAL_MIN..=INTERVAL_MAX).contains(interval));
-    interval
-        .ok_or_else(|| format!("{text:.40} is not a time from 1m to 365d, such as 30m, 6h or 1d"))
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use kagero_client::backup::save::save;
 use kagero_client::backup::{LIST_PATH, RESTORE_PATH, tasks};
+use kagero_client::wait::Deadline;
 use kagero_records::backup_tasks::CLAIMS_PATH;
 use kagero_records::backups::INTERVAL;
 
@@ -16,7 +17,7 @@ impl Machines {
         machines.create_claim(json!({INTERVAL: "1d"})).await;
         for text in texts {
             machines.write(text).await;
-            let saved = save(&machines.client(), SETTLE_TIME)
+            let saved = save(&machines.client(), Deadline::after(SETTLE_TIME))
                 .await
                 .unwrap()
                 .remove(0);
@@ -39,9 +40,13 @@ impl Machines {
     }
 
     async fn task(&self, task: Value) -> Value {
-        tasks::run(&self.client(), serde_json::from_value(task).unwrap())
-            .await
-            .unwrap()
+        tasks::run(
+            &self.client(),
+            serde_json::from_value(task).unwrap(),
+            Deadline::NEVER,
+        )
+        .await
+        .unwrap()
     }
 
     /// Runs a restore, and chooses the node of the claim's next folder in place of the scheduler.
@@ -234,11 +239,15 @@ async fn a_folder_displaces_the_backups_of_a_later_one_only_after_they_are_disca
         .create(&later, vec!["other rows".into()])
         .await
         .unwrap();
-    let saved = save(&machines.client(), SETTLE_TIME).await.unwrap();
+    let saved = save(&machines.client(), Deadline::after(SETTLE_TIME))
+        .await
+        .unwrap();
     assert!(saved[0].error.contains("say `discard`"), "{saved:?}");
     let discard = json!({"discard": {"namespace": "default", "claim": "db"}});
     assert_eq!(machines.task(discard).await, json!([later]));
-    let saved = save(&machines.client(), SETTLE_TIME).await.unwrap();
+    let saved = save(&machines.client(), Deadline::after(SETTLE_TIME))
+        .await
+        .unwrap();
     assert_eq!(saved[0].error, "");
     machines
         .replace_claim(json!({RESTORE_FROM: "newest"}))

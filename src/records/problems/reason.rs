@@ -20,9 +20,14 @@ macro_rules! reasons {
                 }
             }
 
+            /// `None` for a reason of a later release.
+            pub fn of_name(name: &str) -> Option<Self> {
+                Self::ALL.iter().copied().find(|it| it.name() == name)
+            }
+
             /// The part of an object that is wrong. An object has one finding for each part, so a reason that turns into
             /// another of its topic is still the same problem.
-            pub(crate) fn topic(self) -> &'static str {
+            pub fn topic(self) -> &'static str {
                 match self {
                     $($(Self::$name)|+ => $topic,)+
                 }
@@ -60,7 +65,7 @@ reasons! {
     "keeping": StateNotKept;
     "storage-drivers": StorageDriverFailing;
     "vitals": NodeUnmeasured;
-    "settings": NotifyUnset;
+    "settings": NotifyUnset, SettingDiffers, SettingCannotChange;
     "dns": DnsCommandFailing;
     "votes": VotesMissing;
     "store": StoreFailing;

@@ -1,0 +1,161 @@
+//! Tests which cluster each command chooses, and that a command that changes something names it first.
+//!
+//! Each script has a network and an `/etc` of its own. No server listens on port 2, the current context's, so the
+//! error shows which address was chosen.
+
+use std::fs;
+use std::process::Command;
+
+use crate::fixtures::dev::KAGERO;
+
+const KUBECONFIG: &str = "current-context: staging
+contexts: [{name: staging, context: {cluster: two}}, {name: other, context: {cluster: three}}]
+clusters:
+- {name: two, cluster: {server: 'http://127.0.0.1:2'}}
+- {name: three, cluster: {server: 'http://127.0.0.1:3'}}";
+const PRELUDE: &str = r#"
+ip link set lo up
+mount -t tmpfs none /etc
+kagero() { "$PROGRAM" "$@"; }
+kagero secret > secret
+start_node() {
+    "$PROGRAM" run --init --name n1 --machine-id m1 --cloud none --runtime process --run-dir "$PWD/run" --data-dir "$PWD/data" "$@" 2> log &
+    for _ in $(seq 600); do
+        kagero gate n1 --api 127.0.0.1:6443 "$@" > /dev/null 2>&1 && return
+        sleep 0.1
+    done
+    cat log
+    exit 1
+}
+"#;
+const STOPPING: [&str; 4] = ["evict n1", "gate n1", "roll true", "recover --dry-run"];
+const CHANGING: [&str; 8] = [
+    "evict n1",
+    "roll true",
+    "recover --yes",
+    "revoke user/a",
+    "backup save",
+    "backup restore",
+    "backup discard -n a",
+    "image push ./missing.tar",
+];
+const READING: [&str; 5] = [
+    "status",
+    "status --check",
+    "gate n1",
+    "backup list",
+    "backup restore --dry-run",
+];
+
+/// Returns all that the script has printed.
+fn run(script: &str) -> String {
+    let home = tempfile::tempdir().unwrap();
+    fs::create_dir(home.path().join(".kube")).unwrap();
+    fs::write(home.path().join(".kube/config"), KUBECONFIG).unwrap();
+    let output = Command::new("unshare")
+        .args(["--net", "--pid", "--mount-proc", "--kill-child"])
+        .args(["sh", "-ec", &format!("exec 2>&1\n{PRELUDE}{script}")])
+        .current_dir(&home)
+        .env_clear()
+        .env("PATH", std::env::var_os("PATH").unwrap())
+        .env("HOME", home.path())
+        .env("PROGRAM", KAGERO)
+        .output()
+        .unwrap();
+    assert!(output.stderr.is_empty(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[track_caller]
+fn assert_says(script: &str, expected: &str) {
+    let said = run(script);
+    assert!(said.contains(expected), "{script}: {said}");
+}
+
+#[test]
+fn a_command_that_changes_something_first_names_the_current_context() {
+    for command in CHANGING {
+        let said = run(&format!("kagero {command}"));
+        let first_line = said.lines().next();
+        assert_eq!(first_line, Some("cluster: staging (127.0.0.1:2)"), "{said}");
+    }
+    for command in READING {
+        let said = run(&format!("kagero {command}"));
+        assert!(said.contains("connect to 127.0.0.1:2:"), "{said}");
+        assert!(!said.contains("cluster: "), "{said}");
+    }
+}
+
+#[test]
+fn each_command_takes_each_spelling_and_a_flag_precedes_a_variable() {
+    let others = ["status", "revoke user/a", "backup list", "notify"];
+    for command in STOPPING.iter().chain(&others) {
+        for (variables, flags) in [
+            ("", "--server http://127.0.0.1:3"),
+            ("", "--api 127.0.0.1:3"),
+            ("KAGERO_SERVER=http://127.0.0.1:3", ""),
+            ("KAGERO_API=127.0.0.1:3", ""),
+            ("KAGERO_API=127.0.0.1:4", "--server http://127.0.0.1:3"),
+            ("KAGERO_SERVER=http://127.0.0.1:4", "--api 127.0.0.1:3"),
+            ("KAGERO_API=127.0.0.1:4", "--context other"),
+        ] {
+            let script = format!("{variables} $PROGRAM {command} {flags}");
+            assert_says(&script, "connect to 127.0.0.1:3:");
+        }
+        let both = format!("kagero {command} --server 127.0.0.1:3 --api 127.0.0.1:4");
+        assert_says(&both, "use only one of them");
+    }
+}
+
+#[test]
+fn on_a_node_the_commands_that_stop_nodes_leave_kubectls_cluster_alone() {
+    let configured = "mkdir /etc/kagero; touch /etc/kagero/config.yaml;";
+    for command in STOPPING {
+        for node in [configured, "export KAGERO_SECRET=secret;"] {
+            let script = format!("{node} kagero {command}");
+            assert_says(&script, "connect to 127.0.0.1:6443:");
+            assert_says(&(script + " --context other"), "connect to 127.0.0.1:3:");
+        }
+    }
+    for flags in ["", "--secret secret"] {
+        let script = format!("start_node {flags}; kagero evict n9");
+        assert_says(&script, "cluster: 127.0.0.1:6443\n");
+    }
+}
+
+/// Makes the context `shop.kagero` as `kagero up` leaves it, for the node of `start_node --secret secret`.
+const MANAGED: &str = r#"
+mkdir -p .config/kagero/shop
+cp secret .config/kagero/shop/
+echo '{"settings": {}, "environment": {}, "machines": [{"destination": "me@alias", "address": "127.0.0.1", "api": "127.0.0.1:6443"}]}' \
+    > .config/kagero/shop/cluster.json
+kagero kubeconfig --secret secret --server 127.0.0.1:6443 | sed -E 's/kagero-[0-9a-z]+$/shop.kagero/' > shop
+export KUBECONFIG=.kube/config:shop
+"#;
+
+#[test]
+fn the_commands_that_need_the_secret_take_that_of_the_chosen_context() {
+    for command in [
+        "kubeconfig",
+        "token a --nodes a",
+        "seal missing.yaml",
+        "secret rotate",
+    ] {
+        let script = format!("{MANAGED} kagero {command}");
+        assert_says(&script, "keeps no secret for the context staging");
+        assert_says(&(script + " --context shop.kagero"), "kagero/shop/secret");
+    }
+    let script = format!("{MANAGED} kagero secret rotate --context shop.kagero");
+    assert_says(&script, "cluster: shop.kagero (127.0.0.1:6443)");
+}
+
+#[test]
+fn roll_gives_its_command_the_destination_that_up_has_recorded() {
+    let roll = "kagero roll 'echo \"to $SSH\"; kill $PPID'";
+    let script = format!(
+        "{MANAGED} start_node --secret secret; {roll} --context shop.kagero || {roll} --secret secret"
+    );
+    let said = run(&script);
+    let told: Vec<_> = said.lines().filter(|it| it.starts_with("to ")).collect();
+    assert_eq!(told, ["to me@alias", "to 127.0.0.1"], "{said}");
+}
