@@ -1,15 +1,14 @@
 //! Tries a step on its machine without changing that: with the program that it will get, and the settings.
 
-use anyhow::{Context, bail, ensure};
-use kagero_client::addresses::{is_loopback, parse_api};
+use anyhow::{Context, ensure};
+use kagero_client::knock::Answer;
 use kagero_client::output::print_stderr;
 use serde::Deserialize;
 
-use crate::knock::{self, Answer};
-use crate::machine::{Facts, Machine, Process};
+use crate::knock;
+use crate::machine::{Facts, Machine};
 use crate::plan::Step;
-use crate::settings::{self, API_PORT, PEER_PORT};
-use crate::shell;
+use crate::settings::{API_PORT, PEER_PORT};
 
 /// With a fault in another of `doctor`'s checks, the node still works.
 const VITAL_CHECKS: [&str; 6] = [
@@ -33,26 +32,6 @@ struct Check {
     command: Option<String>,
 }
 
-/// Where the laptop reaches the machine's API: at the host that `ssh` uses, or at the node's own address.
-pub async fn api_address(facts: &Facts) -> anyhow::Result<String> {
-    let host = parse_api(&shell::host_of(&facts.destination).await?).ok();
-    let mut candidates: Vec<_> = host.filter(|it| !is_loopback(it)).into_iter().collect();
-    candidates.push(facts.at(API_PORT));
-    candidates.dedup();
-    for candidate in &candidates {
-        match knock::from_here(std::slice::from_ref(candidate)).await[0] {
-            Answer::Accepted => return Ok(candidate.clone()),
-            Answer::Refused if facts.process == Process::Absent => return Ok(candidate.clone()),
-            _ => {}
-        }
-    }
-    bail!(
-        "{}: this computer cannot reach {}. Open TCP {API_PORT} for it in the firewall",
-        facts.destination,
-        candidates.join(" or ")
-    )
-}
-
 /// The step's files must be staged. `program` is the path of the new one.
 pub async fn try_step(
     machine: &mut Machine,
@@ -61,12 +40,6 @@ pub async fn try_step(
     all: &[Facts],
 ) -> anyhow::Result<()> {
     let mut faults = try_ports(machine, step, program, all).await?;
-    let mut trial = step.settings.clone();
-    trial.insert("secret".to_owned(), "secret".into());
-    machine
-        .shell
-        .put("trial.yaml", settings::render(&trial).as_bytes())
-        .await?;
     let report: Report = serde_json::from_str(&machine.shell.run(DOCTOR, &[program]).await?)
         .context("reading doctor's report")?;
     for check in report

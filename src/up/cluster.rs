@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use k8s_openapi::api::core::v1::Node;
-use kagero_client::access::{Access, Credentials};
+use kagero_client::access::Credentials;
 use kagero_client::client::Client;
+use kagero_client::knock::Answer;
+use kagero_client::wait::{self, Deadline, Timeout, Unmet, not_yet};
 use kagero_client::{gate, status};
 use kagero_protocol::gate::Stop;
 use kagero_protocol::messages::ClusterStatus;
@@ -17,15 +19,41 @@ use serde::de::DeserializeOwned;
 
 use crate::home::Entry;
 use crate::install::INSTALLED_PROGRAM;
-use crate::knock::{self, Answer};
-use crate::machine::Machine;
-use crate::settings::API_PORT;
+use crate::knock;
+use crate::machine::{Facts, Machine};
+use crate::settings::{API_PORT, PEER_PORT};
 
+/// The default of `--timeout`. Volumes may have to be saved or restored, and many nodes restarted.
+pub const TIMEOUT_SECONDS: u64 = 3_600;
 /// How long a node may take to join, or the first backup to arrive.
-pub const PATIENCE: Duration = Duration::from_secs(150);
+const STEP_PATIENCE: Duration = Duration::from_secs(150);
 /// A member that has been silent for longer may be dead.
 const SILENT_MS_MAX: u64 = 10_000;
 const TUNNEL_PATIENCE: Duration = Duration::from_secs(20);
+
+/// How long a command waits. Without `--timeout`, a step that takes moments is given up long before the whole.
+#[derive(Clone, Copy)]
+pub struct Patience {
+    pub whole: Deadline,
+    is_chosen: bool,
+}
+
+impl Patience {
+    pub fn start(timeout: Timeout<TIMEOUT_SECONDS>) -> Self {
+        Self {
+            whole: timeout.deadline(),
+            is_chosen: timeout.given().is_some(),
+        }
+    }
+
+    pub fn step(self) -> Deadline {
+        if self.is_chosen {
+            self.whole
+        } else {
+            self.whole.at_most(STEP_PATIENCE)
+        }
+    }
+}
 
 pub struct Cluster {
     credentials: Credentials,
@@ -51,16 +79,16 @@ pub fn node_at(nodes: &[Node], address: IpAddr) -> Option<&Node> {
     there.max_by_key(|node| is_ready(node))
 }
 
-pub fn is_at(node: &Node, address: IpAddr) -> bool {
+fn is_at(node: &Node, address: IpAddr) -> bool {
     address_of(node, "InternalIP").and_then(|it| it.parse().ok()) == Some(address)
 }
 
-pub async fn delete_node(client: &Client, name: &str) -> anyhow::Result<()> {
+pub async fn delete_node(client: &Client, name: &str, patience: Patience) -> anyhow::Result<()> {
     let delete = async || match client.delete(&format!("/api/v1/nodes/{name}")).await {
         Err(error) if error.code() != Some(404) => Err(error.into()),
         _ => Ok(()),
     };
-    gate::wait(PATIENCE, delete).await
+    wait::until(patience.step(), delete).await
 }
 
 impl Cluster {
@@ -72,11 +100,7 @@ impl Cluster {
 
     /// A client that asks only this machine.
     pub fn client(&self, entry: &Entry) -> anyhow::Result<Client> {
-        Access {
-            address: entry.api.clone(),
-            credentials: Some(self.credentials.clone()),
-        }
-        .client()
+        entry.server.client(&self.credentials)
     }
 
     /// Whether the machine's node says that it has found no cluster.
@@ -86,16 +110,16 @@ impl Cluster {
     }
 
     /// Fails if machines that answer are in different clusters, which one secret allows, or if a living member is left out.
-    pub async fn check_unity(&self, entries: &[Entry]) -> anyhow::Result<()> {
+    pub async fn check_unity(&self, entries: &[Entry], machines: impl Iterator<Item = &Facts>) -> anyhow::Result<()> {
+        let addresses = machines.flat_map(|it| it.former_address.into_iter().chain([it.address]));
+        let named: Vec<_> = addresses.map(|it| SocketAddr::new(it, PEER_PORT).to_string()).collect();
         let mut first = None;
         for entry in entries {
             if let Ok(status) = status(&self.client(entry)?).await {
-                let is_named =
-                    |address: &str| entries.iter().any(|it| it.peer_address() == address);
                 if let Some(member) = status
                     .members
                     .iter()
-                    .find(|it| it.silent_ms < SILENT_MS_MAX && !is_named(&it.address))
+                    .find(|it| it.silent_ms < SILENT_MS_MAX && !named.contains(&it.address))
                 {
                     bail!(
                         "{}: its cluster also has {} at {}. Name that machine too",
@@ -117,18 +141,23 @@ impl Cluster {
     }
 
     /// Waits until the machine serves the API, and its node is ready and has its place. Returns that Node.
-    pub async fn wait_for(&self, entry: &Entry) -> anyhow::Result<Node> {
-        let (client, mut found) = (self.client(entry)?, None);
+    pub async fn wait_for(&self, entry: &Entry, patience: Patience) -> anyhow::Result<Node> {
+        let client = self.client(entry)?;
         let ask = async || {
-            let nodes = list(&client, "nodes").await?;
-            let node = node_at(&nodes, entry.address).context("its node has not joined")?;
-            ensure!(is_ready(node), "{} is not ready", name(node));
-            gate::check_return(
-                &gate::facts(&client, name(node), Stop::Process).await?,
-                name(node),
-            )?;
-            found = Some(node.clone());
-            Ok(())
+            let mut nodes: Vec<Node> = list(&client, "nodes").await?;
+            // A restored state may have a lost machine's Node at this address, and call it ready.
+            let mut members = status(&client).await?.members;
+            members.retain(|it| it.address == entry.peer_address());
+            nodes.retain(|node| members.is_empty() || members.iter().any(|it| it.name == name(node)));
+            let Some(node) = node_at(&nodes, entry.address) else {
+                return not_yet("its node has not joined");
+            };
+            if !is_ready(node) {
+                return not_yet(format!("{} is not ready", name(node)));
+            }
+            let facts = gate::facts(&client, name(node), Stop::Process).await?;
+            gate::check_return(&facts, name(node)).map_err(Unmet::passing)?;
+            Ok(node.clone())
         };
         let remedy = || {
             format!(
@@ -136,30 +165,22 @@ impl Cluster {
                 entry.destination
             )
         };
-        gate::wait(PATIENCE, ask).await.with_context(remedy)?;
-        Ok(found.expect("the wait ends with a Node"))
+        wait::until(patience.step(), ask).await.with_context(remedy)
     }
 }
 
-pub async fn wait_for_backup(client: &Client) -> anyhow::Result<()> {
-    let ask = async || {
-        let backup = status(client)
-            .await?
-            .snapshots
-            .context("the leader has no store for backups")?;
-        ensure!(
-            backup.problem.is_empty(),
-            "backups fail: {}",
-            backup.problem
-        );
-        ensure!(!backup.time.is_empty(), "the first backup is not complete");
-        Ok(())
+pub async fn wait_for_backup(client: &Client, patience: Patience) -> anyhow::Result<()> {
+    let ask = async || match status(client).await?.snapshots {
+        None => not_yet("the leader has no store for backups"),
+        Some(backup) if !backup.problem.is_empty() => not_yet(backup.problem),
+        Some(backup) if backup.time.is_empty() => not_yet("the first backup is not complete"),
+        Some(_) => Ok(()),
     };
-    gate::wait(PATIENCE, ask).await
+    wait::until(patience.step(), ask).await
 }
 
 /// Fails unless packets of the pods' network get from this machine to the other nodes. UDP ports cannot be tried earlier.
-pub async fn check_tunnels(machine: &mut Machine, others: &[&Node]) -> anyhow::Result<()> {
+pub async fn check_tunnels(machine: &mut Machine, others: &[&Node], patience: Patience) -> anyhow::Result<()> {
     let targets: Vec<_> = others
         .iter()
         .filter_map(|node| Some((name(node), gateway(node)?)))
@@ -176,14 +197,15 @@ pub async fn check_tunnels(machine: &mut Machine, others: &[&Node]) -> anyhow::R
             .zip(answers)
             .filter(|(_, answer)| *answer == Answer::Silence);
         let names: Vec<_> = silent.map(|((name, _), _)| *name).collect();
-        ensure!(
-            names.is_empty(),
+        if names.is_empty() {
+            return Ok(());
+        }
+        not_yet(format!(
             "its pods cannot reach those of {}. Open UDP 7443 and 7444 between the machines in the firewall",
             names.join(", ")
-        );
-        Ok(())
+        ))
     };
-    let outcome = gate::wait(TUNNEL_PATIENCE, ask).await;
+    let outcome = wait::until(patience.whole.at_most(TUNNEL_PATIENCE), ask).await;
     outcome.context(machine.facts.destination.clone())
 }
 

@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use clap::Args;
 use kagero_client::access::Credentials;
 use kagero_client::cluster_choice::ClusterChoice;
+use kagero_client::kubeconfig::{Contexts, Current};
+use kagero_client::ssh::Server;
 use kagero_client::output::print_stderr;
 use kagero_client::{kubeconfig, status, text_file};
 use kagero_trust::{ADMINS, ClusterSecret};
@@ -17,15 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::settings::{Environment, PEER_PORT, Settings};
 
-const CONTEXT_SUFFIX: &str = ".kagero";
+pub const CONTEXT_SUFFIX: &str = ".kagero";
 const KUBECONFIG_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3_600);
-
-#[derive(Args, Debug)]
-pub struct HomeChoice {
-    /// The cluster's name on this computer, if you have several
-    #[arg(long, value_name = "NAME", default_value = "default", value_parser = parse_name)]
-    name: String,
-}
 
 pub struct Home {
     pub name: String,
@@ -35,12 +29,15 @@ pub struct Home {
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     pub machines: Vec<Entry>,
-    /// What the machines had in common. It counts only when none has a node.
+    /// What the machines had in common. It counts only when none has a node, and the store overrules it.
     pub settings: Settings,
     pub environment: Environment,
     /// The addresses of the machines that were given up while no cluster answered, until `up` has made one again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<IpAddr>,
+    /// Whether `up` has begun to create the cluster, and has not yet made it the current one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -48,8 +45,9 @@ pub struct Entry {
     pub destination: String,
     /// Its node's address.
     pub address: IpAddr,
-    /// Where the laptop reaches its API.
-    pub api: String,
+    /// How the laptop reaches its API.
+    #[serde(flatten)]
+    pub server: Server,
 }
 
 impl Entry {
@@ -63,42 +61,23 @@ pub fn host(destination: &str) -> &str {
     destination.rsplit('@').next().unwrap_or_default()
 }
 
-fn parse_name(text: &str) -> Result<String, String> {
-    let is_valid = !text.is_empty()
-        && text
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
-    is_valid
-        .then(|| text.to_owned())
-        .ok_or_else(|| "expected letters, digits, - and _".to_owned())
+pub fn kubeconfig_path() -> anyhow::Result<PathBuf> {
+    kubeconfig::default_path().context("there is no home folder: set KUBECONFIG")
 }
 
-/// The secret's file and the APIs of the kubeconfig's current cluster, if `kagero up` manages that from here.
-pub fn current_cluster() -> Option<(PathBuf, Vec<String>)> {
-    let (context, servers) = kubeconfig::current_servers(&kubeconfig::default_path()?).ok()?;
-    let name = parse_name(context.strip_suffix(CONTEXT_SUFFIX)?).ok()?;
-    let path = HomeChoice { name }.home().ok()?.secret_path();
-    path.exists().then_some((path, servers))
-}
-
-impl HomeChoice {
-    pub fn home(&self) -> anyhow::Result<Home> {
+impl Home {
+    pub fn named(name: &str) -> anyhow::Result<Self> {
         let chosen = std::env::var_os("XDG_CONFIG_HOME")
             .map(PathBuf::from)
             .filter(|path| path.is_absolute());
         let root = chosen.or_else(|| Some(std::env::home_dir()?.join(".config")));
-        let folder = root
-            .context("there is no home folder: set HOME")?
-            .join("kagero")
-            .join(&self.name);
-        Ok(Home {
-            name: self.name.clone(),
-            folder,
+        let root = root.context("there is no home folder: set HOME")?;
+        Ok(Self {
+            name: name.to_owned(),
+            folder: root.join("kagero").join(name),
         })
     }
-}
 
-impl Home {
     pub fn secret_path(&self) -> PathBuf {
         self.folder.join("secret")
     }
@@ -158,34 +137,38 @@ impl Home {
         }
     }
 
-    /// Makes the cluster kubectl's current one, with a login that works.
+    /// Gives the cluster its contexts, with a login that works. Only a new cluster replaces another as the current one.
     pub async fn provide_kubeconfig(
         &self,
         secret: &ClusterSecret,
-        machines: &[Entry],
+        record: &Record,
     ) -> anyhow::Result<()> {
-        let path = kubeconfig::default_path().context("there is no home folder: set KUBECONFIG")?;
-        let servers: Vec<_> = machines.iter().map(|it| it.api.as_str()).collect();
+        let (path, name) = (kubeconfig_path()?, self.context());
+        let servers: Vec<_> = record.machines.iter().map(|it| it.server.clone()).collect();
         let log_in = async || anyhow::Ok(self.choice().client().await?.get(status::PATH).await?);
-        let is_current = path.exists() && {
-            let (context, written) = kubeconfig::current_servers(&path)?;
-            context == self.context() && written == servers
-        };
-        if is_current && log_in().await.is_ok() {
+        let before = kubeconfig::current_name(&path)?;
+        let switches = before.as_ref().is_none_or(|it| record.is_new && *it != name);
+        // A context through ssh has this program's path, which may have changed.
+        let is_written = servers.iter().all(|it| it.ssh.is_none())
+            && kubeconfig::servers_of(&path, &name)? == servers;
+        if is_written && !switches && log_in().await.is_ok() {
             return Ok(());
         }
         let user = Credentials::new_administrator_name();
-        let credentials =
-            Credentials::issue(secret, &user, &[ADMINS.to_owned()], KUBECONFIG_VALIDITY)?;
-        kubeconfig::replace_with_spares(&path, &self.context(), &servers, &credentials)?;
+        let contexts = Contexts {
+            name: &name,
+            servers: &servers,
+            credentials: &Credentials::issue(secret, &user, &[ADMINS.to_owned()], KUBECONFIG_VALIDITY)?,
+            folder: &self.folder,
+        };
+        let current = if switches { Current::Switch } else { Current::Keep };
+        kubeconfig::install(&path, &contexts, current)?;
         log_in()
             .await
             .with_context(|| format!("trying {}", path.display()))?;
-        print_stderr(format_args!(
-            "{}: the current context is {}",
-            path.display(),
-            self.context()
-        ));
+        if switches {
+            print_stderr(format_args!("{}: the current context is {name}", path.display()));
+        }
         Ok(())
     }
 }

@@ -9,15 +9,18 @@ use crate::programs::Program;
 use crate::settings;
 
 pub const INSTALLED_PROGRAM: &str = "/usr/local/bin/kagero";
+const STAGED_PROGRAM: &str = "./kagero";
 const INSTALLER: &str = include_str!("../../deploy/install.sh");
 
-/// `$1` is `--restart` or `--no-start`, and `$2` says whether the variables change. The mark comes first: from then on, the
-/// next run knows that the process may be older than its files.
+/// `$1` is `--restart` or `--no-start`, `$2` says whether the variables change, and `$3` whether a restore is unfinished. The
+/// marks come first: from then on, the next run knows that the process may be older than its files.
 const INSTALL: &str = r#"if [ "$1" = --restart ] && systemctl is-active --quiet kagero; then
   systemctl show --value -p InvocationID kagero >/run/kagero/stale-process
 fi
+mkdir -p -m 0700 /etc/kagero
+if [ "$3" = true ]; then touch /etc/kagero/restoring; else rm -f /etc/kagero/restoring; fi
+sync /etc/kagero
 if [ "$2" = true ]; then
-  mkdir -p -m 0700 /etc/kagero
   install -m 0600 environment /etc/kagero/environment.new
   sync /etc/kagero/environment.new
   mv /etc/kagero/environment.new /etc/kagero/environment
@@ -25,7 +28,8 @@ if [ "$2" = true ]; then
 fi
 sh install.sh --config config.yaml --no-doctor "$1" || { journalctl -u kagero -n 5 --no-pager -o cat; exit 1; }"#;
 
-/// Copies all that the step needs into the shell's own folder. Returns the path of the program.
+/// Copies all that the step needs into the shell's own folder, where `trial.yaml` has its settings with the
+/// secret in that folder. Returns the path of the program.
 pub async fn stage(
     machine: &mut Machine,
     step: &Step,
@@ -36,8 +40,15 @@ pub async fn stage(
     let shell = &mut machine.shell;
     shell.put("kagero.service", UNIT.as_bytes()).await?;
     shell.put("secret", secret.as_bytes()).await?;
+    let mut trial = step.settings.clone();
+    trial.insert("secret".to_owned(), "secret".into());
+    let trial = settings::render(&trial);
+    shell.put("trial.yaml", trial.as_bytes()).await?;
     if machine.facts.program == program.sum {
         return Ok(INSTALLED_PROGRAM);
+    }
+    if machine.has_program {
+        return Ok(STAGED_PROGRAM);
     }
     print_stderr(format_args!(
         "{}: sending the program ({} MB)",
@@ -52,11 +63,19 @@ pub async fn stage(
     );
     let trial = shell.run("chmod 755 kagero; ./kagero version", &[]).await;
     trial.context("the program does not run there. Use a release's archive, with --programs")?;
-    Ok("./kagero")
+    machine.has_program = true;
+    Ok(STAGED_PROGRAM)
 }
 
-/// All that [`Action::Rewrite`] needs.
-pub async fn stage_settings(machine: &mut Machine, step: &Step) -> anyhow::Result<()> {
+/// Gives the machine the step's files once more, and leaves its process alone.
+pub async fn rewrite(machine: &mut Machine, step: &mut Step) -> anyhow::Result<()> {
+    step.action = Action::Rewrite;
+    let staged = stage_settings(machine, step).await;
+    staged.context(machine.facts.destination.clone())?;
+    carry_out(machine, step).await
+}
+
+async fn stage_settings(machine: &mut Machine, step: &Step) -> anyhow::Result<()> {
     let shell = &mut machine.shell;
     shell.put("install.sh", INSTALLER.as_bytes()).await?;
     shell
@@ -83,7 +102,7 @@ pub async fn carry_out(machine: &mut Machine, step: &Step) -> anyhow::Result<()>
     let has_new_variables = (step.environment != machine.facts.environment).to_string();
     machine
         .shell
-        .change(INSTALL, &[flag, &has_new_variables])
+        .change(INSTALL, &[flag, &has_new_variables, &step.is_restoring.to_string()])
         .await
         .context(destination.clone())?;
     Ok(())

@@ -1,26 +1,35 @@
 //! `kagero up` and `kagero remove`: make servers a cluster, and change it, through the user's own `ssh`.
 //!
-//! `up` reads all machines (`machine`), decides (`plan`), tries the plan on each (`checks`), and only then changes them
-//! (`install`). Each run decides from what the machines have, so the next one finishes a run that was cut off. The
-//! laptop keeps only the secret, the list of machines, and settings for the day on which all of them are empty (`home`).
+//! `up` reads all machines (`logins`, `machine`) and, if none has had a cluster, the `store`. It decides (`network`, `plan`),
+//! tries the plan on each machine (`checks`), and only then changes them (`change`, `install`, `restore`). Each run decides
+//! from what the machines and the store have, so the next one finishes a run that was cut off, on any computer. The laptop
+//! keeps the secret, the list of machines, and settings for the day on which all of them are empty (`home`).
 
+mod change;
 mod checks;
+mod choice;
 mod cluster;
 mod command;
 mod home;
 mod install;
 mod knock;
+mod logins;
 mod machine;
+mod network;
 mod plan;
+mod prepare;
 mod programs;
 mod remove;
 mod report;
+mod restore;
 mod settings;
 mod shell;
+mod store;
 mod volumes;
+mod wishes;
 
+pub use choice::{Managed, cluster_of};
 pub use command::{UP_EXAMPLES, UpArgs};
-pub use home::current_cluster;
 pub use remove::{REMOVE_EXAMPLES, RemoveArgs};
 
 /// One error for all machines that have failed, so that the user can mend them together.

@@ -5,15 +5,21 @@ use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, bail, ensure};
 
+use crate::network::{Family, Links};
 use crate::settings::{self, API_PORT, Environment, SECRET_PATH, Settings};
 use crate::shell::Shell;
 
 const CONFIG_PATH: &str = "/etc/kagero/config.yaml";
 const ENVIRONMENT_PATH: &str = "/etc/kagero/environment";
+/// Prints `yes` if a node has been in a cluster here. `$1` is its data directory. The first releases keep no identity.
+const REMEMBERS: &str = r#"if grep -qsE '"cluster": *"' /etc/kagero/node_identity.json /var/lib/kagero/node_identity.json ||
+  [ -n "$(find /var/lib/kagero/*/state/snapshots "$1/state/snapshots" -type f 2>/dev/null)" ]; then printf yes; fi"#;
 
 pub struct Machine {
     pub shell: Shell,
     pub facts: Facts,
+    /// Whether this run has sent its program.
+    pub has_program: bool,
 }
 
 /// What a machine was like before this run changed it. It has secrets, so it is never printed.
@@ -23,6 +29,9 @@ pub struct Facts {
     pub destination: String,
     /// Where other nodes reach it.
     pub address: IpAddr,
+    /// Its node's address, if the machine has lost that.
+    pub former_address: Option<IpAddr>,
+    pub links: Links,
     pub host_name: String,
     /// The same for two destinations that lead to one machine.
     pub boot: String,
@@ -39,6 +48,10 @@ pub struct Facts {
     pub settings: Option<Settings>,
     pub environment: Environment,
     pub secret: Option<String>,
+    /// Whether its node has been in a cluster.
+    pub remembers: bool,
+    /// Whether it has the mark of a restore that `up` has not finished.
+    pub is_restoring: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,31 +68,35 @@ impl Machine {
         let connect = async {
             let mut shell = Shell::open(destination).await?;
             let facts = survey(&mut shell, destination).await?;
-            anyhow::Ok(Self { shell, facts })
+            anyhow::Ok(Self { shell, facts, has_program: false })
         };
         connect.await.context(destination.to_owned())
     }
 
     /// The folders of volumes on its disk, also those that the cluster does not know.
     pub async fn volume_folders(&mut self) -> anyhow::Result<Vec<String>> {
-        let own = self
-            .facts
-            .settings
-            .as_ref()
-            .and_then(|it| settings::text(it, "data-dir"));
         let script = r#"for it in /var/lib/kagero/*/storage/*/ "$1"/storage/*/; do [ ! -d "$it" ] || echo "$it"; done | sort -u"#;
         let text = self
             .shell
-            .run(script, &[own.unwrap_or("/var/lib/kagero")])
+            .run(script, &[data_dir(self.facts.settings.as_ref())])
             .await?;
         Ok(text.lines().map(str::to_owned).collect())
     }
 }
 
 impl Facts {
+    pub fn is_running(&self) -> bool {
+        self.process != Process::Absent
+    }
+
     pub fn at(&self, port: u16) -> String {
         SocketAddr::new(self.address, port).to_string()
     }
+}
+
+fn data_dir(settings: Option<&Settings>) -> &str {
+    let own = settings.and_then(|it| settings::text(it, "data-dir"));
+    own.unwrap_or("/var/lib/kagero")
 }
 
 async fn survey(shell: &mut Shell, destination: &str) -> anyhow::Result<Facts> {
@@ -112,16 +129,27 @@ async fn survey(shell: &mut Shell, destination: &str) -> anyhow::Result<Facts> {
         fact("user").is_empty(),
         "its node runs without root, {by_hand}"
     );
+    let routes = [("route4", Family::V4), ("route6", Family::V6)].into_iter();
+    let links = Links {
+        arrival: addresses(&shell.arrival).pop(),
+        addresses: addresses(fact("addresses")),
+        ways_out: routes.filter(|(name, _)| fact(name) == "yes").map(|(_, it)| it).collect(),
+    };
+    let remembers = shell.run(REMEMBERS, &[data_dir(settings.as_ref())]).await?;
     let address = match &settings {
         Some(settings) => {
             installed_address(settings).map_err(|why| anyhow::anyhow!("{why}, {by_hand}"))?
         }
-        None => own_address(&shell.arrival, fact("addresses"))
+        None => links.all().next()
             .context("it has no address but loopback")?,
     };
     Ok(Facts {
         destination: destination.to_owned(),
         address,
+        former_address: None,
+        links,
+        remembers: remembers == "yes",
+        is_restoring: settings.is_some() && fact("restoring") == "yes",
         host_name: fact("host").to_owned(),
         boot: fact("boot").to_owned(),
         architecture,
@@ -162,11 +190,35 @@ fn installed_address(settings: &Settings) -> Result<IpAddr, String> {
     }
 }
 
-/// Behind a cloud's router, `arrival` is the private address. Through a tunnel, it is loopback.
-fn own_address(arrival: &str, all: &str) -> Option<IpAddr> {
-    let texts = std::iter::once(arrival).chain(all.split_whitespace());
-    let addresses = texts.filter_map(|text| text.parse::<IpAddr>().ok());
-    addresses
-        .map(|ip| ip.to_canonical())
-        .find(|ip| !ip.is_loopback())
+/// The addresses in a list of words, except loopback.
+fn addresses(text: &str) -> Vec<IpAddr> {
+    let all = text.split_whitespace().filter_map(|it| it.parse().ok());
+    all.map(|ip: IpAddr| ip.to_canonical())
+        .filter(|ip| !ip.is_loopback())
+        .collect()
+}
+
+#[cfg(test)]
+impl Facts {
+    /// A machine without a node, at 10.0.0.`number`.
+    pub fn empty(number: u8) -> Self {
+        Self {
+            destination: format!("root@m{number}"),
+            address: [10, 0, 0, number].into(),
+            former_address: None,
+            links: Links::default(),
+            host_name: format!("m{number}"),
+            boot: number.to_string(),
+            architecture: "amd64",
+            program: String::new(),
+            unit: String::new(),
+            version: String::new(),
+            process: Process::Absent,
+            settings: None,
+            environment: Environment::new(),
+            secret: None,
+            remembers: false,
+            is_restoring: false,
+        }
+    }
 }

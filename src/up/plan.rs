@@ -3,32 +3,50 @@
 use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
+use kagero_settings::Scope;
 use serde_json::Value;
 
 use crate::home::Record;
 use crate::machine::{Facts, Process};
-use crate::programs::{VERSION, sha256};
+use crate::programs::{Sums, VERSION, sha256};
 use crate::settings::{
-    self, API_PORT, Environment, INIT, PEER_PORT, PERSONAL_KEYS, RESERVED_KEYS, SECRET_PATH,
-    Settings,
+    self, API_PORT, Environment, INIT, PEER_PORT, SECRET_PATH, Settings, VOLUME_INTERVAL,
 };
+use crate::wishes::Wishes;
 
 pub const UNIT: &str = include_str!("../../deploy/kagero.service");
 const SEEDS_WANTED: usize = 3;
+/// How often `--backups` saves volumes, unless the cluster has that setting.
+const VOLUME_INTERVAL_DEFAULT: &str = "6h";
 
-/// What the command line asks for. An empty value removes its setting or variable.
-#[derive(Default)]
-pub struct Wishes {
-    pub settings: BTreeMap<String, String>,
+/// What the cluster is made from.
+pub struct Origin {
+    pub phase: Phase,
+    /// What a machine without a node gets.
+    pub settings: Settings,
     pub environment: Environment,
-    /// The SHA-256 of each architecture's program.
-    pub programs: BTreeMap<&'static str, String>,
+    /// The settings with which the cluster has run, on each machine or in its backup. Empty if there are none to keep to.
+    pub established: Vec<Settings>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// No machine has had a cluster.
+    New,
+    /// The machines have the cluster, even if it does not run now.
+    Existing,
+    /// The cluster comes back from its store, and does not serve yet. One machine gets `init`.
+    Returning,
+    /// Its state is back, and its volumes are next.
+    Filling,
 }
 
 pub struct Step {
     pub action: Action,
     pub settings: Settings,
     pub environment: Environment,
+    /// Whether the machine gets the mark of an unfinished restore.
+    pub is_restoring: bool,
     /// What differs, in words without a secret.
     pub changes: Vec<String>,
 }
@@ -42,10 +60,47 @@ pub enum Action {
     Restart,
 }
 
+impl Phase {
+    pub fn is_restoring(self) -> bool {
+        matches!(self, Self::Returning | Self::Filling)
+    }
+}
+
+impl Origin {
+    /// What the machines say. The laptop's record counts only if none has a node.
+    pub fn of(machines: &[Facts], record: &Record, is_serving: bool) -> Self {
+        let exists = is_serving || machines.iter().any(|it| it.remembers);
+        let phase = match (exists, machines.iter().any(|it| it.is_restoring)) {
+            (false, _) => Phase::New,
+            (true, false) => Phase::Existing,
+            (true, true) if is_serving => Phase::Filling,
+            (true, true) => Phase::Returning,
+        };
+        let installed = machines.iter().filter(|it| it.settings.is_some());
+        let own = installed.clone().filter_map(|it| it.settings.as_ref());
+        let (settings, environment) = if own.clone().next().is_some() {
+            let environment = agreed(installed.map(|it| &it.environment));
+            (inherited(agreed(own.clone())), environment)
+        } else {
+            (record.settings.clone(), record.environment.clone())
+        };
+        Self {
+            phase,
+            settings,
+            environment,
+            established: own.filter(|_| exists).cloned().collect(),
+        }
+    }
+}
+
+pub fn is_same_secret(one: &str, other: &str) -> bool {
+    one.split_whitespace().eq(other.split_whitespace())
+}
+
 /// The secret that the laptop and the machines agree on; `None` if none has one.
 pub fn secret<'a>(
     own: Option<&'a str>,
-    machines: &[&'a Facts],
+    machines: &'a [Facts],
     name: &str,
 ) -> anyhow::Result<Option<&'a str>> {
     let held = machines
@@ -55,7 +110,7 @@ pub fn secret<'a>(
         return Ok(None);
     };
     let is_other =
-        |(_, secret): &(_, &str)| !secret.split_whitespace().eq(chosen.split_whitespace());
+        |(_, secret): &(_, &str)| !is_same_secret(secret, chosen);
     crate::all(held.filter(is_other).map(|(destination, _)| -> anyhow::Result<()> {
         bail!(
             "{destination}: it belongs to another cluster than `{name}`, because its secret differs. Choose another --name, \
@@ -66,10 +121,20 @@ pub fn secret<'a>(
 }
 
 /// A step for each machine.
-pub fn steps(machines: &[&Facts], record: &Record, wishes: &Wishes) -> anyhow::Result<Vec<Step>> {
-    let (shared_settings, shared_environment) = shared(machines, record);
-    let seeds = seeds(machines, None);
-    let step = |facts: &&Facts| {
+pub fn steps(
+    machines: &[Facts],
+    origin: &Origin,
+    wishes: &Wishes,
+    programs: &Sums,
+) -> anyhow::Result<Vec<Step>> {
+    check_fixed(&origin.established, wishes)?;
+    let founder = (origin.phase == Phase::Returning).then(|| founder(machines));
+    let seeds = match founder {
+        // Earlier seeds may be lost, and the founder would wait for them.
+        Some(founder) => filled(vec![founder.at(PEER_PORT)], machines),
+        None => seeds(machines, None),
+    };
+    let step = |facts: &Facts| {
         let numbers = |version: &str| {
             version
                 .split('.')
@@ -85,28 +150,56 @@ pub fn steps(machines: &[&Facts], record: &Record, wishes: &Wishes) -> anyhow::R
         let (mut settings, mut environment) = match &facts.settings {
             Some(own) => (own.clone(), facts.environment.clone()),
             None => (
-                first_settings(facts, machines, &shared_settings),
-                shared_environment.clone(),
+                first_settings(facts, machines, &origin.settings),
+                origin.environment.clone(),
             ),
         };
         // Variables may have been put there ahead of the node.
         environment.extend(facts.environment.clone());
         settings.insert("seeds".to_owned(), seeds.clone().into());
+        if facts.settings.is_none() || facts.former_address.is_some() {
+            let own = [("listen", PEER_PORT), ("api", API_PORT)];
+            settings.extend(own.map(|(key, port)| (key.to_owned(), facts.at(port).into())));
+        }
+        if wishes.saves_volumes {
+            let interval = settings.entry(VOLUME_INTERVAL.to_owned());
+            interval.or_insert_with(|| VOLUME_INTERVAL_DEFAULT.into());
+        }
         grant(&mut settings, &wishes.settings);
         grant(&mut environment, &wishes.environment);
         // The store's owner is gone, which new seeds cannot know.
-        let is_heir = !record.lost.is_empty() && machines.iter().all(|it| it.settings.is_none());
-        if is_heir && facts.address == machines[0].address && settings.contains_key("snapshots") {
+        if founder.is_some_and(|it| it.address == facts.address) {
             settings.insert(INIT.to_owned(), "true".into());
         }
-        Ok(compare(
-            facts,
-            settings,
-            environment,
-            &wishes.programs[facts.architecture],
-        ))
+        let program = programs[facts.architecture];
+        Ok(compare(facts, origin.phase, settings, environment, program))
     };
     crate::all(machines.iter().map(step))
+}
+
+/// Refuses a wish for a value that the cluster cannot take any more. One that some machine has already mends the others.
+fn check_fixed(established: &[Settings], wishes: &Wishes) -> anyhow::Result<()> {
+    let rows = wishes.settings.keys().filter_map(|key| kagero_settings::find(key));
+    for row in rows.filter(|_| !established.is_empty()) {
+        let has_it = |settings: &Settings| {
+            let present = settings::flag_text(settings, row.name);
+            row.same(present.as_deref(), wishes.value(row.name))
+        };
+        if let Some(reason) = row.fixed.filter(|_| !established.iter().any(has_it)) {
+            bail!(
+                "`{}` cannot change once the cluster exists: {reason}. Leave it out, or make another cluster with --name",
+                row.name
+            );
+        }
+    }
+    Ok(())
+}
+
+/// The machine that takes the store over: the one of an earlier run, or else one that has had the state, or else the first.
+fn founder(machines: &[Facts]) -> &Facts {
+    let has_init = |it: &Facts| it.settings.as_ref().is_some_and(|it| it.contains_key(INIT));
+    let best = machines.iter().min_by_key(|it| (!has_init(it), !it.remembers));
+    best.expect("a plan has machines")
 }
 
 /// What the laptop keeps for the day on which no machine has a node.
@@ -117,14 +210,25 @@ pub fn remembered<'a>(steps: impl Iterator<Item = &'a Step> + Clone) -> (Setting
 
 /// Seeds stay, so that each run finds the same ones. One of them has a node if any machine has, or empty seeds would
 /// found a second cluster.
-pub fn seeds(machines: &[&Facts], removed: Option<&str>) -> Vec<String> {
+pub fn seeds(machines: &[Facts], removed: Option<&str>) -> Vec<String> {
     let installed = || machines.iter().filter(|it| it.settings.is_some());
     let first = installed().find_map(|it| it.settings.as_ref());
     let mut seeds = first.map(settings::seeds).unwrap_or_default();
     seeds.retain(|seed| Some(seed.as_str()) != removed);
+    for seed in &mut seeds {
+        let address = kagero_client::addresses::ip(seed);
+        let mut moved = machines.iter().filter(|it| it.former_address.is_some());
+        if let Some(facts) = moved.find(|it| it.former_address == address) {
+            *seed = facts.at(PEER_PORT);
+        }
+    }
     if !installed().any(|it| seeds.contains(&it.at(PEER_PORT))) {
         seeds.extend(installed().next().map(|it| it.at(PEER_PORT)));
     }
+    filled(seeds, machines)
+}
+
+fn filled(mut seeds: Vec<String>, machines: &[Facts]) -> Vec<String> {
     for address in machines.iter().map(|it| it.at(PEER_PORT)) {
         if seeds.len() < SEEDS_WANTED && !seeds.contains(&address) {
             seeds.push(address);
@@ -133,25 +237,11 @@ pub fn seeds(machines: &[&Facts], removed: Option<&str>) -> Vec<String> {
     seeds
 }
 
-/// What a new machine takes from the others.
-fn shared(machines: &[&Facts], record: &Record) -> (Settings, Environment) {
-    let installed = machines.iter().filter(|it| it.settings.is_some());
-    if installed.clone().next().is_none() {
-        return (record.settings.clone(), record.environment.clone());
-    }
-    let settings = agreed(installed.clone().filter_map(|it| it.settings.as_ref()));
-    (
-        inherited(settings),
-        agreed(installed.map(|it| &it.environment)),
-    )
-}
-
+/// Leaves what a new machine may take from the others.
 fn inherited(mut settings: Settings) -> Settings {
     settings.retain(|key, _| {
-        !RESERVED_KEYS
-            .iter()
-            .chain(&PERSONAL_KEYS)
-            .any(|it| it == key)
+        let scope = kagero_settings::find(key).map(|row| row.scope);
+        !matches!(scope, Some(Scope::Identity | Scope::Machine))
     });
     settings
 }
@@ -176,14 +266,9 @@ fn grant<V: From<String>>(map: &mut BTreeMap<String, V>, wishes: &BTreeMap<Strin
     }
 }
 
-fn first_settings(facts: &Facts, machines: &[&Facts], shared: &Settings) -> Settings {
+fn first_settings(facts: &Facts, machines: &[Facts], shared: &Settings) -> Settings {
     let mut settings = shared.clone();
-    let own = [
-        ("secret", SECRET_PATH.to_owned()),
-        ("listen", facts.at(PEER_PORT)),
-        ("api", facts.at(API_PORT)),
-    ];
-    settings.extend(own.map(|(key, value)| (key.to_owned(), Value::from(value))));
+    settings.insert("secret".to_owned(), Value::from(SECRET_PATH));
     // The machines of one image often have one host name.
     let label = |facts: &Facts| {
         facts
@@ -206,13 +291,15 @@ fn first_settings(facts: &Facts, machines: &[&Facts], shared: &Settings) -> Sett
     settings
 }
 
-fn compare(facts: &Facts, settings: Settings, environment: Environment, program: &str) -> Step {
+fn compare(facts: &Facts, phase: Phase, settings: Settings, environment: Environment, program: &str) -> Step {
+    let is_restoring = phase.is_restoring();
     let Some(old) = &facts.settings else {
         let changes = vec![format!("install a node at {}", facts.address)];
         return Step {
             action: Action::Start,
             settings,
             environment,
+            is_restoring,
             changes,
         };
     };
@@ -238,6 +325,8 @@ fn compare(facts: &Facts, settings: Settings, environment: Environment, program:
     );
     let action = match facts.process {
         Process::Absent => Action::Start,
+        // No gate can be asked.
+        _ if phase == Phase::Returning => Action::Start,
         Process::Current if changes.is_empty() => Action::Nothing,
         Process::Current if changes.len() == 1 && has_new_seeds => Action::Rewrite,
         Process::Current | Process::Stale => Action::Restart,
@@ -253,6 +342,7 @@ fn compare(facts: &Facts, settings: Settings, environment: Environment, program:
         action,
         settings,
         environment,
+        is_restoring,
         changes,
     }
 }

@@ -1,5 +1,6 @@
 //! [`Program`]: the file that a machine gets: this program itself, or that of a release's archive.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
@@ -7,6 +8,8 @@ use anyhow::{Context, ensure};
 use flate2::read::GzDecoder;
 use kagero_client::text_file;
 use kagero_image_format::digest::Digest;
+
+use crate::machine::Facts;
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -19,9 +22,36 @@ pub fn sha256(content: &[u8]) -> String {
     Digest::of(content).hex().to_owned()
 }
 
+/// The program for each architecture.
+pub struct Programs(BTreeMap<&'static str, Program>);
+
+/// The SHA-256 of each architecture's program.
+pub type Sums<'a> = BTreeMap<&'static str, &'a str>;
+
+impl Programs {
+    pub fn find(machines: &[Facts], folder: Option<&Path>) -> anyhow::Result<Self> {
+        let mut programs = BTreeMap::new();
+        for facts in machines {
+            if !programs.contains_key(facts.architecture) {
+                let program = Program::find(facts.architecture, folder);
+                programs.insert(facts.architecture, program.context(facts.destination.clone())?);
+            }
+        }
+        Ok(Self(programs))
+    }
+
+    pub fn of(&self, machine: &Facts) -> &Program {
+        &self.0[machine.architecture]
+    }
+
+    pub fn sums(&self) -> Sums<'_> {
+        self.0.iter().map(|(key, it)| (*key, &*it.sum)).collect()
+    }
+}
+
 impl Program {
     /// Without `folder`, the archives are beside this program.
-    pub fn find(architecture: &str, folder: Option<&Path>) -> anyhow::Result<Self> {
+    fn find(architecture: &str, folder: Option<&Path>) -> anyhow::Result<Self> {
         let own = std::env::current_exe()?;
         let is_own = matches!(
             (std::env::consts::OS, std::env::consts::ARCH, architecture),

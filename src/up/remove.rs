@@ -7,16 +7,18 @@ use clap::Args;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kagero_client::client::{Client, ClientError};
 use kagero_client::output::{print, print_stderr};
-use kagero_client::{gate, roll, status};
+use kagero_client::wait::{self, Timeout, not_yet};
+use kagero_client::{roll, status};
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::storage::{folder_node, is_usable_on};
 use kagero_resource::grounds::Ground;
 use kagero_trust::ClusterSecret;
 
-use crate::cluster::{self, Cluster, PATIENCE};
-use crate::home::{Entry, HomeChoice, host};
+use crate::choice::HomeChoice;
+use crate::cluster::{self, Cluster, Patience, TIMEOUT_SECONDS};
+use crate::home::{Entry, host};
 use crate::install::{self, INSTALLED_PROGRAM};
-use crate::machine::{Machine, Process};
+use crate::machine::Machine;
 use crate::plan::{self, Action, Step};
 use crate::{settings, volumes};
 
@@ -43,12 +45,14 @@ pub struct RemoveArgs {
     with_volumes: bool,
     #[command(flatten)]
     home: HomeChoice,
+    #[command(flatten)]
+    timeout: Timeout<TIMEOUT_SECONDS>,
 }
 
 impl RemoveArgs {
     /// Succeeds once the cluster no longer counts on the machine.
     pub async fn execute(self) -> anyhow::Result<()> {
-        let home = self.home.home()?;
+        let home = self.home.home(std::slice::from_ref(&self.machine))?;
         let _lock = home.lock()?;
         let mut record = home.record()?;
         let Some(index) = record
@@ -106,7 +110,7 @@ impl RemoveArgs {
             let connected = connected.map_err(|error| {
                 anyhow::anyhow!("{error:#}. If it is gone for good, add --lost")
             })?;
-            plan::secret(Some(&secret_text), &[&connected.facts], &home.name)?;
+            plan::secret(Some(&secret_text), std::slice::from_ref(&connected.facts), &home.name)?;
             ensure!(
                 connected.facts.settings.is_none() || connected.facts.address == entry.address,
                 "{destination} has the address {}, not {}: run `kagero up` first",
@@ -119,7 +123,7 @@ impl RemoveArgs {
             .await
             .context(destination.clone())?;
         Box::pin(replace_seed(&entry, &record.machines)).await?;
-        home.provide_kubeconfig(&secret, &record.machines).await?;
+        home.provide_kubeconfig(&secret, &record).await?;
         home.save(&record)?;
         print(format_args!("{destination} is removed.\n"));
         if self.lost {
@@ -137,10 +141,11 @@ impl RemoveArgs {
         entry: &Entry,
         machine: Option<Machine>,
     ) -> anyhow::Result<()> {
+        let patience = Patience::start(self.timeout);
         let nodes = cluster::list(client, "nodes").await?;
         let Some(node) = cluster::node_at(&nodes, entry.address) else {
             self.erase(machine).await?;
-            return wait_until_forgotten(client, entry).await;
+            return wait_until_forgotten(client, entry, patience).await;
         };
         let name = cluster::name(node);
         ensure!(
@@ -150,16 +155,16 @@ impl RemoveArgs {
         self.check_volumes(client, node, &nodes).await?;
         let is_running = machine
             .as_ref()
-            .is_some_and(|it| it.facts.process != Process::Absent);
+            .is_some_and(|it| it.facts.is_running());
         let removal = Box::pin(async {
             // A claim may have got a volume there meanwhile.
             self.check_volumes(client, node, &nodes).await?;
             self.erase(machine).await?;
-            cluster::delete_node(client, name).await?;
-            wait_until_forgotten(client, entry).await
+            cluster::delete_node(client, name, patience).await?;
+            wait_until_forgotten(client, entry, patience).await
         });
         if is_running {
-            roll::remove_node(client, name, removal).await
+            roll::remove_node(client, name, patience.whole, removal).await
         } else {
             removal.await
         }
@@ -239,17 +244,16 @@ async fn first_answering(cluster: &Cluster, entries: &[Entry]) -> anyhow::Result
     refusal.map_or(Ok(None), |error| Err(error.context(remedy)))
 }
 
-async fn wait_until_forgotten(client: &Client, entry: &Entry) -> anyhow::Result<()> {
+async fn wait_until_forgotten(client: &Client, entry: &Entry, patience: Patience) -> anyhow::Result<()> {
     let address = entry.peer_address();
     let ask = async || {
         let members = cluster::status(client).await?.members;
-        ensure!(
-            members.iter().all(|it| it.address != address),
-            "the cluster still counts it as a member"
-        );
+        if members.iter().any(|it| it.address == address) {
+            return not_yet("the cluster still counts it as a member");
+        }
         Ok(())
     };
-    gate::wait(PATIENCE, ask).await
+    wait::until(patience.step(), ask).await
 }
 
 /// A machine that is off keeps its seeds until the next `kagero up`.
@@ -264,7 +268,7 @@ async fn replace_seed(removed: &Entry, rest: &[Entry]) -> anyhow::Result<()> {
         }
     }
     let seeds = plan::seeds(
-        &machines.iter().map(|it| &it.facts).collect::<Vec<_>>(),
+        &machines.iter().map(|it| it.facts.clone()).collect::<Vec<_>>(),
         Some(&removed.peer_address()),
     );
     for machine in &mut machines {
@@ -277,16 +281,14 @@ async fn replace_seed(removed: &Entry, rest: &[Entry]) -> anyhow::Result<()> {
             continue;
         };
         settings.insert("seeds".to_owned(), seeds.clone().into());
-        let step = Step {
+        let mut step = Step {
             action: Action::Rewrite,
             settings,
             environment: machine.facts.environment.clone(),
+            is_restoring: machine.facts.is_restoring,
             changes: Vec::new(),
         };
-        install::stage_settings(machine, &step)
-            .await
-            .context(machine.facts.destination.clone())?;
-        install::carry_out(machine, &step).await?;
+        install::rewrite(machine, &mut step).await?;
     }
     Ok(())
 }

@@ -14,23 +14,16 @@ pub const API_PORT: u16 = 6443;
 pub const SECRET_PATH: &str = "/etc/kagero/secret";
 /// The setting with which one machine takes over the backups of a lost cluster.
 pub const INIT: &str = "init";
-/// These cannot be the same on all machines, or `up` chooses them.
-pub const RESERVED_KEYS: [&str; 12] = [
-    "name",
-    "listen",
-    "advertise",
-    "api",
-    "advertise-api",
-    "node-ip",
-    "public-address",
-    "secret",
-    "token",
-    "seeds",
-    INIT,
-    "config",
-];
-/// A new machine does not take these from the others.
-pub const PERSONAL_KEYS: [&str; 5] = ["node-labels", "voter", "run-dir", "data-dir", "image-dir"];
+/// The setting with the URL of the store for backups.
+pub const STORE: &str = "snapshots";
+pub const VOLUME_INTERVAL: &str = "backup-volumes";
+pub const POD_RANGE: &str = "pod-cidr";
+pub const SERVICE_RANGE: &str = "service-cidr";
+
+/// A setting's value as its flag takes it, also if the file has a list or a mapping.
+pub fn flag_text(settings: &Settings, key: &str) -> Option<String> {
+    kagero_settings::find(key)?.text_of(settings.get(key)?).ok()
+}
 
 pub fn text<'a>(settings: &'a Settings, key: &str) -> Option<&'a str> {
     settings.get(key)?.as_str()

@@ -30,22 +30,16 @@ pub struct Shell {
     pub arrival: String,
 }
 
+/// The connection has ended. Only a login shows the `last_words`, because later they may be part of a file with secrets.
+#[derive(Debug, Default, thiserror::Error)]
+#[error("the connection is lost. When the machine answers again, repeat the command")]
+struct Lost {
+    last_words: String,
+}
+
 /// The text as one word of a shell.
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
-}
-
-/// The host name or address that the user's configuration gives a destination.
-pub async fn host_of(destination: &str) -> anyhow::Result<String> {
-    let output = Command::new("ssh")
-        .args(["-G", "--", destination])
-        .output()
-        .await?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let host = text.lines().find_map(|line| line.strip_prefix("hostname "));
-    Ok(host
-        .with_context(|| format!("`ssh -G {destination}` names no host"))?
-        .to_owned())
 }
 
 impl Shell {
@@ -69,10 +63,12 @@ impl Shell {
         let greeting = shell
             .ask(r#"exec 2>&1; export LC_ALL=C; echo; echo "$(id -u) ${SSH_CONNECTION:-}""#)
             .await;
-        let Ok((greeting, _)) = greeting else {
-            bail!(
+        let (greeting, _) = match greeting {
+            Ok(answer) => answer,
+            Err(Lost { last_words }) if last_words.is_empty() => bail!(
                 "cannot log in; ssh's message is above. Check that the machine is on, and that `ssh {destination}` works"
-            );
+            ),
+            Err(Lost { last_words }) => bail!("cannot log in; the machine says: {last_words}"),
         };
         // A login script may have printed the earlier lines.
         let words: Vec<_> = greeting
@@ -187,23 +183,28 @@ impl Shell {
         Ok(text)
     }
 
-    async fn ask(&mut self, command: &str) -> anyhow::Result<(String, String)> {
+    async fn ask(&mut self, command: &str) -> Result<(String, String), Lost> {
         self.send(format!("{command}\nprintf '\\n{} %s\\n' $?\n", self.mark).as_bytes())
             .await?;
         self.answer().await
     }
 
-    async fn send(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
-        self.input.write_all(bytes).await.map_err(|_| lost())
+    async fn send(&mut self, bytes: &[u8]) -> Result<(), Lost> {
+        if self.input.write_all(bytes).await.is_ok() {
+            return Ok(());
+        }
+        // The machine may have said why it has hung up.
+        Err(self.answer().await.err().unwrap_or_default())
     }
 
     /// The output up to the next mark, and the word after that.
-    async fn answer(&mut self) -> anyhow::Result<(String, String)> {
+    async fn answer(&mut self) -> Result<(String, String), Lost> {
         let mut text = String::new();
         loop {
             let mut line = Vec::new();
-            if self.output.read_until(b'\n', &mut line).await? == 0 {
-                return Err(lost());
+            if !matches!(self.output.read_until(b'\n', &mut line).await, Ok(1..)) {
+                let last_words = text.trim().replace(char::is_control, " ");
+                return Err(Lost { last_words });
             }
             let line = String::from_utf8_lossy(&line);
             if let Some(word) = line.strip_prefix(&self.mark) {
@@ -214,10 +215,6 @@ impl Shell {
             text += &line;
         }
     }
-}
-
-fn lost() -> anyhow::Error {
-    anyhow::anyhow!("the connection is lost. When the machine answers again, repeat the command")
 }
 
 /// One line from the terminal, with its line break.

@@ -8,7 +8,12 @@ echo "system=$(uname -s)"
 echo "architecture=$(uname -m)"
 echo "host=$(uname -n)"
 echo "boot=$(cat /proc/sys/kernel/random/boot_id /etc/machine-id 2>/dev/null | tr -d '\n')"
-echo "addresses=$(hostname -I 2>/dev/null)"
+source_for() { ip -o route get "$1" 2>/dev/null | sed -n 's/.* src \([^ ]*\).*/\1/p'; }
+global() { ip -o address show scope global 2>/dev/null | sed -n 's|.* inet6* \([^ /]*\).*|\1|p'; }
+echo "addresses=$({ source_for 192.0.2.1; source_for 2001:db8::1; hostname -I 2>/dev/null; global; } | tr '\n' ' ')"
+echo "route4=$(! grep -qsE '^[^[:space:]]+[[:space:]]00000000[[:space:]]' /proc/net/route || echo yes)"
+echo "route6=$(! grep -sE '^0{32} 00 ' /proc/net/ipv6_route | grep -qv ' lo$' || echo yes)"
+echo "restoring=$([ ! -f /etc/kagero/restoring ] || echo yes)"
 echo "systemd=$([ ! -d /run/systemd/system ] || echo yes)"
 echo "package=$([ ! -f /var/lib/dpkg/info/kagero.list ] || echo yes)"
 echo "user=$(grep -sE '^(Dynamic)?User=' $unit | head -n 1)"

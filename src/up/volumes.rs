@@ -1,21 +1,16 @@
 //! What `kagero up` checks of volumes: that each has its data, and a backup.
 
-use std::time::Duration;
-
-use anyhow::bail;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kagero_client::backup::save::save;
 use kagero_client::client::Client;
-use kagero_client::gate;
+use kagero_client::outcome::Outcome;
 use kagero_client::output::print_stderr;
+use kagero_client::wait::Deadline;
 use kagero_records::claim_backups::interval_of;
 use kagero_records::problems::{Overview, PATH, Problem};
-use kagero_resource::cache::storage::{folder_node, volume_name};
+use kagero_resource::cache::storage::{folder_name_of, folder_node, volume_name};
 
-use crate::cluster::{self, PATIENCE};
-
-/// As for `kagero backup save`.
-const SAVE_PATIENCE: Duration = Duration::from_secs(30 * 60);
+use crate::cluster;
 
 /// Its claim as `namespace/name`, or else its own name.
 pub fn describe(volume: &PersistentVolume) -> String {
@@ -30,72 +25,88 @@ pub fn describe(volume: &PersistentVolume) -> String {
 /// The claims that have a volume, with what the leader knows of them.
 pub struct Claims {
     bound: Vec<PersistentVolumeClaim>,
+    volumes: Vec<PersistentVolume>,
     overview: Overview,
-    /// Those whose data is not on a machine of the cluster, as `namespace/name`.
-    pub without_data: Vec<String>,
+}
+
+/// A claim's data on one machine's disk.
+pub struct Folder<'a> {
+    /// As `namespace/name`.
+    pub claim: String,
+    pub node: &'a str,
+    pub name: &'a str,
 }
 
 impl Claims {
-    /// With `are_disks_new`, no folder has its data, also if a new machine has the name of a lost one.
-    pub async fn read(client: &Client, are_disks_new: bool) -> anyhow::Result<Self> {
-        let mut claims: Vec<PersistentVolumeClaim> =
+    pub async fn read(client: &Client) -> anyhow::Result<Self> {
+        let mut bound: Vec<PersistentVolumeClaim> =
             cluster::list(client, "persistentvolumeclaims").await?;
-        claims.retain(|it| volume_name(it).is_some() && it.metadata.deletion_timestamp.is_none());
-        let mut overview = Overview::default();
-        let read = async || {
-            overview = serde_json::from_value(client.get(PATH).await?)?;
-            Ok(())
-        };
-        gate::wait(PATIENCE, read).await?;
-        let nodes: Vec<Node> = cluster::list(client, "nodes").await?;
-        let volumes: Vec<PersistentVolume> = cluster::list(client, "persistentvolumes").await?;
-        let lacks_data = |claim: &&PersistentVolumeClaim| {
-            let volume = volumes
-                .iter()
-                .find(|it| it.metadata.name.as_deref() == volume_name(claim));
-            let is_gone = |name| are_disks_new || nodes.iter().all(|it| cluster::name(it) != name);
-            let lists = [&overview.problems, &overview.pending, &overview.silenced];
-            let mut entries = lists.into_iter().flatten().flat_map(Problem::with_effects);
-            volume.and_then(folder_node).is_some_and(is_gone)
-                || entries.any(|it| {
-                    it.reason == "ClaimWithoutData"
-                        && [&*it.object.namespace, &it.object.name] == key(claim)
-                })
-        };
-        let without_data = claims
-            .iter()
-            .filter(lacks_data)
-            .map(|it| key(it).join("/"))
-            .collect();
+        bound.retain(|it| volume_name(it).is_some() && it.metadata.deletion_timestamp.is_none());
         Ok(Self {
-            bound: claims,
-            overview,
-            without_data,
+            bound,
+            volumes: cluster::list(client, "persistentvolumes").await?,
+            overview: serde_json::from_value(client.get(PATH).await?)?,
         })
     }
 
-    /// Makes backups now if a volume that should have one has none.
-    pub async fn save_the_unsaved(&self, client: &Client) -> anyhow::Result<()> {
+    /// The problem of a claim that lacks its data.
+    fn loss_of(&self, claim: &PersistentVolumeClaim) -> Option<&Problem> {
+        let overview = &self.overview;
+        let lists = [&overview.problems, &overview.pending, &overview.silenced];
+        let mut entries = lists.into_iter().flatten().flat_map(Problem::with_effects);
+        entries.find(|it| {
+            it.reason == "ClaimWithoutData"
+                && [&*it.object.namespace, &it.object.name] == key(claim)
+        })
+    }
+
+    fn with_data(&self) -> impl Iterator<Item = &PersistentVolumeClaim> {
+        self.bound.iter().filter(|it| self.loss_of(it).is_none())
+    }
+
+    /// The folders in which the cluster believes its claims' data to be.
+    pub fn folders_counted_on(&self) -> impl Iterator<Item = Folder<'_>> {
+        self.with_data().filter_map(|claim| {
+            let mut volumes = self.volumes.iter();
+            let volume = volumes.find(|it| it.metadata.name.as_deref() == volume_name(claim))?;
+            Some(Folder {
+                claim: key(claim).join("/"),
+                node: folder_node(volume)?,
+                name: folder_name_of(volume)?,
+            })
+        })
+    }
+
+    /// Notes each claim that lacks its data.
+    pub fn check_data(&self, outcome: &mut Outcome) {
+        for claim in &self.bound {
+            if let Some(loss) = self.loss_of(claim) {
+                let what = format!("the volume {} lacks its data", key(claim).join("/"));
+                outcome.undone(what, &loss.cause, &loss.remedy);
+            }
+        }
+    }
+
+    /// Makes backups now if a volume with data should have one, and has none.
+    pub async fn save_the_unsaved(&self, client: &Client, deadline: Deadline) -> Outcome {
+        const REMEDY: &str = "Mend that, and run `kagero backup save`";
         let is_unsaved = |claim: &PersistentVolumeClaim| {
-            let mut saved = self
-                .overview
-                .volumes
-                .iter()
-                .filter(|it| it.backup_time.is_some());
+            let volumes = self.overview.volumes.iter();
+            let mut saved = volumes.filter(|it| it.backup_time.is_some());
             interval_of(&claim.metadata).is_some()
                 && !saved.any(|it| [&*it.namespace, &it.claim] == key(claim))
         };
-        // The restore comes first.
-        if !self.without_data.is_empty() || !self.bound.iter().any(is_unsaved) {
-            return Ok(());
+        let mut outcome = Outcome::default();
+        if !self.with_data().any(is_unsaved) {
+            return outcome;
         }
         print_stderr("saving the volumes");
-        let saved = save(client, SAVE_PATIENCE).await?;
-        crate::all(saved.iter().map(|it| match &*it.error {
-            "" => Ok(()),
-            error => bail!("{} has no backup: {error}", it.what),
-        }))?;
-        Ok(())
+        let saved = Box::pin(save(client, deadline)).await;
+        let saved = outcome.check("the volumes have no backup", saved, REMEDY);
+        for it in saved.iter().flatten().filter(|it| !it.error.is_empty()) {
+            outcome.undone(format!("{} has no new backup", it.what), &it.error, REMEDY);
+        }
+        outcome
     }
 }
 

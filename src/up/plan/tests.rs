@@ -4,20 +4,7 @@ use super::Action::{Nothing, Restart, Rewrite, Start};
 use super::*;
 
 fn empty(number: u8) -> Facts {
-    Facts {
-        destination: format!("root@m{number}"),
-        address: [10, 0, 0, number].into(),
-        host_name: format!("m{number}"),
-        boot: number.to_string(),
-        architecture: "amd64",
-        program: String::new(),
-        unit: String::new(),
-        version: String::new(),
-        process: Process::Absent,
-        settings: None,
-        environment: Environment::new(),
-        secret: None,
-    }
+    Facts::empty(number)
 }
 
 fn wishes(settings: &[(&str, &str)]) -> Wishes {
@@ -26,18 +13,20 @@ fn wishes(settings: &[(&str, &str)]) -> Wishes {
             .iter()
             .map(|(key, value)| (key.to_string(), value.to_string()))
             .collect(),
-        programs: [("amd64", "new".to_owned())].into(),
         ..Wishes::default()
     }
 }
 
+fn plan_from(machines: &[Facts], origin: &Origin, wishes: &Wishes) -> anyhow::Result<Vec<Step>> {
+    steps(machines, origin, wishes, &[("amd64", "new")].into())
+}
+
+fn try_plan(machines: &[Facts], wishes: &Wishes) -> anyhow::Result<Vec<Step>> {
+    plan_from(machines, &Origin::of(machines, &Record::default(), false), wishes)
+}
+
 fn plan(machines: &[Facts], wishes: &Wishes) -> Vec<Step> {
-    steps(
-        &machines.iter().collect::<Vec<_>>(),
-        &Record::default(),
-        wishes,
-    )
-    .unwrap()
+    try_plan(machines, wishes).unwrap()
 }
 
 /// Carries out the plan, and returns its actions.
@@ -45,6 +34,7 @@ fn up(machines: &mut [Facts], wishes: &Wishes) -> Vec<Action> {
     let steps = plan(machines, wishes);
     for (facts, step) in machines.iter_mut().zip(&steps) {
         facts.settings = Some(settings::parse(&settings::render(&step.settings)).unwrap());
+        facts.remembers = true;
         (facts.program, facts.unit, facts.process) =
             ("new".into(), sha256(UNIT.as_bytes()), Process::Current);
     }
@@ -111,26 +101,62 @@ fn after_the_loss_of_all_machines_the_laptop_knows_the_backups() {
     let record = Record {
         settings,
         environment,
-        machines: Vec::new(),
-        lost: vec![empty(1).address],
+        ..Record::default()
     };
-    let step = &steps(&[&empty(2)], &record, &wishes(&[])).unwrap()[0];
-    assert_eq!(step.settings["snapshots"], "s3://b");
-    assert_eq!(settings::seeds(&step.settings), ["10.0.0.2:7443"]);
+    let machines = [empty(2), empty(3)];
+    let mut origin = Origin::of(&machines, &record, false);
+    let new = plan_from(&machines, &origin, &wishes(&[])).unwrap();
+    assert_eq!(new[0].settings["snapshots"], "s3://b");
+    assert_eq!(founders(&new), [false, false]);
+    origin.phase = Phase::Returning;
+    let returning = plan_from(&machines, &origin, &wishes(&[])).unwrap();
+    assert_eq!(founders(&returning), [true, false]);
+    assert!(returning.iter().all(|it| it.is_restoring));
+}
 
-    let founders = |machines: &[&Facts], record: &Record| -> Vec<bool> {
-        let steps = steps(machines, record, &wishes(&[])).unwrap();
-        steps
-            .iter()
-            .map(|it| it.settings.contains_key(INIT))
-            .collect()
-    };
-    assert_eq!(founders(&[&empty(2), &empty(3)], &record), [true, false]);
-    let mut member = [empty(3)];
-    up(&mut member, &wishes(&[("snapshots", "s3://b")]));
-    assert_eq!(founders(&[&empty(2), &member[0]], &record), [false, false]);
-    let lost = Vec::new();
-    assert_eq!(founders(&[&empty(2)], &Record { lost, ..record }), [false]);
+fn founders(steps: &[Step]) -> Vec<bool> {
+    steps.iter().map(|it| it.settings.contains_key(INIT)).collect()
+}
+
+#[test]
+fn a_restore_that_has_lost_its_founder_gets_another() {
+    let mut machines = [1, 2].map(empty);
+    up(&mut machines, &wishes(&[("snapshots", "s3://b")]));
+    machines[0] = empty(3);
+    assert_eq!(founders(&plan(&machines, &wishes(&[]))), [false, false]);
+    machines[1].is_restoring = true;
+    let steps = plan(&machines, &wishes(&[]));
+    assert_eq!(founders(&steps), [false, true]);
+    assert_eq!(steps[1].action, Start);
+    assert_eq!(settings::seeds(&steps[0].settings), ["10.0.0.2:7443", "10.0.0.3:7443"]);
+    let serving = Origin::of(&machines, &Record::default(), true);
+    let steps = plan_from(&machines, &serving, &wishes(&[])).unwrap();
+    assert_eq!(founders(&steps), [false, false]);
+}
+
+#[test]
+fn a_fixed_setting_keeps_the_value_that_the_cluster_has() {
+    let mut machines = [empty(1)];
+    up(&mut machines, &wishes(&[("service-cidr", "172.29.0.0/16")]));
+    let change = |key, value| try_plan(&machines, &wishes(&[(key, value)]));
+    for value in ["172.30.0.0/16", ""] {
+        let error = change("service-cidr", value).err().unwrap().to_string();
+        assert!(error.contains("cannot change"), "{error}");
+    }
+    change("service-cidr", "172.29.0.0/16").unwrap();
+    change("pod-cidr", "10.42.0.0/16").unwrap();
+}
+
+#[test]
+fn a_moved_node_is_a_seed_at_its_new_address() {
+    let mut machines = [1, 2].map(empty);
+    up(&mut machines, &wishes(&[]));
+    machines[0].former_address = Some(machines[0].address);
+    (machines[0].address, machines[0].process) = (empty(9).address, Process::Absent);
+    assert_eq!(up(&mut machines, &wishes(&[])), [Start, Rewrite]);
+    let [moved, other] = machines.map(|it| it.settings.unwrap());
+    assert_eq!(moved["api"], "10.0.0.9:6443");
+    assert_eq!(settings::seeds(&other), ["10.0.0.9:7443", "10.0.0.2:7443"]);
 }
 
 #[test]
@@ -153,11 +179,11 @@ fn another_secret_and_a_newer_program_are_refused() {
     };
     let (one, other) = (holder(1, "first\n"), holder(2, "second\n"));
     assert_eq!(
-        secret(None, &[&empty(3), &one], "a").unwrap(),
+        secret(None, &[empty(3), one.clone()], "a").unwrap(),
         Some("first\n")
     );
     for own in [None, Some("first")] {
-        let error = secret(own, &[&one, &other], "a").unwrap_err().to_string();
+        let error = secret(own, &[one.clone(), other.clone()], "a").unwrap_err().to_string();
         assert!(
             error.starts_with("root@m2: ") && !error.contains("second"),
             "{error}"
@@ -167,5 +193,5 @@ fn another_secret_and_a_newer_program_are_refused() {
         version: "99.0.0".into(),
         ..empty(1)
     };
-    assert!(steps(&[&newer], &Record::default(), &wishes(&[])).is_err());
+    assert!(try_plan(&[newer], &wishes(&[])).is_err());
 }

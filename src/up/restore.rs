@@ -1,0 +1,99 @@
+//! Finishes the return of a cluster whose state has come from the store: gives up the lost machines, and fills the volumes.
+//!
+//! The machines have a mark until that has been tried, so that any computer's next run goes on with it.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kagero_client::backup;
+use kagero_client::client::Client;
+use kagero_client::outcome::Outcome;
+use kagero_client::output::print_stderr;
+use kagero_client::wait::{self, not_yet};
+use kagero_records::backups::RestoreRequest;
+use kagero_resource::cache::nodes::{condition, is_ready};
+
+use crate::cluster::{self, Patience};
+use crate::install;
+use crate::prepare::Target;
+use crate::settings::INIT;
+use crate::volumes::Claims;
+
+/// `nodes` are those of `targets`. Returns when the volumes' pods run, or with what has not come back.
+pub async fn finish(
+    client: &Client,
+    targets: &mut [Target],
+    nodes: &[Node],
+    patience: Patience,
+) -> anyhow::Result<Outcome> {
+    // With `init`, a machine that is installed anew could form a second cluster.
+    for Target { machine, step, .. } in &mut *targets {
+        if step.settings.remove(INIT).is_some() {
+            install::rewrite(machine, step).await?;
+        }
+    }
+    print_stderr("restoring the volumes");
+    Box::pin(delete_lost_nodes(client, nodes, patience)).await?;
+    Box::pin(wait_for_missing_folders(client, targets, nodes, patience)).await?;
+    let request = RestoreRequest::default();
+    let outcome = Box::pin(backup::restore(client, request, patience.whole)).await?;
+    for Target { machine, step, .. } in targets {
+        step.is_restoring = false;
+        install::rewrite(machine, step).await?;
+    }
+    Ok(outcome)
+}
+
+/// The restored state calls all its nodes ready until the leader has missed them. A worker may have outlived the loss.
+async fn delete_lost_nodes(
+    client: &Client,
+    ours: &[Node],
+    patience: Patience,
+) -> anyhow::Result<()> {
+    let lost = wait::until(patience.step(), async || {
+        let restore = cluster::status(client).await?.restore;
+        let since: Option<Timestamp> = restore.map(|it| it.time.parse()).transpose()?;
+        let is_unheard = |node: &&Node| {
+            let heard = condition(node, "Ready").and_then(|it| it.last_heartbeat_time.as_ref());
+            is_ready(node) && heard.map(|it| it.0) < since
+        };
+        let mut others: Vec<Node> = cluster::list(client, "nodes").await?;
+        others.retain(|node| ours.iter().all(|it| cluster::name(it) != cluster::name(node)));
+        if let Some(node) = others.iter().find(is_unheard) {
+            return not_yet(format!("the node {} may still join", cluster::name(node)));
+        }
+        others.retain(|node| !is_ready(node));
+        Ok(others)
+    });
+    for node in lost.await? {
+        cluster::delete_node(client, cluster::name(&node), patience).await?;
+    }
+    Ok(())
+}
+
+/// A new machine may have the name of a lost one. The restore fills its volumes only once it has reported them missing.
+async fn wait_for_missing_folders(
+    client: &Client,
+    targets: &mut [Target],
+    nodes: &[Node],
+    patience: Patience,
+) -> anyhow::Result<()> {
+    let mut present = BTreeSet::new();
+    for target in targets {
+        let paths = target.machine.volume_folders().await?;
+        let names = paths.iter().filter_map(|it| it.rsplit('/').nth(1));
+        present.extend(names.map(str::to_owned));
+    }
+    wait::until(patience.step(), async || {
+        let claims = Claims::read(client).await?;
+        let mut folders = claims.folders_counted_on();
+        let missing = folders.find(|it| {
+            nodes.iter().any(|node| cluster::name(node) == it.node) && !present.contains(it.name)
+        });
+        missing.map_or(Ok(()), |it| {
+            not_yet(format!("{} has not yet missed {}", it.node, it.name))
+        })
+    })
+    .await
+}
