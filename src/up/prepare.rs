@@ -195,6 +195,12 @@ impl Findings<'_> {
             );
         }
         backup.restore(&mut origin.settings);
+        for key in &backup.unreadable {
+            ensure!(
+                origin.settings.contains_key(key) || self.wishes.settings.contains_key(key),
+                "an earlier secret has sealed the saved setting `{key}`. Add --set {key}=VALUE, or --set {key}= to go without"
+            );
+        }
         if backup.has_settings() {
             origin.established = vec![origin.settings.clone()];
         }

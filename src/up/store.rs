@@ -31,6 +31,9 @@ pub struct Backup {
     pub time: String,
     /// `None` if a release has written it that saves none.
     settings: Option<BTreeMap<String, String>>,
+    /// The secret settings that this secret cannot open.
+    #[serde(default)]
+    pub unreadable: Vec<String>,
     nodes: Vec<SavedNode>,
 }
 
@@ -61,7 +64,7 @@ impl Backup {
             return;
         };
         let is_saved = |key: &str| {
-            key != STORE && kagero_settings::find(key).is_some_and(|it| it.scope == Scope::Cluster)
+            key != STORE && !self.unreadable.iter().any(|it| it == key) && kagero_settings::find(key).is_some_and(|it| it.scope == Scope::Cluster)
         };
         settings.retain(|key, _| !is_saved(key));
         let saved = saved.iter().filter(|(key, _)| *key != STORE);

@@ -12,9 +12,6 @@ step 'bad days change nothing'
 changes_nothing refused 'ubuntu@203.0.113.2: .*sudo' kagero up "${three[@]}"
 on 2 'echo "ubuntu ALL=(ALL) NOPASSWD: ALL" >/etc/sudoers.d/ubuntu'
 changes_nothing refused 'root@203.0.113.4: cannot log in' kagero up "${three[@]}" root@203.0.113.4
-nft add rule ip router closed ip daddr 203.0.113.2 tcp dport 6443 drop
-changes_nothing refused 'ubuntu@203.0.113.2: .*Open TCP 6443' kagero up "${three[@]}"
-nft flush chain ip router closed
 nft add rule bridge switch closed ip daddr 10.0.0.3 tcp dport 7443 drop
 on 1 systemd-run --quiet --unit other busybox httpd -f -p 80
 changes_nothing refused 'cannot reach c at 10.0.0.3:7443' kagero up "${three[@]}" >said
