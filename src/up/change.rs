@@ -4,8 +4,9 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
 use kagero_client::output::print_stderr;
 use kagero_client::roll;
+use kagero_client::wait::Deadline;
 
-use crate::cluster::{self, Cluster, Patience};
+use crate::cluster::{self, Cluster};
 use crate::plan::Action;
 use crate::prepare::Target;
 use crate::{all, install, logins, settings};
@@ -26,10 +27,10 @@ pub async fn start(targets: &mut [Target]) -> anyhow::Result<()> {
 pub async fn restart(
     cluster: &Cluster,
     targets: &mut [Target],
-    patience: Patience,
+    deadline: Deadline,
 ) -> anyhow::Result<Vec<Node>> {
     let entries: Vec<_> = targets.iter().map(|it| it.entry.clone()).collect();
-    let arrivals = entries.iter().map(|it| cluster.wait_for(it, patience));
+    let arrivals = entries.iter().map(|it| cluster.wait_for(it, deadline));
     let nodes = all(join_all(arrivals).await)?;
     let facts = targets.iter().map(|it| &it.machine.facts);
     cluster.check_unity(&entries, facts).await?;
@@ -45,8 +46,8 @@ pub async fn restart(
         let witness = entries.iter().find(|it| *it != entry).unwrap_or(entry);
         let restart = Box::pin(install::carry_out(&mut target.machine, &target.step));
         let (client, name) = (cluster.client(witness)?, cluster::name(node));
-        roll::restart_node(&client, name, patience.whole, restart).await?;
-        cluster.wait_for(entry, patience).await?;
+        roll::restart_node(&client, name, deadline, restart).await?;
+        cluster.wait_for(entry, deadline).await?;
     }
     for (entry, node) in entries.iter().zip(&nodes) {
         print_stderr(format_args!(
@@ -62,7 +63,7 @@ pub async fn restart(
 pub async fn check_pod_network(
     targets: &mut [Target],
     nodes: &[Node],
-    patience: Patience,
+    deadline: Deadline,
 ) -> anyhow::Result<()> {
     let has_network = |target: &Target| {
         !matches!(
@@ -77,7 +78,7 @@ pub async fn check_pod_network(
         .unzip();
     let trials = targets
         .into_iter()
-        .map(|it| cluster::check_tunnels(&mut it.machine, &nodes, patience));
+        .map(|it| cluster::check_tunnels(&mut it.machine, &nodes, deadline));
     all(join_all(trials).await)?;
     Ok(())
 }

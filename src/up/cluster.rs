@@ -8,10 +8,11 @@ use k8s_openapi::api::core::v1::Node;
 use kagero_client::access::Credentials;
 use kagero_client::client::Client;
 use kagero_client::knock::Answer;
-use kagero_client::wait::{self, Deadline, Timeout, Unmet, not_yet};
+use kagero_client::wait::{self, Deadline, Unmet, not_yet};
 use kagero_client::{gate, status};
 use kagero_protocol::gate::Stop;
 use kagero_protocol::messages::ClusterStatus;
+use kagero_records::backups::STATE_NAMESPACE;
 use kagero_resource::cache::nodes::{address_of, is_ready};
 use kagero_resource::grounds::Ground;
 use kagero_trust::ClusterSecret;
@@ -21,39 +22,13 @@ use crate::home::Entry;
 use crate::install::INSTALLED_PROGRAM;
 use crate::knock;
 use crate::machine::{Facts, Machine};
-use crate::settings::{API_PORT, PEER_PORT};
+use crate::settings::{API_PORT, PEER_PORT, Settings};
 
-/// The default of `--timeout`. Volumes may have to be saved or restored, and many nodes restarted.
-pub const TIMEOUT_SECONDS: u64 = 3_600;
-/// How long a node may take to join, or the first backup to arrive.
-const STEP_PATIENCE: Duration = Duration::from_secs(150);
+/// How long a node may take to join, or the first backup to arrive, unless `--timeout` says otherwise.
+pub const PATIENCE: Duration = Duration::from_secs(150);
 /// A member that has been silent for longer may be dead.
 const SILENT_MS_MAX: u64 = 10_000;
 const TUNNEL_PATIENCE: Duration = Duration::from_secs(20);
-
-/// How long a command waits. Without `--timeout`, a step that takes moments is given up long before the whole.
-#[derive(Clone, Copy)]
-pub struct Patience {
-    pub whole: Deadline,
-    is_chosen: bool,
-}
-
-impl Patience {
-    pub fn start(timeout: Timeout<TIMEOUT_SECONDS>) -> Self {
-        Self {
-            whole: timeout.deadline(),
-            is_chosen: timeout.given().is_some(),
-        }
-    }
-
-    pub fn step(self) -> Deadline {
-        if self.is_chosen {
-            self.whole
-        } else {
-            self.whole.at_most(STEP_PATIENCE)
-        }
-    }
-}
 
 pub struct Cluster {
     credentials: Credentials,
@@ -67,6 +42,18 @@ pub async fn list<T: DeserializeOwned>(client: &Client, plural: &str) -> anyhow:
     Ok(serde_json::from_value(
         client.get(&format!("/api/v1/{plural}")).await?["items"].take(),
     )?)
+}
+
+/// The settings that the cluster has recorded; `None` if its release records none.
+pub async fn recorded_settings(client: &Client) -> anyhow::Result<Option<Settings>> {
+    let path = format!(
+        "/api/v1/namespaces/{STATE_NAMESPACE}/configmaps/{}",
+        kagero_records::settings::NAME
+    );
+    match client.get(&path).await {
+        Err(error) if error.code() == Some(404) => Ok(None),
+        answer => Ok(serde_json::from_value(answer?["data"].take())?),
+    }
 }
 
 pub fn name(node: &Node) -> &str {
@@ -83,12 +70,12 @@ fn is_at(node: &Node, address: IpAddr) -> bool {
     address_of(node, "InternalIP").and_then(|it| it.parse().ok()) == Some(address)
 }
 
-pub async fn delete_node(client: &Client, name: &str, patience: Patience) -> anyhow::Result<()> {
+pub async fn delete_node(client: &Client, name: &str, deadline: Deadline) -> anyhow::Result<()> {
     let delete = async || match client.delete(&format!("/api/v1/nodes/{name}")).await {
         Err(error) if error.code() != Some(404) => Err(error.into()),
         _ => Ok(()),
     };
-    wait::until(patience.step(), delete).await
+    wait::until(deadline.or_after(PATIENCE), delete).await
 }
 
 impl Cluster {
@@ -110,9 +97,15 @@ impl Cluster {
     }
 
     /// Fails if machines that answer are in different clusters, which one secret allows, or if a living member is left out.
-    pub async fn check_unity(&self, entries: &[Entry], machines: impl Iterator<Item = &Facts>) -> anyhow::Result<()> {
+    pub async fn check_unity(
+        &self,
+        entries: &[Entry],
+        machines: impl Iterator<Item = &Facts>,
+    ) -> anyhow::Result<()> {
         let addresses = machines.flat_map(|it| it.former_address.into_iter().chain([it.address]));
-        let named: Vec<_> = addresses.map(|it| SocketAddr::new(it, PEER_PORT).to_string()).collect();
+        let named: Vec<_> = addresses
+            .map(|it| SocketAddr::new(it, PEER_PORT).to_string())
+            .collect();
         let mut first = None;
         for entry in entries {
             if let Ok(status) = status(&self.client(entry)?).await {
@@ -141,14 +134,16 @@ impl Cluster {
     }
 
     /// Waits until the machine serves the API, and its node is ready and has its place. Returns that Node.
-    pub async fn wait_for(&self, entry: &Entry, patience: Patience) -> anyhow::Result<Node> {
+    pub async fn wait_for(&self, entry: &Entry, deadline: Deadline) -> anyhow::Result<Node> {
         let client = self.client(entry)?;
         let ask = async || {
             let mut nodes: Vec<Node> = list(&client, "nodes").await?;
             // A restored state may have a lost machine's Node at this address, and call it ready.
             let mut members = status(&client).await?.members;
             members.retain(|it| it.address == entry.peer_address());
-            nodes.retain(|node| members.is_empty() || members.iter().any(|it| it.name == name(node)));
+            nodes.retain(|node| {
+                members.is_empty() || members.iter().any(|it| it.name == name(node))
+            });
             let Some(node) = node_at(&nodes, entry.address) else {
                 return not_yet("its node has not joined");
             };
@@ -165,22 +160,28 @@ impl Cluster {
                 entry.destination
             )
         };
-        wait::until(patience.step(), ask).await.with_context(remedy)
+        wait::until(deadline.or_after(PATIENCE), ask)
+            .await
+            .with_context(remedy)
     }
 }
 
-pub async fn wait_for_backup(client: &Client, patience: Patience) -> anyhow::Result<()> {
+pub async fn wait_for_backup(client: &Client, deadline: Deadline) -> anyhow::Result<()> {
     let ask = async || match status(client).await?.snapshots {
         None => not_yet("the leader has no store for backups"),
         Some(backup) if !backup.problem.is_empty() => not_yet(backup.problem),
         Some(backup) if backup.time.is_empty() => not_yet("the first backup is not complete"),
         Some(_) => Ok(()),
     };
-    wait::until(patience.step(), ask).await
+    wait::until(deadline.or_after(PATIENCE), ask).await
 }
 
 /// Fails unless packets of the pods' network get from this machine to the other nodes. UDP ports cannot be tried earlier.
-pub async fn check_tunnels(machine: &mut Machine, others: &[&Node], patience: Patience) -> anyhow::Result<()> {
+pub async fn check_tunnels(
+    machine: &mut Machine,
+    others: &[&Node],
+    deadline: Deadline,
+) -> anyhow::Result<()> {
     let targets: Vec<_> = others
         .iter()
         .filter_map(|node| Some((name(node), gateway(node)?)))
@@ -205,7 +206,7 @@ pub async fn check_tunnels(machine: &mut Machine, others: &[&Node], patience: Pa
             names.join(", ")
         ))
     };
-    let outcome = wait::until(patience.whole.at_most(TUNNEL_PATIENCE), ask).await;
+    let outcome = wait::until(deadline.or_after(TUNNEL_PATIENCE), ask).await;
     outcome.context(machine.facts.destination.clone())
 }
 

@@ -1,18 +1,19 @@
 //! [`UpArgs`]: the flags of `kagero up`, and the order of its work.
 
 use clap::Args;
+use kagero_client::backup::save::save_state;
 use kagero_client::client::Client;
 use kagero_client::notify::NotifyArgs;
 use kagero_client::outcome::Outcome;
 use kagero_client::output::print;
-use kagero_client::wait::{self, Timeout};
+use kagero_client::wait::{self, Deadline, Timeout, UNLIMITED};
 use kagero_client::{knock, visit};
 use kagero_trust::ClusterSecret;
 
 use crate::choice::HomeChoice;
-use crate::cluster::{self, Cluster, Patience, TIMEOUT_SECONDS};
-use crate::home::{Home, Record};
-use crate::plan::{self, Phase};
+use crate::cluster::{self, Cluster, PATIENCE};
+use crate::home::Home;
+use crate::plan::{self, Action, Phase};
 use crate::prepare::{Prepared, Sources, Target};
 use crate::settings::STORE;
 use crate::volumes::Claims;
@@ -49,7 +50,7 @@ pub struct UpArgs {
     #[command(flatten)]
     home: HomeChoice,
     #[command(flatten)]
-    timeout: Timeout<TIMEOUT_SECONDS>,
+    timeout: Timeout<UNLIMITED>,
     /// Only try these TCP ports, for another computer's `up`
     #[arg(long, hide = true, value_delimiter = ',')]
     knock: Vec<String>,
@@ -72,8 +73,8 @@ impl UpArgs {
             print("The machines are fit for this plan. None was changed.\n");
             return Ok(());
         }
-        let patience = Patience::start(self.timeout);
-        Box::pin(carry_out(&home, &wishes, prepared, patience)).await
+        let deadline = self.timeout.deadline();
+        Box::pin(carry_out(&home, &wishes, prepared, deadline)).await
     }
 }
 
@@ -81,7 +82,7 @@ async fn carry_out(
     home: &Home,
     wishes: &Wishes,
     prepared: Prepared,
-    patience: Patience,
+    deadline: Deadline,
 ) -> anyhow::Result<()> {
     let (phase, mut targets) = (prepared.phase, prepared.targets);
     let entries = |targets: &[Target]| targets.iter().map(|it| it.entry.clone()).collect();
@@ -93,7 +94,7 @@ async fn carry_out(
     home.save(&record)?;
 
     change::start(&mut targets).await?;
-    let nodes = Box::pin(change::restart(&cluster, &mut targets, patience)).await?;
+    let nodes = Box::pin(change::restart(&cluster, &mut targets, deadline)).await?;
     record.machines = entries(&targets);
     home.provide_kubeconfig(&secret, &record).await?;
     // Only now, because a store in the record promises a backup.
@@ -101,47 +102,65 @@ async fn carry_out(
     (record.is_new, record.lost) = (false, Vec::new());
     home.save(&record)?;
 
-    Box::pin(change::check_pod_network(&mut targets, &nodes, patience)).await?;
+    Box::pin(change::check_pod_network(&mut targets, &nodes, deadline)).await?;
     let client = cluster.client(&record.machines[0])?;
     let mut outcome = Outcome::default();
     if phase.is_restoring() {
-        outcome = Box::pin(restore::finish(&client, &mut targets, &nodes, patience)).await?;
+        outcome = Box::pin(restore::finish(&client, &mut targets, &nodes, deadline)).await?;
     }
-    let claims = wait::until(patience.step(), async || Ok(Claims::read(&client).await?)).await?;
+    let claims = wait::until(deadline.or_after(PATIENCE), async || {
+        Ok(Claims::read(&client).await?)
+    })
+    .await?;
     // A restore has its own list, and the leader's problems lag behind it.
     if !phase.is_restoring() {
         claims.check_data(&mut outcome);
     }
-    outcome.extend(Box::pin(check_backups(&client, &record, &claims, wishes, patience)).await);
+    if record.settings.contains_key(STORE) {
+        let has_restarted = targets.iter().any(|it| it.step.action == Action::Restart);
+        let saved = Box::pin(back_up_state(
+            &client,
+            has_restarted || phase != Phase::Existing,
+            deadline,
+        ))
+        .await;
+        let remedy = "Mend the store, or correct --backups or --environment";
+        if outcome
+            .check("the state has no backup", saved, remedy)
+            .is_some()
+            && wishes.saves_volumes
+        {
+            outcome.extend(claims.save_the_unsaved(&client, deadline).await);
+        }
+    }
     outcome.extend(Box::pin(check_outside(home, wishes)).await?);
     let risks = report::risks(&client, &targets, &record.settings, &claims).await?;
     print(report::summary(home, &risks, outcome.is_done())?);
     outcome.finish()
 }
 
-async fn check_backups(
+/// With `is_outdated`, the store must also get the settings of this run, without which they would not outlive a loss.
+async fn back_up_state(
     client: &Client,
-    record: &Record,
-    claims: &Claims,
-    wishes: &Wishes,
-    patience: Patience,
-) -> Outcome {
-    let mut outcome = Outcome::default();
-    if record.settings.contains_key(STORE) {
-        let saved = cluster::wait_for_backup(client, patience).await;
-        let remedy = "Mend the store, or correct --backups or --environment";
-        outcome.check("the state has no backup", saved, remedy);
+    is_outdated: bool,
+    deadline: Deadline,
+) -> anyhow::Result<()> {
+    cluster::wait_for_backup(client, deadline).await?;
+    if is_outdated {
+        let saved = save_state(client, deadline.or_after(PATIENCE)).await;
+        anyhow::ensure!(saved.error.is_empty(), "{}", saved.error);
     }
-    if wishes.saves_volumes && outcome.is_done() {
-        outcome = claims.save_the_unsaved(client, patience.whole).await;
-    }
-    outcome
+    Ok(())
 }
 
 /// Tries the ways between the cluster and the world: that of visitors, and that of new receivers of messages.
 async fn check_outside(home: &Home, wishes: &Wishes) -> anyhow::Result<Outcome> {
     let mut outcome = visit::check(&home.choice().client().await?, None).await?;
-    if wishes.value("notify").or(wishes.value("heartbeat")).is_some() {
+    if wishes
+        .value("notify")
+        .or(wishes.value("heartbeat"))
+        .is_some()
+    {
         let cluster = home.choice();
         let sent = NotifyArgs { cluster }.execute().await;
         let remedy = "`kagero notify` sends another one";

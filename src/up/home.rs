@@ -10,8 +10,8 @@ use anyhow::{Context, ensure};
 use kagero_client::access::Credentials;
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::kubeconfig::{Contexts, Current};
-use kagero_client::ssh::Server;
 use kagero_client::output::print_stderr;
+use kagero_client::ssh::Server;
 use kagero_client::{kubeconfig, status, text_file};
 use kagero_trust::{ADMINS, ClusterSecret};
 use serde::{Deserialize, Serialize};
@@ -147,7 +147,9 @@ impl Home {
         let servers: Vec<_> = record.machines.iter().map(|it| it.server.clone()).collect();
         let log_in = async || anyhow::Ok(self.choice().client().await?.get(status::PATH).await?);
         let before = kubeconfig::current_name(&path)?;
-        let switches = before.as_ref().is_none_or(|it| record.is_new && *it != name);
+        let switches = before
+            .as_ref()
+            .is_none_or(|it| record.is_new && *it != name);
         // A context through ssh has this program's path, which may have changed.
         let is_written = servers.iter().all(|it| it.ssh.is_none())
             && kubeconfig::servers_of(&path, &name)? == servers;
@@ -158,16 +160,28 @@ impl Home {
         let contexts = Contexts {
             name: &name,
             servers: &servers,
-            credentials: &Credentials::issue(secret, &user, &[ADMINS.to_owned()], KUBECONFIG_VALIDITY)?,
+            credentials: &Credentials::issue(
+                secret,
+                &user,
+                &[ADMINS.to_owned()],
+                KUBECONFIG_VALIDITY,
+            )?,
             folder: &self.folder,
         };
-        let current = if switches { Current::Switch } else { Current::Keep };
+        let current = if switches {
+            Current::Switch
+        } else {
+            Current::Keep
+        };
         kubeconfig::install(&path, &contexts, current)?;
         log_in()
             .await
             .with_context(|| format!("trying {}", path.display()))?;
         if switches {
-            print_stderr(format_args!("{}: the current context is {name}", path.display()));
+            print_stderr(format_args!(
+                "{}: the current context is {name}",
+                path.display()
+            ));
         }
         Ok(())
     }

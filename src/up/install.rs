@@ -102,7 +102,10 @@ pub async fn carry_out(machine: &mut Machine, step: &Step) -> anyhow::Result<()>
     let has_new_variables = (step.environment != machine.facts.environment).to_string();
     machine
         .shell
-        .change(INSTALL, &[flag, &has_new_variables, &step.is_restoring.to_string()])
+        .change(
+            INSTALL,
+            &[flag, &has_new_variables, &step.is_restoring.to_string()],
+        )
         .await
         .context(destination.clone())?;
     Ok(())

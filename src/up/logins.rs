@@ -42,7 +42,9 @@ pub async fn connect(
     let mut facts: Vec<_> = connected.iter_mut().map(|it| &mut it.facts).collect();
     network::place(&mut facts, wishes)?;
     let machines = without_doubles(connected)?;
-    all(machines.iter().map(|it| network::check_move(&it.facts, named)))?;
+    all(machines
+        .iter()
+        .map(|it| network::check_move(&it.facts, named)))?;
     Ok(machines)
 }
 

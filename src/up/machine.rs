@@ -68,7 +68,11 @@ impl Machine {
         let connect = async {
             let mut shell = Shell::open(destination).await?;
             let facts = survey(&mut shell, destination).await?;
-            anyhow::Ok(Self { shell, facts, has_program: false })
+            anyhow::Ok(Self {
+                shell,
+                facts,
+                has_program: false,
+            })
         };
         connect.await.context(destination.to_owned())
     }
@@ -133,14 +137,19 @@ async fn survey(shell: &mut Shell, destination: &str) -> anyhow::Result<Facts> {
     let links = Links {
         arrival: addresses(&shell.arrival).pop(),
         addresses: addresses(fact("addresses")),
-        ways_out: routes.filter(|(name, _)| fact(name) == "yes").map(|(_, it)| it).collect(),
+        ways_out: routes
+            .filter(|(name, _)| fact(name) == "yes")
+            .map(|(_, it)| it)
+            .collect(),
     };
     let remembers = shell.run(REMEMBERS, &[data_dir(settings.as_ref())]).await?;
     let address = match &settings {
         Some(settings) => {
             installed_address(settings).map_err(|why| anyhow::anyhow!("{why}, {by_hand}"))?
         }
-        None => links.all().next()
+        None => links
+            .all()
+            .next()
             .context("it has no address but loopback")?,
     };
     Ok(Facts {

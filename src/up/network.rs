@@ -34,7 +34,11 @@ pub struct Links {
 
 impl Family {
     fn of(address: IpAddr) -> Self {
-        if address.is_ipv4() { Self::V4 } else { Self::V6 }
+        if address.is_ipv4() {
+            Self::V4
+        } else {
+            Self::V6
+        }
     }
 }
 
@@ -173,7 +177,10 @@ mod tests {
         let four = || server(&["10.0.0.2"], &[V4]);
         let six = || server(&["fd00::3", "172.17.0.1"], &[V6]);
         assert_eq!(placed(&mut [both()]).unwrap(), ["10.0.0.1"]);
-        assert_eq!(placed(&mut [both(), six()]).unwrap(), ["fd00::1", "fd00::3"]);
+        assert_eq!(
+            placed(&mut [both(), six()]).unwrap(),
+            ["fd00::1", "fd00::3"]
+        );
         let refusal = placed(&mut [four(), six()]).unwrap_err();
         assert!(refusal.contains("no IPv4 address"), "{refusal}");
         let refusal = placed(&mut [with_node(both(), "fd00::1"), four()]).unwrap_err();
@@ -185,7 +192,11 @@ mod tests {
         for (ways_out, count) in [(&[V4, V6][..], 0), (&[], 0), (&[V6], 2)] {
             let (machine, mut settings) = (server(&["fd00::1"], ways_out), Settings::new());
             assert_eq!(shuts_pods_in(&machine, &settings), count > 0);
-            add_ranges(&mut settings, std::slice::from_ref(&machine), &Wishes::default());
+            add_ranges(
+                &mut settings,
+                std::slice::from_ref(&machine),
+                &Wishes::default(),
+            );
             assert_eq!(settings.len(), count);
             assert!(!shuts_pods_in(&machine, &settings));
         }

@@ -25,7 +25,7 @@ pub struct Origin {
     /// What a machine without a node gets.
     pub settings: Settings,
     pub environment: Environment,
-    /// The settings with which the cluster has run, on each machine or in its backup. Empty if there are none to keep to.
+    /// The settings with which the cluster has run: as it has recorded them, or else on each machine. Empty for a new one.
     pub established: Vec<Settings>,
 }
 
@@ -109,8 +109,7 @@ pub fn secret<'a>(
     let Some(chosen) = own.or(held.clone().next().map(|(_, secret)| secret)) else {
         return Ok(None);
     };
-    let is_other =
-        |(_, secret): &(_, &str)| !is_same_secret(secret, chosen);
+    let is_other = |(_, secret): &(_, &str)| !is_same_secret(secret, chosen);
     crate::all(held.filter(is_other).map(|(destination, _)| -> anyhow::Result<()> {
         bail!(
             "{destination}: it belongs to another cluster than `{name}`, because its secret differs. Choose another --name, \
@@ -179,7 +178,10 @@ pub fn steps(
 
 /// Refuses a wish for a value that the cluster cannot take any more. One that some machine has already mends the others.
 fn check_fixed(established: &[Settings], wishes: &Wishes) -> anyhow::Result<()> {
-    let rows = wishes.settings.keys().filter_map(|key| kagero_settings::find(key));
+    let rows = wishes
+        .settings
+        .keys()
+        .filter_map(|key| kagero_settings::find(key));
     for row in rows.filter(|_| !established.is_empty()) {
         let has_it = |settings: &Settings| {
             let present = settings::flag_text(settings, row.name);
@@ -198,7 +200,9 @@ fn check_fixed(established: &[Settings], wishes: &Wishes) -> anyhow::Result<()> 
 /// The machine that takes the store over: the one of an earlier run, or else one that has had the state, or else the first.
 fn founder(machines: &[Facts]) -> &Facts {
     let has_init = |it: &Facts| it.settings.as_ref().is_some_and(|it| it.contains_key(INIT));
-    let best = machines.iter().min_by_key(|it| (!has_init(it), !it.remembers));
+    let best = machines
+        .iter()
+        .min_by_key(|it| (!has_init(it), !it.remembers));
     best.expect("a plan has machines")
 }
 
@@ -291,7 +295,13 @@ fn first_settings(facts: &Facts, machines: &[Facts], shared: &Settings) -> Setti
     settings
 }
 
-fn compare(facts: &Facts, phase: Phase, settings: Settings, environment: Environment, program: &str) -> Step {
+fn compare(
+    facts: &Facts,
+    phase: Phase,
+    settings: Settings,
+    environment: Environment,
+    program: &str,
+) -> Step {
     let is_restoring = phase.is_restoring();
     let Some(old) = &facts.settings else {
         let changes = vec![format!("install a node at {}", facts.address)];

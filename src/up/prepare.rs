@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::Args;
 use futures::future::join_all;
+use kagero_client::client::Client;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::text_file;
 use kagero_io::entropy::Entropy;
@@ -73,7 +74,7 @@ impl Sources {
         let cluster =
             Cluster::new(&ClusterSecret::parse(&secret).context("the cluster's secret")?)?;
         let entries = logins::entries(&facts).await?;
-        let is_serving = Box::pin(ask_nodes(&cluster, &mut facts, &entries)).await?;
+        let serving = Box::pin(ask_nodes(&cluster, &mut facts, &entries)).await?;
         let findings = Findings {
             sources: self,
             wishes,
@@ -83,7 +84,7 @@ impl Sources {
             facts,
             entries,
         };
-        let origin = Box::pin(findings.origin(&mut machines[0], is_serving)).await?;
+        let origin = Box::pin(findings.origin(&mut machines[0], serving)).await?;
         let targets = Box::pin(findings.try_plan(machines, &origin)).await?;
         Ok(Prepared {
             secret: findings.secret,
@@ -100,7 +101,8 @@ impl Sources {
         let given = text_file::read(path).with_context(flag)?;
         ClusterSecret::parse(&given).with_context(flag)?;
         ensure!(
-            home.secret()?.is_none_or(|own| plan::is_same_secret(&own, &given)),
+            home.secret()?
+                .is_none_or(|own| plan::is_same_secret(&own, &given)),
             "{}: the cluster `{}` has another secret. Choose a new --name for this one",
             flag(),
             home.name
@@ -109,21 +111,24 @@ impl Sources {
     }
 }
 
-/// Returns whether a cluster serves. A node that has found none counts as absent.
+/// Returns the client of a node that serves the cluster. A node that has found none counts as absent.
 async fn ask_nodes(
     cluster: &Cluster,
     machines: &mut [Facts],
     entries: &[Entry],
-) -> anyhow::Result<bool> {
-    let mut is_serving = false;
+) -> anyhow::Result<Option<Client>> {
+    let mut serving = None;
     for (facts, entry) in machines.iter_mut().zip(entries) {
         if cluster.is_alone(entry).await? {
             facts.process = Process::Absent;
         }
-        is_serving = is_serving || cluster::status(&cluster.client(entry)?).await.is_ok();
+        let client = cluster.client(entry)?;
+        if serving.is_none() && cluster::status(&client).await.is_ok() {
+            serving = Some(client);
+        }
     }
     cluster.check_unity(entries, machines.iter()).await?;
-    Ok(is_serving)
+    Ok(serving)
 }
 
 impl Findings<'_> {
@@ -137,8 +142,13 @@ impl Findings<'_> {
     }
 
     /// The machines decide what becomes of the cluster. If none of them has had one, the store does.
-    async fn origin(&self, first: &mut Machine, is_serving: bool) -> anyhow::Result<Origin> {
-        let mut origin = Origin::of(&self.facts, &self.record, is_serving);
+    async fn origin(&self, first: &mut Machine, serving: Option<Client>) -> anyhow::Result<Origin> {
+        let mut origin = Origin::of(&self.facts, &self.record, serving.is_some());
+        if let Some(client) = &serving
+            && let Some(recorded) = cluster::recorded_settings(client).await?
+        {
+            origin.established = vec![recorded];
+        }
         if origin.phase != Phase::New {
             return Ok(origin);
         }

@@ -34,7 +34,10 @@ impl Programs {
         for facts in machines {
             if !programs.contains_key(facts.architecture) {
                 let program = Program::find(facts.architecture, folder);
-                programs.insert(facts.architecture, program.context(facts.destination.clone())?);
+                programs.insert(
+                    facts.architecture,
+                    program.context(facts.destination.clone())?,
+                );
             }
         }
         Ok(Self(programs))

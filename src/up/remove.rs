@@ -7,7 +7,7 @@ use clap::Args;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kagero_client::client::{Client, ClientError};
 use kagero_client::output::{print, print_stderr};
-use kagero_client::wait::{self, Timeout, not_yet};
+use kagero_client::wait::{self, Deadline, Timeout, UNLIMITED, not_yet};
 use kagero_client::{roll, status};
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::storage::{folder_node, is_usable_on};
@@ -15,7 +15,7 @@ use kagero_resource::grounds::Ground;
 use kagero_trust::ClusterSecret;
 
 use crate::choice::HomeChoice;
-use crate::cluster::{self, Cluster, Patience, TIMEOUT_SECONDS};
+use crate::cluster::{self, Cluster, PATIENCE};
 use crate::home::{Entry, host};
 use crate::install::{self, INSTALLED_PROGRAM};
 use crate::machine::Machine;
@@ -46,7 +46,7 @@ pub struct RemoveArgs {
     #[command(flatten)]
     home: HomeChoice,
     #[command(flatten)]
-    timeout: Timeout<TIMEOUT_SECONDS>,
+    timeout: Timeout<UNLIMITED>,
 }
 
 impl RemoveArgs {
@@ -110,7 +110,11 @@ impl RemoveArgs {
             let connected = connected.map_err(|error| {
                 anyhow::anyhow!("{error:#}. If it is gone for good, add --lost")
             })?;
-            plan::secret(Some(&secret_text), std::slice::from_ref(&connected.facts), &home.name)?;
+            plan::secret(
+                Some(&secret_text),
+                std::slice::from_ref(&connected.facts),
+                &home.name,
+            )?;
             ensure!(
                 connected.facts.settings.is_none() || connected.facts.address == entry.address,
                 "{destination} has the address {}, not {}: run `kagero up` first",
@@ -141,11 +145,11 @@ impl RemoveArgs {
         entry: &Entry,
         machine: Option<Machine>,
     ) -> anyhow::Result<()> {
-        let patience = Patience::start(self.timeout);
+        let deadline = self.timeout.deadline();
         let nodes = cluster::list(client, "nodes").await?;
         let Some(node) = cluster::node_at(&nodes, entry.address) else {
             self.erase(machine).await?;
-            return wait_until_forgotten(client, entry, patience).await;
+            return wait_until_forgotten(client, entry, deadline).await;
         };
         let name = cluster::name(node);
         ensure!(
@@ -153,18 +157,16 @@ impl RemoveArgs {
             "its node {name} is ready. Leave out --lost, or wait until the cluster misses it"
         );
         self.check_volumes(client, node, &nodes).await?;
-        let is_running = machine
-            .as_ref()
-            .is_some_and(|it| it.facts.is_running());
+        let is_running = machine.as_ref().is_some_and(|it| it.facts.is_running());
         let removal = Box::pin(async {
             // A claim may have got a volume there meanwhile.
             self.check_volumes(client, node, &nodes).await?;
             self.erase(machine).await?;
-            cluster::delete_node(client, name, patience).await?;
-            wait_until_forgotten(client, entry, patience).await
+            cluster::delete_node(client, name, deadline).await?;
+            wait_until_forgotten(client, entry, deadline).await
         });
         if is_running {
-            roll::remove_node(client, name, patience.whole, removal).await
+            roll::remove_node(client, name, deadline, removal).await
         } else {
             removal.await
         }
@@ -244,7 +246,11 @@ async fn first_answering(cluster: &Cluster, entries: &[Entry]) -> anyhow::Result
     refusal.map_or(Ok(None), |error| Err(error.context(remedy)))
 }
 
-async fn wait_until_forgotten(client: &Client, entry: &Entry, patience: Patience) -> anyhow::Result<()> {
+async fn wait_until_forgotten(
+    client: &Client,
+    entry: &Entry,
+    deadline: Deadline,
+) -> anyhow::Result<()> {
     let address = entry.peer_address();
     let ask = async || {
         let members = cluster::status(client).await?.members;
@@ -253,7 +259,7 @@ async fn wait_until_forgotten(client: &Client, entry: &Entry, patience: Patience
         }
         Ok(())
     };
-    wait::until(patience.step(), ask).await
+    wait::until(deadline.or_after(PATIENCE), ask).await
 }
 
 /// A machine that is off keeps its seeds until the next `kagero up`.
@@ -268,7 +274,10 @@ async fn replace_seed(removed: &Entry, rest: &[Entry]) -> anyhow::Result<()> {
         }
     }
     let seeds = plan::seeds(
-        &machines.iter().map(|it| it.facts.clone()).collect::<Vec<_>>(),
+        &machines
+            .iter()
+            .map(|it| it.facts.clone())
+            .collect::<Vec<_>>(),
         Some(&removed.peer_address()),
     );
     for machine in &mut machines {

@@ -3,29 +3,35 @@
 //! The machines have a mark until that has been tried, so that any computer's next run goes on with it.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use anyhow::Context;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
-use kagero_client::backup;
+use kagero_client::backup::{restored, tasks};
 use kagero_client::client::Client;
 use kagero_client::outcome::Outcome;
 use kagero_client::output::print_stderr;
-use kagero_client::wait::{self, not_yet};
-use kagero_records::backups::RestoreRequest;
+use kagero_client::wait::{self, Deadline, not_yet};
+use kagero_records::backup_tasks::Task;
+use kagero_records::backups::{RestoreReport, RestoreRequest};
 use kagero_resource::cache::nodes::{condition, is_ready};
 
-use crate::cluster::{self, Patience};
+use crate::cluster::{self, PATIENCE};
 use crate::install;
 use crate::prepare::Target;
 use crate::settings::INIT;
 use crate::volumes::Claims;
+
+/// New machines must first pull the images.
+const PODS_PATIENCE: Duration = Duration::from_secs(10 * 60);
 
 /// `nodes` are those of `targets`. Returns when the volumes' pods run, or with what has not come back.
 pub async fn finish(
     client: &Client,
     targets: &mut [Target],
     nodes: &[Node],
-    patience: Patience,
+    deadline: Deadline,
 ) -> anyhow::Result<Outcome> {
     // With `init`, a machine that is installed anew could form a second cluster.
     for Target { machine, step, .. } in &mut *targets {
@@ -34,10 +40,13 @@ pub async fn finish(
         }
     }
     print_stderr("restoring the volumes");
-    Box::pin(delete_lost_nodes(client, nodes, patience)).await?;
-    Box::pin(wait_for_missing_folders(client, targets, nodes, patience)).await?;
-    let request = RestoreRequest::default();
-    let outcome = Box::pin(backup::restore(client, request, patience.whole)).await?;
+    Box::pin(delete_lost_nodes(client, nodes, deadline)).await?;
+    Box::pin(wait_for_missing_folders(client, targets, nodes, deadline)).await?;
+    let task = Task::Restore(RestoreRequest::default());
+    let report = Box::pin(tasks::run(client, task, deadline)).await;
+    let report: RestoreReport = serde_json::from_value(report.context("restoring the volumes")?)?;
+    let pods_deadline = deadline.or_after(PODS_PATIENCE);
+    let outcome = Box::pin(restored::outcome(client, &report, pods_deadline)).await;
     for Target { machine, step, .. } in targets {
         step.is_restoring = false;
         install::rewrite(machine, step).await?;
@@ -49,9 +58,9 @@ pub async fn finish(
 async fn delete_lost_nodes(
     client: &Client,
     ours: &[Node],
-    patience: Patience,
+    deadline: Deadline,
 ) -> anyhow::Result<()> {
-    let lost = wait::until(patience.step(), async || {
+    let lost = wait::until(deadline.or_after(PATIENCE), async || {
         let restore = cluster::status(client).await?.restore;
         let since: Option<Timestamp> = restore.map(|it| it.time.parse()).transpose()?;
         let is_unheard = |node: &&Node| {
@@ -59,7 +68,10 @@ async fn delete_lost_nodes(
             is_ready(node) && heard.map(|it| it.0) < since
         };
         let mut others: Vec<Node> = cluster::list(client, "nodes").await?;
-        others.retain(|node| ours.iter().all(|it| cluster::name(it) != cluster::name(node)));
+        others.retain(|node| {
+            ours.iter()
+                .all(|it| cluster::name(it) != cluster::name(node))
+        });
         if let Some(node) = others.iter().find(is_unheard) {
             return not_yet(format!("the node {} may still join", cluster::name(node)));
         }
@@ -67,7 +79,7 @@ async fn delete_lost_nodes(
         Ok(others)
     });
     for node in lost.await? {
-        cluster::delete_node(client, cluster::name(&node), patience).await?;
+        cluster::delete_node(client, cluster::name(&node), deadline).await?;
     }
     Ok(())
 }
@@ -77,7 +89,7 @@ async fn wait_for_missing_folders(
     client: &Client,
     targets: &mut [Target],
     nodes: &[Node],
-    patience: Patience,
+    deadline: Deadline,
 ) -> anyhow::Result<()> {
     let mut present = BTreeSet::new();
     for target in targets {
@@ -85,7 +97,7 @@ async fn wait_for_missing_folders(
         let names = paths.iter().filter_map(|it| it.rsplit('/').nth(1));
         present.extend(names.map(str::to_owned));
     }
-    wait::until(patience.step(), async || {
+    wait::until(deadline.or_after(PATIENCE), async || {
         let claims = Claims::read(client).await?;
         let mut folders = claims.folders_counted_on();
         let missing = folders.find(|it| {

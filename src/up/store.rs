@@ -64,7 +64,9 @@ impl Backup {
             return;
         };
         let is_saved = |key: &str| {
-            key != STORE && !self.unreadable.iter().any(|it| it == key) && kagero_settings::find(key).is_some_and(|it| it.scope == Scope::Cluster)
+            key != STORE
+                && !self.unreadable.iter().any(|it| it == key)
+                && kagero_settings::find(key).is_some_and(|it| it.scope == Scope::Cluster)
         };
         settings.retain(|key, _| !is_saved(key));
         let saved = saved.iter().filter(|(key, _)| *key != STORE);
@@ -120,7 +122,8 @@ mod tests {
 
     #[test]
     fn the_store_decides_the_cluster_wide_settings_if_it_has_any() {
-        let laptops = json!({"snapshots": "s3://copy", "max-pods": "7", "acme-email": "old@example.com"});
+        let laptops =
+            json!({"snapshots": "s3://copy", "max-pods": "7", "acme-email": "old@example.com"});
         let restored = |saved| {
             let backup = json!({"time": "", "settings": saved, "nodes": []});
             let backup: Backup = serde_json::from_value(backup).unwrap();

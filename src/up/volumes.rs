@@ -1,5 +1,7 @@
 //! What `kagero up` checks of volumes: that each has its data, and a backup.
 
+use std::time::Duration;
+
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kagero_client::backup::save::save;
 use kagero_client::client::Client;
@@ -7,10 +9,13 @@ use kagero_client::outcome::Outcome;
 use kagero_client::output::print_stderr;
 use kagero_client::wait::Deadline;
 use kagero_records::claim_backups::interval_of;
-use kagero_records::problems::{Overview, PATH, Problem};
+use kagero_records::problems::{Overview, PATH, Problem, Reason};
 use kagero_resource::cache::storage::{folder_name_of, folder_node, volume_name};
 
 use crate::cluster;
+
+/// As for `kagero backup save`.
+const SAVE_PATIENCE: Duration = Duration::from_secs(30 * 60);
 
 /// Its claim as `namespace/name`, or else its own name.
 pub fn describe(volume: &PersistentVolume) -> String {
@@ -51,13 +56,12 @@ impl Claims {
 
     /// The problem of a claim that lacks its data.
     fn loss_of(&self, claim: &PersistentVolumeClaim) -> Option<&Problem> {
-        let overview = &self.overview;
-        let lists = [&overview.problems, &overview.pending, &overview.silenced];
-        let mut entries = lists.into_iter().flatten().flat_map(Problem::with_effects);
-        entries.find(|it| {
-            it.reason == "ClaimWithoutData"
+        let mut entries = self.overview.entries();
+        let found = entries.find(|(reason, it)| {
+            *reason == Reason::ClaimWithoutData
                 && [&*it.object.namespace, &it.object.name] == key(claim)
-        })
+        });
+        found.map(|(_, problem)| problem)
     }
 
     fn with_data(&self) -> impl Iterator<Item = &PersistentVolumeClaim> {
@@ -101,7 +105,7 @@ impl Claims {
             return outcome;
         }
         print_stderr("saving the volumes");
-        let saved = Box::pin(save(client, deadline)).await;
+        let saved = Box::pin(save(client, deadline.or_after(SAVE_PATIENCE))).await;
         let saved = outcome.check("the volumes have no backup", saved, REMEDY);
         for it in saved.iter().flatten().filter(|it| !it.error.is_empty()) {
             outcome.undone(format!("{} has no new backup", it.what), &it.error, REMEDY);

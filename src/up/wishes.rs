@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::PathBuf;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, ensure};
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Args, Command};
@@ -131,9 +131,7 @@ fn parse_setting(text: &str) -> anyhow::Result<(String, String)> {
 
 /// The error never has the value of a secret setting.
 fn check(key: &str, value: &str) -> anyhow::Result<()> {
-    let Some(row) = kagero_settings::find(key) else {
-        bail!("unknown setting `{key}`; `kagero run --help` has the keys");
-    };
+    let row = kagero_settings::row(key)?;
     ensure!(
         row.scope != Scope::Identity,
         "`{key}` is not one value for all machines: write it into a machine's /etc/kagero/config.yaml"
@@ -141,7 +139,7 @@ fn check(key: &str, value: &str) -> anyhow::Result<()> {
     if value.is_empty() {
         return Ok(());
     }
-    row.check(value).map_err(|why| anyhow!("`{key}`: {why}"))
+    Ok(row.check(value)?)
 }
 
 #[cfg(test)]
@@ -157,7 +155,7 @@ mod tests {
     #[test]
     fn the_table_refuses_a_setting_before_any_login() {
         assert!(refusal("max-pod=3").contains("unknown setting `max-pod`"));
-        assert!(refusal("max-pods=many").contains("`max-pods`: "));
+        assert!(refusal("max-pods=many").contains("max-pods"));
         assert!(refusal("listen=10.0.0.1:7443").contains("not one value for all machines"));
         for setting in ["max-pods=50", "max-pods=", "data-dir=/srv/kagero"] {
             parse_setting(setting).unwrap();

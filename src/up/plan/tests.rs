@@ -22,7 +22,11 @@ fn plan_from(machines: &[Facts], origin: &Origin, wishes: &Wishes) -> anyhow::Re
 }
 
 fn try_plan(machines: &[Facts], wishes: &Wishes) -> anyhow::Result<Vec<Step>> {
-    plan_from(machines, &Origin::of(machines, &Record::default(), false), wishes)
+    plan_from(
+        machines,
+        &Origin::of(machines, &Record::default(), false),
+        wishes,
+    )
 }
 
 fn plan(machines: &[Facts], wishes: &Wishes) -> Vec<Step> {
@@ -115,7 +119,10 @@ fn after_the_loss_of_all_machines_the_laptop_knows_the_backups() {
 }
 
 fn founders(steps: &[Step]) -> Vec<bool> {
-    steps.iter().map(|it| it.settings.contains_key(INIT)).collect()
+    steps
+        .iter()
+        .map(|it| it.settings.contains_key(INIT))
+        .collect()
 }
 
 #[test]
@@ -128,7 +135,10 @@ fn a_restore_that_has_lost_its_founder_gets_another() {
     let steps = plan(&machines, &wishes(&[]));
     assert_eq!(founders(&steps), [false, true]);
     assert_eq!(steps[1].action, Start);
-    assert_eq!(settings::seeds(&steps[0].settings), ["10.0.0.2:7443", "10.0.0.3:7443"]);
+    assert_eq!(
+        settings::seeds(&steps[0].settings),
+        ["10.0.0.2:7443", "10.0.0.3:7443"]
+    );
     let serving = Origin::of(&machines, &Record::default(), true);
     let steps = plan_from(&machines, &serving, &wishes(&[])).unwrap();
     assert_eq!(founders(&steps), [false, false]);
@@ -183,7 +193,9 @@ fn another_secret_and_a_newer_program_are_refused() {
         Some("first\n")
     );
     for own in [None, Some("first")] {
-        let error = secret(own, &[one.clone(), other.clone()], "a").unwrap_err().to_string();
+        let error = secret(own, &[one.clone(), other.clone()], "a")
+            .unwrap_err()
+            .to_string();
         assert!(
             error.starts_with("root@m2: ") && !error.contains("second"),
             "{error}"
