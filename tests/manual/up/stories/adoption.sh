@@ -1,11 +1,11 @@
 # shellcheck shell=bash
-# A cluster that the last release's install.sh made is adopted and upgraded.
+# A cluster that install.sh of 617c2f7c made is adopted and upgraded.
 : "${checkout:?}" "${program:?}"
 three=(root@203.0.113.1 root@203.0.113.2 c) jobs=()
-step "the last release's install.sh makes a cluster"
+step "that release's install.sh makes a cluster"
 mkdir old
-cp "$OLD_KAGERO" old/kagero
-for file in install.sh kagero.service; do git -C "$checkout" show "$("$checkout/tests/tools/release-program" --commit):deploy/$file" >old/$file; done
+cp "$EARLY_KAGERO" old/kagero
+for file in install.sh kagero.service; do git -C "$checkout" show "617c2f7c:deploy/$file" >old/$file; done
 old/kagero secret >old/secret
 for n in 1 2 3; do boot $n && cp old/* "n$n/root"; done
 for n in 1 2 3; do
