@@ -3,7 +3,7 @@
 : "${home:?}" "${program:?}"
 files() { on "$1" 'grep -v "^#" /etc/kagero/config.yaml; cat /etc/kagero/environment'; }
 mkdir backups
-new_laptop "$LAST_KAGERO"
+cp "$LAST_KAGERO" "$home/bin/kagero"
 boot 1
 echo STORE_KEY=open >"$home/site/keys"
 kagero up root@203.0.113.1 --email me@example.com --set acme-server=https://10.0.0.254:14000/dir --set max-pods=77 \

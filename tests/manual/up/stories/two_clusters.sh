@@ -14,7 +14,7 @@ kagero up --context default.kagero --set max-pods=50
 has_setting 1 max-pods 50
 context_is staging.kagero
 
-step 'a context that `up` does not manage chooses none'
+step 'a context that up does not manage chooses none'
 laptop kubectl config use-context work
 changes_nothing refused 'context is .work.*--name' kagero up --set max-pods=40
 changes_nothing kagero up root@203.0.113.1
