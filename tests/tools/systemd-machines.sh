@@ -70,6 +70,7 @@ step() { echo "$SECONDS s: $*"; }
 
 # Boots the empty machine nNUMBER at 10.0.0.NUMBER. It cannot change the kernel's settings, except those of its own network.
 # A second argument is another host name. If the folder $work/backups exists, the machine has it as /backups.
+# Its /var/lib is memory, so that its node does not find this computer's disk too full.
 boot() {
   local root=$work/n$1
   cp -a "$debian" "$root" && echo "${2:-n$1}" >"$root/etc/hostname" && install -D -m 0600 "$work/key.pub" "$root/root/.ssh/authorized_keys"
@@ -85,6 +86,7 @@ boot() {
     # shellcheck disable=SC2016 # the machine's shell expands it
     exec nsenter --net="/run/netns/n$1" unshare --mount --pid --uts --ipc --cgroup --kill-child bash -ec '
       mount --bind $0 $0; cd $0
+      mv var/lib var/first; mkdir var/lib; mount -t tmpfs -o mode=755,size=4g tmpfs var/lib; cp -a var/first/. var/lib
       if [ -d ../backups ]; then mkdir backups; mount --bind ../backups backups; fi
       mount -t proc proc proc; mount --bind proc/sys/net proc/sys/net; mount --rbind proc/sys proc/sys; mount -o remount,bind,ro proc/sys
       mount -t sysfs -o ro sysfs sys; mount -t tmpfs -o mode=755 tmpfs sys/fs/cgroup
