@@ -2,21 +2,25 @@
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
+use kagero_client::client::Client;
 use kagero_client::output::print_stderr;
 use kagero_client::roll;
-use kagero_client::wait::Deadline;
+use kagero_client::wait::{self, Deadline, not_yet};
 
-use crate::cluster::{self, Cluster};
+use crate::cluster::{self, Cluster, PATIENCE};
 use crate::plan::Action;
 use crate::prepare::Target;
 use crate::{all, install, logins, settings};
 
-/// Starts the nodes that are missing. In order, so that after an interruption the machines with a node are seeds.
+/// Starts the nodes that are missing. In order, so that after an interruption the machines with a node are seeds. One that
+/// moves is last, so that the next run still sees why the others had to start again.
 pub async fn start(targets: &mut [Target]) -> anyhow::Result<()> {
-    for target in targets
+    let starts = targets
         .iter_mut()
-        .filter(|it| it.step.action != Action::Restart)
-    {
+        .filter(|it| it.step.action != Action::Restart);
+    let mut starts: Vec<_> = starts.collect();
+    starts.sort_by_key(|it| it.machine.facts.former_address.is_some());
+    for target in starts {
         install::carry_out(&mut target.machine, &target.step).await?;
         logins::confirm(&mut target.entry, &target.machine.facts).await?;
     }
@@ -57,6 +61,28 @@ pub async fn restart(
         ));
     }
     Ok(nodes)
+}
+
+/// Waits until the cluster outlives as many losses as its machines allow. A new member has no vote at first.
+pub async fn wait_for_votes(
+    client: &Client,
+    targets: &[Target],
+    deadline: Deadline,
+) -> anyhow::Result<()> {
+    let may_vote = |it: &&Target| settings::text(&it.step.settings, "voter") != Some("never");
+    let candidates = targets.iter().filter(may_vote).count();
+    let bearable_losses = |voters: usize| voters.saturating_sub(1) / 2;
+    let ask = async || {
+        let status = cluster::status(client).await?;
+        let roles = status.members.iter().map(|it| it.role.as_str());
+        let voters = roles.filter(|it| matches!(*it, "leader" | "voter")).count();
+        let due = candidates.min(status.voters_wanted);
+        if bearable_losses(voters) < bearable_losses(due) {
+            return not_yet(format!("{voters} of {due} nodes have their vote"));
+        }
+        Ok(())
+    };
+    wait::until(deadline.or_after(PATIENCE), ask).await
 }
 
 /// Fails unless the pods of all machines reach each other. After a failure, the machines' shells are of no use.

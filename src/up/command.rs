@@ -105,8 +105,11 @@ async fn carry_out(
     Box::pin(change::check_pod_network(&mut targets, &nodes, deadline)).await?;
     let client = cluster.client(&record.machines[0])?;
     let mut outcome = Outcome::default();
+    let votes = change::wait_for_votes(&client, &targets, deadline).await;
+    let what = "the cluster would not outlive the loss of a machine";
+    outcome.check(what, votes, "`kagero status` shows the members");
     if phase.is_restoring() {
-        outcome = Box::pin(restore::finish(&client, &mut targets, &nodes, deadline)).await?;
+        outcome.extend(Box::pin(restore::finish(&client, &mut targets, &nodes, deadline)).await?);
     }
     let claims = wait::until(deadline.or_after(PATIENCE), async || {
         Ok(Claims::read(&client).await?)

@@ -128,6 +128,12 @@ async fn ask_nodes(
         }
     }
     cluster.check_unity(entries, machines.iter()).await?;
+    // Members that run wait for a needed voter at its old address. After a restart, they find it by its name.
+    if serving.is_none() && machines.iter().any(|it| it.former_address.is_some()) {
+        for facts in machines {
+            facts.process = Process::Absent;
+        }
+    }
     Ok(serving)
 }
 

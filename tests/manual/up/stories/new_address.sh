@@ -21,12 +21,19 @@ kagero up root@203.0.113.4
 within 60 has_row
 kagero backup save
 
-step 'one of three moves while its node runs'
-boot 2 && boot 3
-kagero up root@203.0.113.2 c
+step 'one of two moves while its node runs, so the other has no majority'
+boot 2
+kagero up root@203.0.113.2
 move 1 1
 kagero up root@203.0.113.1
+ready 2
+
+step 'one of three moves'
+boot 3
+kagero up c
+move 1 4
+kagero up root@203.0.113.4
 ready 3
 within 60 has_row
-on 2 '! grep 10.0.0.4 /etc/kagero/config.yaml'
-changes_nothing kagero up
+on 2 '! grep 10.0.0.1 /etc/kagero/config.yaml'
+kagero up | grep -c 'nothing to change' | grep -x 3
