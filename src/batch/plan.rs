@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use jiff::SignedDuration;
-use kagero_client::text_file;
+use kagero_client::{duration, text_file};
 use serde::{Deserialize, Serialize};
 
 use crate::cases::Source;
@@ -66,7 +65,7 @@ pub struct Settings {
     #[arg(long, value_name = "N")]
     pub slots: Option<NonZeroU16>,
     /// A solver that takes longer is killed, and its case fails [default: 5m]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_positive)]
     pub timeout: Option<Duration>,
     /// Stop when the cluster's machines have cost this much since the command began, in the currency of machine-prices
     #[arg(long, value_name = "AMOUNT", value_parser = parse_cost)]
@@ -138,12 +137,6 @@ fn parse_runners(text: &str) -> Result<NonZeroU16, String> {
     count.ok_or_else(|| {
         format!("expected 1 to {RUNNERS_MAX}; for more cases at once, raise --slots")
     })
-}
-
-pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
-    let duration = text.parse().ok().filter(SignedDuration::is_positive);
-    let duration = duration.map(SignedDuration::unsigned_abs);
-    duration.ok_or("expected a duration above zero, such as 500ms, 5s or 1m30s")
 }
 
 fn parse_cost(text: &str) -> Result<f64, &'static str> {

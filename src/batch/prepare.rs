@@ -7,11 +7,12 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args};
 use kagero_client::cluster_choice::ClusterChoice;
+use kagero_client::duration;
 use kagero_io::entropy::Entropy;
 
 use crate::bundle::Bundle;
 use crate::cases::{Cases, Source, parse_seeds};
-use crate::plan::{PLAN_FILE, Plan, Settings, parse_duration, short_hex};
+use crate::plan::{PLAN_FILE, Plan, Settings, short_hex};
 use crate::rules::{RuleArgs, Rules};
 use crate::score::{self, ScorePattern};
 use crate::sheet::{self, Best, Sheet};
@@ -67,8 +68,11 @@ pub struct RunArgs {
     #[command(flatten)]
     settings: Settings,
     /// Leave the runners for so long after the last case, for the next run with this flag and the same files
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_positive)]
     pub keep_runners: Option<Duration>,
+    /// Stop when no runner has worked for so long; the default is longer than a cloud takes for a machine
+    #[arg(long, value_name = "DURATION", default_value = "20m", value_parser = duration::parse_limit)]
+    pub wait_timeout: Duration,
     /// Print each result, and at the end the summary, as a line of JSON
     #[arg(long)]
     pub json: bool,

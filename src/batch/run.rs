@@ -17,11 +17,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context, anyhow, ensure};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kagero_client::client::Client;
+use kagero_client::outcome::Outcome as Undone;
 use kagero_client::output::print_stderr;
+use kagero_client::wait::{Deadline, TimedOut, Wait, not_yet};
 use kagero_resource::grounds::scheduling::Obstacle;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
@@ -39,8 +41,6 @@ use crate::protocol::{Outcome, Setup};
 /// The uplink is shared, and the first runners should start early.
 const UPLOADS_MAX: usize = 4;
 const SHOW_INTERVAL: Duration = Duration::from_millis(250);
-/// Longer than a cloud takes for a machine.
-const WITHOUT_RUNNER_MAX: Duration = Duration::from_secs(20 * 60);
 
 pub struct Run {
     course: Course,
@@ -62,25 +62,37 @@ pub struct Run {
 
 pub async fn execute(prepared: Prepared, arguments: &RunArgs) -> anyhow::Result<()> {
     let began = Instant::now();
+    let mut undone = Undone::default();
     if prepared.plan.local {
         let course = Course::open(prepared, arguments)?;
         let outcome = match course.cases_left() {
             0 => Ok(()),
-            _ => local::work(&course).await,
+            _ => local::work(&course, &mut undone).await,
         };
-        return course.conclude(outcome, began.elapsed(), None);
+        return finish(course.conclude(outcome, began.elapsed(), None), undone);
     }
     let run = Run::open(prepared, arguments).await?;
     let outcome = match run.course.cases_left() {
         0 => Ok(()),
-        _ => run.work().await,
+        _ => run.work(arguments.wait_timeout, &mut undone).await,
     };
     if let Some(failure) = run.meter.as_ref().and_then(|meter| meter.failure.take()) {
         print_stderr(format_args!(
             "warning: the cost is unknown; see `kagero cost`. Reading the prices: {failure}"
         ));
     }
-    run.course.conclude(outcome, began.elapsed(), run.cost())
+    finish(
+        run.course.conclude(outcome, began.elapsed(), run.cost()),
+        undone,
+    )
+}
+
+/// Tells both how the cases went, and what their end has left undone.
+fn finish(cases: anyhow::Result<()>, undone: Undone) -> anyhow::Result<()> {
+    match (cases, undone.finish()) {
+        (Err(cases), Err(undone)) => Err(anyhow!("{cases:#}\n{undone}")),
+        (cases, undone) => cases.and(undone),
+    }
 }
 
 /// Listens from now on. SIGHUP is left alone, for `nohup`.
@@ -97,7 +109,7 @@ fn stop_signal() -> std::io::Result<impl Future<Output = anyhow::Error>> {
 
 impl Run {
     async fn open(prepared: Prepared, arguments: &RunArgs) -> anyhow::Result<Self> {
-        let client = arguments.cluster.client().await?;
+        let client = arguments.cluster.client_for_change().await?;
         let meter = Meter::start(&client, prepared.plan.settings.max_cost).await?;
         let mut job = Job::check(&client, &prepared).await?;
         let course = Course::open(prepared, arguments)?;
@@ -122,7 +134,7 @@ impl Run {
         })
     }
 
-    async fn work(&self) -> anyhow::Result<()> {
+    async fn work(&self, patience: Duration, undone: &mut Undone) -> anyhow::Result<()> {
         let stopped = stop_signal()?;
         print_stderr(format_args!(
             "cases {}, runners {}, slots {} each, files {:.1} MB",
@@ -133,22 +145,27 @@ impl Run {
         ));
         let outcome = tokio::select! {
             outcome = self.feed_runners() => outcome,
-            outcome = self.oversee() => outcome,
+            outcome = self.oversee(patience) => outcome,
             never = pods::follow(self) => match never {},
             error = self.job.keep(self) => Err(error),
             error = meter::follow(self) => Err(error),
             error = stopped => Err(error),
         };
         self.course.screen.finish();
-        let ended = if outcome.is_ok() && self.job.is_kept() {
-            self.job.leave(self).await
-        } else {
-            self.job.delete(&self.client).await
-        };
-        if let Err(error) = ended {
-            print_stderr(format_args!(
-                "warning: the runners will end by themselves within a minute; cannot change their Job: {error}"
-            ));
+        if outcome.is_ok() && self.job.is_kept() {
+            if let Err(error) = self.job.leave(self).await {
+                undone.undone(
+                    "the runners are not kept",
+                    error,
+                    "The next run starts new ones",
+                );
+            }
+        } else if let Err(error) = self.job.delete(&self.client).await {
+            undone.undone(
+                "the runners are not deleted",
+                error,
+                "They end by themselves within a minute",
+            );
         }
         outcome
     }
@@ -172,41 +189,52 @@ impl Run {
     }
 
     /// Shows the progress, and stops a run that only costs money.
-    async fn oversee(&self) -> anyhow::Result<()> {
-        let (mut worked_at, mut waiting) = (Instant::now(), Waiting::default());
+    async fn oversee(&self, patience: Duration) -> anyhow::Result<()> {
+        let mut waiting = Waiting::default();
         loop {
             sleep(SHOW_INTERVAL).await;
-            self.course.screen.show(&self.progress());
-            ensure!(
-                !self.meter.as_ref().is_some_and(Meter::is_spent),
-                "the machines have cost what --max-cost allows"
-            );
-            if self.working.get() > 0 {
-                worked_at = Instant::now();
+            let wait = Wait::new(Deadline::after(patience)).every(SHOW_INTERVAL);
+            let works = wait
+                .quietly()
+                .until(async || match self.show(&mut waiting)? {
+                    _ if self.working.get() > 0 => Ok(()),
+                    reason if reason.is_empty() => not_yet("see `kubectl get events`"),
+                    reason => not_yet(reason),
+                });
+            match works.await {
+                Err(error) if error.is::<TimedOut>() => {
+                    return Err(error).context("no runner has worked within --wait-timeout");
+                }
+                works => works?,
             }
-            if self.working.get() >= self.job.shape.runners {
-                self.trouble.take();
-                continue;
-            }
-            let (pods, trouble) = (self.pods.borrow(), self.trouble.borrow());
-            let reason = pods.wait_reason().unwrap_or(&trouble);
-            let obstacle = pods.obstacle().filter(|_| !self.has_had_runner.get());
-            if waiting.observe(reason, obstacle, Instant::now())? {
-                let hint = if self.working.get() == 0 && self.lacks_cpu() {
-                    " Unless a pool grows or another run ends, try fewer --slots and --runners."
-                } else {
-                    ""
-                };
-                self.course
-                    .screen
-                    .note(&format!("waiting for runners: {reason}{hint}"));
-            }
-            let minutes = WITHOUT_RUNNER_MAX.as_secs() / 60;
-            ensure!(
-                worked_at.elapsed() < WITHOUT_RUNNER_MAX,
-                "no runner has worked for {minutes} minutes; see `kubectl get events`. {reason}"
-            );
         }
+    }
+
+    /// Returns why runners are missing, if that is known. Fails if the run must stop.
+    fn show(&self, waiting: &mut Waiting) -> anyhow::Result<String> {
+        self.course.screen.show(&self.progress());
+        ensure!(
+            !self.meter.as_ref().is_some_and(Meter::is_spent),
+            "the machines have cost what --max-cost allows"
+        );
+        if self.working.get() >= self.job.shape.runners {
+            self.trouble.take();
+            return Ok(String::new());
+        }
+        let (pods, trouble) = (self.pods.borrow(), self.trouble.borrow());
+        let reason = pods.wait_reason().unwrap_or(&trouble);
+        let obstacle = pods.obstacle().filter(|_| !self.has_had_runner.get());
+        if waiting.observe(reason, obstacle, Instant::now())? {
+            let hint = if self.working.get() == 0 && self.lacks_cpu() {
+                " Unless a pool grows or another run ends, try fewer --slots and --runners."
+            } else {
+                ""
+            };
+            self.course
+                .screen
+                .note(&format!("waiting for runners: {reason}{hint}"));
+        }
+        Ok(reason.to_owned())
     }
 
     fn lacks_cpu(&self) -> bool {

@@ -13,10 +13,11 @@ use std::process::Stdio;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow};
 use kagero_client::access::Credentials;
 use kagero_client::client::{Client, ClientError};
 use kagero_client::status::{is_condition_true, items};
+use kagero_client::wait::{Deadline, TimedOut, Unmet, Wait};
 use kagero_env::entropy::Entropy;
 use kagero_env::network::Network;
 use kagero_env::runtime::{ContainerRuntime, RuntimeOptions};
@@ -26,7 +27,7 @@ use kagero_trust::ClusterSecret;
 use rand::{Rng, RngCore};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::directory::ClusterDirectory;
 use super::machine::{Capacity, ProcessUsage};
@@ -371,40 +372,49 @@ impl LocalCluster {
         answers.into_iter().flatten().collect()
     }
 
-    /// Waits until every node is ready and there are enough voters. Fails if a node's process ends.
-    pub async fn wait_until_ready(&mut self, deadline: Instant) -> anyhow::Result<ClusterStatus> {
-        let began = Instant::now();
-        let mut extension = Duration::ZERO;
-        // Check at least once, even after the deadline, so that the error can say what is missing.
-        let problem = loop {
+    /// Starts the other nodes, and waits until every node is ready and there are enough voters. Fails if a node's
+    /// process ends. `deadline` is asked for each further node, and once more for the whole.
+    pub async fn wait_until_ready(
+        &mut self,
+        deadline: impl Fn() -> Deadline,
+    ) -> anyhow::Result<ClusterStatus> {
+        // Only a few join at a time. Many would leave the seeds too little of the processor to answer any in time.
+        while self.started < self.nodes.len() {
+            let earlier = self.started - SEEDS_MAX;
+            let check = async |cluster: &Self| cluster.check_node(earlier).await;
+            self.wait_for(deadline(), POLL_INTERVAL * 5, check).await?;
+            self.start_process(self.started)?;
+            self.started += 1;
+        }
+        // A check connects to every node, and must leave them the processor.
+        let interval = POLL_INTERVAL * self.nodes.len().div_ceil(SEEDS_MAX) as u32;
+        self.wait_for(deadline(), interval, Self::check_ready).await
+    }
+
+    async fn wait_for<T>(
+        &mut self,
+        deadline: Deadline,
+        interval: Duration,
+        check: impl AsyncFn(&Self) -> Result<T, String>,
+    ) -> anyhow::Result<T> {
+        let wait = Wait::new(deadline).every(interval).quietly();
+        let result = wait.until(async || {
             for index in 0..self.nodes.len() {
                 if let Some(status) = self.nodes[index].take_exit_status() {
                     let name = &self.nodes[index].name;
-                    bail!("{name} ended ({status}):\n{}", self.log_tail(name));
+                    let log = self.log_tail(name);
+                    return Err(Unmet::Failed(anyhow!("{name} ended ({status}):\n{log}")));
                 }
             }
-            if self.started < self.nodes.len() && Instant::now() < deadline + extension {
-                // Only a few join at a time. Many would leave the seeds too little of the processor to answer any in time.
-                if self.check_node(self.started - SEEDS_MAX).await.is_ok() {
-                    self.start_process(self.started)?;
-                    self.started += 1;
-                    extension = began.elapsed();
-                } else {
-                    sleep(POLL_INTERVAL * 5).await;
-                }
-                continue;
-            }
-            match self.check_ready().await {
-                Ok(status) => return Ok(status),
-                Err(reason) if Instant::now() >= deadline + extension => break reason,
-                // A check connects to every node, and must leave them the processor.
-                Err(_) => sleep(POLL_INTERVAL * self.nodes.len().div_ceil(SEEDS_MAX) as u32).await,
-            }
-        };
-        bail!(
-            "the cluster is not ready: {problem}\n{}",
-            self.log_tail("n1")
-        )
+            check(self).await.map_err(Unmet::NotYet)
+        });
+        match result.await {
+            Err(error) if error.is::<TimedOut>() => Err(anyhow!(
+                "the cluster is not ready: {error}\n{}",
+                self.log_tail("n1")
+            )),
+            result => result,
+        }
     }
 
     async fn check_node(&self, index: usize) -> Result<(), String> {

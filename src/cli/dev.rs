@@ -10,6 +10,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use kagero_client::kubeconfig;
 use kagero_client::output::{print, print_stderr};
+use kagero_client::wait::Timeout;
 use kagero_env::entropy::Entropy;
 use tokio::time::{Instant, sleep};
 
@@ -34,7 +35,7 @@ Then, in another terminal:
 
 /// How long the cluster may take to form. The time is enough to start the processes and to elect a leader, even with a
 /// debug build on a busy machine.
-pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const READY_SECONDS: u64 = 60;
 /// Delay before a node's process is started again, as in the systemd unit in deploy/.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// `dev` gives up if a node's process exits this many times in a row, each time within [`STABLE_AFTER`] of its start.
@@ -82,6 +83,8 @@ pub struct DevArgs {
         default_value = "info"
     )]
     pub log: String,
+    #[command(flatten)]
+    timeout: Timeout<READY_SECONDS>,
 }
 
 impl DevArgs {
@@ -120,7 +123,7 @@ impl DevArgs {
         let default_path = cluster.directory().join("kubeconfig");
         let kubeconfig = self.kubeconfig.unwrap_or(default_path);
         let mut added_entries = None;
-        let serve_future = serve(&mut cluster, &kubeconfig, &mut added_entries);
+        let serve_future = serve(&mut cluster, &kubeconfig, self.timeout, &mut added_entries);
         let serve_result = stop_signals
             .race(serve_future)
             .await
@@ -136,13 +139,15 @@ impl DevArgs {
 async fn serve(
     cluster: &mut LocalCluster,
     kubeconfig: &Path,
+    timeout: Timeout<READY_SECONDS>,
     added_entries: &mut Option<kubeconfig::AddedEntries>,
 ) -> anyhow::Result<()> {
     let progress = Progress::new();
     progress.start_step("starting");
-    let ready = cluster
-        .wait_until_ready(Instant::now() + READY_TIMEOUT)
-        .await;
+    // The default is for each node that is started later, so that it fits any number of them.
+    let given = timeout.given().map(|_| timeout.deadline());
+    let deadline = || given.unwrap_or_else(|| timeout.deadline());
+    let ready = cluster.wait_until_ready(deadline).await;
     progress.finish();
     let status = ready?;
     let reporter = ChangeReporter::new(&status, Instant::now());

@@ -16,9 +16,10 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context;
 use clap::ValueEnum;
 use kagero_client::output::print_stderr;
+use kagero_client::wait::{Deadline, Wait, not_yet};
 use kagero_env::runtime::{ContainerRuntime, RuntimeOptions};
 use rustix::fs::{Mode, OFlags};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::directory::{
     LOCK_FILE, NAME_PREFIX, RUNTIME_FILE, create_private_file, parent_candidates, try_lock_file,
@@ -178,16 +179,20 @@ pub async fn remove_pods_of_dead_node(
     runtime: &dyn ContainerRuntime,
     died_at: Option<Instant>,
 ) -> anyhow::Result<usize> {
-    let deadline = died_at.map(|died_at| died_at + LATE_CREATIONS_TIMEOUT);
+    let quiet_at = died_at.map(|died_at| died_at + LATE_CREATIONS_TIMEOUT);
     let mut total = 0;
-    loop {
+    let wait = Wait::new(Deadline::NEVER)
+        .every(LATE_CREATIONS_INTERVAL)
+        .quietly();
+    wait.until(async || {
         let removed_count = remove_pods(runtime).await?;
         total += removed_count;
-        if removed_count == 0 && deadline.is_none_or(|deadline| Instant::now() >= deadline) {
+        if removed_count == 0 && quiet_at.is_none_or(|time| Instant::now() >= time) {
             return Ok(total);
         }
-        sleep(LATE_CREATIONS_INTERVAL).await;
-    }
+        not_yet("the engine may still create containers")
+    })
+    .await
 }
 
 /// Removes the pods that exist now. Returns how many containers there were.

@@ -13,6 +13,7 @@ use std::process::Command;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use kagero_client::outcome::Outcome;
 use kagero_client::output::print_stderr;
 use kagero_client::recover::ask_confirmation;
 use kagero_env::runtime::RuntimeOptions;
@@ -100,12 +101,12 @@ impl UninstallArgs {
                 "removed the node in {path_text} and {container_count} containers"
             ));
         }
-        let mut leftover_messages = Vec::new();
+        let mut outcome = Outcome::default();
         for directory in configured_node.iter().flat_map(custom_directories) {
-            leftover_messages.extend(remove_if_node_owned(directory)?);
-        }
-        for message in &leftover_messages {
-            print_stderr(format_args!("{message}"));
+            if let Some(cause) = remove_if_node_owned(directory)? {
+                let what = format!("left {} as it is", directory.display());
+                outcome.undone(what, cause, "Delete what you do not need");
+            }
         }
         let is_package_installed = Path::new(PACKAGE_FILE_LIST).exists();
         for path in [RUN_DIR, DATA_DIR].into_iter().chain(INSTALLED_FILES) {
@@ -126,13 +127,14 @@ impl UninstallArgs {
         if is_package_installed {
             let purge_status = Command::new("dpkg").args(["--purge", "kagero"]).status();
             if !purge_status.is_ok_and(|status| status.success()) {
-                bail!("cannot remove the Debian package with the program: try `apt purge kagero`");
+                outcome.undone(
+                    "the Debian package with the program is left",
+                    "`dpkg --purge kagero` has failed",
+                    "Try `apt purge kagero`",
+                );
             }
         }
-        if !leftover_messages.is_empty() {
-            bail!("not everything was removed; the lines above say what is left");
-        }
-        Ok(())
+        outcome.finish()
     }
 }
 

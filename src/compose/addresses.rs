@@ -67,6 +67,30 @@ pub async fn check_hosts(namespace: &Namespace, objects: &[Value]) -> anyhow::Re
     Ok(())
 }
 
+/// Names the published ports, if there are any. Their packets are forwarded to pods, which a machine's rules for
+/// incoming connections do not see.
+pub fn past_firewalls(objects: &[Value]) -> Option<String> {
+    let published = objects.iter().filter_map(|object| {
+        let spec = &object["spec"];
+        let field = match text(&spec["type"]) {
+            "LoadBalancer" => "port",
+            "NodePort" => "nodePort",
+            _ => return None,
+        };
+        let place = match text(&spec["externalTrafficPolicy"]) {
+            "Local" => "its machines",
+            _ => "all machines",
+        };
+        let ports = items(&spec["ports"]).map(|port| port[field].to_string());
+        let ports = ports.collect::<Vec<_>>().join(", ");
+        Some(format!("{} has {ports} on {place}", service(object)))
+    });
+    let published = published.collect::<Vec<_>>().join("; ");
+    (!published.is_empty()).then(|| format!(
+        "published ports are open past ufw and firewalld, as with Docker: {published}. To close one, remove it from `ports`, or put 127.0.0.1: before it"
+    ))
+}
+
 /// The ports that a pod has at single addresses of its node.
 pub fn on_home(pod: &Value) -> Vec<String> {
     let ports = containers(pod).flat_map(|container| items(&container["ports"]));
@@ -118,6 +142,23 @@ fn with_ports(host: &str, ports: &Value, field: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ports_that_pass_the_firewall_are_named() {
+        let service = |kind: &str, policy: &str| {
+            let spec = json!({"type": kind, "externalTrafficPolicy": policy, "ports": [{"port": 5432, "nodePort": 30001}]});
+            json!({"metadata": {"labels": {crate::translate::SERVICE_LABEL: "db"}}, "spec": spec})
+        };
+        assert_eq!(past_firewalls(&[service("ClusterIP", "")]), None);
+        for (kind, policy, expected) in [
+            ("LoadBalancer", "Cluster", "db has 5432 on all machines"),
+            ("LoadBalancer", "Local", "db has 5432 on its machines"),
+            ("NodePort", "Cluster", "db has 30001 on all machines"),
+        ] {
+            let warning = past_firewalls(&[service(kind, policy)]).unwrap();
+            assert!(warning.contains(expected), "{warning}");
+        }
+    }
 
     #[test]
     fn only_published_ports_have_an_address() {

@@ -27,6 +27,12 @@ pub struct CpArgs {
     index: u16,
 }
 
+impl CpArgs {
+    pub fn is_upload(&self) -> bool {
+        remote(&self.destination).is_some()
+    }
+}
+
 /// The service and the path. As in Docker, `./a:b` is a path of this machine.
 fn remote(word: &str) -> Option<(&str, &str)> {
     word.split_once(':')

@@ -1,10 +1,13 @@
 //! `kagero compose down`: removes what `up` has applied, whatever the file says today.
 
 use anyhow::ensure;
+use clap::Args;
 use kagero_apply::{Data, Reference};
 use kagero_client::client::ClientError;
 use kagero_client::cluster_choice::ClusterChoice;
+use kagero_client::outcome::Outcome;
 use kagero_client::output::{print, print_stderr};
+use kagero_client::wait::Timeout;
 use serde_json::Value;
 
 use crate::json::{is_terminating, items, key, kind, shown, text};
@@ -14,12 +17,24 @@ use crate::translate::bound_path;
 use crate::up::{print_changes, print_remarks};
 use crate::{Options, helper, removal};
 
+#[derive(Args, Debug)]
+pub struct DownArgs {
+    /// Also delete the named and the anonymous volumes, with their data. The data of bind mounts stays
+    #[arg(short, long)]
+    volumes: bool,
+    #[command(flatten)]
+    timeout: Timeout<{ removal::WAIT_SECONDS }>,
+}
+
 pub async fn execute(
     options: &Options,
-    with_volumes: bool,
+    arguments: &DownArgs,
     cluster: &ClusterChoice,
 ) -> anyhow::Result<()> {
-    let namespace = options.namespace(cluster).await?;
+    let (with_volumes, deadline) = (arguments.volumes, arguments.timeout.deadline());
+    let namespace = options
+        .namespace(cluster.client_for_change(), Some(deadline))
+        .await?;
     let project = &namespace.project;
     let (client, id) = (&namespace.client, namespace.set_id());
     let contents = namespace.contents().await?;
@@ -31,9 +46,18 @@ pub async fn execute(
                 .any(|object| namespace.owns(object) && !is_terminating(object)),
             "the objects of {project} were not applied by `kagero compose up`: run that first, or delete them with kubectl"
         );
-        print_stderr(format_args!(
-            "warning: the cluster has no services or volumes of a project {project}"
-        ));
+        let nothing = format!("the cluster has no services or volumes of a project {project}");
+        // A name from the file is not mistyped, so a repeated `down` succeeds.
+        ensure!(
+            options.project_name.is_none()
+                || state::find(&contents).is_some()
+                || matches!(
+                    namespace.standing().await?,
+                    Standing::Own | Standing::Terminating
+                ),
+            "{nothing}: check the name after -p"
+        );
+        print_stderr(nothing);
     }
     let spared = if with_volumes {
         spare_bind_mounts(&inventory, &contents)
@@ -69,7 +93,7 @@ pub async fn execute(
     print_changes(&report);
     print_remarks(&report);
     // Otherwise the next `up` could start a second database on the files of the first.
-    removal::await_all(async || {
+    removal::await_all(&namespace, async || {
         let mut left = namespace.list_kinds(|kind| kind == CLAIM).await?;
         left.retain(|claim| namespace.owns(claim) && is_terminating(claim));
         Ok([namespace.pods().await?, left].concat())
@@ -120,19 +144,24 @@ fn spare_bind_mounts(inventory: &[Reference], contents: &[Value]) -> Vec<Referen
 async fn delete_if_empty(namespace: &Namespace) -> anyhow::Result<()> {
     let (client, path) = (&namespace.client, namespace.own_path());
     let deleted = match foreign_object(namespace).await {
-        Ok(None) => client
-            .delete(&path)
-            .await
-            .map_err(|error| error.to_string()),
-        Ok(Some(object)) => Err(format!("it holds {}", shown(&object))),
-        Err(error) => Err(format!("it may hold other objects: {error}")),
+        Ok(None) => client.delete(&path).await.map_err(anyhow::Error::from),
+        Ok(Some(object)) => {
+            let (name, object) = (&namespace.name, shown(&object));
+            print_stderr(format_args!("Namespace {name} stays: it holds {object}"));
+            return Ok(());
+        }
+        Err(error) => Err(anyhow::Error::from(error).context("it may hold other objects")),
     };
-    if let Err(reason) = deleted {
-        print_stderr(format_args!("Namespace {} stays: {reason}", namespace.name));
-        return Ok(());
-    }
+    let mut outcome = Outcome::default();
+    let what = format!("Namespace {} stays", namespace.name);
+    let remedy = format!(
+        "An administrator can delete it: kubectl delete namespace {}",
+        namespace.name
+    );
+    outcome.check(what, deleted, remedy);
+    outcome.finish()?;
     print_stderr(format_args!("Namespace {} deleted", namespace.name));
-    removal::await_object(client, &path).await
+    removal::await_object(namespace, &path).await
 }
 
 /// An object of any kind that somebody would miss.

@@ -1,19 +1,19 @@
 //! [`Helper`]: a pod that a command needs for a while.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use kagero_client::client::ClientError;
+use kagero_client::outcome::Outcome;
 use kagero_client::output::print_stderr;
+use kagero_client::wait::{self, Unmet, not_yet};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::json::{name, text};
 use crate::namespace::Namespace;
 use crate::readiness::{Snapshot, State};
-use crate::rollout::through_outages;
 
 /// The built-in image, which holds this program.
 pub const IMAGE: &str = "kagero.dev/self";
@@ -24,9 +24,8 @@ const ROLE_LABEL: &str = "compose.kagero.dev/helper";
 pub const ONE_OFF: &str = "run";
 /// For a pod that pulls nothing.
 pub const START_TIME_MAX: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(150);
-/// A shorter wait needs no explanation.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// The Events are read only for a pod that takes longer.
+const USUAL_START_TIME: Duration = Duration::from_secs(3);
 
 pub struct Helper<'a> {
     namespace: &'a Namespace,
@@ -66,34 +65,27 @@ impl<'a> Helper<'a> {
         &self,
         wanted: &str,
         subject: &str,
-        timeout: Option<Duration>,
+        step_limit: Duration,
     ) -> anyhow::Result<Value> {
-        let (began, mut said) = (Instant::now(), BTreeSet::new());
-        loop {
-            let pod = through_outages(async || self.namespace.client.get(&self.path).await).await;
+        let began = Instant::now();
+        wait::until(self.namespace.deadline(step_limit), async || {
+            let pod = self.namespace.client.get(&self.path).await;
             let pod = pod.with_context(|| format!("{subject}: reading its pod"))?;
             if pod["status"]["containerStatuses"][0]["state"][wanted].is_object() {
                 return Ok(pod);
             }
-            let is_slow = began.elapsed() > SILENCE_MAX;
             let mut snapshot = Snapshot::default();
-            if is_slow {
-                snapshot.warnings =
-                    through_outages(async || self.namespace.warnings().await).await?;
+            if began.elapsed() > USUAL_START_TIME {
+                snapshot.warnings = self.namespace.warnings().await?;
             }
             let state = snapshot.of_pod(&pod);
             let has_ended = matches!(text(&pod["status"]["phase"]), "Failed" | "Succeeded");
             if has_ended || matches!(state, State::Stuck(_)) {
-                bail!("{subject}: {state}");
+                return Err(Unmet::Failed(anyhow!("{subject}: {state}")));
             }
-            if timeout.is_some_and(|timeout| began.elapsed() > timeout) {
-                bail!("{subject}: the time is over, and it is still {state}");
-            }
-            if is_slow && said.insert(state.to_string()) {
-                print_stderr(format_args!("{subject}: {state}"));
-            }
-            sleep(POLL_INTERVAL * if is_slow { 4 } else { 1 }).await;
-        }
+            not_yet(format!("{subject}: {state}"))
+        })
+        .await
     }
 }
 
@@ -104,17 +96,27 @@ pub async fn cleaning_up<T>(
 ) -> anyhow::Result<T> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    let outcome = tokio::select! {
-        outcome = Box::pin(work) => outcome,
+    let result = tokio::select! {
+        result = Box::pin(work) => result,
         _ = interrupt.recv() => Err(anyhow!("interrupted")),
         _ = terminate.recv() => Err(anyhow!("terminated")),
     };
-    if let Err(error) = delete_own(namespace).await {
-        print_stderr(format_args!(
-            "warning: pods named compose-… may be left until `down`: {error}"
-        ));
+    let mut outcome = Outcome::default();
+    match delete_own(namespace).await {
+        // A user who may not list pods has failed before making one.
+        Err(error) if result.is_err() && matches!(error.code(), Some(401 | 403)) => {}
+        Err(error) => outcome.undone(
+            "pods named compose-… may be left",
+            error,
+            "Delete them with kubectl, or with `down`",
+        ),
+        Ok(()) => {}
     }
-    outcome
+    if result.is_err() && !outcome.is_done() {
+        print_stderr(&outcome);
+    }
+    let value = result?;
+    outcome.finish().map(|()| value)
 }
 
 pub async fn delete_own(namespace: &Namespace) -> Result<(), ClientError> {

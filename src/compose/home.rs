@@ -160,7 +160,7 @@ async fn ask_scheduler(namespace: &Namespace, home: &mut Home) -> anyhow::Result
         }
         helper => helper.context("starting a pod to choose the project's home")?,
     };
-    let pod = helper.await_state("terminated", "the home", Some(START_TIME_MAX));
+    let pod = helper.await_state("terminated", "the home", START_TIME_MAX);
     let pod = pod.await?;
     home.node = Some(text(&pod["spec"]["nodeName"]).to_owned());
     home.address = text(&pod["status"]["hostIP"]).parse().ok();
@@ -187,7 +187,7 @@ pub async fn has_folder(namespace: &Namespace, home: &Home, folder: &Path) -> an
     let spec = json!({"nodeName": home.node, "containers": [container], "volumes": [volume]});
     let helper = Helper::create(namespace, "home", json!({"spec": spec})).await;
     let helper = helper.context("starting a pod that looks for your folder on the home")?;
-    let ended = helper.await_state("terminated", "the home", Some(START_TIME_MAX));
+    let ended = helper.await_state("terminated", "the home", START_TIME_MAX);
     if ended.await?["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"] != 0 {
         return Ok(false);
     }

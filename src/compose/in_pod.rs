@@ -2,16 +2,13 @@
 
 use std::ffi::OsString;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use kagero_client::output::print_stderr;
+use kagero_client::wait::{Deadline, Unmet, until};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::init_words::{FILES_SUBCOMMAND, FILL_SUBCOMMAND, WAIT_SUBCOMMAND};
-
-/// The pod's own node answers the lookups.
-const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs one of the programs; `None` if the process was started for something else.
 pub fn run_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
@@ -41,7 +38,7 @@ fn wait(names: &[OsString]) -> anyhow::Result<()> {
         let mut stop = signal(SignalKind::terminate()).context("handling SIGTERM")?;
         for name in names.iter().map(|name| name.to_string_lossy()) {
             tokio::select! {
-                () = resolve(&name) => {}
+                resolved = resolve(&name) => resolved?,
                 _ = stop.recv() => return Err(anyhow!("stopped while waiting for {name}")),
             }
         }
@@ -52,14 +49,10 @@ fn wait(names: &[OsString]) -> anyhow::Result<()> {
     outcome
 }
 
-async fn resolve(name: &str) {
-    let mut said = String::new();
-    while let Err(error) = tokio::net::lookup_host((name, 0)).await {
-        let line = format!("waiting for {name} ({error})");
-        if line != said {
-            print_stderr(&line);
-            said = line;
-        }
-        tokio::time::sleep(LOOKUP_INTERVAL).await;
-    }
+async fn resolve(name: &str) -> anyhow::Result<()> {
+    until(Deadline::NEVER, async || {
+        let found = tokio::net::lookup_host((name, 0)).await.map(drop);
+        found.map_err(|error| Unmet::NotYet(format!("{name} has no address ({error})")))
+    })
+    .await
 }

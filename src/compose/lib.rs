@@ -45,7 +45,9 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use futures::FutureExt;
+use kagero_client::client::Client;
 use kagero_client::cluster_choice::ClusterChoice;
+use kagero_client::wait::Deadline;
 
 use crate::namespace::Namespace;
 
@@ -59,6 +61,10 @@ pub const EXAMPLES: &str = "Examples:
   kagero compose exec db sh
   kagero compose down
   kagero compose -p shop down --volumes";
+
+/// For the verbs whose `--timeout` is the grace period in Docker.
+const GRACE_HINT: &str = "Unlike Docker's, this --timeout only limits the wait, and kills nothing. \
+A service's time to stop is its `stop_grace_period`.";
 
 /// The error of `exec` and `run` for a command that has ended with this code, and has said why.
 #[derive(Debug, thiserror::Error)]
@@ -82,7 +88,8 @@ enum ComposeCommand {
     /// Build the images, create or update the services, and wait until they are ready
     Up(With<up::UpArgs>),
     /// Remove the services, and keep their volumes
-    Down(With<DownArgs>),
+    #[command(after_help = GRACE_HINT)]
+    Down(With<down::DownArgs>),
     /// Have the nodes pull the newest images, which the next `up` runs
     Pull(With<pull::PullArgs>),
     /// List the services' containers, their states and their addresses
@@ -96,8 +103,10 @@ enum ComposeCommand {
     /// Copy files between this machine and a service's container, which needs `tar`
     Cp(With<cp::CpArgs>),
     /// Give services new pods, and wait until they are ready
+    #[command(after_help = GRACE_HINT)]
     Restart(With<power::PowerArgs>),
     /// End the pods of services until `start` or `up`
+    #[command(after_help = GRACE_HINT)]
     Stop(With<power::PowerArgs>),
     /// Start stopped services, and wait until they are ready
     Start(With<power::PowerArgs>),
@@ -110,13 +119,6 @@ struct With<T: Args> {
     options: Options,
     #[command(flatten)]
     own: T,
-}
-
-#[derive(Args, Debug)]
-struct DownArgs {
-    /// Also delete the named and the anonymous volumes, with their data. The data of bind mounts stays
-    #[arg(short, long)]
-    volumes: bool,
 }
 
 impl ComposeCommand {
@@ -178,7 +180,11 @@ impl Options {
     }
 
     /// With `-p`, this needs neither the file nor Compose.
-    async fn namespace(&self, cluster: &ClusterChoice) -> anyhow::Result<Namespace> {
+    async fn namespace(
+        &self,
+        client: impl Future<Output = anyhow::Result<Client>>,
+        deadline: Option<Deadline>,
+    ) -> anyhow::Result<Namespace> {
         let project = if let Some(name) = &self.project_name {
             name.clone()
         } else {
@@ -186,7 +192,7 @@ impl Options {
             let config = config.context("without -p NAME, the file must name the project")?;
             json::text(&config["name"]).to_owned()
         };
-        Namespace::new(cluster.client().await?, &project)
+        Namespace::new(client.await?, &project, deadline)
     }
 }
 
@@ -200,23 +206,37 @@ impl ComposeArgs {
             !options.dry_run || matches!(self.command, Up(_) | Down(_)),
             "only `up` and `down` have --dry-run"
         );
-        let namespace = async || options.namespace(cluster).await;
+        let namespace = async || options.namespace(cluster.client(), None).await;
+        let to_change = async |deadline| {
+            options
+                .namespace(cluster.client_for_change(), deadline)
+                .await
+        };
         // Boxed, or each caller's future would hold those of all verbs.
         let verb = match &self.command {
             Up(it) => up::execute(options, &it.own, cluster).boxed_local(),
-            Down(it) => down::execute(options, it.own.volumes, cluster).boxed_local(),
+            Down(it) => down::execute(options, &it.own, cluster).boxed_local(),
             Pull(it) => pull::execute(options, &it.own, cluster).boxed_local(),
             Run(it) => run::execute(options, &it.own, cluster).boxed_local(),
             Ps(it) => async { instances::ps(&namespace().await?, &it.own).await }.boxed_local(),
             Logs(it) => async { logs::execute(&namespace().await?, it).await }.boxed_local(),
             Exec(it) => async { exec::execute(&namespace().await?, &it.own).await }.boxed_local(),
+            Cp(it) if it.own.is_upload() => {
+                async { cp::execute(&to_change(None).await?, &it.own).await }.boxed_local()
+            }
             Cp(it) => async { cp::execute(&namespace().await?, &it.own).await }.boxed_local(),
-            Stop(it) => async { power::stop(&namespace().await?, &it.own).await }.boxed_local(),
-            Start(it) | Restart(it) => {
-                let renews = matches!(self.command, Restart(_));
-                async move { power::start(&namespace().await?, &it.own, renews).await }
+            Stop(it) => {
+                async { power::stop(&to_change(Some(it.own.deadline())).await?, &it.own).await }
                     .boxed_local()
             }
+            Start(it) => async {
+                power::start(&to_change(Some(it.own.deadline())).await?, &it.own, false).await
+            }
+            .boxed_local(),
+            Restart(it) => async {
+                power::start(&to_change(Some(it.own.deadline())).await?, &it.own, true).await
+            }
+            .boxed_local(),
         };
         verb.await
     }

@@ -10,14 +10,17 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use jiff::{SignedDuration, Timestamp};
 use kagero_client::output::print_stderr;
+use kagero_client::wait::{self, Deadline};
 use tokio::time::interval;
 
 use crate::instances::Instance;
 use crate::json::{name, text};
 use crate::namespace::Namespace;
-use crate::rollout::through_outages;
 
+/// How often `--follow` looks for new containers.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Longer than an election.
+const OUTAGE_MAX: Duration = Duration::from_secs(30);
 /// A longer line is printed in parts.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
@@ -103,7 +106,8 @@ async fn show(namespace: &Namespace, arguments: &LogsArgs) -> anyhow::Result<()>
                 continue;
             }
         }
-        let pods = through_outages(async || namespace.pods().await).await?;
+        let list = async || Ok(namespace.pods().await?);
+        let pods = wait::until(Deadline::after(OUTAGE_MAX), list).await?;
         let all = Instance::of(&pods, &arguments.services);
         let width = all
             .iter()

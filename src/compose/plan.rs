@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use clap::Args;
 use kagero_client::output::print_stderr;
+use kagero_client::wait::{Deadline, Timeout};
 use serde_json::Value;
 
 use crate::file::{File, Given, LeaveOut};
@@ -19,6 +20,9 @@ use crate::pull::{Policy, Pull};
 use crate::state::State;
 use crate::translate::{self, Project};
 use crate::{dormant, helper, home, images, up};
+
+/// How long the images may take, and then the services.
+pub const WAIT_SECONDS: u64 = 600;
 
 /// The flags that `up` and `run` share.
 #[derive(Args, Debug)]
@@ -44,9 +48,25 @@ pub struct PlanArgs {
     pub home: Option<String>,
     #[command(flatten)]
     pub leave_out: LeaveOut,
-    /// How long to wait for the images, and then for the services; 0 is without a limit
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
-    wait_timeout: u32,
+    #[command(flatten)]
+    timeout: Timeout<WAIT_SECONDS>,
+    /// Like --timeout, but so long for the images, and again for the services; 0 is without a limit
+    #[arg(long, value_name = "SECONDS", conflicts_with = "timeout")]
+    wait_timeout: Option<u32>,
+}
+
+impl PlanArgs {
+    /// Only a given `--timeout` is for the whole command. Its default must not count the time of builds and transfers.
+    pub fn deadline(&self) -> Option<Deadline> {
+        self.timeout.given().map(|_| self.timeout.deadline())
+    }
+
+    fn step_limit(&self) -> Duration {
+        match self.wait_timeout.map_or(WAIT_SECONDS, u64::from) {
+            0 => Duration::MAX,
+            seconds => Duration::from_secs(seconds),
+        }
+    }
 }
 
 pub struct Plan {
@@ -56,7 +76,8 @@ pub struct Plan {
     pub contents: Vec<Value>,
     /// The services whose objects stay as they are.
     pub untouched: BTreeSet<String>,
-    pub timeout: Option<Duration>,
+    /// How long the images may take, and then the services, unless the command has a deadline.
+    pub step_limit: Duration,
 }
 
 impl Plan {
@@ -83,8 +104,7 @@ impl Plan {
             given,
             contents,
             untouched: BTreeSet::new(),
-            timeout: (arguments.wait_timeout > 0)
-                .then(|| Duration::from_secs(arguments.wait_timeout.into())),
+            step_limit: arguments.step_limit(),
         };
         plan.check(namespace).await?;
         let keys = plan.select(compose, file, named, arguments.no_deps)?;
@@ -278,7 +298,7 @@ impl Plan {
             file,
             project: &self.project,
             policy,
-            timeout: self.timeout,
+            step_limit: self.step_limit,
         };
         let failures = pull.services(keys, &mut self.given).await?;
         // Where nothing runs, nothing can stop, and the nodes keep trying.

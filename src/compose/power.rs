@@ -6,24 +6,33 @@ use anyhow::Context;
 use clap::Args;
 use kagero_client::client::Patch;
 use kagero_client::output::print_stderr;
+use kagero_client::wait::{Deadline, Timeout};
 use kagero_io::clock::{Clock, SystemClock};
 use serde_json::{Value, json};
 
 use crate::json::{condition, containers, kind, service, text};
 use crate::namespace::Namespace;
+use crate::plan::WAIT_SECONDS;
 use crate::removal;
 use crate::rollout::Rollout;
 
 /// On a stopped workload: the replicas that it had. A stopped DaemonSet also selects nodes by this label.
 const STOPPED: &str = "compose.kagero.dev/stopped";
 const RESTARTED: &str = "compose.kagero.dev/restarted-at";
-const START_TIME_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Args, Debug)]
 pub struct PowerArgs {
     /// The services [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
+    #[command(flatten)]
+    timeout: Timeout<WAIT_SECONDS>,
+}
+
+impl PowerArgs {
+    pub fn deadline(&self) -> Deadline {
+        self.timeout.deadline()
+    }
 }
 
 pub fn is_stopped(workload: &Value) -> bool {
@@ -83,7 +92,7 @@ pub async fn stop(namespace: &Namespace, arguments: &PowerArgs) -> anyhow::Resul
     for workload in workloads.iter().filter(|it| !is_stopped(it)) {
         patch(namespace, workload, &switch(workload, None)).await?;
     }
-    removal::await_all(async || {
+    removal::await_all(namespace, async || {
         let mut pods = namespace.pods().await?;
         pods.retain(|pod| {
             !matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
@@ -138,6 +147,6 @@ pub async fn start(
         }
     }
     let objects = Vec::from_iter(&workloads);
-    let mut rollout = Rollout::new(namespace, Some(START_TIME_MAX));
+    let mut rollout = Rollout::new(namespace, namespace.deadline(Duration::MAX));
     rollout.await_all(&objects).await.map(drop)
 }

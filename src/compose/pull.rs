@@ -8,6 +8,7 @@ use clap::{Args, ValueEnum};
 use futures::future::join_all;
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::print_stderr;
+use kagero_client::wait::{Timeout, UNLIMITED};
 use kagero_records::image_facts::{DESCRIBE_COMMAND, ImageFacts};
 use serde_json::{Value, json};
 
@@ -33,6 +34,8 @@ pub struct PullArgs {
     quiet: bool,
     #[command(flatten)]
     leave_out: LeaveOut,
+    #[command(flatten)]
+    timeout: Timeout<UNLIMITED>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -62,7 +65,11 @@ pub async fn execute(
 ) -> anyhow::Result<()> {
     let named = &arguments.services;
     let file = File::read(&mut Compose::find(options)?, named, &arguments.leave_out)?;
-    let namespace = Namespace::new(cluster.client().await?, text(&file.config["name"]))?;
+    let (client, deadline) = (
+        cluster.client_for_change().await?,
+        arguments.timeout.deadline(),
+    );
+    let namespace = Namespace::new(client, text(&file.config["name"]), Some(deadline))?;
     let contents = namespace.contents().await?;
     let mut given = Given {
         state: State::read(&contents)?,
@@ -82,7 +89,7 @@ pub async fn execute(
         file: &file,
         project: &project,
         policy: Some(Policy::Always),
-        timeout: None,
+        step_limit: Duration::MAX,
     };
     let keys = keys.cloned().collect::<Vec<_>>();
     let failures = helper::cleaning_up(&namespace, pull.services(&keys, &mut given)).await?;
@@ -102,7 +109,7 @@ pub struct Pull<'a> {
     pub project: &'a Project,
     /// Replaces each service's own.
     pub policy: Option<Policy>,
-    pub timeout: Option<Duration>,
+    pub step_limit: Duration,
 }
 
 impl Pull<'_> {
@@ -183,7 +190,7 @@ impl Pull<'_> {
             helper => helper.with_context(|| format!("{image}: starting a pod that pulls it"))?,
         };
         let pod = helper
-            .await_state("terminated", image, self.timeout)
+            .await_state("terminated", image, self.step_limit)
             .await?;
         let exit = &pod["status"]["containerStatuses"][0]["state"]["terminated"];
         Ok(serde_json::from_str(text(&exit["message"])).map_err(|_| {

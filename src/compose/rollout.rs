@@ -3,40 +3,38 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::anyhow;
 use kagero_client::client::ClientError;
 use kagero_client::output::print_stderr;
+use kagero_client::wait::{self, Deadline, TimedOut, Unmet, Wait, not_yet};
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::json::{key, kind, name, service};
 use crate::namespace::Namespace;
 use crate::readiness::{Snapshot, State};
 
-pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Each look lists several kinds.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A state counts once it has lasted this long: without a health check, a program that fails at once is briefly ready.
-const SETTLING_TIME: Duration = Duration::from_secs(2);
+pub const SETTLING_TIME: Duration = Duration::from_secs(2);
 /// Time for a second pull, or for a port's last owner to go.
 const STUCK_TIME_MAX: Duration = Duration::from_secs(30);
-/// Longer than an election.
-const OUTAGE_MAX: Duration = Duration::from_secs(30);
 const LOG_LINES: usize = 10;
 
 pub struct Rollout<'a> {
     namespace: &'a Namespace,
-    began: Instant,
-    timeout: Option<Duration>,
+    deadline: Deadline,
     /// By kind and name: each object's state, and when it began.
     states: BTreeMap<(&'a str, &'a str), (State, Instant)>,
     said: BTreeSet<String>,
 }
 
 impl<'a> Rollout<'a> {
-    pub fn new(namespace: &'a Namespace, timeout: Option<Duration>) -> Self {
+    pub fn new(namespace: &'a Namespace, deadline: Deadline) -> Self {
         Self {
             namespace,
-            began: Instant::now(),
-            timeout,
+            deadline,
             states: BTreeMap::new(),
             said: BTreeSet::new(),
         }
@@ -69,50 +67,66 @@ impl<'a> Rollout<'a> {
         objects: &[&'a Value],
         is_done: &dyn Fn(&Value, &State, bool) -> bool,
     ) -> anyhow::Result<Vec<Value>> {
-        loop {
-            let snapshot = patiently(async || self.look(objects).await).await?;
-            let is_late = self
-                .timeout
-                .is_some_and(|timeout| self.began.elapsed() > timeout + SETTLING_TIME);
-            let mut unfinished = Vec::new();
-            for &object in objects {
-                let Some(state) = snapshot.state_of(object) else {
-                    continue;
-                };
-                let age = self.note(object, &state);
-                let (is_settled, mut line) = (
-                    age >= SETTLING_TIME,
-                    format!("{}: {state}", service(object)),
-                );
-                if kind(object) == "Job" && state == State::Ready {
-                    line = format!("{}: running", service(object));
-                }
-                if matches!(state, State::Failed(_))
-                    || matches!(state, State::Stuck(_)) && age >= STUCK_TIME_MAX
-                {
-                    bail!(
-                        "{line}{}\nThe objects stay in the cluster. Mend the cause, and run `up` again",
-                        self.log(&snapshot, object).await
-                    );
-                }
-                let is_dull = kind(object) == "Service" && state == State::Ready;
-                if is_settled && !is_dull && self.said.insert(line.clone()) {
-                    print_stderr(format!("{line}{}", self.log(&snapshot, object).await));
-                }
-                if !is_done(object, &state, is_settled) {
-                    unfinished.push(line);
-                }
+        let wait = Wait::new(self.deadline).every(POLL_INTERVAL).quietly();
+        let done = wait.until(async || self.check(objects, is_done).await);
+        done.await.map_err(|error| {
+            if error.is::<TimedOut>() {
+                error.context("the services are not ready, and the cluster keeps trying")
+            } else {
+                error
             }
-            if unfinished.is_empty() {
-                return Ok(snapshot.objects);
+        })
+    }
+
+    /// Prints each new state, and returns the cluster's objects if all are done.
+    async fn check(
+        &mut self,
+        objects: &[&'a Value],
+        is_done: &dyn Fn(&Value, &State, bool) -> bool,
+    ) -> Result<Vec<Value>, Unmet> {
+        let snapshot = self.look(objects).await.map_err(|error| {
+            let error =
+                anyhow!(error).context("the changes are made, but their progress cannot be read");
+            let line = format!("waiting: {error:#}");
+            if wait::may_pass(&error) && self.said.insert(line.clone()) {
+                print_stderr(line);
             }
-            if is_late {
-                bail!(
-                    "--wait-timeout is over; the cluster keeps trying\n{}",
-                    unfinished.join("\n")
-                );
+            error
+        })?;
+        let mut unfinished = Vec::new();
+        for &object in objects {
+            let Some(state) = snapshot.state_of(object) else {
+                continue;
+            };
+            let age = self.note(object, &state);
+            let (is_settled, mut line) = (
+                age >= SETTLING_TIME,
+                format!("{}: {state}", service(object)),
+            );
+            if kind(object) == "Job" && state == State::Ready {
+                line = format!("{}: running", service(object));
             }
-            sleep(POLL_INTERVAL).await;
+            if matches!(state, State::Failed(_))
+                || matches!(state, State::Stuck(_)) && age >= STUCK_TIME_MAX
+            {
+                return Err(Unmet::Failed(anyhow!(
+                    "{line}{}\nThe objects stay in the cluster. Mend the cause, and run `up` again",
+                    self.log(&snapshot, object).await
+                )));
+            }
+            let is_dull = kind(object) == "Service" && state == State::Ready;
+            if is_settled && !is_dull && self.said.insert(line.clone()) {
+                print_stderr(format!("{line}{}", self.log(&snapshot, object).await));
+            }
+            if !is_done(object, &state, is_settled) {
+                let is_young = state == State::Ready && !is_settled;
+                unfinished.push(line + if is_young { ", but only just" } else { "" });
+            }
+        }
+        if unfinished.is_empty() {
+            Ok(snapshot.objects)
+        } else {
+            not_yet(unfinished.join("; "))
         }
     }
 
@@ -162,29 +176,5 @@ impl<'a> Rollout<'a> {
             .await;
         let log = log.unwrap_or_else(|error| format!("(no log: {error})"));
         log.lines().flat_map(|line| ["\n  | ", line]).collect()
-    }
-}
-
-/// [`through_outages`], for a command that has made its changes.
-pub async fn patiently<T>(read: impl AsyncFn() -> Result<T, ClientError>) -> anyhow::Result<T> {
-    let result = through_outages(read).await;
-    result.context("the changes are made, but their progress cannot be read")
-}
-
-/// Repeats a read while the cluster is busy or unreachable.
-pub async fn through_outages<T>(
-    read: impl AsyncFn() -> Result<T, ClientError>,
-) -> Result<T, ClientError> {
-    let began = Instant::now();
-    loop {
-        match read().await {
-            Err(error)
-                if matches!(error.code(), None | Some(429 | 500..))
-                    && began.elapsed() < OUTAGE_MAX =>
-            {
-                sleep(POLL_INTERVAL).await;
-            }
-            result => return result,
-        }
     }
 }

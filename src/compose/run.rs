@@ -68,7 +68,11 @@ pub async fn execute(
     );
     file.config["services"][&twin] = twin_of(&file.config, key, arguments);
     file.translate(&Given::default())?;
-    let namespace = Namespace::new(cluster.client().await?, text(&file.config["name"]))?;
+    let (client, deadline) = (
+        cluster.client_for_change().await?,
+        arguments.plan.deadline(),
+    );
+    let namespace = Namespace::new(client, text(&file.config["name"]), deadline)?;
     helper::cleaning_up(&namespace, async {
         let named = [twin.clone()];
         let mut plan = Plan::make(&namespace, &compose, &file, &arguments.plan, &named).await?;
@@ -93,7 +97,7 @@ pub async fn execute(
         }
         let helper = Helper::create(&namespace, helper::ONE_OFF, pod).await;
         let helper = helper.context("starting the pod")?;
-        helper.await_state("running", key, plan.timeout).await?;
+        helper.await_state("running", key, plan.step_limit).await?;
         arguments
             .process
             .run(&namespace, (&helper.path, &name), &command)

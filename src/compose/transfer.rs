@@ -38,7 +38,7 @@ pub async fn all(
         let helper = helper.context("starting a pod that receives your files")?;
         let subject = format!("the files of {}", service(workload));
         helper
-            .await_state("running", &subject, Some(START_TIME_MAX))
+            .await_state("running", &subject, START_TIME_MAX)
             .await?;
         for transfer in own {
             let sent = send(namespace, &helper, &transfer).await;

@@ -7,7 +7,7 @@ use clap::Args;
 use kagero_apply::{Action, Object, Reference, Report, Set};
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::{print, print_stderr};
-use kagero_client::yaml;
+use kagero_client::{visit, yaml};
 use kagero_resource::admission::POD_SECURITY_LABEL;
 use serde_json::Value;
 
@@ -21,7 +21,7 @@ use crate::json::{
 use crate::namespace::{CLAIM, Namespace};
 use crate::plan::{Plan, PlanArgs};
 use crate::program::Compose;
-use crate::rollout::Rollout;
+use crate::rollout::{Rollout, SETTLING_TIME};
 use crate::translate::tree::ROOT;
 use crate::translate::{self, Project, REVISION_LABEL};
 use crate::{Options, addresses, certificates, helper, images, level, power, removal, transfer};
@@ -68,7 +68,11 @@ pub async fn execute(
         rehearse(&file, &project, &arguments.plan);
         return Ok(());
     }
-    let namespace = Namespace::new(cluster.client().await?, text(&file.config["name"]))?;
+    let (client, deadline) = (
+        cluster.client_for_change().await?,
+        arguments.plan.deadline(),
+    );
+    let namespace = Namespace::new(client, text(&file.config["name"]), deadline)?;
     helper::cleaning_up(&namespace, async {
         helper::delete_leftovers(&namespace)
             .await
@@ -96,20 +100,38 @@ pub async fn execute(
         let renewed = plan.workloads().filter(must_renew).collect::<Vec<_>>();
         let objects = roll_out(&namespace, &plan, &renewed).await?;
         name_unsent_files(&namespace, &plan).await;
-        addresses::check_hosts(&namespace, &objects).await?;
-        certificates::wait(&namespace, &objects).await;
-        print(addresses::summary(
-            plan.workloads(),
-            &objects,
-            &namespace.pods().await?,
-        ));
-        print_stderr(format_args!(
-            "{} is up; see `kagero compose ps`",
-            namespace.project
-        ));
-        Ok(())
+        conclude(&namespace, &plan, objects).await
     })
     .await
+}
+
+/// Prints the addresses, and fails unless visitors can use those of the sites. `objects` are the namespace's.
+async fn conclude(
+    namespace: &Namespace,
+    plan: &Plan,
+    mut objects: Vec<Value>,
+) -> anyhow::Result<()> {
+    objects.retain(|it| namespace.owns(it) && !plan.untouched.contains(service(it)));
+    addresses::check_hosts(namespace, &objects).await?;
+    let mut outcome = certificates::wait(namespace, &objects).await;
+    if objects.iter().any(|it| kind(it) == "Ingress") {
+        let visited = visit::check(&namespace.client, Some(&namespace.name)).await;
+        let remedy = "Run `up` again";
+        if let Some(closed) = outcome.check("the sites' ports were not tried", visited, remedy) {
+            outcome.extend(closed);
+        }
+    }
+    let pods = namespace.pods().await?;
+    print(addresses::summary(plan.workloads(), &objects, &pods));
+    if let Some(warning) = addresses::past_firewalls(&objects) {
+        print_stderr(format_args!("warning: {warning}"));
+    }
+    outcome.finish()?;
+    print_stderr(format_args!(
+        "{} is up; see `kagero compose ps`",
+        namespace.project
+    ));
+    Ok(())
 }
 
 /// Prints the objects, and what they lack without a cluster.
@@ -240,7 +262,7 @@ async fn delete(namespace: &Namespace, object: &Value) -> anyhow::Result<()> {
     deleted.with_context(|| format!("deleting the {}", shown(object)))?;
     let (kind, name) = key(object);
     print_stderr(format_args!("{kind} {}/{name} deleted", namespace.name));
-    removal::await_object(&namespace.client, &path).await
+    removal::await_object(namespace, &path).await
 }
 
 /// A failed Job runs again only as a new object. An outdated Job, or a database under its old name, must not write
@@ -261,7 +283,8 @@ pub async fn roll_out(
     let (project, contents, dormant) = (&plan.project, &plan.contents, &plan.untouched);
     make_way(namespace, plan).await?;
     dormant::unpin_dependencies(namespace, project, dormant, contents).await?;
-    let mut rollout = Rollout::new(namespace, plan.timeout);
+    let deadline = namespace.deadline(plan.step_limit.saturating_add(SETTLING_TIME));
+    let mut rollout = Rollout::new(namespace, deadline);
     let (others, chosen): (Vec<_>, Vec<_>) =
         (project.workloads.iter()).partition(|workload| dormant.contains(&workload.service));
     let mut complete = others

@@ -2,24 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::mem::replace;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use kagero_apply::manifests::checkout::Checkout;
 use kagero_apply::manifests::record::{PATH, Record, is_applied_in_part};
 use kagero_apply::manifests::tree::Tree;
 use kagero_client::manifests::{Location, read_folder, without_secrets};
+use kagero_client::outcome::Outcome;
 use kagero_client::output::print_stderr;
+use kagero_client::wait::{self, Deadline, Unmet};
 use kagero_resource::schema::document::yaml;
 use kagero_trust::ClusterSecret;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
 
 use crate::address;
-use crate::pods::POLL_INTERVAL;
-use crate::record::Tenant;
+use crate::record::{Tenant, found};
 
 /// A file's path is a key of a Secret, in base64.
 const PATH_BYTES_MAX: usize = 180;
@@ -121,43 +119,45 @@ fn outcome(record: &Record, source: &str) -> Result<(), Pending> {
     }
 }
 
-/// Waits until the tenant has tried all folders of its manifests, and fails if it has refused them.
-pub async fn await_outcome(tenant: &Tenant, server: &str, timeout: Duration) -> anyhow::Result<()> {
+/// Waits until the tenant has tried all folders of its manifests. What it has refused is undone.
+pub async fn await_outcome(
+    tenant: &Tenant,
+    server: &str,
+    deadline: Deadline,
+) -> anyhow::Result<Outcome> {
     let name = &tenant.name;
     let source = without_secrets(&crate::text(&tenant.plan.settings["manifests"]).parse()?);
     let client = address::client(&tenant.secret, server)?;
-    let deadline = Instant::now() + timeout;
-    let mut has_told = false;
-    let (record, config_map) = loop {
-        let cause = match client.get(PATH).await {
-            Ok(config_map) => {
-                let record = Record::of(&config_map);
-                let Err(pending) = outcome(&record, &source) else {
-                    break (record, config_map);
-                };
-                if matches!(pending, Pending::Rendering(_)) && !replace(&mut has_told, true) {
-                    print_stderr(format_args!("waiting for {name}: {pending}"));
-                }
-                anyhow!("{pending}")
-            }
-            Err(error) => error.into(),
-        };
-        if Instant::now() >= deadline {
-            return Err(cause).context(format!(
-                "{name} serves, but has not tried all of its --manifests within --timeout"
-            ));
-        }
-        sleep(POLL_INTERVAL).await;
+    let tried = wait::until(deadline, async || {
+        let config_map = found(client.get(PATH).await)?;
+        let config_map = config_map.ok_or(Unmet::NotYet("it has not begun".to_owned()))?;
+        let record = Record::of(&config_map);
+        outcome(&record, &source).map_err(|pending| Unmet::NotYet(pending.to_string()))?;
+        Ok((record, is_applied_in_part(&config_map)))
+    });
+    let mut outcome = Outcome::default();
+    let what = format!("{name} serves, but has not tried all of its --manifests");
+    let remedy = "Repeat the command to wait again";
+    let Some((record, is_in_part)) = outcome.check(what, tried.await, remedy) else {
+        return Ok(outcome);
     };
     let lines = kagero_client::status::manifests::describe(&record);
-    // A webhook or an operator among the add-ons waits for the tenant's first machine.
-    ensure!(
-        record.problem.is_empty() || is_applied_in_part(&config_map),
-        "{name} serves, but without these add-ons. Repair them, and repeat the command.\n{}",
-        lines.trim_end()
-    );
-    print_stderr(format_args!("{}", lines.trim_end()));
-    Ok(())
+    if record.problem.is_empty() {
+        print_stderr(lines.trim_end());
+    } else if is_in_part {
+        outcome.undone(
+            format!("{name} serves, but with only a part of its add-ons"),
+            lines.trim_end(),
+            format!("It keeps trying. A webhook or an operator among them needs a machine: kagero tenant token {name}"),
+        );
+    } else {
+        outcome.undone(
+            format!("{name} serves, but without these add-ons"),
+            lines.trim_end(),
+            "Repair them, and repeat the command",
+        );
+    }
+    Ok(outcome)
 }
 
 #[cfg(test)]

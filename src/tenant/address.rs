@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use kagero_client::access::Credentials;
 use kagero_client::client::Client;
-
+use kagero_client::wait::{self, Deadline, not_yet};
 use kagero_trust::ClusterSecret;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -16,10 +16,11 @@ use crate::network::{API, Port, Ports};
 use crate::objects::{Objects, SERVICES};
 use crate::pods::POLL_INTERVAL;
 use crate::record::{Record, Tenant};
-use crate::text;
+use crate::{items, text};
 
 /// A LoadBalancer gets its address within about a second, and a Service its rules sooner.
-pub const ADDRESS_WAIT: Duration = Duration::from_secs(10);
+pub const WAIT_SECONDS: u64 = 10;
+pub const ADDRESS_WAIT: Duration = Duration::from_secs(WAIT_SECONDS);
 /// A firewall may drop the packets to one of the addresses.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -121,7 +122,7 @@ pub fn client(secret: &ClusterSecret, server: &str) -> anyhow::Result<Client> {
 pub async fn reach(
     host_client: &Client,
     tenant: &Tenant,
-    patience: Duration,
+    deadline: Deadline,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
     let (name, own) = (&tenant.name, tenant.name.objects(host_client));
     let (host, ports) = futures::try_join!(Host::read(host_client), Ports::read(&own, name))?;
@@ -133,7 +134,7 @@ pub async fn reach(
         Some(&host_client.current_address()),
     );
     Ok(
-        match find_server(&tenant.secret, &servers, patience).await {
+        match find_server(&tenant.secret, &servers, deadline).await {
             Ok(server) => (server, Ok(())),
             Err(error) => (servers.swap_remove(0), Err(error)),
         },
@@ -144,12 +145,12 @@ pub async fn reach(
 async fn find_server(
     secret: &ClusterSecret,
     servers: &[String],
-    patience: Duration,
+    deadline: Deadline,
 ) -> anyhow::Result<String> {
-    let deadline = Instant::now() + patience;
-    loop {
+    wait::until(deadline, async || {
         let mut errors = Vec::new();
         for server in servers {
+            // Any error may pass: until the Service has its rules, somebody else may answer at its port.
             match client(secret, server)?
                 .get("/api/v1/namespaces/default")
                 .await
@@ -158,7 +159,16 @@ async fn find_server(
                 Err(error) => errors.push(error.to_string()),
             }
         }
-        anyhow::ensure!(Instant::now() < deadline, errors.join("; "));
-        sleep(POLL_INTERVAL).await;
-    }
+        not_yet(errors.join("; "))
+    })
+    .await
+}
+
+/// The names of the tenant's nodes that are no pods of the host.
+pub async fn joined_machines(tenant: &Tenant, server: &str) -> anyhow::Result<Vec<String>> {
+    let nodes = client(&tenant.secret, server)?.get("/api/v1/nodes").await?;
+    let own = format!("{}.", tenant.name);
+    let nodes = items(&nodes["items"]).iter();
+    let joined = nodes.filter(|it| !text(&it["status"]["nodeInfo"]["machineID"]).starts_with(&own));
+    Ok(joined.map(|it| crate::name_of(it).to_owned()).collect())
 }

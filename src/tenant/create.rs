@@ -4,11 +4,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use clap::Args;
+use clap::{Arg, Args};
 use kagero_client::client::Client;
+use kagero_client::outcome::Outcome;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::push::store_nodes_program;
-use kagero_client::{push, status, text_file};
+use kagero_client::wait::Deadline;
+use kagero_client::{duration, push, status, text_file};
 use kagero_io::entropy::Entropy;
 use kagero_protocol::push::PROGRAM_NAME;
 use kagero_records::tenants::{Spec, State, TenantStatus};
@@ -37,9 +39,16 @@ const SHARED_IMAGES: &str = "kube-system";
 pub struct Target {
     /// The tenant
     pub name: Name,
-    /// How long a pod may take to become ready, and a member may wait for the others [default: the Tenant's, or 120]
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=i32::MAX.into()))]
+    /// How long to wait for each step, such as a pod's start: 90s or 5m [default: the Tenant's, or 2m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
     timeout: Option<u32>,
+}
+
+/// The leader gets it as the Tenant's `timeoutSeconds`.
+fn parse_timeout(text: &str) -> Result<u32, &'static str> {
+    let seconds = i32::try_from(duration::parse_limit(text)?.as_secs()).ok();
+    let seconds = seconds.filter(|it| *it > 0).map(i32::unsigned_abs);
+    seconds.ok_or("expected a second or more, and less than 68 years")
 }
 
 impl Target {
@@ -101,6 +110,23 @@ pub struct SetArgs {
 }
 
 impl SetArgs {
+    /// Takes the default of a new tenant out of an option's help: what `set` is not given stays as it is.
+    pub fn without_default(option: Arg) -> Arg {
+        let help = option
+            .get_help()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        match (option.get_id().as_str(), help.split_once(" [default: ")) {
+            ("members", _) => option
+                .help(
+                    "3 gives a tenant with one pod of the control plane two more; it cannot shrink",
+                )
+                .value_name("3"),
+            ("timeout", _) | (_, None) => option,
+            (_, Some((words, _))) => option.help(words.to_owned()),
+        }
+    }
+
     pub async fn execute(self, client: &Client, program: &dyn Program) -> anyhow::Result<()> {
         Tenant::load(client, &self.target.name).await?;
         let create = CreateArgs {
@@ -189,7 +215,8 @@ impl CreateArgs {
         };
         let status = match Box::pin(start).await {
             Err(error) if is_new => {
-                let removed = delete::remove(client, name).await;
+                let deadline = Deadline::after(Duration::from_secs(delete::WAIT_SECONDS));
+                let removed = delete::remove(client, name, deadline).await;
                 removed.with_context(|| format!("{error:#}; cleaning up failed too"))?;
                 return Err(error.context(format!("{name} was not created")));
             }
@@ -205,22 +232,23 @@ impl CreateArgs {
         }
         // Only now: nobody must store anything while a member may found a cluster.
         let tenant = Tenant::load(client, name).await?;
-        let server = report(client, &tenant, &status, hand_over).await?;
+        let server = report(&order, &tenant, &status, hand_over).await?;
+        let mut outcome = Outcome::default();
+        check_members(&tenant, &status, &mut outcome);
         if stored.is_some_and(|it| it.1.worker_settings() != tenant.plan.worker_settings()) {
-            print_stderr(format_args!(
-                "warning: joined machines keep their settings until you run the line of `kagero tenant token {name}` there, with --restart"
-            ));
+            check_joined(&tenant, &server, &mut outcome).await?;
         }
         if is_new && self.tenant_secret.is_some() {
-            warn_if_not_restored(&tenant, &server, order.timeout()).await?;
+            check_restored(&tenant, &server, order.timeout(), &mut outcome).await?;
         }
         if tenant.record.nested > 0 {
-            order.wait_for_nested().await?;
+            let nested = order.wait_for_nested().await;
+            outcome.check("--nested", nested, "Mend the cause, and repeat the command");
         }
         if self.options.manifests.is_some() {
-            add_ons::await_outcome(&tenant, &server, order.timeout()).await?;
+            outcome.extend(add_ons::await_outcome(&tenant, &server, order.deadline()).await?);
         }
-        Ok(())
+        outcome.finish()
     }
 
     /// The tenant's secret, and its text if it is not stored yet.
@@ -272,20 +300,15 @@ async fn store_inputs(
 
 /// Says how the tenant is, and returns its server.
 async fn report(
-    client: &Client,
+    order: &Order<'_>,
     tenant: &Tenant,
     status: &TenantStatus,
     hand_over: HandOver,
 ) -> anyhow::Result<String> {
     let name = &tenant.name;
-    let (server, answer) = address::reach(client, tenant, address::ADDRESS_WAIT).await?;
+    let deadline = order.deadline().at_most(address::ADDRESS_WAIT);
+    let (server, answer) = address::reach(order.client, tenant, deadline).await?;
     hand_over(tenant, &server)?;
-    if status.ready_members < status.members {
-        let (ready, all) = (status.ready_members, status.members);
-        print_stderr(format_args!(
-            "warning: {ready} of {all} members are ready. If a machine is lost, use --replace"
-        ));
-    }
     let health = status
         .health
         .as_ref()
@@ -329,11 +352,42 @@ pub fn warnings(record: &Record) -> impl Iterator<Item = &'static str> {
         .filter_map(|(applies, warning)| applies.then_some(warning))
 }
 
+fn check_members(tenant: &Tenant, status: &TenantStatus, outcome: &mut Outcome) {
+    let (name, ready, all) = (&tenant.name, status.ready_members, status.members);
+    if ready < all {
+        outcome.undone(
+            format!("{name} is not whole"),
+            format!("{ready} of {all} members are ready"),
+            format!(
+                "Start their machines. If one is lost: kagero tenant set {name} --replace MEMBER"
+            ),
+        );
+    }
+}
+
+/// For changed settings of workers, which only the machines themselves can take.
+async fn check_joined(tenant: &Tenant, server: &str, outcome: &mut Outcome) -> anyhow::Result<()> {
+    let joined = address::joined_machines(tenant, server).await;
+    let joined = joined.context("the change is made, but the joined machines cannot be listed")?;
+    if !joined.is_empty() {
+        outcome.undone(
+            format!("the new settings are not on {}", joined.join(", ")),
+            "joined machines keep their own",
+            format!(
+                "Run the line of `kagero tenant token {}` there, with --restart",
+                tenant.name
+            ),
+        );
+    }
+    Ok(())
+}
+
 /// A mistyped path is an empty store, which gives an empty tenant.
-async fn warn_if_not_restored(
+async fn check_restored(
     tenant: &Tenant,
     server: &str,
     timeout: Duration,
+    outcome: &mut Outcome,
 ) -> anyhow::Result<()> {
     let Some(url) = &tenant.record.snapshots else {
         return Ok(());
@@ -341,9 +395,11 @@ async fn warn_if_not_restored(
     let name = &tenant.name;
     let client = address::client(&tenant.secret, server)?.with_timeout(timeout);
     if client.get(status::PATH).await?["epoch"] == 0 {
-        print_stderr(format_args!(
-            "warning: {url} had no snapshot, so {name} is empty"
-        ));
+        outcome.undone(
+            format!("{name} is empty"),
+            format!("{url} had no snapshot"),
+            format!("If you meant to restore it, run `kagero tenant delete {name}`, and correct --snapshots. Otherwise it is ready for use"),
+        );
     }
     Ok(())
 }
@@ -413,6 +469,8 @@ impl UpgradeArgs {
         } else {
             format!("{name} runs {new} instead of {old}. Joined machines keep their programs\n")
         });
-        Ok(())
+        let mut outcome = Outcome::default();
+        check_members(&current, &status, &mut outcome);
+        outcome.finish()
     }
 }

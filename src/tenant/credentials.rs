@@ -11,8 +11,9 @@ use kagero_client::access::Credentials;
 use kagero_client::client::Client;
 use kagero_client::kubeconfig;
 use kagero_client::output::{print, print_stderr};
-use kagero_client::revoke::{Subject, revoke};
+use kagero_client::revoke::Revocation;
 use kagero_client::rotate::{Keyring, Rotation};
+use kagero_client::wait::Timeout;
 use kagero_protocol::wire::Contact;
 use kagero_trust::{ADMINS, ClusterSecret};
 use serde_json::json;
@@ -42,7 +43,7 @@ pub fn print_kubeconfig(tenant: &Tenant, server: &str) -> anyhow::Result<()> {
         &credentials,
     ));
     print_stderr(format_args!(
-        "To take this kubeconfig back: kagero tenant revoke {} user/{user}",
+        "To take this kubeconfig back: kagero tenant revoke {} user/{user} --force",
         tenant.name
     ));
     Ok(())
@@ -52,12 +53,14 @@ pub fn print_kubeconfig(tenant: &Tenant, server: &str) -> anyhow::Result<()> {
 pub struct KubeconfigArgs {
     /// The tenant
     name: Name,
+    #[command(flatten)]
+    timeout: Timeout<{ address::WAIT_SECONDS }>,
 }
 
 impl KubeconfigArgs {
     pub async fn execute(self, client: &Client) -> anyhow::Result<()> {
         let tenant = Tenant::load(client, &self.name).await?;
-        let (server, answer) = address::reach(client, &tenant, address::ADDRESS_WAIT).await?;
+        let (server, answer) = address::reach(client, &tenant, self.timeout.deadline()).await?;
         print_kubeconfig(&tenant, &server)?;
         answer.with_context(|| self.name.unreachable())
     }
@@ -67,16 +70,20 @@ impl KubeconfigArgs {
 pub struct RevokeArgs {
     /// The tenant
     name: Name,
-    /// Subject to revoke: user/NAME, token/NAME or node/NAME
-    subject: Subject,
+    #[command(flatten)]
+    revocation: Revocation,
+    #[command(flatten)]
+    timeout: Timeout<60>,
 }
 
 impl RevokeArgs {
     pub async fn execute(self, client: &Client) -> anyhow::Result<()> {
         let tenant = Tenant::load(client, &self.name).await?;
-        let (server, answer) = address::reach(client, &tenant, address::ADDRESS_WAIT).await?;
+        let deadline = self.timeout.deadline();
+        let (server, answer) = address::reach(client, &tenant, deadline).await?;
         answer.with_context(|| self.name.unreachable())?;
-        revoke(&address::client(&tenant.secret, &server)?, &self.subject).await
+        let client = address::client(&tenant.secret, &server)?;
+        self.revocation.carry_out(&client, deadline).await
     }
 }
 
@@ -102,7 +109,12 @@ impl RotateArgs {
         } else {
             tenant.secret
         };
-        let (server, answer) = address::reach(client, &tenant, address::ADDRESS_WAIT).await?;
+        let (server, answer) = address::reach(
+            client,
+            &tenant,
+            order.deadline().at_most(address::ADDRESS_WAIT),
+        )
+        .await?;
         answer.with_context(|| name.unreachable())?;
         let store = StoredSecret {
             name,
@@ -123,6 +135,7 @@ impl RotateArgs {
                 store: &store,
                 api: &server,
                 finish: self.finish,
+                deadline: order.deadline(),
             }
             .run(),
         )

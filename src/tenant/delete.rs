@@ -8,15 +8,14 @@ use clap::Args;
 use kagero_client::client::Client;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::recover::ask_confirmation;
-use tokio::time::{Instant, sleep};
+use kagero_client::wait::{self, Deadline, Timeout, not_yet};
 
 use crate::objects::{NAMESPACES, Objects, TENANTS};
-use crate::pods::POLL_INTERVAL;
 use crate::record::{Name, Tenant};
-use crate::{address, is_deleted, items, text};
+use crate::{address, is_deleted};
 
 /// Twice the pods' grace period.
-const REMOVAL_WAIT: Duration = Duration::from_secs(90);
+pub const WAIT_SECONDS: u64 = 90;
 
 #[derive(Args, Debug)]
 pub struct DeleteArgs {
@@ -25,6 +24,8 @@ pub struct DeleteArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
+    #[command(flatten)]
+    timeout: Timeout<WAIT_SECONDS>,
 }
 
 impl DeleteArgs {
@@ -49,7 +50,7 @@ impl DeleteArgs {
                 );
             }
         }
-        remove(client, name).await?;
+        remove(client, name, self.timeout.deadline()).await?;
         print(format_args!("deleted {name}\n"));
         Ok(())
     }
@@ -62,16 +63,9 @@ async fn say_what_stays(client: &Client, name: &Name) -> anyhow::Result<()> {
             "The backups in {url} stay, but only a copy of the tenant's secret opens them."
         ));
     }
-    let (server, answer) = address::reach(client, &tenant, Duration::ZERO).await?;
+    let (server, answer) = address::reach(client, &tenant, Deadline::after(Duration::ZERO)).await?;
     answer?;
-    let nodes = address::client(&tenant.secret, &server)?
-        .get("/api/v1/nodes")
-        .await?;
-    let nodes = items(&nodes["items"]).iter();
-    let joined = nodes.filter(|it| {
-        !text(&it["status"]["nodeInfo"]["machineID"]).starts_with(&format!("{name}."))
-    });
-    let joined: Vec<_> = joined.map(|it| text(&it["metadata"]["name"])).collect();
+    let joined = address::joined_machines(&tenant, &server).await?;
     if !joined.is_empty() {
         print_stderr(format_args!(
             "These machines have joined {name}, and keep running until you stop them or run `kagero uninstall` there: {}",
@@ -82,8 +76,8 @@ async fn say_what_stays(client: &Client, name: &Name) -> anyhow::Result<()> {
 }
 
 /// Deletes the tenant's namespace and its Tenant, and waits until its name is free.
-pub async fn remove(client: &Client, name: &Name) -> anyhow::Result<()> {
-    let (cluster, deadline) = (Objects::of_cluster(client), Instant::now() + REMOVAL_WAIT);
+pub async fn remove(client: &Client, name: &Name, deadline: Deadline) -> anyhow::Result<()> {
+    let cluster = Objects::of_cluster(client);
     let mut left = Vec::new();
     for (kind, own_name) in [(TENANTS, name.to_string()), (NAMESPACES, name.namespace())] {
         if let Some(object) = cluster.get(kind, &own_name).await? {
@@ -91,22 +85,18 @@ pub async fn remove(client: &Client, name: &Name) -> anyhow::Result<()> {
             left.push((kind, own_name, object["metadata"]["uid"].clone()));
         }
     }
-    while let Some((kind, own_name, uid)) = left.last() {
-        // A repository that still has the Tenant makes it anew.
-        if cluster
-            .get(*kind, own_name)
-            .await?
-            .is_none_or(|it| it["metadata"]["uid"] != *uid)
-        {
-            left.pop();
-            continue;
+    wait::until(deadline, async || {
+        for (kind, own_name, uid) in &left {
+            // A repository that still has the Tenant makes it anew.
+            let object = cluster.get(*kind, own_name).await?;
+            if object.is_some_and(|it| it["metadata"]["uid"] == *uid) {
+                return not_yet(format!(
+                    "{name} is still being deleted: see `kubectl get pods -o wide -n {}`. Pods of a lost machine go when you delete its Node",
+                    name.namespace()
+                ));
+            }
         }
-        ensure!(
-            Instant::now() < deadline,
-            "{name} is still being deleted: see `kubectl get pods -o wide -n {}`. Pods of a lost machine go when you delete its Node",
-            name.namespace()
-        );
-        sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
+        Ok(())
+    })
+    .await
 }

@@ -76,6 +76,7 @@ enum TenantCommand {
     /// Create a tenant, or change the given options of one, and print its administrator's kubeconfig
     Create(Box<create::CreateArgs>),
     /// Change the given options of a tenant
+    #[command(mut_args = create::SetArgs::without_default)]
     Set(Box<create::SetArgs>),
     /// Print the line that makes a machine a worker of a tenant
     Token(token::TokenArgs),
@@ -98,7 +99,12 @@ enum TenantCommand {
 impl TenantArgs {
     /// Carries out the command.
     pub async fn execute(self, program: &dyn Program) -> anyhow::Result<()> {
-        let client = self.cluster.client().await?;
+        let client = match self.command {
+            TenantCommand::Token(_) | TenantCommand::Kubeconfig(_) | TenantCommand::List(_) => {
+                self.cluster.client().await?
+            }
+            _ => self.cluster.client_for_change().await?,
+        };
         match self.command {
             TenantCommand::Create(create) => Box::pin(create.execute(&client, program)).await,
             TenantCommand::Set(set) => Box::pin(set.execute(&client, program)).await,

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use kagero_client::client::Client;
-use kagero_client::output::{OutputFormat, print, print_stderr, table};
+use kagero_client::outcome::Outcome;
+use kagero_client::output::{OutputFormat, print, table};
 use kagero_io::clock::{Clock, SystemClock};
 use kagero_records::tenants::{Health, Phase, State, TenantObject, TenantStatus};
 use kagero_resource::request::time;
@@ -72,7 +73,7 @@ impl ListArgs {
                 .or_default()
                 .0 |= is_deleted(namespace);
         }
-        let mut rows = Vec::new();
+        let (mut rows, mut outcome) = (Vec::new(), Outcome::default());
         for (name, (is_deleted, status)) in tenants {
             let namespace = format!("{NAMESPACE_PREFIX}{name}");
             let is_own = |object: &&Value| object["metadata"]["namespace"] == *namespace;
@@ -96,7 +97,11 @@ impl ListArgs {
                     &pods,
                     status,
                 )),
-                Err(error) => print_stderr(format_args!("warning: {error:#}")),
+                Err(error) => outcome.undone(
+                    format!("{name} is not listed"),
+                    error,
+                    format!("See `kubectl describe tenant {name}`"),
+                ),
             }
         }
         let output = match self.output {
@@ -104,7 +109,7 @@ impl ListArgs {
             OutputFormat::Table => render(rows),
         };
         print(output + "\n");
-        Ok(())
+        outcome.finish()
     }
 }
 

@@ -24,7 +24,7 @@ use crate::template::{MEMBERS_MAX, member_name};
 
 #[derive(Args, Debug, Default)]
 pub struct Options {
-    /// Pods of the control plane, 1 or 3 [default: 3 if the host has three machines, otherwise 1]
+    /// Pods of the control plane, 1 or 3; a tenant can grow, but not shrink [default: 3 if the host has three machines, otherwise 1]
     #[arg(long, value_name = "N", value_parser = parse_members)]
     members: Option<usize>,
     /// Memory limit of each member; the tenant's state may take a twelfth of it [default: 1Gi]

@@ -5,22 +5,23 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use kagero_client::client::Client;
 use kagero_client::output::print_stderr;
+use kagero_client::wait::{self, Deadline, TimedOut, Timeout, Unmet, Wait, not_yet};
 use kagero_io::entropy::Entropy;
 use kagero_records::tenants::{ATTEMPT, Phase, Spec, TenantObject, TenantStatus};
 use kagero_resource::Verb;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::objects::{Objects, STATEFUL_SETS, TENANTS};
-use crate::pods::{POLL_INTERVAL, Pods, Progress};
+use crate::pods::{Pods, Progress};
 use crate::record::{Name, found};
 use crate::template::{self, NESTED};
 use crate::{TIMEOUT_SECONDS_DEFAULT, digest, is_deleted, is_ready, name_of};
 
-/// Shorter than that of pods, because one object is cheap to read.
-const STATUS_INTERVAL: Duration = Duration::from_millis(30);
-/// An ordinary step is over sooner, and needs no explanation.
-const QUIET_PERIOD: Duration = Duration::from_secs(5);
+/// One object is cheap to read, and most steps take less than a second.
+const STATUS_INTERVAL: Duration = Duration::from_millis(50);
+/// How often the log of a slow member is read. When the change has failed, that pod is gone.
+const LOG_INTERVAL: Duration = Duration::from_millis(2_500);
 /// The leader ends each step within the timeout. This is for an election and for asking the tenant.
 const GRACE: Duration = Duration::from_secs(90);
 const WRITES_MAX: usize = 10;
@@ -46,6 +47,11 @@ impl Order<'_> {
                 .unwrap_or(TIMEOUT_SECONDS_DEFAULT)
                 .into(),
         )
+    }
+
+    /// For one step, which begins now.
+    pub fn deadline(&self) -> Deadline {
+        Timeout::<0>::of(self.timeout()).deadline()
     }
 
     pub async fn read(&self) -> anyhow::Result<Option<(Value, TenantObject)>> {
@@ -125,75 +131,36 @@ impl Order<'_> {
         generation: i64,
         attempt: &str,
     ) -> anyhow::Result<anyhow::Result<TenantStatus>> {
-        let name = self.name;
-        let (mut message, mut since, mut is_told) = (String::new(), Instant::now(), false);
-        let mut step = String::new();
-        let (mut last_words, mut read_log_at) = (String::new(), Instant::now());
+        let mut follower = Follower {
+            order: self,
+            generation,
+            attempt,
+            last_words: String::new(),
+            read_log_at: Instant::now(),
+        };
+        let mut status = TenantStatus::default();
         loop {
-            sleep(if since.elapsed() < QUIET_PERIOD {
-                STATUS_INTERVAL
-            } else {
-                POLL_INTERVAL
-            })
-            .await;
-            let (phase, latest) =
-                match self.read().await {
-                    Err(error) => (None, format!("waiting: {error:#}")),
-                    Ok(Some((object, tenant))) if !is_deleted(&object) => {
-                        let metadata = &object["metadata"];
-                        ensure!(
-                            metadata["generation"] == generation
-                                && metadata["annotations"][ATTEMPT] == attempt,
-                            "somebody else has changed {name} meanwhile: see `kagero tenant list`"
-                        );
-                        let status = tenant.status;
-                        match status.phase.filter(|_| status.attempt == attempt) {
-                        Some(Phase::Applied) => return Ok(Ok(status)),
-                        Some(Phase::Failed) => {
-                            return Ok(Err(anyhow!("{}{last_words}", status.message)));
-                        }
-                        Some(Phase::Waiting) => {
-                            (status.phase, format!("waiting: {}", status.message))
-                        }
-                        Some(phase) => {
-                            if status.step != step {
-                                step = status.step;
-                                if !step.is_empty() { print_stderr(&step); }
-                            }
-                            (Some(phase), status.message)
-                        }
-                        None => (
-                            None,
-                            "waiting: the host's leader has not begun; it must run this release"
-                                .to_owned(),
-                        ),
-                    }
-                    }
-                    Ok(_) => bail!("{name} was deleted meanwhile"),
-                };
-            if latest != message {
-                (message, since, is_told) = (latest, Instant::now(), false);
+            let deadline = match status.phase {
+                Some(Phase::Applied) => return Ok(Ok(status)),
+                Some(Phase::Failed) => {
+                    return Ok(Err(anyhow!("{}{}", status.message, follower.last_words)));
+                }
+                Some(Phase::Waiting) => self.deadline(),
+                _ => Deadline::after(2 * self.timeout() + GRACE),
+            };
+            let wait = Wait::new(deadline).every(STATUS_INTERVAL);
+            let next = match wait.until(async || follower.next(&status).await).await {
+                Ok(next) => next,
+                Err(error) if !error.is::<TimedOut>() => return Err(error),
+                Err(error) if status.phase == Some(Phase::Waiting) => {
+                    return Ok(Err(error.context("nothing was changed")));
+                }
+                Err(error) => bail!("{error}. The host goes on: see `kagero tenant list`"),
+            };
+            if next.step != status.step && !next.step.is_empty() {
+                print_stderr(&next.step);
             }
-            if !is_told && !message.is_empty() && since.elapsed() >= QUIET_PERIOD {
-                print_stderr(&message);
-                is_told = true;
-            }
-            if since.elapsed().min(read_log_at.elapsed()) >= QUIET_PERIOD / 2 {
-                (last_words, read_log_at) = (
-                    self.last_words().await.unwrap_or(last_words),
-                    Instant::now(),
-                );
-            }
-            if phase == Some(Phase::Waiting) && since.elapsed() >= self.timeout() {
-                return Ok(Err(anyhow!(
-                    "nothing was changed: after {} s (--timeout), still {message}",
-                    self.timeout().as_secs()
-                )));
-            }
-            ensure!(
-                since.elapsed() < 2 * self.timeout() + GRACE,
-                "{message}. The host goes on: see `kagero tenant list`"
-            );
+            status = next;
         }
     }
 
@@ -214,35 +181,77 @@ impl Order<'_> {
     }
 
     pub async fn wait_for_nested(&self) -> anyhow::Result<()> {
-        let (own, deadline) = (
-            self.name.objects(self.client),
-            Instant::now() + self.timeout(),
-        );
+        let own = self.name.objects(self.client);
         let Some(set) = own.get(STATEFUL_SETS, NESTED).await? else {
             return Ok(());
         };
         let count = set["spec"]["replicas"].as_u64().unwrap_or_default() as usize;
-        loop {
-            let cause = match Pods::read(&own)
-                .await
-                .map(|it| it.progress(&[&set["spec"]["template"]], count))
+        let ready = wait::until(self.deadline(), async || {
+            match Pods::read(&own)
+                .await?
+                .progress(&[&set["spec"]["template"]], count)
             {
-                Ok(Progress::Done) => return Ok(()),
-                Ok(Progress::Failed(cause)) => cause,
-                _ if Instant::now() < deadline => {
-                    sleep(POLL_INTERVAL).await;
-                    continue;
-                }
-                Ok(Progress::Waiting(cause)) => {
-                    format!("after {} s (--timeout): {cause}", self.timeout().as_secs())
-                }
-                Err(error) => error.to_string(),
-            };
+                Progress::Done => Ok(()),
+                Progress::Waiting(cause) => not_yet(cause),
+                Progress::Failed(cause) => Err(Unmet::Failed(anyhow!(cause))),
+            }
+        });
+        if let Err(cause) = ready.await {
             let last_words = self.last_words().await.unwrap_or_default();
             bail!(
-                "{} serves, but not all its nested nodes do: {cause}{last_words}",
+                "{} serves, but not all its nested nodes do: {cause:#}{last_words}",
                 self.name
             );
         }
+        Ok(())
+    }
+}
+
+/// Reads what the leader says about one attempt.
+struct Follower<'a> {
+    order: &'a Order<'a>,
+    generation: i64,
+    attempt: &'a str,
+    last_words: String,
+    read_log_at: Instant,
+}
+
+impl Follower<'_> {
+    /// Returns the status once it tells something else than `known`.
+    async fn next(&mut self, known: &TenantStatus) -> Result<TenantStatus, Unmet> {
+        let status = self.status().await?;
+        if (status.phase, &status.step, &status.message)
+            != (known.phase, &known.step, &known.message)
+        {
+            self.read_log_at = Instant::now();
+            return Ok(status);
+        }
+        if self.read_log_at.elapsed() >= LOG_INTERVAL {
+            if let Some(words) = self.order.last_words().await {
+                self.last_words = words;
+            }
+            self.read_log_at = Instant::now();
+        }
+        not_yet(match status.phase {
+            None => "the host's leader has not begun; it must run this release",
+            Some(_) if status.message.is_empty() => "the host's leader is at work",
+            Some(_) => status.message.trim_start_matches("waiting: "),
+        })
+    }
+
+    /// An empty status until the leader has seen the attempt.
+    async fn status(&self) -> anyhow::Result<TenantStatus> {
+        let name = self.order.name;
+        let stored = self.order.read().await?.filter(|it| !is_deleted(&it.0));
+        let (object, tenant) = stored.with_context(|| format!("{name} was deleted meanwhile"))?;
+        let metadata = &object["metadata"];
+        ensure!(
+            metadata["generation"] == self.generation
+                && metadata["annotations"][ATTEMPT] == self.attempt,
+            "somebody else has changed {name} meanwhile: see `kagero tenant list`"
+        );
+        Ok(Some(tenant.status)
+            .filter(|it| it.attempt == self.attempt)
+            .unwrap_or_default())
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::course::{BuildFailed, Course};
 use super::queue::Hand;
-use super::{SHOW_INTERVAL, stop_signal};
+use super::{SHOW_INTERVAL, Undone, stop_signal};
 use crate::bundle;
 use crate::protocol::{Outcome, Setup};
 use crate::runner::{Duty, Keeper, Killed, physical_cores};
@@ -21,7 +21,7 @@ const WORK_FOLDER: &str = ".work";
 /// What the results name as their node.
 const NODE: &str = "local";
 
-pub async fn work(course: &Course) -> anyhow::Result<()> {
+pub async fn work(course: &Course, undone: &mut Undone) -> anyhow::Result<()> {
     let (plan, cores) = (&course.prepared.plan, cores());
     let slots = plan.settings.slots.map_or(cores, |one| one.get().into());
     let setup = course.setup(slots.min(course.cases_left() as usize));
@@ -58,9 +58,9 @@ pub async fn work(course: &Course) -> anyhow::Result<()> {
     course.screen.finish();
     let stops = join_all(keepers.into_iter().map(Keeper::stop)).await;
     let stopped = stops.into_iter().collect::<io::Result<()>>();
-    if let Err(error) = stopped.context("ending the slots").and_then(|()| remove()) {
-        print_stderr(format_args!("warning: {error:#}"));
-    }
+    let removed = stopped.context("ending the slots").and_then(|()| remove());
+    let what = format!("{} is left", folder.display());
+    undone.check(what, removed, "Delete it; the results do not need it");
     outcome
 }
 

@@ -12,16 +12,17 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use kagero_client::status::{is_condition_true, items};
+use kagero_client::wait::{Deadline, Timeout, Unmet, Wait, not_yet};
 use kagero_env::data_plane::KernelDataPlane;
 use kagero_env::entropy::Entropy;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::Instant;
 
 use self::problems::{PodProblems, newest_warning};
 use self::report::{NodeSummary, Report};
 use self::visitors::Visitors;
 use super::cluster::{ClusterSettings, LocalCluster, POLL_INTERVAL};
-use super::dev::{self, READY_TIMEOUT};
+use super::dev::{self, READY_SECONDS};
 use super::helper::{Runner, RuntimeArgs};
 use super::progress::Progress;
 use super::{RuntimeChoice, leftovers, real_env, signals};
@@ -64,7 +65,9 @@ pub struct DemoArgs {
     /// Image for the pods, only with Docker [default: a small web server, built from this program]
     #[arg(long, env = "KAGERO_IMAGE", value_name = "IMAGE")]
     pub image: Option<String>,
-    /// Timeout for the whole demo, in seconds
+    #[command(flatten)]
+    timeout: Timeout<300>,
+    /// The same as --timeout, in seconds
     #[arg(
         long,
         env = "KAGERO_DEADLINE",
@@ -126,13 +129,18 @@ impl DemoArgs {
     /// Runs the demo, prints the report, and removes everything.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let mut stop_signals = signals::StopSignals::listen()?;
-        let deadline = Instant::now() + Duration::from_secs(self.deadline);
+        let deadline = self
+            .timeout
+            .or(Some(Duration::from_secs(self.deadline)))
+            .deadline();
         let mut entropy = Entropy::from_system();
         let interrupted = |signal| anyhow!("{signal}: stopped");
-        let timed_out = |_| anyhow!("not done within --deadline {} seconds", self.deadline);
-        let runner = timeout_at(deadline, self.containers.choose_runner());
+        let runner = deadline.bound(
+            "no container runtime has answered",
+            self.containers.choose_runner(),
+        );
         let runner = stop_signals.race(runner).await;
-        let runtime = match runner.map_err(interrupted)?.map_err(timed_out)? {
+        let runtime = match runner.map_err(interrupted)?? {
             Runner::ThisProcess(runtime) => runtime,
             Runner::Helper(helper) => return helper.forward_signals(stop_signals).await,
         };
@@ -160,8 +168,10 @@ impl DemoArgs {
             let cluster = LocalCluster::start(settings, &mut entropy).await?;
             anyhow::Ok((cluster, container))
         };
-        let setup = stop_signals.race(timeout_at(deadline, setup)).await;
-        let (cluster, container) = setup.map_err(interrupted)?.map_err(timed_out)??;
+        let setup = stop_signals
+            .race(deadline.bound("the nodes have not started", setup))
+            .await;
+        let (cluster, container) = setup.map_err(interrupted)???;
         let mut demo = Demo {
             cluster,
             entropy,
@@ -170,11 +180,8 @@ impl DemoArgs {
             deadline,
             no_requests_reason,
         };
-        let steps = timeout_at(deadline, demo.run_steps(container, runtime));
-        let outcome = match stop_signals.race(steps).await {
-            Ok(outcome) => outcome.map_err(timed_out).and_then(|outcome| outcome),
-            Err(signal) => Err(interrupted(signal)),
-        };
+        let outcome = stop_signals.race(demo.run_steps(container, runtime)).await;
+        let outcome = outcome.unwrap_or_else(|signal| Err(interrupted(signal)));
         demo.progress.finish();
         let clean_up_result = stop_signals.run_clean_up(demo.cluster.stop()).await;
         let report = outcome?;
@@ -189,7 +196,7 @@ struct Demo {
     entropy: Entropy,
     progress: Progress,
     pods: usize,
-    deadline: Instant,
+    deadline: Deadline,
     /// Why no requests are sent to the pods; `None` if they are sent.
     no_requests_reason: Option<&'static str>,
 }
@@ -266,7 +273,8 @@ impl Demo {
             .show_result(&format!("watch it live at {}", page.link()));
         let started_at = Instant::now();
         self.progress.start_step("starting the cluster");
-        let ready_by = (started_at + READY_TIMEOUT).min(self.poll_deadline());
+        let deadline = self.deadline;
+        let ready_by = || deadline.at_most(Duration::from_secs(READY_SECONDS));
         let status = self.cluster.wait_until_ready(ready_by).await?;
         report.formation_time = started_at.elapsed();
         self.report_step(
@@ -280,7 +288,7 @@ impl Demo {
         self.deploy(container, &mut report).await?;
         page.let_viewers_look().await;
         // On a busy machine, another node may have been elected while the pods started.
-        let status = self.cluster.wait_until_ready(self.poll_deadline()).await?;
+        let status = self.cluster.wait_until_ready(|| self.deadline).await?;
         let (leader, term) = (status.leader, status.term);
         let lost_index = self
             .cluster
@@ -320,7 +328,7 @@ impl Demo {
     async fn start_visitors(&self, leader: usize) -> anyhow::Result<Visitors> {
         self.progress.start_step("a Service and an Ingress");
         let mut visitors = Visitors::prepare(&self.cluster, leader).await?;
-        for page in visitors.wait_for_first_pages(self.poll_deadline()).await? {
+        for page in visitors.wait_for_first_pages(self.deadline).await? {
             self.progress.show_result(&page);
         }
         visitors.start();
@@ -363,7 +371,8 @@ impl Demo {
         since: Instant,
     ) -> anyhow::Result<(String, Duration)> {
         let lost_name = &self.cluster.nodes[lost_index].name;
-        loop {
+        let wait = Wait::new(self.deadline).every(POLL_INTERVAL).quietly();
+        wait.until(async || {
             for index in (0..self.cluster.nodes.len()).filter(|index| *index != lost_index) {
                 let Ok(status) = self.cluster.status(index).await else {
                     continue; // this node does not know a leader yet
@@ -372,9 +381,9 @@ impl Demo {
                     return Ok((status.leader, since.elapsed()));
                 }
             }
-            self.sleep_or_time_out(POLL_INTERVAL, "no new leader")
-                .await?;
-        }
+            not_yet("no new leader")
+        })
+        .await
     }
 
     /// Waits until all pods run on the surviving nodes.
@@ -412,7 +421,7 @@ impl Demo {
             .start_step(&format!("{} comes back, empty", report.lost_node));
         self.cluster
             .start_process_after_reboot(index, &mut self.entropy)?;
-        let status = self.cluster.wait_until_ready(self.poll_deadline()).await?;
+        let status = self.cluster.wait_until_ready(|| self.deadline).await?;
         report.rejoin_time = started_at.elapsed();
         report.voters = status.voters_wanted;
         self.report_step(
@@ -448,44 +457,38 @@ impl Demo {
         label: &str,
         count: impl Fn(&[Pod]) -> usize,
     ) -> anyhow::Result<Vec<Pod>> {
-        let mut last_problem = "the API has not answered yet".to_owned();
-        let mut request_error = None;
         let mut problems = PodProblems::default();
         let mut poller = WarningPoller::new();
-        loop {
-            match self.list_objects(api_node, PODS_PATH).await {
-                Ok(objects) => {
-                    let pods: Vec<_> = objects.iter().map(Pod::from_json).collect();
-                    let running_count = count(&pods);
-                    self.progress.show_count(label, running_count, self.pods);
-                    if running_count == self.pods {
-                        return Ok(pods);
-                    }
-                    let now = Instant::now();
-                    let mut reason = problems.observe_pods(&objects, now);
-                    if poller.is_due(running_count, now) && reason.is_none() {
-                        let events = self.list_objects(api_node, EVENTS_PATH).await;
-                        poller.warning = events.ok().and_then(|events| newest_warning(&events));
-                    }
-                    reason = reason.or_else(|| poller.warning.clone());
-                    self.progress.set_wait_reason(reason.as_deref());
-                    last_problem = format!("{running_count} of {}", self.pods);
-                    if let Some(reason) = reason {
-                        last_problem = format!("{last_problem}; {reason}");
-                    }
-                    if problems.should_give_up(now) {
-                        bail!("no pod can run: {last_problem}");
-                    }
-                }
-                Err(error) => request_error = Some(format!("{error:#}")),
+        let wait = Wait::new(self.deadline).every(LIST_INTERVAL).quietly();
+        wait.until(async || {
+            let objects = self
+                .list_objects(api_node, PODS_PATH)
+                .await
+                .context(label.to_owned())?;
+            let pods: Vec<_> = objects.iter().map(Pod::from_json).collect();
+            let running_count = count(&pods);
+            self.progress.show_count(label, running_count, self.pods);
+            if running_count == self.pods {
+                return Ok(pods);
             }
-            let problem = match request_error.take() {
-                Some(error) => format!("{error} (before: {last_problem})"),
-                None => last_problem.clone(),
-            };
-            self.sleep_or_time_out(LIST_INTERVAL, &format!("{label}: {problem}"))
-                .await?;
-        }
+            let now = Instant::now();
+            let mut reason = problems.observe_pods(&objects, now);
+            if poller.is_due(running_count, now) && reason.is_none() {
+                let events = self.list_objects(api_node, EVENTS_PATH).await;
+                poller.warning = events.ok().and_then(|events| newest_warning(&events));
+            }
+            reason = reason.or_else(|| poller.warning.clone());
+            self.progress.set_wait_reason(reason.as_deref());
+            let reason = reason
+                .map(|reason| format!("; {reason}"))
+                .unwrap_or_default();
+            let problem = format!("{running_count} of {}{reason}", self.pods);
+            if problems.should_give_up(now) {
+                return Err(Unmet::Failed(anyhow!("no pod can run: {problem}")));
+            }
+            not_yet(format!("{label}: {problem}"))
+        })
+        .await
     }
 
     async fn list_pods(&self, api_node: usize) -> anyhow::Result<Vec<Pod>> {
@@ -496,21 +499,6 @@ impl Demo {
     async fn list_objects(&self, api_node: usize, path: &str) -> anyhow::Result<Vec<Value>> {
         let list = self.cluster.client(api_node).get(path).await?;
         Ok(items(&list).to_vec())
-    }
-
-    /// The time at which polling stops. It is just before `self.deadline`, so that the error can say what the demo was
-    /// waiting for.
-    fn poll_deadline(&self) -> Instant {
-        self.deadline - LIST_INTERVAL
-    }
-
-    /// Sleeps for `time`. If that would pass the deadline, fails instead, with `problem` in the error message.
-    async fn sleep_or_time_out(&self, time: Duration, problem: &str) -> anyhow::Result<()> {
-        if Instant::now() + time >= self.poll_deadline() {
-            bail!("out of time: {problem}");
-        }
-        sleep(time).await;
-        Ok(())
     }
 
     fn report_step(&self, label: &str, duration: Duration) {

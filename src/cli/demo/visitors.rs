@@ -5,11 +5,12 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use kagero_client::client::Client;
+use kagero_client::wait::{Deadline, Unmet, Wait};
 use serde_json::json;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::cli::cluster::LocalCluster;
 use crate::cli::real_env;
@@ -112,19 +113,18 @@ impl Visitors {
     }
 
     /// Waits until each visitor gets a page. Returns one line per visitor, with the name of the pod that answered.
-    pub async fn wait_for_first_pages(&self, deadline: Instant) -> anyhow::Result<Vec<String>> {
-        let deadline = deadline.min(Instant::now() + FIRST_PAGE_TIMEOUT);
+    pub async fn wait_for_first_pages(&self, deadline: Deadline) -> anyhow::Result<Vec<String>> {
+        let wait = Wait::new(deadline.at_most(FIRST_PAGE_TIMEOUT))
+            .every(REQUEST_INTERVAL)
+            .quietly();
         let mut lines = Vec::new();
         for (route, visitor) in ["Service", "Ingress"].into_iter().zip(&self.visitors) {
-            let page = loop {
-                match visitor.client().text("/").await {
-                    Ok(page) => break page,
-                    Err(error) if Instant::now() >= deadline => {
-                        bail!("no page through the {route}: {error}")
-                    }
-                    Err(_) => sleep(REQUEST_INTERVAL).await,
-                }
-            };
+            // The Ingress answers 404 until it has its rule.
+            let page =
+                wait.until(async || visitor.client().text("/").await.map_err(Unmet::passing));
+            let page = page
+                .await
+                .with_context(|| format!("no page through the {route}"))?;
             let (address, pod) = (visitor.client().address(), page.trim());
             lines.push(format!("{route} http://{address}/ leads to {pod}"));
         }

@@ -99,7 +99,7 @@ fn runtime_options_of(arguments: Vec<OsString>) -> anyhow::Result<RuntimeOptions
     run.runtime_options(&Identity::of(&run)?.own.name)
 }
 
-/// Removes a directory if it contains only a node's files. Otherwise keeps everything and returns advice for the user.
+/// Removes a directory if it contains only a node's files. Otherwise keeps everything and returns why.
 pub(super) fn remove_if_node_owned(directory: &Path) -> anyhow::Result<Option<String>> {
     let path_text = directory.display();
     let context = || format!("removing {path_text}");
@@ -120,7 +120,7 @@ pub(super) fn remove_if_node_owned(directory: &Path) -> anyhow::Result<Option<St
     }
     if !other_entries.is_empty() {
         return Ok(Some(format!(
-            "left {path_text} as it is, because not everything in it is the node's: {}. Delete what you do not need",
+            "not everything in it is the node's: {}",
             other_entries.join(", ")
         )));
     }
