@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::fixtures::dev::{Dev, KAGERO};
 
-const COMPOSE: &str = r#"case "$*" in
+pub const COMPOSE: &str = r#"case "$*" in
   version*) echo 2.29.0 ;;
   *--services) echo debug ;;
   *) /bin/cat config.json ;;
@@ -65,7 +65,7 @@ fn service(subcommand: &str) -> Value {
     json!({"image": "kagero.dev/self", "entrypoint": ["/kagero", subcommand], "stop_grace_period": "1s", "networks": {"default": null}})
 }
 
-fn idle() -> Value {
+pub fn idle() -> Value {
     service("pause")
 }
 
@@ -141,6 +141,7 @@ fn what_is_not_the_projects_stays_as_it_is() {
 
     kubectl(&dev, "create namespace my-shop");
     project.expect("down -v", 0, "no services or volumes");
+    project.expect("-p my_shop down -v", 1, "check the name after -p");
     assert_eq!(
         kubectl(&dev, "get namespace my-shop -o jsonpath={.status.phase}"),
         "Active"
@@ -171,6 +172,35 @@ fn down_never_deletes_the_data_of_a_bind_mount() {
     }
     kubectl(&dev, "delete pvc --all");
     project.expect("down -v", 0, "Namespace my-shop deleted");
+    dev.stop();
+}
+
+#[test]
+fn up_succeeds_only_when_its_site_has_a_certificate() {
+    let (dev, project) = start();
+    let mut web = service("web");
+    web["labels"] = json!({"kagero.dev/host": "shop.test:8080"});
+    web["ports"] = json!([{"target": 8080, "published": "18090"}]);
+    project.define(json!({"web": web}));
+    project.expect("up", 1, "https://shop.test has no valid certificate");
+    let folder = project.folder.path().display();
+    let request = format!(
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=shop.test \
+         -addext subjectAltName=DNS:shop.test -keyout {folder}/key -out {folder}/crt"
+    );
+    let made = Command::new("openssl").args(request.split(' ')).output();
+    assert!(made.unwrap().status.success());
+    kubectl(
+        &dev,
+        &format!("create secret tls shop.test-tls --key {folder}/key --cert {folder}/crt"),
+    );
+    // Another's site in the namespace is not the project's work.
+    kubectl(
+        &dev,
+        "create ingress theirs --rule theirs.test/=none:80,tls=none",
+    );
+    project.expect("up --wait-timeout 60", 0, "web has 18090 on all machines");
+    project.expect("stop", 0, "cluster: kagero-dev");
     dev.stop();
 }
 

@@ -25,3 +25,4 @@ mod restore;
 mod streams;
 mod ui;
 mod upgrade;
+mod waiting;
