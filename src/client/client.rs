@@ -32,6 +32,8 @@ use login::Login;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
+use crate::ssh::Server;
+
 /// The default timeout of a request. It is longer than a leader election, but short enough for interactive use.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
@@ -196,6 +198,17 @@ impl Client {
     /// The `host:port` of the server that the client began with.
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    /// The servers that the user has named, and how this computer reaches each.
+    pub(crate) fn servers(&self) -> Vec<Server> {
+        let by_ssh: Vec<_> = self.login.servers().cloned().collect();
+        if !by_ssh.is_empty() {
+            return by_ssh;
+        }
+        let others = self.failover.iter().flat_map(|failover| failover.hinted());
+        let others = others.filter(|address| **address != self.address);
+        others.chain([&self.address]).map(Server::direct).collect()
     }
 
     /// The `host:port` of the member that gets the next request.

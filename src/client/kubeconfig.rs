@@ -3,6 +3,7 @@
 //! The kubeconfig file is replaced atomically, and only its owner can read it (mode 0600). Entries of other clusters
 //! are kept.
 
+pub(crate) mod install;
 pub(crate) mod profile;
 
 use std::fs;
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 
 use super::credentials::Credentials;
 use super::{text_file, yaml};
+pub use install::{Contexts, Current, current_name, install, servers_of};
 use profile::Profile;
 
 /// The keys of a kubeconfig whose values are lists of named entries.
@@ -166,7 +168,10 @@ pub fn current_servers(path: &Path) -> anyhow::Result<(String, Vec<String>)> {
 
 fn push_servers(config: &mut Value, name: &str, servers: &[&str], credentials: &Credentials) {
     for (index, server) in servers.iter().enumerate() {
-        push_entries(config, &spare_name(name, index), server, credentials);
+        push(
+            config,
+            entries_of(&spare_name(name, index), server, credentials),
+        );
     }
     config["current-context"] = json!(name);
 }
@@ -178,8 +183,8 @@ fn spare_name(name: &str, index: usize) -> String {
     }
 }
 
-/// Adds a cluster, a user and a context, all three with the name `name`.
-fn push_entries(config: &mut Value, name: &str, server: &str, credentials: &Credentials) {
+/// A cluster, a context and a user, all three with the name `name`.
+fn entries_of(name: &str, server: &str, credentials: &Credentials) -> [Value; 3] {
     let to_base64 = |text: &str| json!(STANDARD.encode(text));
     let mut cluster = json!({
         "server": url(server),
@@ -193,11 +198,14 @@ fn push_entries(config: &mut Value, name: &str, server: &str, credentials: &Cred
         user["client-certificate-data"] = to_base64(certificate);
         user["client-key-data"] = to_base64(key);
     }
-    let new_entries = [
+    [
         json!({"name": name, "cluster": cluster}),
         json!({"name": name, "context": {"cluster": name, "user": name, "namespace": "default"}}),
         json!({"name": name, "user": user}),
-    ];
+    ]
+}
+
+fn push(config: &mut Value, new_entries: [Value; 3]) {
     for (list, entry) in ENTRY_LISTS.iter().zip(new_entries) {
         if let Value::Array(entries) = &mut config[list] {
             entries.push(entry);
@@ -219,7 +227,7 @@ pub fn add(
         empty_config()
     };
     for (name, server) in entries {
-        push_entries(&mut config, name, server, credentials);
+        push(&mut config, entries_of(name, server, credentials));
     }
     let previous_context = std::mem::replace(&mut config["current-context"], json!(names.first()));
     let parents = path.ancestors().skip(1);

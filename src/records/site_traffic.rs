@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// Annotation of a member that serves Ingresses: where it listens, as `ADDRESS:PORT` for HTTP, a comma, and the same for HTTPS.
+pub const LISTENERS: &str = "kagero.dev/ingress-listeners";
+
 /// The time that the counts of a [`SiteTraffic`] cover, in seconds.
 pub const WINDOW_SECONDS: u64 = 300;
 

@@ -82,6 +82,11 @@ impl Failover {
         failover
     }
 
+    /// The addresses that the kubeconfig has for the cluster.
+    pub(super) fn hinted(&self) -> &[String] {
+        &self.hints.addresses
+    }
+
     pub(super) fn current(&self) -> Rc<Member> {
         self.current.borrow().clone()
     }

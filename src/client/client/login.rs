@@ -19,6 +19,7 @@ use super::ClientError;
 use super::plugin::{Grant, Plugin};
 use super::transport::Transport;
 use crate::kubeconfig::profile::{Entry, Profile, elements, read_named_file, text};
+use crate::ssh::Server;
 
 /// How long the content of a `tokenFile` is used, as in kubectl.
 const TOKEN_FILE_LIFETIME: Duration = Duration::from_secs(60);
@@ -81,6 +82,7 @@ impl Login {
             impersonation: impersonation(&profile.user).context("the user's `as` settings")?,
             prefix: profile.server.prefix.clone(),
         };
+        user.transport.prepare().await?;
         Ok(Self::new(user.log_in().await?, Some(user)))
     }
 
@@ -91,6 +93,11 @@ impl Login {
             failure: Mutex::new(None),
             renewed_in_vain_at: Cell::new(None),
         }
+    }
+
+    /// The servers of a context with ssh; otherwise none.
+    pub(super) fn servers(&self) -> impl Iterator<Item = &Server> {
+        self.user.iter().flat_map(|user| user.transport.servers())
     }
 
     /// The latest session, even if it has expired.

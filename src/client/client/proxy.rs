@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::addresses::{host, ip};
 use crate::kubeconfig::profile::Profile;
 
-/// The longest answer to CONNECT. It has only a few headers.
+/// The longest CONNECT, or answer to it. Each has only a few headers.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// Which addresses are reached through which proxy.
@@ -109,14 +109,20 @@ async fn http_tunnel(
     let request = format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{login}\r\n");
     stream.write_all(request.as_bytes()).await?;
     stream.flush().await?;
+    let head = read_head(&mut stream).await?;
+    let line = head.lines().next().unwrap_or_default();
+    ensure!(line.split(' ').nth(1) == Some("200"), "it answers {line:?}");
+    Ok(stream)
+}
+
+/// The first line and the headers of an HTTP message, and not a byte of what follows.
+pub(crate) async fn read_head(stream: &mut BoxStream) -> anyhow::Result<String> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         ensure!(head.len() < HEAD_BYTES_MAX, "its answer is too long");
         head.push(stream.read_u8().await?.into());
     }
-    let line = head.lines().next().unwrap_or_default();
-    ensure!(line.split(' ').nth(1) == Some("200"), "it answers {line:?}");
-    Ok(stream)
+    Ok(head)
 }
 
 /// RFC 1928, with the passwords of RFC 1929.

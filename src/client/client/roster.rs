@@ -99,6 +99,11 @@ impl Roster {
 
 /// The file that remembers the roster for `key`; `None` without a home directory.
 pub(crate) fn cache_file(key: impl Hash) -> Option<PathBuf> {
+    Some(cache_path("members", key)?.with_extension("json"))
+}
+
+/// A name for `key` in a folder of the user's cache; `None` without a home directory.
+pub(crate) fn cache_path(folder: &str, key: impl Hash) -> Option<PathBuf> {
     let variable = |name| {
         std::env::var_os(name)
             .map(PathBuf::from)
@@ -106,7 +111,7 @@ pub(crate) fn cache_file(key: impl Hash) -> Option<PathBuf> {
     };
     let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")))?;
     let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(key);
-    Some(cache.join(format!("kagero/members/{hash:016x}.json")))
+    Some(cache.join(format!("kagero/{folder}/{hash:016x}")))
 }
 
 /// The addresses of the API `api` at the public addresses of its Node.

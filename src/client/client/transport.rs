@@ -14,25 +14,70 @@ use tokio_rustls::TlsConnector;
 use super::proxy::Proxy;
 use crate::credentials::Credentials;
 use crate::kubeconfig::profile::Profile;
+use crate::ssh::Server;
+use crate::ssh::ways::Ways;
 
-/// A [`Network`] with a kubeconfig's proxy and TLS settings.
+/// A [`Network`] with a kubeconfig's proxy or ssh, and its TLS settings.
 #[derive(Clone)]
 pub(crate) struct Transport {
     proxy: Rc<Proxy>,
+    /// Empty unless the context goes through ssh.
+    ways: Rc<Ways>,
     /// `None` for plain HTTP.
     credentials: Option<Credentials>,
     skips_verification: bool,
+    /// Whether the credentials are a kubeconfig's. Otherwise the caller knows what a wrong certificate means.
+    is_of_kubeconfig: bool,
 }
 
 impl Transport {
     pub(crate) fn of(profile: &Profile, proxy: Proxy) -> anyhow::Result<Self> {
+        // The `proxy-url` of a context with ssh is for programs that do not know that way.
+        let (proxy, ways) = match profile.cluster.ticket()? {
+            Some(ticket) => (Proxy::none(), Ways::new(&ticket.servers)?),
+            None => (proxy, Ways::default()),
+        };
         let mut transport = Self {
             proxy: Rc::new(proxy),
+            ways: Rc::new(ways),
             credentials: profile.credentials()?,
             skips_verification: profile.cluster.fields["insecure-skip-tls-verify"] == true,
+            is_of_kubeconfig: true,
         };
         transport.skips_verification &= transport.authority().is_none();
         Ok(transport)
+    }
+
+    pub(crate) fn through(ways: Ways, credentials: &Credentials) -> Self {
+        Self {
+            proxy: Rc::new(Proxy::none()),
+            ways: Rc::new(ways),
+            credentials: Some(credentials.clone()),
+            skips_verification: false,
+            is_of_kubeconfig: false,
+        }
+    }
+
+    /// The servers of a context with ssh; otherwise none.
+    pub(super) fn servers(&self) -> impl Iterator<Item = &Server> {
+        self.ways.servers()
+    }
+
+    /// Makes sure that one of [`Self::servers`] answers. `ssh` may ask the user.
+    pub(crate) async fn reach_any(&self) -> anyhow::Result<()> {
+        let greet = async |address: &str| self.connect(address).await.map(drop);
+        Box::pin(self.ways.reach(greet)).await
+    }
+
+    /// Lets `ssh` log in before the time of a request runs. A node that is down is left to the request, which may wait for it.
+    pub(super) async fn prepare(&self) -> anyhow::Result<()> {
+        if self.servers().next().is_some()
+            && let Err(error) = self.reach_any().await
+            && !self.ways.is_any_open().await
+        {
+            return Err(error);
+        }
+        Ok(())
     }
 
     /// The kubeconfig's own certificate authority, in PEM.
@@ -41,7 +86,7 @@ impl Transport {
     }
 
     /// A network that shows this certificate and key, or else the kubeconfig's. Fails if they cannot be used.
-    pub(super) fn network(
+    pub(crate) fn network(
         &self,
         certificate: Option<(String, String)>,
     ) -> anyhow::Result<Rc<dyn Network>> {
@@ -63,17 +108,21 @@ impl Network for Transport {
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
-        let stream = self.proxy.connect(address).await?;
+        let stream = if self.ways.has_ssh(address) {
+            self.ways.connect(address).await?
+        } else {
+            self.proxy.connect(address).await?
+        };
         let Some(credentials) = &self.credentials else {
             return Ok(stream);
         };
         if !self.skips_verification {
             let stream = credentials.tls_client(address)?.handshake(stream).await;
             return stream.map_err(|error| match error.kind() {
-                io::ErrorKind::InvalidData => io::Error::other(format!(
+                io::ErrorKind::InvalidData if self.is_of_kubeconfig => io::Error::other(format!(
                     "{error}; check the kubeconfig's certificate-authority and tls-server-name"
                 )),
-                _ => error,
+                _ => self.ways.explain(address, error),
             });
         }
         let name = ServerName::try_from(credentials.name_of(address).to_owned());

@@ -8,8 +8,10 @@ use base64::engine::general_purpose::STANDARD;
 use kagero_trust::BYTE_ORDER_MARK;
 use serde_json::Value;
 
+use super::install::ticket_of;
 use super::{find_entry, host_and_port, read};
 use crate::credentials::Credentials;
+use crate::ssh::ticket::Ticket;
 use crate::text_file;
 
 /// A context with its cluster and its user.
@@ -104,7 +106,7 @@ impl Profile {
                     key.context("the user has a client-certificate, but no client-key")?,
                 ))
             }
-            None => None,
+            None => self.user.ticket()?.map(|ticket| ticket.user),
         };
         Ok(Some(Credentials {
             authorities: self
@@ -137,6 +139,12 @@ impl Entry {
         let bytes = STANDARD.decode(data.split_whitespace().collect::<String>());
         let bytes = bytes.with_context(|| format!("{key}-data is not base64"))?;
         Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+    }
+
+    /// The file of a cluster or a user that goes through ssh.
+    pub(crate) fn ticket(&self) -> anyhow::Result<Option<Ticket>> {
+        let path = ticket_of(&self.fields);
+        path.map(|path| Ticket::load(&path)).transpose()
     }
 
     fn server(&self) -> anyhow::Result<Server> {

@@ -6,8 +6,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_cluster::replica::Replica;
 use kagero_protocol::messages::Submit;
 use kagero_protocol::registration::read_registration;
+use kagero_records::site_traffic::LISTENERS;
 use kagero_resource::cache::ingresses::{SERVES_INGRESS, SERVES_OWN_ADDRESSES};
-use kagero_resource::cache::nodes::INCARNATION;
+use kagero_resource::cache::nodes::{INCARNATION, join_token};
 use kagero_resource::cache::storage::annotation;
 use kagero_resource::{ObjectKey, Request, Writer};
 use kagero_store::View;
@@ -51,14 +52,19 @@ pub(super) fn host_of(node: &Node) -> Option<String> {
     Some(host.to_owned())
 }
 
-/// The write that makes a Node's annotations say where its process serves. `None` if they do.
-pub(super) fn correction(node: &ObjectMeta, serving: Serving) -> Option<Request> {
+/// The write that makes a Node's annotations say where its process serves. `None` if they do. `listeners` is the value of
+/// [`LISTENERS`].
+pub(super) fn correction(node: &Node, serving: Serving, listeners: &str) -> Option<Request> {
+    // A leader would refuse a worker's whole write.
+    let tells_listeners = serving.at_node && join_token(node).is_none();
+    let node = &node.metadata;
+    let incarnation = |is_set: bool| annotation(node, INCARNATION).filter(|_| is_set);
     let mut changes = Map::new();
-    for (name, is_set) in [
-        (SERVES_INGRESS, serving.at_node),
-        (SERVES_OWN_ADDRESSES, serving.at_own_addresses),
+    for (name, wanted) in [
+        (SERVES_INGRESS, incarnation(serving.at_node)),
+        (SERVES_OWN_ADDRESSES, incarnation(serving.at_own_addresses)),
+        (LISTENERS, tells_listeners.then_some(listeners)),
     ] {
-        let wanted = annotation(node, INCARNATION).filter(|_| is_set);
         if annotation(node, name) != wanted {
             changes.insert(name.to_owned(), json!(wanted));
         }
@@ -76,7 +82,7 @@ pub async fn withdraw(name: String, mut replica: Replica, submit: Recipient<Subm
         .await
         .and_then(|update| read_node(&update.view, &name));
     drop(replica);
-    let Some(request) = node.and_then(|node| correction(&node.metadata, Serving::default())) else {
+    let Some(request) = node.and_then(|node| correction(&node, Serving::default(), "")) else {
         return;
     };
     for _ in 0..WITHDRAW_ATTEMPTS_MAX {

@@ -55,6 +55,8 @@ pub(super) struct IngressServer {
     holder: Option<Holder>,
     proxies: Proxies,
     serving: Serving,
+    /// Where the node listens while it serves, for its Node.
+    listeners: String,
     /// While the ports cannot be bound: since when, and whether an Event has reported the problem.
     ports_busy: Option<(Instant, bool)>,
     /// The metadata of this node's Node at `node_revision`.
@@ -92,6 +94,7 @@ impl IngressServer {
             has_ingresses: false,
             rivals: Rivals::new([options.http[0].port(), options.https[0].port()]),
             holder: None,
+            listeners: format!("{},{}", options.http[0], options.https[0]),
             proxies: Proxies::new(options, settings),
             serving: Serving::default(),
             ports_busy: None,
@@ -308,7 +311,7 @@ impl IngressServer {
         // The Node names another process if that has taken over the name, or if this one is not registered yet.
         let id = self.deps.incarnation.to_string();
         let is_own = annotation(&self.node.metadata, INCARNATION) == Some(id.as_str());
-        let write = correction(&self.node.metadata, self.serving).filter(|_| is_own);
+        let write = correction(&self.node, self.serving, &self.listeners).filter(|_| is_own);
         self.is_annotation_pending = write.is_some();
         if let Some(write) = write {
             self.deps.submit.do_send(Submit(vec![write]));
