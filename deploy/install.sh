@@ -36,6 +36,8 @@ fail() {
   exit 1
 }
 
+# Always by its path: on RHEL and its kin, sudo leaves this folder out of root's PATH.
+program=/usr/local/bin/kagero
 here=$(cd "$(dirname "$0")" && pwd)
 seeds='' address='' secret='' token='' whole='' more='' start=yes restart=no doctor=yes
 while [ $# -gt 0 ]; do
@@ -125,17 +127,17 @@ put() { # mode, source, destination
   fi
 }
 
-[ -f "$here/kagero" ] || [ -x /usr/local/bin/kagero ] || fail "the program is missing: $here/kagero"
+[ -f "$here/kagero" ] || [ -x $program ] || fail "the program is missing: $here/kagero"
 if [ -f "$here/kagero" ]; then
   # Tried at its destination, because this folder may not allow programs.
-  trial=/usr/local/bin/kagero.new
+  trial=$program.new
   install -D -m 0755 "$here/kagero" $trial
   answer=$($trial --help 2>&1) || {
     rm $trial
     fail "the program does not run here; use the archive for $(uname -m): $answer"
   }
   rm $trial
-  put 0755 "$here/kagero" /usr/local/bin/kagero
+  put 0755 "$here/kagero" $program
 fi
 
 # deploy/package.sh packs the same two files. The node does not read them, so they need no restart.
@@ -209,12 +211,12 @@ put 0600 "${whole:-$config}" /etc/kagero/config.yaml
 
 # The check comes last, when the other seeds answer, and also if the node fails to start.
 check_machine() {
-  /usr/local/bin/kagero doctor 2>&1 || echo 'mend what the lines above name, then check again with: kagero doctor'
+  $program doctor 2>&1 || echo "mend what the lines above name, then check again with: $program doctor"
 }
 [ $doctor = no ] || trap 'rm -f "$config"; check_machine' EXIT
 
 if [ $start = no ] || [ ! -d /run/systemd/system ]; then
-  echo 'not started; start it with: kagero run --config /etc/kagero/config.yaml'
+  echo "not started; start it with: $program run --config /etc/kagero/config.yaml"
   exit 0
 fi
 systemctl daemon-reload
@@ -236,9 +238,9 @@ fi
 
 # The node is ready when it has found or formed its cluster, for which the other seeds must run too.
 for second in $(seq 60); do
-  if kagero status --server "https://$api" --secret "$place" >/dev/null 2>&1; then
+  if $program status --server "https://$api" --secret "$place" >/dev/null 2>&1; then
     echo "joined after $second s:"
-    kagero status --server "https://$api" --secret "$place"
+    $program status --server "https://$api" --secret "$place"
     exit 0
   fi
   sleep 1

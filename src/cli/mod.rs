@@ -31,6 +31,8 @@ mod leftovers;
 mod machine;
 #[cfg(target_os = "linux")]
 mod manifests;
+#[cfg(target_os = "linux")]
+mod mounts;
 mod own_cluster;
 #[cfg(target_os = "linux")]
 pub mod pause;

@@ -60,11 +60,17 @@ pub(super) async fn check(node: &Preview, peers: &[Peer]) -> Vec<Finding> {
     join_all(trials).await.concat()
 }
 
-fn neighbour_of(ip: IpAddr) -> IpAddr {
+pub(super) fn neighbour_of(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(ip) => Ipv4Addr::from(ip.to_bits() ^ 1).into(),
         IpAddr::V6(ip) => Ipv6Addr::from(ip.to_bits() ^ 1).into(),
     }
+}
+
+/// The device at which packets from this address arrive.
+pub(super) fn device_from(from: IpAddr) -> io::Result<String> {
+    let device = device_towards(from).map_err(io::Error::other)?;
+    device.ok_or_else(|| io::Error::other(format!("the main routing table has no route to {from}")))
 }
 
 fn node_sender(node: &Preview, from: IpAddr, own_ip: IpAddr) -> io::Result<Sender> {
@@ -79,13 +85,10 @@ fn node_sender(node: &Preview, from: IpAddr, own_ip: IpAddr) -> io::Result<Sende
             && !ip.is_unspecified()
             && is_local_address(*ip)
     };
-    let device = device_towards(from).map_err(io::Error::other)?;
     Ok(Sender {
         from,
         to: node.advertised_ip.filter(is_target).unwrap_or(own_ip),
-        device: device.ok_or_else(|| {
-            io::Error::other(format!("the main routing table has no route to {from}"))
-        })?,
+        device: device_from(from)?,
         openings: ports
             .into_iter()
             .map(Opening::Tcp)

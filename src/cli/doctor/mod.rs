@@ -18,6 +18,7 @@ mod restarts;
 mod service;
 mod settings;
 mod store;
+mod visitors;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -153,6 +154,7 @@ async fn examine(settings: &anyhow::Result<Preview>) -> Vec<(&'static str, Vec<F
             with(node, |node| async { forwarding::check(node) }),
         ),
         ("firewall", with(node, |node| firewall::check(node, known))),
+        ("visitors", with(node, visitors::check)),
         ("ports", with(node, |node| ports::check(node, &peers))),
         ("mtu", with(node, |node| mtu::check(node, &peers))),
         ("clocks", clocks::check(&peers).boxed_local()),

@@ -1,17 +1,16 @@
 //! Checks that the node's own ports are free, and that those of the other nodes can be reached.
 
 use std::io::ErrorKind;
-use std::net::SocketAddr;
 
 use futures::future::join_all;
+use kagero_client::knock::{self, Answer};
 use kagero_env::data_plane::{OVERLAY_PORT, WIREGUARD_PORT};
 use kagero_env::volumes::run_blocking;
 use kagero_host::node_network::{had_range, is_local_address};
 use kagero_node::StartError;
 use kagero_pod_network::{Binding, IpFamily, Protocol, Transport, is_port_taken};
-use tokio::time::timeout;
 
-use super::peers::{PEER_TIMEOUT, Peer, Peers, port, transports};
+use super::peers::{Peer, Peers, port, transports};
 use super::ping::Pinger;
 use super::{Finding, Preview, is_root};
 use crate::cli::real_env;
@@ -80,26 +79,6 @@ fn check_tunnel_port(port: u16) -> Option<Finding> {
     })
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Answer {
-    Accepted,
-    Refused,
-    Silence,
-}
-
-async fn knock(address: SocketAddr) -> Answer {
-    match timeout(
-        PEER_TIMEOUT,
-        real_env::network().connect(&address.to_string()),
-    )
-    .await
-    {
-        Ok(Ok(_)) => Answer::Accepted,
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Answer::Refused,
-        _ => Answer::Silence,
-    }
-}
-
 async fn check_peer(peer: Peer) -> Finding {
     let ip = peer.address.ip();
     // Another node on this machine has an API port that is not known.
@@ -109,8 +88,8 @@ async fn check_peer(peer: Peer) -> Finding {
         vec![peer.address, peer.api]
     };
     let ping = run_blocking(move || Pinger::reach(ip).is_ok_and(|pinger| pinger.is_some()));
-    let (answers, answers_ping) =
-        tokio::join!(join_all(addresses.iter().copied().map(knock)), ping);
+    let texts: Vec<_> = addresses.iter().map(ToString::to_string).collect();
+    let (answers, answers_ping) = tokio::join!(knock::all(&texts), ping);
     let ports_with = |wanted| {
         let matching = addresses
             .iter()

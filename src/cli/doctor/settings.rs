@@ -3,7 +3,7 @@
 use tokio::time::timeout;
 
 use super::{ANSWER_TIMEOUT, Finding, Preview, is_root};
-use crate::cli::{RuntimeChoice, real_env};
+use crate::cli::{RuntimeChoice, mounts, real_env};
 
 pub(super) async fn check(node: &anyhow::Result<Preview>) -> Vec<Finding> {
     let node = match node {
@@ -45,6 +45,7 @@ pub(super) async fn check(node: &anyhow::Result<Preview>) -> Vec<Finding> {
         input.unwrap_or_else(|_| silent("the vault of --secret")),
         manifests.unwrap_or_else(|_| silent("the server of --manifests")),
         docker.unwrap_or_else(|_| silent("Docker")),
+        mounts::require(&node.runtime),
         real_env::check_ranges(options.runtime, &node.network, &node.runtime.run_dir),
     ];
     findings.extend(

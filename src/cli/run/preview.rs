@@ -1,6 +1,6 @@
 //! [`Preview`]: what a node with these options would use, for `kagero doctor`. Nothing is created or started.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use anyhow::Context;
 use kagero_apply::manifests::folders::{self, Folders, Obstacle};
@@ -111,6 +111,16 @@ impl Preview {
 
     pub fn has_containers(&self) -> bool {
         self.options.runtime != RuntimeChoice::Process
+    }
+
+    /// For HTTP and for HTTPS; none with `--ingress off`.
+    pub fn ingress_listeners(&self) -> Vec<SocketAddr> {
+        let options = self.options.ingress.options();
+        options.map_or_else(Vec::new, |it| vec![it.http[0], it.https[0]])
+    }
+
+    pub fn registry_port(&self) -> Option<u16> {
+        self.options.containers.registry_port
     }
 
     /// Whether a process holds the node's run directory. False if this user may not open it.

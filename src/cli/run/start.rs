@@ -161,6 +161,7 @@ impl RunArgs {
             .options(advertised_ip, &node_ips, &self.dns_upstream);
         let network = network.map_err(anyhow::Error::msg)?;
         let mut runtime_options = self.runtime_options(&name)?;
+        crate::cli::mounts::require(&runtime_options)?;
         runtime_options.over_ipv6 = network.ipv6.is_some();
         real_env::check_ranges(self.runtime, &network, &runtime_options.run_dir)?;
         let runtime = self.runs_pods.0.then_some(self.runtime);

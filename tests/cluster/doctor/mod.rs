@@ -24,7 +24,7 @@ fn add_store(machine: &Machine, answer: &str) {
 #[test]
 fn an_empty_machine_has_no_fault_and_neither_have_absent_peers() {
     let machine = Machine::new();
-    assert_eq!(machine.sh(DOCTOR).lines().count(), 11);
+    assert_eq!(machine.sh(DOCTOR).lines().count(), 12);
     let report =
         machine.examine("kagero doctor --seeds 10.77.0.1:7443,10.77.0.2:7443,10.77.0.3:7443");
     report.assert_only("fault", &[]);
@@ -98,6 +98,70 @@ fn the_printed_commands_mend_their_faults() {
             "unchecked",
             &[("ports", "refuses"), ("clocks", "does not tell")],
         );
+    }
+}
+
+#[test]
+fn closed_ports_of_visitors_are_a_fault_only_while_a_site_needs_them() {
+    const FLAGS: &str = "--config /etc/kagero/config.yaml --registry-port 5000";
+    let machine = installed();
+    machine.sh("nft 'add table inet own; add chain inet own in { type filter hook input priority 0; }
+        add rule inet own in tcp dport { 80, 443 } drop; add rule inet own in ip saddr != 10.77.0.0/24 tcp dport 6443 drop'");
+    let report = machine.examine(DOCTOR);
+    report.assert_only("fault", &[]);
+    assert_eq!(report.field("visitors", "status"), "unchecked");
+    for text in [
+        "TCP 80 before any site",
+        "TCP 443 before",
+        "TCP 6443 from other networks",
+    ] {
+        assert!(
+            report.field("visitors", "detail").contains(text),
+            "{}",
+            report.0
+        );
+    }
+
+    machine.start_node("", "n1", FLAGS);
+    // This server stands for the node's, which listens once a site exists.
+    machine.serve("", 80, "");
+    machine.sh("nft add rule inet own in tcp dport 5000 drop");
+    let report = machine.examine(&format!("{DOCTOR} {FLAGS}"));
+    report.assert_only(
+        "fault",
+        &[
+            ("visitors", "TCP 80 of the sites"),
+            ("visitors", "TCP 5000 of the registry"),
+        ],
+    );
+    machine.sh(report.field("visitors", "command"));
+    machine
+        .examine(&format!("{DOCTOR} {FLAGS}"))
+        .assert_only("fault", &[]);
+}
+
+#[test]
+fn a_node_does_not_start_before_its_disk_is_mounted() {
+    for plan in [
+        r"/bin/echo '/dev/late /var/lib/my\040disk ext4 nofail 0 2' >/etc/fstab",
+        "cd /etc/systemd/system; mkdir a.target.wants; echo 'Where=/var/lib/my disk' >a.target.wants/my.mount",
+    ] {
+        const FLAGS: &str = "--init --data-dir /var/lib/link/node";
+        let machine = Machine::new();
+        machine.sh(&format!(
+            "mkdir '/var/lib/my disk'; ln -s 'my disk' /var/lib/link; {plan}"
+        ));
+        let output = machine.output(&format!("timeout 20 kagero run --runtime process {FLAGS}"));
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            said.contains("/var/lib/my disk is not mounted"),
+            "{output:?}"
+        );
+        assert_eq!(machine.sh("ls -A /var/lib/link/"), "");
+        let report = machine.examine(&format!("{DOCTOR} {FLAGS}"));
+        report.assert_only("fault", &[("settings", "is not mounted")]);
+        machine.sh("mount -t tmpfs late /var/lib/link");
+        machine.start_node("", "n1", FLAGS);
     }
 }
 

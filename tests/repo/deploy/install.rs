@@ -151,6 +151,19 @@ fn the_findings_of_the_doctor_are_printed_and_do_not_fail_the_installation() {
 }
 
 #[test]
+fn a_joined_node_is_noticed_although_the_program_is_not_in_the_path() {
+    let machine = Machine::new();
+    let output = machine.run(
+        "mkdir -p run/systemd/system bin; ln -s /bin/true bin/systemctl
+        PATH=$PWD/bin:/usr/bin:/bin sh new/install.sh --seeds n1",
+    );
+    assert!(
+        output.contains("joined after 1 s:\nkagero 1.0 status"),
+        "{output}"
+    );
+}
+
+#[test]
 fn a_program_that_cannot_run_does_not_replace_the_installed_one() {
     let machine = Machine::new();
     machine.run("sh new/install.sh --seeds n1");
