@@ -77,14 +77,14 @@ impl Relay {
                     // A failure reaches the client as the end of its connection.
                     spawn(self.clone().serve(accepted?.0));
                 }
-                Err(_) if connections == 0 => {
-                    if self.used_at.get().elapsed() >= IDLE_TIME || self.ways().is_err() {
-                        return Ok(());
-                    }
-                }
+                Err(_) if connections == 0 && !self.is_needed() => return Ok(()),
                 _ => {}
             }
         }
+    }
+
+    fn is_needed(&self) -> bool {
+        self.used_at.get().elapsed() < IDLE_TIME && self.ways().is_ok()
     }
 
     /// The servers as the ticket has them now: `kagero up` adds and removes machines.
