@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::machine;
 use super::real_env::{DATA_DIR, RUN_DIR};
-use super::run::RunArgs;
+use super::run::Run;
 use super::run::local_snapshots::{self, FOLDER};
 use super::uninstall::settings::CONFIG_FILE;
 
@@ -51,11 +51,11 @@ pub(super) struct Identity {
     folders: Vec<PathBuf>,
 }
 
-fn is_installed(options: &RunArgs) -> bool {
+fn is_installed(options: &Run) -> bool {
     options.config.as_deref() == Some(Path::new(CONFIG_FILE))
 }
 
-fn fixed_folders(options: &RunArgs) -> &'static [&'static str] {
+fn fixed_folders(options: &Run) -> &'static [&'static str] {
     let follows_host = options.name.is_none() && options.data_dir.is_none();
     if options.machine_id.is_some() {
         &[]
@@ -70,7 +70,7 @@ fn fixed_folders(options: &RunArgs) -> &'static [&'static str] {
 
 impl Host {
     /// The record in a data directory. Without an intact one, the state tells as much as it can.
-    fn record_in(&self, data_dir: &Path, options: &RunArgs) -> Option<Record> {
+    fn record_in(&self, data_dir: &Path, options: &Run) -> Option<Record> {
         let data_dir = data_dir.to_owned();
         if let Ok(Some(record)) = Record::read(&data_dir) {
             return Some(Record { data_dir, ..record });
@@ -118,7 +118,7 @@ impl Host {
 
 impl Identity {
     /// Reads the records. Writes nothing, so the node may be running.
-    pub fn of(options: &RunArgs) -> anyhow::Result<Self> {
+    pub fn of(options: &Run) -> anyhow::Result<Self> {
         let host = Host {
             name: machine::host_name(),
             ids: MachineIds::read(),
@@ -129,7 +129,7 @@ impl Identity {
         Self::on(&host, options)
     }
 
-    fn on(host: &Host, options: &RunArgs) -> anyhow::Result<Self> {
+    fn on(host: &Host, options: &Run) -> anyhow::Result<Self> {
         let absolute = |path: Option<&PathBuf>| path.map(std::path::absolute).transpose();
         let data_dir = absolute(options.data_dir.as_ref())?;
         let run_dir = absolute(options.run_dir.as_ref())?;

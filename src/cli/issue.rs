@@ -11,6 +11,7 @@ use kagero_client::secret_source::SecretSource;
 use kagero_io::clock::{Clock, SystemClock};
 use kagero_io::entropy::Entropy;
 use kagero_resource::request::names;
+use kagero_settings::values::label;
 use kagero_trust::{ADMINS, ClusterSecret, INGRESS_LABEL, JoinTokenIssuer, TokenScope};
 
 pub(super) const SECRET_EXAMPLES: &str = "Example:
@@ -105,20 +106,6 @@ fn parse_node_pattern(text: &str) -> Result<String, String> {
     })
 }
 
-/// Parses a Node's label, and checks it by the same rules as the API.
-pub(super) fn parse_label(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text
-        .split_once('=')
-        .ok_or_else(|| format!("`{text}` is not KEY=VALUE"))?;
-    if let Some(problem) = names::qualified_name_error(key) {
-        return Err(format!("key `{key}`: {problem}"));
-    }
-    if let Some(problem) = names::label_value_error(value) {
-        return Err(format!("value `{value}` of `{key}`: {problem}"));
-    }
-    Ok((key.to_owned(), value.to_owned()))
-}
-
 /// Parses a label that a token allows. `KEY=*` allows any value, so only the key is checked.
 fn parse_allowed_label(text: &str) -> Result<(String, String), String> {
     if text.split('=').next() == Some(INGRESS_LABEL) {
@@ -127,8 +114,8 @@ fn parse_allowed_label(text: &str) -> Result<(String, String), String> {
         ));
     }
     match text.strip_suffix("=*") {
-        Some(key) => parse_label(&format!("{key}=any")).map(|(key, _)| (key, "*".to_owned())),
-        None => parse_label(text),
+        Some(key) => label(&format!("{key}=any")).map(|(key, _)| (key, "*".to_owned())),
+        None => label(text),
     }
 }
 

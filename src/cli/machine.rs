@@ -167,49 +167,6 @@ impl ProcessUsage {
     }
 }
 
-/// Parses a CPU quantity (`2`, `1.5` or `500m`) into millicores.
-pub fn parse_cpu_millis(text: &str) -> Result<u64, String> {
-    let invalid = || format!("`{text}` is not a CPU quantity: expected e.g. 2, 1.5 or 500m");
-    if let Some(millis) = text.strip_suffix('m') {
-        return millis.parse().map_err(|_| invalid());
-    }
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
-    if fraction.is_empty() || fraction.len() > 3 || !fraction.bytes().all(|b| b.is_ascii_digit()) {
-        return Err(invalid());
-    }
-    let whole: u64 = whole.parse().map_err(|_| invalid())?;
-    // Padding the fraction to three digits gives thousandths: `.5` becomes 500.
-    let fraction: u64 = format!("{fraction:0<3}").parse().map_err(|_| invalid())?;
-    let millis = whole
-        .checked_mul(1_000)
-        .and_then(|whole| whole.checked_add(fraction));
-    millis.ok_or_else(invalid)
-}
-
-/// Parses a memory quantity: bytes, or a number with the suffix `Ki`, `Mi`, `Gi`, `Ti`, `k`, `M`, `G` or `T`.
-pub fn parse_memory_bytes(text: &str) -> Result<u64, String> {
-    const SUFFIXES: [(&str, u64); 8] = [
-        ("Ki", 1 << 10),
-        ("Mi", 1 << 20),
-        ("Gi", 1 << 30),
-        ("Ti", 1 << 40),
-        ("k", 1_000),
-        ("M", 1_000_000),
-        ("G", 1_000_000_000),
-        ("T", 1_000_000_000_000),
-    ];
-    let number_and_unit = SUFFIXES
-        .iter()
-        .find_map(|(suffix, unit)| Some((text.strip_suffix(suffix)?, *unit)));
-    let (number, unit) = number_and_unit.unwrap_or((text, 1));
-    let number: Option<u64> = number.parse().ok();
-    number
-        .and_then(|number| number.checked_mul(unit))
-        .ok_or_else(|| {
-            format!("`{text}` is not a memory quantity: expected e.g. 268435456, 256Mi or 1G")
-        })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -278,30 +235,6 @@ mod tests {
         for host in ["my_server", "", "-a", &"a".repeat(64)] {
             let error = node_name(host).unwrap_err().to_string();
             assert!(error.contains(host) && error.contains("--name"), "{error}");
-        }
-    }
-
-    #[test]
-    fn cpu_and_memory_quantities_are_parsed_or_refused() {
-        assert_eq!(parse_cpu_millis("2"), Ok(2_000));
-        assert_eq!(parse_cpu_millis("1.25"), Ok(1_250));
-        assert_eq!(parse_cpu_millis("500m"), Ok(500));
-        assert_eq!(parse_memory_bytes("0"), Ok(0));
-        assert_eq!(parse_memory_bytes("256Mi"), Ok(256 << 20));
-        assert_eq!(parse_memory_bytes("1G"), Ok(1_000_000_000));
-        for bad in [
-            "",
-            "m",
-            "1.",
-            "1.2345",
-            "-1",
-            "1.+5",
-            "99999999999999999999",
-        ] {
-            assert!(parse_cpu_millis(bad).is_err(), "{bad}");
-        }
-        for bad in ["", "Mi", "1.5Gi", "1Xi", "99999999999999Gi"] {
-            assert!(parse_memory_bytes(bad).is_err(), "{bad}");
         }
     }
 }

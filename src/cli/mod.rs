@@ -58,13 +58,15 @@ use std::future::Future;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
 use kagero_batch::BatchError;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::{backup, evict, recover, revoke, roll, rotate, seal, status};
 use kagero_io::timers;
+
+pub use kagero_settings::choices::RuntimeChoice;
 
 pub use crate::offered::cli::{access, client, secret_source};
 
@@ -205,19 +207,6 @@ pub enum SecretCommand {
     Rotate(rotate::RotateArgs),
 }
 
-/// Values of `--runtime`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum RuntimeChoice {
-    /// `kagero` if supported, otherwise `docker`; only `dev` and `demo` fall back to `process`
-    Auto,
-    /// Containers run through the Docker Engine API
-    Docker,
-    /// Containers run by Kagero itself, without an engine; requires root
-    Kagero,
-    /// Plain processes of this host, not isolated
-    Process,
-}
-
 /// Parses the command line, runs the command and returns its exit code.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
     #[cfg(not(target_os = "linux"))]
@@ -252,7 +241,10 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     };
     match cli.command {
         #[cfg(target_os = "linux")]
-        Command::Run(arguments) => arguments.execute(),
+        Command::Run(_) => match settings::parse_run(arguments) {
+            Ok(run) => run.execute(),
+            Err(error) => exit_code(Err(error.into())),
+        },
         #[cfg(target_os = "linux")]
         Command::Dev(arguments) => run_in_actix(arguments.execute()),
         #[cfg(target_os = "linux")]
@@ -393,7 +385,7 @@ fn exit_code(result: anyhow::Result<()>) -> ExitCode {
 /// The name of a container runtime, as it is written after `--runtime`.
 #[cfg(target_os = "linux")]
 fn runtime_name(runtime: RuntimeChoice) -> String {
-    let value = runtime.to_possible_value();
+    let value = clap::ValueEnum::to_possible_value(&runtime);
     value
         .expect("every runtime has a name")
         .get_name()

@@ -1,13 +1,11 @@
 //! Finds the value of each option: from the flag, otherwise from its `KAGERO_*` variable, otherwise from the YAML file
 //! of `--config`.
 //!
-//! The keys of the file are the names of the flags. The file's values are appended to the command line as flags, and
-//! the command line is parsed again. So a value in the file is checked by the same parser as the flag, and the code
-//! needs no separate list of the file's keys.
+//! The keys of the file are the names of the table's rows. The file's values are appended to the command line as flags,
+//! and the command line is parsed again. So a value in the file is checked by the same parser as the flag.
 
-use std::any::TypeId;
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
@@ -19,7 +17,7 @@ use serde_json::{Map, Value};
 
 use super::Cli;
 #[cfg(target_os = "linux")]
-use super::run::RunArgs;
+use super::run::Run;
 
 /// Why the settings are invalid.
 #[derive(Debug, thiserror::Error)]
@@ -64,10 +62,9 @@ pub enum SettingsError {
 /// Parses the command line, the `KAGERO_*` variables and the file of `--config`.
 pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
     let matches = super::help::with_groups(Cli::command()).try_get_matches_from(&arguments)?;
-    let Some((name, subcommand_matches)) = matches.subcommand() else {
-        return Ok(Cli::from_arg_matches(&matches)?);
-    };
-    let Ok(Some(path)) = subcommand_matches.try_get_one::<std::path::PathBuf>("config") else {
+    let matches = with_file(Cli::command, arguments, matches)?;
+    {
+        let (_, subcommand_matches) = matches.subcommand().expect("a subcommand is required");
         let mut cli = Cli::from_arg_matches(&matches)?;
         let choice = match &mut cli.command {
             super::Command::Ui(ui) => ui.cluster.decide(subcommand_matches),
@@ -84,46 +81,43 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
             _ => Ok(()),
         };
         choice.map_err(|error| error.format(&mut Cli::command()))?;
-        return Ok(cli);
-    };
-    let root_command = Cli::command();
-    // `doctor` must refuse the same files as the node.
-    let name = if name == "doctor" { "run" } else { name };
-    let command = root_command
-        .find_subcommand(name)
-        .expect("clap only matches subcommands that exist");
-    let file_arguments = arguments_from_file(path, command, subcommand_matches)?;
-    let path = path.display().to_string();
-    let merged_matches =
-        Cli::command().try_get_matches_from(arguments.into_iter().chain(file_arguments));
-    let merged_matches = merged_matches.map_err(|error| SettingsError::Value { path, error })?;
-    Ok(Cli::from_arg_matches(&merged_matches)?)
+        Ok(cli)
+    }
 }
 
-/// Parses the flags and the file's content of a node that runs elsewhere, so without this process's variables.
+/// Parses `arguments` again with the settings in the file of `--config`, if their `matches` name one.
+pub(super) fn with_file(
+    program: fn() -> Command,
+    arguments: Vec<OsString>,
+    matches: ArgMatches,
+) -> Result<ArgMatches, SettingsError> {
+    let Some((_, flags)) = matches.subcommand() else {
+        return Ok(matches);
+    };
+    let Ok(Some(path)) = flags.try_get_one::<PathBuf>("config") else {
+        return Ok(matches);
+    };
+    let from_file = arguments_from_file(path, flags)?;
+    let merged = program().try_get_matches_from(arguments.into_iter().chain(from_file));
+    let path = path.display().to_string();
+    merged.map_err(|error| SettingsError::Value { path, error })
+}
+
+/// The settings that a node gets from this command line, which begins with `kagero run`.
 #[cfg(target_os = "linux")]
-pub(super) fn parse_node(flags: &[&str], file: &Map<String, Value>) -> Result<RunArgs, String> {
-    let command = <RunArgs as clap::Args>::augment_args(Command::new("run").no_binary_name(true));
-    let command = command.mut_args(|flag| flag.env(None));
-    let mut arguments: Vec<String> = flags.iter().map(ToString::to_string).collect();
-    for (key, value) in file {
-        let unknown = || format!("unknown setting `{key}`: see `kagero run --help`");
-        let flag = find_flag(&command, key).ok_or_else(unknown)?;
-        arguments.extend(to_argument(key, value, flag)?);
-    }
-    let matches = command.try_get_matches_from(arguments);
-    let parsed = matches.and_then(|matches| RunArgs::from_arg_matches(&matches));
-    parsed.map_err(|error| {
-        let text = error.to_string();
-        let cause = text.split("\n\n").next().unwrap_or_default();
-        cause.trim_start_matches("error: ").to_owned()
-    })
+pub(super) fn parse_run(arguments: Vec<OsString>) -> Result<Run, SettingsError> {
+    let program = || {
+        Command::new("kagero").subcommand(<Run as clap::Args>::augment_args(Command::new("run")))
+    };
+    let matches = program().try_get_matches_from(&arguments)?;
+    let matches = with_file(program, arguments, matches)?;
+    let (_, flags) = matches.subcommand().expect("the caller names `run`");
+    Ok(Run::from_arg_matches(flags)?)
 }
 
 /// Converts the file's settings to arguments. Skips the settings that the command line or the environment already sets.
 fn arguments_from_file(
     path: &Path,
-    command: &Command,
     matches_without_file: &ArgMatches,
 ) -> Result<Vec<OsString>, SettingsError> {
     let path_text = path.display().to_string();
@@ -150,13 +144,8 @@ fn arguments_from_file(
     };
     let mut arguments = Vec::new();
     for (key, value) in &file {
-        let argument = find_flag(command, key).ok_or_else(|| {
-            content_error(format!(
-                "unknown setting `{key}`; {}",
-                describe_known_settings(command)
-            ))
-        })?;
-        let source = matches_without_file.value_source(argument.get_id().as_str());
+        let row = kagero_settings::row(key).map_err(|error| content_error(error.to_string()))?;
+        let source = matches_without_file.value_source(row.flag().get_id().as_str());
         if matches!(
             source,
             Some(ValueSource::CommandLine | ValueSource::EnvVariable)
@@ -169,67 +158,11 @@ fn arguments_from_file(
             ));
             continue;
         }
-        let flag = to_argument(key, value, argument).map_err(content_error)?;
-        arguments.extend(flag.map(OsString::from));
+        let text = row.text_of(value);
+        let text = text.map_err(|error| content_error(error.to_string()))?;
+        arguments.extend(row.argument(&text).map(OsString::from));
     }
     Ok(arguments)
-}
-
-/// Finds the flag for a key of the file. `None` if there is no such flag, or if the file may not set the flag.
-fn find_flag<'a>(command: &'a Command, key: &str) -> Option<&'a clap::Arg> {
-    let has_this_name = |argument: &&clap::Arg| argument.get_long() == Some(key);
-    let argument = command.get_arguments().find(has_this_name)?;
-    (!["config", "help", "version"].contains(&key)).then_some(argument)
-}
-
-fn describe_known_settings(command: &Command) -> String {
-    let visible_arguments = command
-        .get_arguments()
-        .filter(|argument| !argument.is_hide_set());
-    let names = visible_arguments.filter_map(clap::Arg::get_long);
-    let names: Vec<_> = names
-        .filter(|name| find_flag(command, name).is_some())
-        .collect();
-    format!("known: {}", names.join(", "))
-}
-
-/// Converts `key: value` to `--key=value`. A list becomes `a,b`, and a mapping becomes `a=1,b=2`. A flag that takes no
-/// value (a *switch*) becomes `--key` for `true`, and `None` for `false`.
-fn to_argument(key: &str, value: &Value, flag: &clap::Arg) -> Result<Option<String>, String> {
-    let invalid = |expected: &str| Err(format!("`{key}`: expected {expected}"));
-    let takes_value = flag.get_action().takes_values();
-    if !takes_value || flag.get_value_parser().type_id() == TypeId::of::<bool>() {
-        return match value.as_str().and_then(yaml::boolean) {
-            Some(is_on) if takes_value => Ok(Some(format!("--{key}={is_on}"))),
-            Some(is_on) => Ok(is_on.then(|| format!("--{key}"))),
-            None => invalid("true or false"),
-        };
-    }
-    let text = match value {
-        Value::Array(items) => {
-            let items: Option<Vec<_>> = items.iter().map(scalar_text).collect();
-            items.map(|items| items.join(","))
-        }
-        Value::Object(pairs) => {
-            let pair =
-                |(key, value): (&String, &Value)| Some(format!("{key}={}", scalar_text(value)?));
-            let pairs: Option<Vec<_>> = pairs.iter().map(pair).collect();
-            pairs.map(|pairs| pairs.join(","))
-        }
-        single_value => scalar_text(single_value),
-    };
-    match text {
-        Some(text) => Ok(Some(format!("--{key}={text}"))),
-        None => invalid("a text or a number, or a list or a mapping of these"),
-    }
-}
-
-fn scalar_text(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Null => Some(String::new()),
-        _ => None,
-    }
 }
 
 #[cfg(test)]
@@ -237,19 +170,14 @@ mod tests {
     use std::io::Write;
 
     use super::*;
-    use crate::cli::Command as KageroCommand;
-    use crate::cli::run::RunArgs;
 
-    fn parse_run(file: &str, flags: &[&str]) -> Result<RunArgs, SettingsError> {
+    fn parse_run(file: &str, flags: &[&str]) -> Result<Run, SettingsError> {
         let mut config = tempfile::NamedTempFile::new().unwrap();
         config.write_all(file.as_bytes()).unwrap();
         let mut arguments: Vec<OsString> = ["kagero", "run", "--config"].map(Into::into).into();
         arguments.push(config.path().into());
         arguments.extend(flags.iter().map(Into::into));
-        match parse(arguments)?.command {
-            KageroCommand::Run(run) => Ok(*run),
-            other => panic!("expected the `run` command, got {other:?}"),
-        }
+        super::parse_run(arguments)
     }
 
     #[test]
@@ -299,12 +227,13 @@ mod tests {
     }
 
     #[test]
-    fn the_error_for_an_unknown_setting_lists_the_known_settings() {
-        let error = parse_run("voter_count: 3\n", &[]).unwrap_err().to_string();
-        assert!(error.contains("unknown setting `voter_count`"), "{error}");
-        assert!(error.contains("voters"), "{error}");
-        for hidden_setting in ["config, ", "machine-id,", "boot-id", "die-with-parent"] {
-            assert!(!error.contains(hidden_setting), "{error}");
+    fn the_error_for_an_unknown_setting_says_where_the_known_ones_are() {
+        for name in ["voter_count", "config"] {
+            let error = parse_run(&format!("{name}: 3\n"), &[])
+                .unwrap_err()
+                .to_string();
+            let expected = format!("unknown setting `{name}`: `kagero run --help` lists them");
+            assert!(error.contains(&expected), "{error}");
         }
     }
 
@@ -319,68 +248,14 @@ mod tests {
     #[test]
     fn the_error_for_a_missing_file_names_the_file() {
         let arguments = ["kagero", "run", "--config", "/nowhere/kagero.yaml"];
-        let error = parse(arguments.map(Into::into).into()).unwrap_err();
+        let error = super::parse_run(arguments.map(Into::into).into()).unwrap_err();
         let error = error.to_string();
         assert!(error.contains("/nowhere/kagero.yaml"), "{error}");
     }
 
-    const SAMPLE_CONFIG: &str = include_str!("../../deploy/config.yaml");
-
-    /// The sample file with all its settings uncommented.
-    fn uncommented_sample() -> String {
-        let uncomment = |line: &str| match line.strip_prefix('#') {
-            Some(setting) if setting.starts_with(|c: char| c.is_ascii_lowercase()) => {
-                setting.to_owned()
-            }
-            _ => line.to_owned(),
-        };
-        SAMPLE_CONFIG
-            .lines()
-            .map(uncomment)
-            .collect::<Vec<_>>()
-            .join("\n")
-    }
-
     #[test]
-    fn the_sample_has_every_setting_and_still_parses_when_uncommented() {
-        parse_run(SAMPLE_CONFIG, &[]).unwrap();
-        parse_run(&uncommented_sample(), &[]).unwrap();
-        let root_command = Cli::command();
-        let command = root_command.find_subcommand("run").unwrap();
-        let visible_arguments = command
-            .get_arguments()
-            .filter(|argument| !argument.is_hide_set());
-        let names = visible_arguments
-            .filter_map(|argument| find_flag(command, argument.get_long()?)?.get_long());
-        let file = yaml::file(&uncommented_sample(), Scalars::Text)
-            .unwrap()
-            .value;
-        for name in names {
-            assert!(
-                file.get(name).is_some(),
-                "deploy/config.yaml lacks `{name}`"
-            );
-        }
-    }
-
-    #[test]
-    fn the_sample_shows_the_defaults() {
-        let root_command = Cli::command();
-        let command = root_command.find_subcommand("run").unwrap();
-        let file = yaml::file(&uncommented_sample(), Scalars::Text)
-            .unwrap()
-            .value;
-        for (key, value) in file.as_object().unwrap() {
-            let argument = find_flag(command, key).unwrap();
-            let first_item = value.as_array().and_then(|items| items.first());
-            let sample_value = scalar_text(first_item.unwrap_or(value));
-            let default = argument
-                .get_default_values()
-                .first()
-                .map(|value| value.to_str().unwrap());
-            if argument.get_action().takes_values() && default.is_some() {
-                assert_eq!(sample_value.as_deref(), default, "{key:?}");
-            }
-        }
+    fn the_sample_parses() {
+        let run = parse_run(include_str!("../../deploy/config.yaml"), &[]).unwrap();
+        assert_eq!(run.check(), Ok(()));
     }
 }

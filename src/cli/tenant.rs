@@ -1,17 +1,21 @@
 //! What `kagero tenant` needs to know about this program.
 
 use kagero_client::push::Package;
+use kagero_settings::Settings;
 use serde_json::{Map, Value};
 
-/// Stand in for the flags that each member gets in its pod.
-#[cfg(target_os = "linux")]
-const MEMBER_FLAGS: [&str; 5] = [
-    "--runtime=none",
-    "--secret=/etc/kagero/secret",
-    "--listen=127.0.0.1:7443",
-    "--api=127.0.0.1:6443",
-    "--seeds=127.0.0.1:7443",
+/// Stand in for the settings that each member gets in its pod.
+const MEMBER_SETTINGS: [(&str, &str); 3] = [
+    ("runtime", "none"),
+    ("secret", "/etc/kagero/secret"),
+    ("seeds", "127.0.0.1:7443"),
 ];
+
+fn members_settings(file: &Map<String, Value>) -> Result<Settings, String> {
+    let mut given = kagero_settings::given_in_file(file).map_err(|error| error.to_string())?;
+    given.extend(MEMBER_SETTINGS.map(|(name, text)| (name.to_owned(), text.to_owned())));
+    Settings::from_given(&given).map_err(|error| error.to_string())
+}
 
 pub(super) struct ThisProgram;
 
@@ -22,7 +26,7 @@ impl kagero_tenant::Program for ThisProgram {
     }
 
     fn check_settings(&self, settings: &Map<String, Value>) -> Result<(), String> {
-        super::settings::parse_node(&MEMBER_FLAGS, settings)?.check()
+        super::run::Run::new(None, members_settings(settings)?)?.check()
     }
 }
 
@@ -32,9 +36,9 @@ impl kagero_tenant::Program for ThisProgram {
         anyhow::bail!("it is no program for Linux: leave out --local")
     }
 
-    /// This program has no node to parse them. The host's leader checks them before it changes anything.
-    fn check_settings(&self, _: &Map<String, Value>) -> Result<(), String> {
-        Ok(())
+    /// Only a node knows whether they fit each other. The host's leader checks that before it changes anything.
+    fn check_settings(&self, settings: &Map<String, Value>) -> Result<(), String> {
+        members_settings(settings).map(drop)
     }
 }
 
@@ -52,17 +56,6 @@ mod tests {
     use serde_json::json;
 
     use super::ThisProgram;
-
-    #[test]
-    fn each_setting_says_whom_it_is_for() {
-        let command =
-            <super::super::run::RunArgs as clap::Args>::augment_args(clap::Command::new("run"));
-        let flags = command.get_arguments().filter_map(clap::Arg::get_long);
-        let open: Vec<_> = flags
-            .filter(|flag| kagero_tenant::Scope::of(flag).is_none())
-            .collect();
-        assert_eq!(open, ["config"]);
-    }
 
     #[test]
     fn a_members_settings_are_checked_as_a_node_would() {

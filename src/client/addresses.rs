@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
+pub use kagero_settings::values::address as parse_address;
+
 /// Whether the host is `localhost` or a loopback address.
 pub fn is_loopback(address: &str) -> bool {
     address.starts_with("localhost:") || ip(address).is_some_and(|ip| ip.is_loopback())
@@ -16,29 +18,6 @@ pub fn ip(address: &str) -> Option<IpAddr> {
 pub(crate) fn host(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_start_matches('[').trim_end_matches(']')
-}
-
-/// Checks that the value of an address flag has the form `host:port`.
-pub fn parse_address(text: &str) -> Result<String, String> {
-    let hint = "expected HOST:PORT, e.g. 127.0.0.1:7443, [::1]:7443 or n1.example:7443";
-    let (host, port) = text.rsplit_once(':').ok_or(hint)?;
-    let ipv6_text = host
-        .strip_prefix('[')
-        .and_then(|host| host.strip_suffix(']'));
-    let is_valid_host = ipv6_text.map_or_else(
-        || !host.is_empty() && kagero_outbound::has_only_host_characters(host),
-        |ip| ip.parse::<Ipv6Addr>().is_ok(),
-    );
-    if !is_valid_host {
-        return Err(hint.into());
-    }
-    let port: Result<u16, _> = port.parse();
-    port.map(|_| text.to_owned()).map_err(|_| {
-        format!(
-            "`{}` is not a port (0 to 65535)",
-            text.rsplit(':').next().unwrap_or_default()
-        )
-    })
 }
 
 /// The API's port unless an address names another.
@@ -89,28 +68,6 @@ mod tests {
             "[n1]",
         ] {
             assert!(parse_api(bad).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn addresses_need_host_and_port() {
-        for good in ["127.0.0.1:0", "[::1]:7443", "n1.example:65535"] {
-            assert_eq!(parse_address(good).as_deref(), Ok(good));
-        }
-        for bad in [
-            "7443",
-            ":7443",
-            "n1",
-            "n1:",
-            "n1:65536",
-            "::1:7443",
-            "n1:http",
-            "a b:1",
-            "[n1]:1",
-            "[]:1",
-            "http://n1:1",
-        ] {
-            assert!(parse_address(bad).is_err(), "{bad}");
         }
     }
 }

@@ -21,7 +21,6 @@ use kagero_leader::machines::MachineKeeper;
 use kagero_leader::outside_metrics::{MetricsClient, MetricsReader};
 use kagero_leader::relay::Relay;
 use kagero_leader::scheduler::Scheduler;
-use kagero_resource::ReportedVersion;
 use tokio::sync::watch;
 
 use super::wiring::{CONTROL_FEED_INTERVAL, Wiring};
@@ -38,7 +37,6 @@ pub(super) async fn start(
     options: &Options,
     actors: &NodeActors,
     keeps_last_words: bool,
-    version: Option<ReportedVersion>,
 ) -> Result<Recipient<GetCache>, StartError> {
     let env = LaneEnv {
         workers: WorkerThreads::none(),
@@ -73,7 +71,6 @@ pub(super) async fn start(
         service_ranges: options.service_cidr.clone(),
         state_quota: options.state_quota,
         keeps_last_words,
-        version,
         store,
         mailbox,
     };
@@ -90,7 +87,6 @@ struct Control {
     service_ranges: Vec<String>,
     state_quota: u64,
     keeps_last_words: bool,
-    version: Option<ReportedVersion>,
     store: Addr<StoreService>,
     mailbox: Mailbox<StoreService>,
 }
@@ -121,7 +117,7 @@ impl Control {
         };
         let mut controllers = controllers(bootstrap);
         controllers.push(Box::new(kagero_control::EndedPods::new(self.state_quota)));
-        if let Some(version) = self.version {
+        if let Some(version) = wiring.settings.kubernetes_version {
             controllers.push(Box::new(VersionSetting(version)));
         }
         let controllers =

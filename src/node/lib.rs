@@ -1,7 +1,7 @@
 //! Assembles one node from its actors and servers, on top of the given [`Env`] (network, clock, container runtime and
 //! other external dependencies).
 //!
-//! The simulation also builds its nodes with [`start_with`]; only their [`Env`] and their lanes differ.
+//! The simulation also builds its nodes with [`start_parts`]; only their [`Env`] and their lanes differ.
 //!
 //! The "archive" is an optional object store that holds snapshots of the cluster's state, and saved volumes.
 
@@ -23,8 +23,8 @@ use kagero_cluster::rpc::RpcClient;
 use kagero_control::machines::MachineOptions;
 use kagero_env::Env;
 use kagero_env::audit::AuditLog;
-use kagero_env::lanes::{Lane, LaneEnded, Lanes, OneThread};
-use kagero_env::objects::{Objects, ObjectsError};
+use kagero_env::lanes::{Lane, LaneEnded};
+use kagero_env::objects::ObjectsError;
 use kagero_http::Login;
 use kagero_keeping::archive::guard::Guarded;
 use kagero_keeping::archive::ownership::ArchiveOwner;
@@ -36,8 +36,7 @@ use kagero_keeping::membership::gate::Gate;
 use kagero_keeping::membership::joiner::Joiner;
 use kagero_keeping::membership::joiner::apis::FindReplicas;
 use kagero_keeping::membership::leadership_transfer::{Leaving, SetLeaving};
-use kagero_leader::manifests::follow::Repository;
-use kagero_machine::addresses::{AddressKeeper, AddressOptions, publish_settings};
+use kagero_machine::addresses::{AddressKeeper, publish_settings};
 use kagero_machine::ingress;
 use kagero_machine::ingress::IngressOptions;
 use kagero_machine::worker::agent::NodeAgent;
@@ -49,7 +48,6 @@ use kagero_machine::worker::session::{LeaderSession, TerminationNotice};
 use kagero_protocol::messages::Watch;
 use kagero_raft::{self as raft, PeerId, Role};
 use kagero_resource::PodSecurity;
-use kagero_resource::cache::addresses::Settings;
 use kagero_store::HistoryBounds;
 use rand::RngCore;
 use tokio::sync::watch;
@@ -62,12 +60,13 @@ mod background;
 mod backups;
 mod cluster_lane;
 mod contact;
-mod keeping;
 mod leader_lanes;
 mod membership;
 mod node_lane;
+mod parts;
 mod port;
 mod registry;
+mod retired;
 mod status;
 mod stop;
 mod stop_pods;
@@ -78,10 +77,11 @@ mod watching;
 mod wiring;
 
 use contact::build_contact;
-pub use keeping::Keeping;
 use node_lane::NodeActors;
+pub use parts::Parts;
 use port::Port;
 pub use registry::RegistryOptions;
+pub use retired::{Setup, start, start_with};
 pub use watching::Watching;
 use wiring::Wiring;
 
@@ -311,89 +311,26 @@ impl From<LaneEnded> for StartError {
     }
 }
 
-/// The optional parts of a node. The default is one thread, no disk and no history.
-pub struct Setup {
-    /// Starts the lanes. The caller's own event loop is the lane `node`.
-    pub lanes: Box<dyn Lanes>,
-    /// The addresses that move between machines, if this node holds any.
-    pub addresses: Option<AddressOptions>,
-    /// Where the node keeps copies of the cluster's state and its members. It belongs to this node alone.
-    pub disk: Option<Rc<dyn Objects>>,
-    /// The repository of manifests that the cluster follows while this node leads.
-    pub repository: Option<Repository>,
-    /// Whether the node keeps the history for the charts of `kagero ui`.
-    pub keeps_history: bool,
-    /// The folder for pushed images, unless [`Options::registry`] names one. The first push creates it.
-    pub pushed_images: Option<std::path::PathBuf>,
-    /// The proxies in front of the Ingresses, which may speak for their visitors.
-    pub trusted_proxies: ingress::AddressRanges,
-    /// The machine's public addresses. With `None`, the node asks its cloud.
-    pub public_addresses: Option<Vec<std::net::IpAddr>>,
-    /// Where others reach the API, if not where it listens.
-    pub advertise_api: Option<SocketAddr>,
-    /// Whether only `init` may form an empty cluster.
-    pub requires_init: bool,
-    /// The addresses that a member without a runtime names for other nodes to hold.
-    pub addresses_of_others: Settings,
-}
-
-impl Default for Setup {
-    fn default() -> Self {
-        Self {
-            lanes: Box::new(OneThread),
-            addresses: None,
-            disk: None,
-            repository: None,
-            keeps_history: false,
-            pushed_images: None,
-            trusted_proxies: ingress::AddressRanges::default(),
-            public_addresses: None,
-            advertise_api: None,
-            requires_init: false,
-            addresses_of_others: Settings::default(),
-        }
-    }
-}
-
 /// Starts a node inside the current actix system (or simulated host). Returns as soon as the node's ports are open. The
 /// node then looks for its cluster in the background.
-pub fn start(env: Env, options: Options) -> LocalBoxFuture<'static, Result<Node, StartError>> {
-    start_with(env, options, Setup::default())
-}
-
-/// Like [`start`], with more parts.
-pub fn start_with(
+pub fn start_parts(
     env: Env,
     options: Options,
-    setup: Setup,
-) -> LocalBoxFuture<'static, Result<Node, StartError>> {
-    start_keeping(env, options, setup, Keeping::default())
-}
-
-/// Like [`start_with`], with a journal and synced writes.
-pub fn start_keeping(
-    env: Env,
-    options: Options,
-    setup: Setup,
-    keeping: Keeping,
+    parts: Parts,
 ) -> LocalBoxFuture<'static, Result<Node, StartError>> {
     // An `async fn` is compiled in each crate that awaits it, with all tasks that it spawns. A boxed one is compiled once.
-    Box::pin(start_parts(env, options, setup, keeping))
+    Box::pin(assemble(env, options, parts))
 }
 
-async fn start_parts(
-    mut env: Env,
-    options: Options,
-    mut setup: Setup,
-    keeping: Keeping,
-) -> Result<Node, StartError> {
-    let opened = match setup.disk.take() {
-        Some(objects) => Some(keeping.open(objects, &env, &options).await?),
+async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<Node, StartError> {
+    let settings = parts.settings.clone();
+    let opened = match parts.disk.take() {
+        Some(objects) => Some(parts.open_disk(objects, &env, &options).await?),
         None => None,
     };
     let (disk, for_peer) = opened.unzip();
-    let peer_port = Port::open(&*setup.lanes, Lane::Cluster, &env, options.listen.clone()).await?;
-    let api_port = Port::open(&*setup.lanes, Lane::Api, &env, options.api.clone()).await?;
+    let peer_port = Port::open(&*parts.lanes, Lane::Cluster, &env, options.listen.clone()).await?;
+    let api_port = Port::open(&*parts.lanes, Lane::Api, &env, options.api.clone()).await?;
     let (peer_address, api_address) = (peer_port.address, api_port.address);
     let id = PeerId(env.entropy.clone().next_u64());
     let mut contact = build_contact(
@@ -401,13 +338,20 @@ async fn start_parts(
         &options,
         peer_address,
         api_address,
-        setup.advertise_api,
+        settings.advertise_api,
     );
     contact.keeps_copy = disk.as_ref().is_some_and(Disk::keeps_copies);
     tracing::info!(name = options.name, %id, address = contact.address, "incarnation starts");
 
-    let link = keeping.link_for_clients(disk.as_ref(), &options.name);
-    let (wiring, ends) = Wiring::new(&options, id, contact, for_peer.flatten(), link)?;
+    let link = parts.link_for_clients(disk.as_ref(), &options.name);
+    let (wiring, ends) = Wiring::new(
+        &options,
+        settings.clone(),
+        id,
+        contact,
+        for_peer.flatten(),
+        link,
+    )?;
     env.machine.register(&wiring.registry)?;
     let actors = NodeActors::start(
         &env,
@@ -415,20 +359,19 @@ async fn start_parts(
         wiring.clone(),
         disk,
         api_address.port(),
-        &mut setup,
-        &keeping,
+        &mut parts,
     )?;
     // Whoever writes through `archive_owner` calls its `ensure_ownership`. All others get the guarded store.
     env.objects = Guarded::wrap(
         actors.archive_owner.clone(),
-        keeping.restore_from.clone(),
+        parts.restore_from.clone(),
         actors.cluster_id.clone(),
     );
-    let lanes = &*setup.lanes;
-    let (images, registry) = registry::start(&env, &options, &actors, setup.pushed_images).await?;
-    let depots = backups::depots(&actors, &env, &options, keeping.engine);
+    let lanes = &*parts.lanes;
+    let (images, registry) = registry::start(&env, &options, &actors, parts.pushed_images).await?;
+    let depots = backups::depots(&actors, &env, &options, parts.engine);
     let lender = backups::lender(&actors, &options, &depots);
-    backups::watch_claims(&actors, keeping.backup_volumes)?;
+    backups::watch_claims(&actors, settings.backup_volumes.clone())?;
     let router = actors.peer_router(&env, images);
     let (replica, submit) = actors.volume_access(&env, &options, id);
     let warnings = NodeWarnings {
@@ -438,7 +381,7 @@ async fn start_parts(
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     };
-    if let Some(devices) = &keeping.devices {
+    if let Some(devices) = &parts.devices {
         kagero_env::task::spawn(device_amounts::publish(
             options.name.clone(),
             devices.clone(),
@@ -456,8 +399,8 @@ async fn start_parts(
     let ingress = actors.serve_ingresses(
         &env,
         options.clone(),
-        setup.trusted_proxies,
-        keeping.access_log,
+        parts.trusted_proxies,
+        parts.access_log,
         id,
         &wiring.registry,
     )?;
@@ -478,7 +421,13 @@ async fn start_parts(
         has_unsaved_volumes.clone(),
         ingress.clone(),
     );
-    background::follow_public_addresses(&actors, &env, setup.public_addresses);
+    let public_addresses = settings.public_address.iter().filter_map(|it| it.0);
+    let are_given = !settings.public_address.is_empty();
+    background::follow_public_addresses(
+        &actors,
+        &env,
+        are_given.then(|| public_addresses.collect()),
+    );
     let images = registry::replicate(&env, &actors, registry.as_ref());
     let failures = kagero_keeping::backup::failures::Failures::default();
     let backups = backups::start(
@@ -491,39 +440,32 @@ async fn start_parts(
         failures.clone(),
     );
     background::start_pod_network(&actors, &env, &options, id);
-    let informer = leader_lanes::start(
-        lanes,
-        &env,
-        &options,
-        &actors,
-        keeping.keeps_last_words,
-        keeping.kubernetes_version,
-    )
-    .await?;
+    let informer =
+        leader_lanes::start(lanes, &env, &options, &actors, parts.keeps_last_words).await?;
     let watch = |it| {
         watching::start(
             &env,
             &options,
             &actors,
             (informer, ingress.clone(), failures),
-            keeping.devices,
+            parts.devices,
             it,
         )
     };
-    let watchman = keeping.watching.map(watch).transpose()?;
-    let moving = setup.addresses.as_ref().map(|it| it.settings.api.clone());
+    let watchman = parts.watching.map(watch).transpose()?;
+    let moving = parts.addresses.as_ref().map(|it| it.settings.api.clone());
     let moving = moving.unwrap_or_default();
     let extras = kagero_http::Extras {
         watchman: watchman.clone().map(Addr::recipient),
-        image_bytes_max: keeping.image_bytes_max,
-        program: keeping.program,
+        image_bytes_max: settings.image_quota,
+        program: parts.program,
     };
     let services = (backups, registry, extras);
     api_lane::start(api_port, &env, &options, &actors, services, moving).await?;
-    if !setup.addresses_of_others.is_empty() {
-        publish_settings(setup.addresses_of_others, id, warnings.clone());
+    if !parts.addresses_of_others.is_empty() {
+        publish_settings(parts.addresses_of_others, id, warnings.clone());
     }
-    let address_keeper = setup.addresses.map(|addresses| {
+    let address_keeper = parts.addresses.map(|addresses| {
         let port = api_address.port();
         actors.keep_addresses(&env, &options, addresses, warnings.clone(), port)
     });

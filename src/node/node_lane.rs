@@ -14,6 +14,7 @@ use kagero_cluster::rpc::RpcClient;
 use kagero_env::Env;
 
 use kagero_apply::duty::Duty;
+use kagero_apply::manifests::rendering::Images;
 use kagero_env::signer::Signer;
 use kagero_keeping::archive::Archive;
 use kagero_keeping::archive::ownership::ArchiveOwner;
@@ -39,7 +40,7 @@ use tokio::sync::watch;
 
 use super::contact::node_info;
 use super::wiring::{NODE_FEED_INTERVAL, Wiring};
-use super::{Keeping, Options, Setup, StartError, background};
+use super::{Options, Parts, StartError, background};
 
 /// The actors of the lane.
 pub(super) struct NodeActors {
@@ -72,7 +73,7 @@ fn start_agent(
     info: NodeInfo,
     reporter: Reporter,
     boot_id: String,
-    (id, keeping): (PeerId, &Keeping),
+    (id, parts): (PeerId, &Parts),
     (joiner, rpc_client): (Addr<Joiner>, Addr<RpcClient>),
     (cluster_view, partial_view): (
         watch::Receiver<Option<ClusterView>>,
@@ -86,14 +87,14 @@ fn start_agent(
         let reports = ctx.address().recipient();
         let node_agent = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
         let node_agent = node_agent.with_leases(leases);
-        let node_agent = node_agent.with_storage(keeping.storage_drivers.clone(), id);
+        let node_agent = node_agent.with_storage(parts.storage_drivers.clone(), id);
         let node_agent = if env.runtime.runs_pods() {
             node_agent.with_machine(env.machine.clone())
         } else {
             node_agent
         };
         let node_agent = node_agent.with_reporter(reporter);
-        let node_agent = node_agent.with_devices(keeping.devices.clone());
+        let node_agent = node_agent.with_devices(parts.devices.clone());
         let node_agent = node_agent.with_cloud(env.cloud.clone());
         let node_agent = node_agent.with_policy_wait(env.data_plane.clone());
         let pod_events = ctx.address().recipient();
@@ -124,7 +125,7 @@ fn build_joiner(
     rpc_client: Addr<RpcClient>,
     peer: &Addr<RaftPeer>,
     (archive, disk): (Option<Archive>, Option<Disk>),
-    keeping: &Keeping,
+    parts: &Parts,
 ) -> Joiner {
     // A restore starts a new epoch (a generation of the cluster). `start_epoch` asks the Raft peer to do that.
     let (raft_peer, start_epoch) = (peer.clone().recipient(), peer.clone().recipient());
@@ -134,10 +135,9 @@ fn build_joiner(
         Some(archive) => RestoreState::new(archive, start_epoch, env.clock.clone()),
         None => RestoreState::without_archive(start_epoch, env.clock.clone()),
     };
-    let restore_state =
-        restore_state.restoring_from(keeping.restore_from.clone().map(Archive::new));
+    let restore_state = restore_state.restoring_from(parts.restore_from.clone().map(Archive::new));
     joiner
-        .with_precautions(keeping.precautions.clone())
+        .with_precautions(parts.precautions.clone())
         .with_archive(restore_state.with_cloud(env.cloud.clone()))
         .with_disk(disk)
 }
@@ -149,13 +149,16 @@ impl NodeActors {
         wiring: Wiring,
         disk: Option<Disk>,
         api_port: u16,
-        setup: &mut Setup,
-        keeping: &Keeping,
+        parts: &mut Parts,
     ) -> Result<Self, StartError> {
-        let following = setup
-            .repository
-            .take()
-            .map(|it| (it, keeping.following.clone()));
+        let choices = Choices {
+            mode: parts.settings.manifests_mode,
+            images: Images {
+                kustomize: parts.settings.manifests_kustomize_image.clone(),
+                helm: parts.settings.manifests_helm_image.clone(),
+            },
+        };
+        let following = parts.repository.take().map(|it| (it, choices));
         let (id, contact) = (wiring.id, &wiring.contact);
         let (peer, rpc_client) = (wiring.peer.clone(), wiring.rpc_client.clone());
         let (view_sender, cluster_view) = watch::channel(None);
@@ -174,12 +177,12 @@ impl NodeActors {
             &wiring,
             archive_owner.clone(),
             following,
-            keeping.duty.clone(),
+            parts.duty.clone(),
         )?;
         let writers = (&submit, store_service.clone().recipient());
         let inputs = (wiring.machine_metrics.clone(), cluster_view.clone());
         let machines = background::machine_keeper(env, options, writers, inputs).start();
-        let history = setup.keeps_history.then(|| {
+        let history = parts.keeps_history.then(|| {
             History::start(history::Dependencies {
                 node: options.name.clone(),
                 cluster_view: cluster_view.clone(),
@@ -204,11 +207,11 @@ impl NodeActors {
             rpc_client.clone(),
             &peer,
             (archive, disk.clone()),
-            keeping,
+            parts,
         )
         .with_state(wiring.newest.clone());
         let (cluster_id, exit_reason) = (joiner.subscribe(), joiner.exit_reason());
-        let joiner = joiner.requiring_init(setup.requires_init).start();
+        let joiner = joiner.requiring_init(parts.settings.require_init).start();
         let keeper = disk.map(|disk| Keeper {
             disk,
             node: options.name.clone(),
@@ -232,7 +235,7 @@ impl NodeActors {
         let views = (wiring.newest.clone(), partial_view.clone());
         let reporter = Reporter::new(env, api_port, wiring.registry.clone());
         let (leader_session, agent) =
-            start_agent(env, info, reporter, boot_id, (id, keeping), clients, views);
+            start_agent(env, info, reporter, boot_id, (id, parts), clients, views);
         let recovery = Dependencies {
             id,
             contact: contact.clone(),

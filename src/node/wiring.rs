@@ -24,6 +24,7 @@ use kagero_protocol::messages::SnapshotStatus;
 use kagero_protocol::wire::Contact;
 use kagero_raft::PeerId;
 use kagero_resource::PodSecurity;
+use kagero_settings::Settings;
 use prometheus::Registry;
 use tokio::sync::watch;
 
@@ -36,6 +37,7 @@ pub(super) const NODE_FEED_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Clone)]
 pub(super) struct Wiring {
+    pub settings: Arc<Settings>,
     pub id: PeerId,
     pub contact: Contact,
     pub peer: Addr<RaftPeer>,
@@ -79,6 +81,7 @@ pub(super) struct Ends {
 impl Wiring {
     pub fn new(
         options: &Options,
+        settings: Arc<Settings>,
         id: PeerId,
         contact: Contact,
         keeping: Option<KeepingOptions>,
@@ -93,6 +96,7 @@ impl Wiring {
         };
         let registry = Registry::new();
         let wiring = Self {
+            settings,
             id,
             contact,
             peer: peer.0,

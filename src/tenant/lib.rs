@@ -23,7 +23,6 @@ mod pods;
 mod record;
 mod resolve;
 mod rollout;
-mod scope;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -37,8 +36,6 @@ use kagero_client::push::Package;
 use serde_json::{Map, Value};
 
 pub use self::keeper::Keeper;
-#[doc(hidden)]
-pub use self::scope::Scope;
 
 /// How long one step of a change may take.
 const TIMEOUT_SECONDS_DEFAULT: u32 = 120;

@@ -16,10 +16,10 @@ use kagero_resource::validate::tenant::{MEMORY_BYTES_MIN, NESTED_MAX, image_erro
 use serde_json::{Map, Value, json};
 
 use crate::add_ons;
+use crate::plan::roles_of;
 use crate::plan::{CONFIG, Plan};
 use crate::record::{Member, SECRET};
 use crate::resolve::{PLAN_BYTES_MAX, parse_store};
-use crate::scope::Scope;
 use crate::template::{MEMBERS_MAX, member_name};
 
 #[derive(Args, Debug, Default)]
@@ -174,7 +174,7 @@ fn parse_settings(text: &str) -> Result<Map<String, Value>, String> {
         return Err("expected 'KEY: VALUE', with a space after the colon".into());
     };
     for (key, value) in &settings {
-        if Scope::of(key) == Some(Scope::Fixed) {
+        if roles_of(key).is_none() {
             return Err(format!("`{key}` cannot be chosen for members in pods"));
         }
         if ["snapshots", "manifests"].contains(&key.as_str()) && !value.is_null() {

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use anyhow::{Context, bail};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use kagero_records::tenants::Spec;
+use kagero_settings::Roles;
 use serde_json::{Map, Value, json};
 
 use crate::add_ons::Files;
 use crate::objects::Objects;
 use crate::record::secret_data;
-use crate::scope::Scope;
 
 pub const CONFIG: &str = "config.yaml";
 const MANIFEST_PREFIX: &str = "manifest.";
@@ -92,7 +92,7 @@ impl Plan {
     pub fn to_data(&self) -> BTreeMap<String, String> {
         let all = self.settings.clone().into_iter();
         let (of_workers, of_members): (Map<_, _>, Map<_, _>) =
-            all.partition(|(key, _)| Scope::of(key) == Some(Scope::Workers));
+            all.partition(|(key, _)| roles_of(key) == Some(Roles::Workers));
         let mut data = BTreeMap::from([(CONFIG.to_owned(), json!(of_members).to_string())]);
         if !of_workers.is_empty() {
             data.insert(WORKERS_CONFIG.to_owned(), json!(of_workers).to_string());
@@ -145,9 +145,15 @@ impl Plan {
 
     pub fn worker_settings(&self) -> Map<String, Value> {
         let mut settings = self.settings.clone();
-        settings.retain(|key, _| matches!(Scope::of(key), Some(Scope::Workers | Scope::Both)));
+        settings.retain(|key, _| matches!(roles_of(key), Some(Roles::Workers | Roles::Both)));
         settings
     }
+}
+
+/// Which nodes get a setting; `None` if a tenant cannot choose it. Members get one that this release lacks, because their
+/// image may be newer.
+pub fn roles_of(setting: &str) -> Option<Roles> {
+    kagero_settings::find(setting).map_or(Some(Roles::Members), |row| row.in_tenants)
 }
 
 /// The values of a setting that is a list, or a text with commas.

@@ -9,9 +9,9 @@ use kagero_resource::schema::quantity::Quantity;
 use serde_json::{Map, Value, json};
 
 use crate::host::Host;
+use crate::plan::roles_of;
 use crate::plan::{Plan, list};
 use crate::record::{Placement, Record};
-use crate::scope::Scope;
 use crate::template::{MEMBERS_MAX, member_name};
 use crate::{add_ons, text};
 
@@ -174,10 +174,7 @@ fn with_defaults(given: &Map<String, Value>, inputs: &Plan) -> anyhow::Result<Ma
     let mut settings: Map<_, _> = given
         .map(|(key, value)| (key.clone(), as_texts(value)))
         .collect();
-    if let Some(key) = settings
-        .keys()
-        .find(|key| Scope::of(key) == Some(Scope::Fixed))
-    {
+    if let Some(key) = settings.keys().find(|key| roles_of(key).is_none()) {
         bail!("`{key}` cannot be chosen for members in pods");
     }
     settings.entry("cloud").or_insert(json!("none"));
@@ -226,17 +223,29 @@ pub fn parse_store(text: &str) -> Result<String, &'static str> {
     url.ok_or("expected s3://, az:// or gs://BUCKET/PATH; members in pods share no folder")
 }
 
+/// Keeps the stored value of each setting that cannot change, and refuses another.
+fn keep_fixed(plan: &mut Plan, old: &Plan) -> anyhow::Result<()> {
+    for row in kagero_settings::TABLE.iter() {
+        let (key, Some(reason), Some(stored)) = (row.name, row.fixed, old.settings.get(row.name))
+        else {
+            continue;
+        };
+        if let Some(wanted) = plan.settings.insert(key.to_owned(), stored.clone()) {
+            let stored = row.text_of(stored)?;
+            ensure!(
+                row.same(&*row.text_of(&wanted)?, &*stored),
+                "--set {key}: it is {stored}, and cannot change in a cluster that exists, because {reason}"
+            );
+        }
+    }
+    Ok(())
+}
+
 fn choose_ranges(plan: &mut Plan, old: &Plan, host: &Host) -> anyhow::Result<()> {
+    keep_fixed(plan, old)?;
     let overlap = |range: &str| host.overlap(range.parse().ok()?);
     for (key, defaults) in RANGES {
-        if let Some(stored) = old.settings.get(key) {
-            ensure!(
-                !plan.settings.contains_key(key)
-                    || list(&plan.settings, key) == list(&old.settings, key),
-                "--set {key}: it is {}, and cannot change in a cluster that exists",
-                list(&old.settings, key).join(",")
-            );
-            plan.settings.insert(key.to_owned(), stored.clone());
+        if old.settings.contains_key(key) {
             continue;
         }
         let free = defaults.into_iter().find(|range| overlap(range).is_none());

@@ -23,7 +23,7 @@ const ROOMS: [&[&str]; 15] = [
     &["resource"],
     &["records", "csi"],
     &["schedule", "control", "agent", "io", "apply", "problems"],
-    &["protocol", "cloud"],
+    &["protocol", "cloud", "settings"],
     &["env", "client"],
     &["cluster", "host", "restic", "batch", "tenant", "ui", "up"],
     &["compose"],

@@ -14,7 +14,7 @@ locals {
   )
   added = { for key, value in local.defaults : key => "${key}: ${value}" if !can(local.given[key]) }
   # A worker refuses these, or has no use for them.
-  members_only = "^(init|manifests|manifests-.*|snapshots|restore-from|backup-volumes|kubernetes-version|auto-recover|dns-command|notify|notify-.*|heartbeat|node-labels|machines|machine-.*)$"
+  members_only = "^(secret|init|image-quota|manifests|manifests-.*|snapshots|restore-from|backup-volumes|kubernetes-version|auto-recover|dns-command|notify|notify-.*|heartbeat|node-labels|machines|machine-.*)$"
 
   member = {
     seeds       = join(",", slice(var.addresses, 0, min(3, length(var.addresses))))

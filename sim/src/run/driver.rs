@@ -185,22 +185,16 @@ async fn run_node(
         options.seeds = peer_addresses(&seeds);
     }
     let certificate_renewer = enable_tls(&world, &mut env, &options).await?;
-    let (disk, keeping) = (plan.has_disks && options.may_vote)
-        .then(|| open_disk(plan, &machine, &env))
-        .unzip();
+    let on_disk = (plan.has_disks && options.may_vote).then(|| open_disk(plan, &machine, &env));
     let addresses = plan.moving_addresses.clone().map(|settings| {
         let (world, machine) = (world.clone(), name.clone());
         let network = Box::new(Ethernet { world, machine });
         AddressOptions { settings, network }
     });
-    let setup = node::Setup {
+    let parts = node::Parts {
         lanes,
         addresses,
-        disk,
         keeps_history: true,
-        ..node::Setup::default()
-    };
-    let keeping = node::Keeping {
         watching: plan.lists_problems.then(|| watching(&world)),
         storage_drivers: plan.has_disk_driver.then(|| {
             let (world, machine, entropy) = (world.clone(), name.clone(), env.entropy.clone());
@@ -210,9 +204,9 @@ async fn run_node(
                 entropy,
             }) as Rc<_>
         }),
-        ..keeping.unwrap_or_default()
+        ..on_disk.unwrap_or_default()
     };
-    let mut node = node::start_keeping(env, options, setup, keeping).await?;
+    let mut node = node::start_parts(env, options, parts).await?;
     if let Some(certificate_renewer) = certificate_renewer {
         certificate_renewer.spawn_renewal(node.find_replicas.clone());
     }
@@ -264,19 +258,21 @@ fn watching(world: &World) -> node::Watching {
 }
 
 /// Opens a machine's disk and its journal for a new process.
-fn open_disk(plan: &Plan, machine: &Machine, env: &Env) -> (Rc<dyn Objects>, node::Keeping) {
+fn open_disk(plan: &Plan, machine: &Machine, env: &Env) -> node::Parts {
     let files = machine.disk().open(env.entropy.clone());
     let journal = machine.with(|contents| contents.journal.clone());
-    let keeping = node::Keeping {
-        journal: Some(Arc::new(journal)),
-        reserved: Some(files.clone()),
-        sync_writes: plan.sync_writes,
-        ..node::Keeping::default()
-    };
     let (network, entropy) = (env.network.clone(), env.entropy.clone());
     let accepts_unencrypted = true;
-    let sealed = SealedObjects::new(files, network, entropy, accepts_unencrypted);
-    (Rc::new(sealed), keeping)
+    let sealed = SealedObjects::new(files.clone(), network, entropy, accepts_unencrypted);
+    let mut settings = kagero_settings::Settings::default();
+    settings.sync_writes = plan.sync_writes;
+    node::Parts {
+        settings: Arc::new(settings),
+        disk: Some(Rc::new(sealed)),
+        journal: Some(Arc::new(journal)),
+        reserved: Some(files),
+        ..node::Parts::default()
+    }
 }
 
 /// Gives a node real TLS if the plan requires it. Every worker (a node that may not vote) then acts as if it were

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use kagero_apply::manifests::Manifest;
-use kagero_cluster::disk_link::SyncWrites;
 use kagero_control::machines::MachineOptions;
 use kagero_raft::Config;
 use kagero_resource::cache::addresses::Settings;
+use kagero_settings::choices::SyncChoice;
 use kagero_store::HistoryBounds;
 
 use crate::world::edges::EdgeBug;
@@ -35,7 +35,7 @@ pub struct Plan {
     /// Whether nodes serve the storage driver of `edges/disk_driver.rs`.
     pub has_disk_driver: bool,
     /// The `sync-writes` of all nodes with disks.
-    pub sync_writes: SyncWrites,
+    pub sync_writes: SyncChoice,
     /// A bug that the run plants in the simulated disks or runtimes.
     pub edge_bug: Option<EdgeBug>,
     /// Number of seed nodes (unrelated to the random `seed`). Every node gets their addresses, to join the cluster. The
@@ -93,7 +93,7 @@ impl Plan {
             spare_machine_count: 0,
             has_disks: false,
             has_disk_driver: false,
-            sync_writes: SyncWrites::Auto,
+            sync_writes: SyncChoice::Auto,
             edge_bug: None,
             seed_nodes: machine_count.min(3),
             voters: machine_count.min(3),
@@ -121,9 +121,9 @@ impl Plan {
     /// Whether a cluster with so many voters must sync each change before it answers.
     pub fn promises_sync(&self, voter_count: usize) -> bool {
         match self.sync_writes {
-            SyncWrites::Auto => voter_count < 3,
-            SyncWrites::Always => true,
-            SyncWrites::Never => false,
+            SyncChoice::Auto => voter_count < 3,
+            SyncChoice::Always => true,
+            SyncChoice::Never => false,
         }
     }
 

@@ -11,7 +11,7 @@ use super::report::Status;
 use super::{ANSWER_TIMEOUT, Finding, Preview};
 
 pub(super) async fn check(node: &Preview) -> Vec<Finding> {
-    let manages_machines = !node.options.cloud.machines.is_empty() && !node.is_worker();
+    let manages_machines = !node.options.machines.is_empty() && !node.is_worker();
     let Some(provider) = node.provider() else {
         return vec![if manages_machines {
             Finding::fault("--machines needs a cloud, and none is detected: set --cloud")

@@ -19,7 +19,9 @@ pub(super) async fn check(node: Option<&Preview>, peers: &[Peer]) -> Vec<Finding
         .release()
         .to_string_lossy()
         .into_owned();
-    let runtime = node.map_or(RuntimeChoice::Auto, |node| node.options.runtime);
+    let runtime = node.map_or(RuntimeChoice::Auto, |node| {
+        node.options.runtime_or_process()
+    });
     let is_native = matches!(runtime, RuntimeChoice::Auto | RuntimeChoice::Kagero);
     let (major, minor) = if is_native {
         CONTAINERS_KERNEL_MIN

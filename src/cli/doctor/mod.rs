@@ -31,7 +31,7 @@ use redact::Redactor;
 use report::{Finding, Report};
 use tokio::time::timeout;
 
-use super::run::RunArgs;
+use super::run::Run;
 use super::run::preview::Preview;
 use super::settings::SettingsError;
 use super::{Cli, EXIT_FAILED, EXIT_USAGE};
@@ -67,13 +67,13 @@ pub struct DoctorArgs {
     #[arg(long)]
     ignore_service: bool,
     #[command(flatten)]
-    node: RunArgs,
+    node: Run,
 }
 
 /// Leaves the options of `kagero run` out of the help.
 pub(super) fn hide_node_option(option: Arg) -> Arg {
-    let is_own = ["output", "ignore_service"].contains(&option.get_id().as_str());
-    option.hide(!is_own)
+    let is_own = ["output", "ignore_service", "help"].contains(&option.get_id().as_str());
+    option.hide(!is_own).help_heading(None)
 }
 
 impl DoctorArgs {

@@ -104,7 +104,7 @@ pub(super) fn port(address: &str) -> u16 {
 
 /// How pods' packets travel to a peer with the same `--pod-network`.
 pub(super) fn transport_to(node: &Preview, peer: IpAddr) -> Transport {
-    let mode = node.options.network.pod_network;
+    let mode = node.options.pod_network;
     transport(
         [(mode, node.advertised_ip.unwrap_or(peer)), (mode, peer)],
         None,

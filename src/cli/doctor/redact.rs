@@ -5,7 +5,7 @@ use std::path::Path;
 
 use kagero_client::secret_source::SecretSource;
 
-use crate::cli::run::RunArgs;
+use crate::cli::run::Run;
 
 const HIDDEN: &str = "[hidden]";
 /// A variable is secret if its name has one of these words.
@@ -21,7 +21,7 @@ pub(super) struct Redactor {
 }
 
 impl Redactor {
-    pub fn new(node: Option<&RunArgs>) -> Self {
+    pub fn new(node: Option<&Run>) -> Self {
         let mut secrets = Vec::new();
         for (name, value) in std::env::vars_os() {
             let name = name.to_string_lossy();
@@ -33,10 +33,10 @@ impl Redactor {
         }
         // A secret may have been given in place of its file's name.
         let mut files: Vec<&Path> = node
-            .and_then(|node| node.secret.token.as_deref())
+            .and_then(|node| node.token.as_deref())
             .into_iter()
             .collect();
-        if let Some(SecretSource::File(file)) = node.and_then(|node| node.secret.secret.as_ref()) {
+        if let Some(SecretSource::File(file)) = node.and_then(|node| node.secret_flag.as_ref()) {
             files.push(file);
         }
         files.retain(|file| {

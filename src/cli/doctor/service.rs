@@ -14,7 +14,7 @@ use clap::Args;
 use clap::parser::ValueSource;
 
 use super::files::{self, SYSTEMD_ROOTS, assignment};
-use crate::cli::run::RunArgs;
+use crate::cli::run::Run;
 
 const UNIT: &str = "systemd/system/kagero.service";
 const CONFIG_FILE: &str = "/etc/kagero/config.yaml";
@@ -138,7 +138,7 @@ fn variables_of(unit: &str) -> anyhow::Result<BTreeMap<String, String>> {
 
 /// The variables that have the same effect as the flags of `command`, which begins with `run`.
 fn flags_as_variables(command: Vec<String>) -> anyhow::Result<Vec<(String, String)>> {
-    let run = RunArgs::augment_args(clap::Command::new("run"));
+    let run = Run::augment_args(clap::Command::new("run"));
     let matches = run.clone().try_get_matches_from(command)?;
     let variable = |flag: &clap::Arg| {
         let id = flag.get_id().as_str();

@@ -26,7 +26,7 @@ pub(super) async fn check(node: &anyhow::Result<Preview>) -> Vec<Finding> {
     let loss = node.loss.as_ref().filter(|_| !node.is_worker());
     findings.extend(loss.map(Finding::fault));
     let docker = async {
-        if options.runtime == RuntimeChoice::Docker {
+        if options.runtime == Some(RuntimeChoice::Docker) {
             real_env::check_docker().await?;
         }
         Ok(())
@@ -45,7 +45,11 @@ pub(super) async fn check(node: &anyhow::Result<Preview>) -> Vec<Finding> {
         input.unwrap_or_else(|_| silent("the vault of --secret")),
         manifests.unwrap_or_else(|_| silent("the server of --manifests")),
         docker.unwrap_or_else(|_| silent("Docker")),
-        real_env::check_ranges(options.runtime, &node.network, &node.runtime.run_dir),
+        real_env::check_ranges(
+            options.runtime_or_process(),
+            &node.network,
+            &node.runtime.run_dir,
+        ),
     ];
     findings.extend(
         results

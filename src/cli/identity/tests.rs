@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::cli::{Command, settings};
 
-fn options(flags: &str) -> RunArgs {
+fn options(flags: &str) -> Run {
     let words = ["kagero", "run"]
         .into_iter()
         .chain(flags.split_whitespace());

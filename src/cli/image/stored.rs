@@ -18,7 +18,7 @@ use kagero_images::{Credentials, Image, ImageStore, Options, Progress, RemoveErr
 use serde_json::json;
 use tokio::sync::watch;
 
-use crate::cli::run::containers::{mirrors_by_registry, parse_mirror};
+use crate::cli::run::containers::mirrors_by_registry;
 
 /// How many digits of an image's id `kagero image ls` shows. Docker shows the same number.
 const ID_DIGITS: usize = 12;
@@ -41,7 +41,7 @@ pub(super) enum StoredCommand {
         #[arg(value_name = "IMAGE")]
         image: String,
         /// Mirrors to try before a registry, as in `kagero run --registry-mirrors`
-        #[arg(long, env = "KAGERO_REGISTRY_MIRRORS", value_name = "REGISTRY=URL,…", value_delimiter = ',', value_parser = parse_mirror)]
+        #[arg(long, env = "KAGERO_REGISTRY_MIRRORS", value_name = "REGISTRY=URL,…", value_delimiter = ',', value_parser = kagero_settings::values::mirror)]
         registry_mirrors: Vec<(String, String)>,
     },
     /// List the images

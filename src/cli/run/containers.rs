@@ -1,54 +1,21 @@
-//! The flags of `kagero run` about containers and their images.
+//! Checks and converts the settings of containers and their images.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use clap::{Args, ValueEnum};
 use kagero_env::runtime::RuntimeOptions;
 use kagero_node::RegistryOptions;
-use url::Url;
+use kagero_settings::choices::UserNamespaces;
 
-use crate::cli::{RuntimeChoice, real_env};
-
-/// The flags for the image directory, the registries and the OCI runtime.
-#[derive(Args, Clone, Debug)]
-pub struct ContainersArgs {
-    /// Directory for the images of --runtime kagero; all nodes of a machine share it
-    #[arg(long, env = "KAGERO_IMAGE_DIR", value_name = "DIR", default_value = real_env::IMAGE_DIR)]
-    pub image_dir: PathBuf,
-    /// With --runtime kagero: mirrors to try, in order, before the registry itself, e.g.
-    /// `docker.io=https://mirror.example`. For a registry without TLS, list it as its own mirror:
-    /// `10.0.0.2:5000=http://10.0.0.2:5000`
-    #[arg(long, env = "KAGERO_REGISTRY_MIRRORS", value_name = "REGISTRY=URL,…", value_delimiter = ',', value_parser = parse_mirror)]
-    pub registry_mirrors: Vec<(String, String)>,
-    /// Serve a registry on this loopback port: after `docker push localhost:PORT/app` on one node, pods on all nodes can
-    /// run that image. All nodes need the same value
-    #[arg(long, env = "KAGERO_REGISTRY_PORT", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
-    pub registry_port: Option<u16>,
-    /// With --runtime kagero: OCI runtime to use instead of the built-in one: /usr/sbin/runc, /usr/bin/crun or a program
-    /// with a compatible command line
-    #[arg(long, env = "KAGERO_OCI_RUNTIME", value_name = "PATH")]
-    pub oci_runtime: Option<PathBuf>,
-    /// With --runtime kagero: which pods get a user namespace, so that their root is not the machine's
-    #[arg(long, env = "KAGERO_USER_NAMESPACES", value_enum, value_name = "PODS", default_value_t = UserNamespaces::Requested)]
-    pub user_namespaces: UserNamespaces,
-}
+use super::Run;
+use crate::cli::RuntimeChoice;
 
 /// The folder of pushed images, in `--data-dir`.
 pub(super) const REGISTRY_FOLDER: &str = "registry";
 
-/// Values of `--user-namespaces`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum UserNamespaces {
-    /// Pods with `hostUsers: false`, as in Kubernetes
-    Requested,
-    /// Also pods without `hostUsers` that need nothing of the machine
-    Auto,
-}
-
-impl ContainersArgs {
+impl Run {
     /// The runtime options that these flags set. The caller replaces the others, such as the node's directories.
-    pub(super) fn runtime_options(&self) -> RuntimeOptions {
+    pub(super) fn container_options(&self) -> RuntimeOptions {
         RuntimeOptions {
             image_dir: self.image_dir.clone(),
             registry_mirrors: mirrors_by_registry(&self.registry_mirrors),
@@ -67,7 +34,7 @@ impl ContainersArgs {
     }
 
     /// Checks that these flags can be used with `runtime`.
-    pub(super) fn check(&self, runtime: RuntimeChoice) -> Result<(), String> {
+    pub(super) fn check_containers(&self, runtime: RuntimeChoice) -> Result<(), String> {
         let other_runtimes = [RuntimeChoice::Docker, RuntimeChoice::Process];
         if !self.registry_mirrors.is_empty() && other_runtimes.contains(&runtime) {
             return Err(
@@ -108,23 +75,10 @@ pub(in crate::cli) fn mirrors_by_registry(
     urls_by_registry
 }
 
-/// Parses `REGISTRY=URL` into a registry and the URL of its mirror.
-pub(in crate::cli) fn parse_mirror(text: &str) -> Result<(String, String), String> {
-    let invalid = || {
-        format!("`{text}` is not a registry and its mirror, like docker.io=https://mirror.example")
-    };
-    let (registry, url) = text.split_once('=').ok_or_else(invalid)?;
-    let parsed_url: Url = url.parse().map_err(|_| invalid())?;
-    let is_valid_url =
-        matches!(parsed_url.scheme(), "http" | "https") && parsed_url.username().is_empty();
-    if registry.is_empty() || registry.contains('/') || !is_valid_url {
-        return Err(invalid());
-    }
-    Ok((registry.to_owned(), url.to_owned()))
-}
-
 #[cfg(test)]
 mod tests {
+    use kagero_settings::values::mirror;
+
     use super::*;
 
     #[test]
@@ -134,10 +88,7 @@ mod tests {
             "10.0.0.2:5000=http://10.0.0.2:5000",
             "docker.io=https://a/hub",
         ];
-        let mirrors: Vec<_> = texts
-            .iter()
-            .map(|text| parse_mirror(text).unwrap())
-            .collect();
+        let mirrors: Vec<_> = texts.iter().map(|text| mirror(text).unwrap()).collect();
         let mirrors = mirrors_by_registry(&mirrors);
         assert_eq!(mirrors["docker.io"], ["https://b", "https://a/hub"]);
         assert_eq!(mirrors["10.0.0.2:5000"], ["http://10.0.0.2:5000"]);
@@ -148,7 +99,7 @@ mod tests {
             "docker.io/library=https://a",
             "docker.io=ftp://a",
         ] {
-            assert!(parse_mirror(bad).unwrap_err().contains(bad));
+            assert!(mirror(bad).unwrap_err().contains(bad));
         }
     }
 }

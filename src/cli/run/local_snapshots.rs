@@ -7,66 +7,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
-use kagero_cluster::disk_link::SyncWrites;
 use kagero_durable::create_folders;
 use kagero_env::Env;
 use kagero_env::objects::Objects;
 use kagero_env::runtime::RuntimeOptions;
 use kagero_env::sealed::SealedObjects;
+use kagero_env::state_files::{JournalFolder, ReservedFiles};
 use kagero_host::bucket::Bucket;
 use kagero_host::state_files::{DiskFiles, RunJournal, is_in_memory};
-use kagero_node::Keeping;
 use url::Url;
 
 use crate::cli::reset::JOURNAL_FOLDER;
 
 /// The folder's name in the data directory.
 pub(in crate::cli) const FOLDER: &str = "state";
-
-/// Values of `--sync-writes`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum SyncChoice {
-    /// With fewer than three voters
-    Auto,
-    /// For machines that may lose their power together
-    Always,
-    /// A power cut may undo the last minute
-    Never,
-}
-
-/// The flags about the state that `RunArgs`, a released type, has no field for.
-#[derive(clap::Args, Clone, Debug)]
-pub(super) struct StateArgs {
-    /// When the voters have a change on their disks before the client gets its answer. Leases, Events and status never wait
-    /// for a disk. All nodes need the same value
-    #[arg(
-        long,
-        env = "KAGERO_SYNC_WRITES",
-        value_name = "WHEN",
-        value_enum,
-        default_value = "auto"
-    )]
-    pub(super) sync_writes: SyncChoice,
-    /// Another cluster's --snapshots, which is only read: to try its backups. A cluster without a state begins as a new one
-    /// with the newest snapshot there, and `kagero backup restore` finds the volumes. Needs that cluster's secret
-    #[arg(long, env = "KAGERO_RESTORE_FROM", value_name = "URL", value_parser = super::parse_store_url)]
-    pub(super) restore_from: Option<String>,
-    /// Back up every claim of local-path to --snapshots this often: 1m to 365d. A claim's annotation kagero.dev/backup
-    /// overrides it, also with `never`. All nodes with the secret need the same value
-    #[arg(long, env = "KAGERO_BACKUP_VOLUMES", value_name = "TIME", value_parser = check_interval)]
-    pub(super) backup_volumes: Option<String>,
-    /// Refuse `kagero image push` at this node if all its pushed images would then take more, such as 20Gi
-    #[arg(long, env = "KAGERO_IMAGE_QUOTA", value_name = "QUANTITY", value_parser = crate::cli::machine::parse_memory_bytes)]
-    pub(super) image_quota: Option<u64>,
-    /// The version of Kubernetes that the cluster reports, from 1.33 to 1.37. The API is the same for all. Without it, a new
-    /// cluster reports the newest, and an existing one keeps its own. All nodes with the secret need the same value
-    #[arg(long, env = "KAGERO_KUBERNETES_VERSION", value_name = "VERSION")]
-    pub(super) kubernetes_version: Option<kagero_resource::ReportedVersion>,
-}
-
-fn check_interval(text: &str) -> Result<String, String> {
-    kagero_keeping::backup::parse_interval(text).map(|_| text.to_owned())
-}
 
 /// The open folder. No other process can open or reset it meanwhile.
 pub(super) struct StateFolder {
@@ -169,21 +123,14 @@ impl StateFolder {
         }))
     }
 
-    /// The journal and the reserved files.
-    pub(super) fn keeping(&self, args: &StateArgs) -> Keeping {
-        Keeping {
-            journal: Some(Arc::new(RunJournal(self.journal.clone()))),
-            reserved: self
-                .on_disk
-                .clone()
-                .map(|folder| Rc::new(DiskFiles(folder)) as _),
-            sync_writes: match args.sync_writes {
-                SyncChoice::Auto => SyncWrites::Auto,
-                SyncChoice::Always => SyncWrites::Always,
-                SyncChoice::Never => SyncWrites::Never,
-            },
-            ..Keeping::default()
-        }
+    /// The journal's folder.
+    pub(super) fn journal(&self) -> Arc<dyn JournalFolder> {
+        Arc::new(RunJournal(self.journal.clone()))
+    }
+
+    /// The files to which changes are appended; `None` if the node writes no disk.
+    pub(super) fn reserved(&self) -> Option<Rc<dyn ReservedFiles>> {
+        Some(Rc::new(DiskFiles(self.on_disk.clone()?)))
     }
 
     /// The peer addresses of the members that the node last knew.

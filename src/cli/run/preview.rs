@@ -10,14 +10,14 @@ use kagero_client::addresses::ip;
 use kagero_env::cloud::detect::Provider;
 use kagero_env::runtime::RuntimeOptions;
 
-use super::{RunArgs, local_snapshots, worker};
+use super::{Run, local_snapshots, worker};
 use crate::cli::RuntimeChoice;
 use crate::cli::identity::Identity;
 use crate::cli::real_env::NetworkOptions;
 
 /// A node's options, and what follows from them on this machine.
 pub(in crate::cli) struct Preview {
-    pub options: RunArgs,
+    pub options: Run,
     pub name: String,
     /// What is missing, if the machine has had a cluster and the data directory lacks it.
     pub loss: Option<String>,
@@ -27,14 +27,12 @@ pub(in crate::cli) struct Preview {
 }
 
 impl Preview {
-    pub fn new(options: RunArgs) -> anyhow::Result<Self> {
+    pub fn new(options: Run) -> anyhow::Result<Self> {
         let identity = Identity::of(&options)?;
         let (loss, name) = (identity.loss(), identity.own.name);
         let advertised_ip = ip(options.advertise.as_ref().unwrap_or(&options.listen));
-        let other_ips = options.network.other_addresses(advertised_ip);
-        let network = options
-            .network
-            .options(advertised_ip, &other_ips, &options.dns_upstream);
+        let other_ips = options.other_addresses(advertised_ip);
+        let network = options.network_options(advertised_ip, &other_ips);
         Ok(Self {
             network: network.map_err(anyhow::Error::msg)?,
             runtime: options.runtime_options(&name)?,
@@ -52,10 +50,10 @@ impl Preview {
 
     /// Reads the secret or the token, and the other files that a node reads at its start.
     pub async fn read_input(&self) -> anyhow::Result<()> {
-        if let Some(source) = self.options.secret.source() {
+        if let Some(source) = self.options.secret_source() {
             source.open()?.read().await?;
         }
-        if let Some(file) = self.options.secret.token_file() {
+        if let Some(file) = self.options.token_file() {
             worker::read_token(&file).map_err(anyhow::Error::msg)?;
         }
         self.options.node_options(self.name.clone(), None).map(drop)
@@ -64,11 +62,11 @@ impl Preview {
     /// Reads the folder of `--manifests`, or fetches and parses its repository. Opens the sealed Secrets.
     pub async fn read_manifests(&self) -> anyhow::Result<()> {
         let options = &self.options;
-        let (manifests, repository) = options.following.open(options.manifests.as_deref())?;
+        let (manifests, repository) = crate::cli::manifests::open(options)?;
         if manifests.is_empty() && repository.is_none() {
             return Ok(());
         }
-        let secret = match options.secret.source() {
+        let secret = match options.secret_source() {
             Some(source) => Some(source.open()?.read().await?),
             None => None,
         };
@@ -85,7 +83,7 @@ impl Preview {
             .fetch_checkout()
             .await
             .context("--manifests")?;
-        let result = if options.following.choices().mode == Some(Mode::Whole) {
+        let result = if options.manifests_mode == Some(Mode::Whole) {
             checkout.tree.parse(secret.as_ref()).map(drop)
         } else {
             let context = folders::Context {
@@ -106,11 +104,11 @@ impl Preview {
     }
 
     pub fn is_worker(&self) -> bool {
-        self.options.secret.token_file().is_some()
+        self.options.token_file().is_some()
     }
 
     pub fn has_containers(&self) -> bool {
-        self.options.runtime != RuntimeChoice::Process
+        self.options.runtime_or_process() != RuntimeChoice::Process
     }
 
     /// Whether a process holds the node's run directory. False if this user may not open it.
@@ -120,10 +118,8 @@ impl Preview {
 
     pub fn provider(&self) -> Option<Provider> {
         let configured_id = self.options.machine_id.as_deref();
-        let is_machine = self.options.runs_pods.0 || configured_id.is_none();
-        self.options
-            .cloud
-            .provider(configured_id)
-            .filter(|_| is_machine)
+        let is_machine = self.options.runs_pods() || configured_id.is_none();
+        let provider = self.options.cloud_provider(configured_id);
+        provider.filter(|_| is_machine)
     }
 }

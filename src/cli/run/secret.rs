@@ -1,4 +1,4 @@
-//! The flags of `kagero run` about the cluster's secret, and how a node encrypts its connections with it.
+//! Finds the cluster's secret, and encrypts a node's connections with it.
 
 mod login;
 
@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use anyhow::Context;
-use clap::Args;
 use kagero_client::access::read_secret;
 use kagero_client::addresses::{ip, is_loopback};
 use kagero_client::secret_source::{FILE_RELOAD_INTERVAL, SecretSource, SecretStore};
@@ -17,12 +16,12 @@ use kagero_env::objects::Objects;
 use kagero_env::sealed::SealedObjects;
 use kagero_env::tls::{ServerNames, TlsNetwork};
 use kagero_resource::plan::first_service_address;
+use kagero_settings::choices::AuditChoice;
 use kagero_trust::ClusterSecret;
-use login::LoginArgs;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::RunArgs;
+use super::Run;
 
 /// The name of the systemd credential (a file that systemd passes to a service) that holds the cluster's secret.
 const SECRET_CREDENTIAL: &str = "kagero-secret";
@@ -36,129 +35,69 @@ fn credential_file(name: &str) -> Option<PathBuf> {
     Some(Path::new(&folder).join(name)).filter(|file| file.exists())
 }
 
-/// Values of `--audit`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum AuditChoice {
-    /// No audit log
-    Off,
-    /// Requests that change something, read Secrets, connect to a container or are denied
-    Writes,
-    /// Every request
-    All,
-}
-
-impl AuditChoice {
+impl Run {
     /// Creates the audit log, which writes to standard error; `None` if auditing is off.
-    pub(super) fn log(self) -> Option<AuditLog> {
-        let level = match self {
-            Self::Off => return None,
-            Self::Writes => AuditLevel::Writes,
-            Self::All => AuditLevel::All,
+    pub(super) fn audit_log(&self) -> Option<AuditLog> {
+        let level = match self.audit {
+            AuditChoice::Off => return None,
+            AuditChoice::Writes => AuditLevel::Writes,
+            AuditChoice::All => AuditLevel::All,
         };
         Some(AuditLog::new(level, std::io::stderr()))
     }
-}
 
-/// The flags for the cluster's secret and for other security settings.
-#[derive(Args, Clone, Debug)]
-pub struct SecretArgs {
-    /// File with the cluster's secret from `kagero secret`, the same on all nodes. Alternatively a cloud vault, read with
-    /// the machine's identity: `azure://VAULT/NAME`, `aws://REGION/NAME`, `gcp://PROJECT/NAME`. Required for non-loopback
-    /// addresses [default: the systemd credential `kagero-secret`, if present]
-    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: Option<SecretSource>,
-    /// File with a join token from `kagero token`. Use it instead of the secret for a node that only runs pods: the node
-    /// never votes, and compromising it does not expose the cluster's secret [default: the systemd credential
-    /// `kagero-token`, if present]
-    #[arg(long, env = "KAGERO_TOKEN", value_name = "FILE")]
-    pub token: Option<PathBuf>,
-    /// Audit log for this node's API: one JSON line on standard error for each request that changes something, reads
-    /// Secrets, connects to a container or is denied (`writes`), or for every request (`all`). Request and response
-    /// contents are not logged, unless an admission policy or webhook adds them as an audit annotation
-    #[arg(
-        long,
-        env = "KAGERO_AUDIT",
-        value_name = "WHAT",
-        value_enum,
-        default_value = "off"
-    )]
-    pub audit: AuditChoice,
-    /// Also accept unencrypted snapshots written by earlier versions. Use only for the first start after an upgrade: anyone
-    /// with write access to the object store can forge such a snapshot
-    #[arg(long, env = "KAGERO_OPEN_SNAPSHOTS")]
-    pub open_snapshots: bool,
-    /// Allow non-loopback addresses without a secret. DANGEROUS: nothing is encrypted, and anyone who reaches the node,
-    /// including every pod, controls the cluster and its machines. Has no effect with a secret or a token
-    #[arg(long, env = "KAGERO_INSECURE_LISTEN")]
-    pub insecure_listen: bool,
-    /// The options for OpenID Connect.
-    #[command(flatten)]
-    pub login: LoginArgs,
-    /// How safely the state is kept.
-    #[command(flatten)]
-    pub(super) state: super::local_snapshots::StateArgs,
-    /// Who hears of problems.
-    #[command(flatten)]
-    pub(super) notify: super::notify::NotifyArgs,
-}
-
-impl SecretArgs {
-    /// Checks that a node without a secret or a token listens only on loopback, unless `--insecure-listen` is set. Each
-    /// item of `addresses` is a flag's name and the address that the flag sets.
-    pub(super) fn check(&self, addresses: [(&str, &str); 2]) -> Result<(), String> {
-        if self.insecure_listen {
+    /// Checks that a node without a secret or a token listens only on loopback, unless `--insecure-listen` is set.
+    pub(super) fn check_exposure(&self) -> Result<(), String> {
+        if self.insecure_listen || self.secret_source().is_some() || self.token_file().is_some() {
             return Ok(());
         }
-        let is_exposed = |(_, address): &&(&str, &str)| !is_loopback(address);
-        match addresses.iter().find(is_exposed) {
-            Some((flag, address)) if self.source().is_none() && self.token_file().is_none() => {
-                Err(format!(
-                    "{flag} {address} is not loopback, so others may connect, and only the cluster's secret keeps \
+        let addresses = [("--listen", &self.listen), ("--api", &self.api)];
+        match addresses.iter().find(|(_, address)| !is_loopback(address)) {
+            Some((flag, address)) => Err(format!(
+                "{flag} {address} is not loopback, so others may connect, and only the cluster's secret keeps \
                  strangers out: make one with `kagero secret`, copy it to all nodes, and use --secret FILE"
-                ))
-            }
-            _ => Ok(()),
+            )),
+            None => Ok(()),
         }
     }
 
     /// Where the secret is. `None` if no secret is configured, or if `--token` is set.
-    pub(super) fn source(&self) -> Option<SecretSource> {
+    pub(in crate::cli) fn secret_source(&self) -> Option<SecretSource> {
         let from_systemd = || credential_file(SECRET_CREDENTIAL).map(SecretSource::File);
-        let source = self.secret.clone().or_else(from_systemd);
+        let source = self.secret_flag.clone().or_else(from_systemd);
         source.filter(|_| self.token.is_none())
     }
 
     /// The file with the join token: `--token`, or else the systemd credential if the node has no secret.
     pub(super) fn token_file(&self) -> Option<PathBuf> {
-        let from_systemd = || credential_file(TOKEN_CREDENTIAL).filter(|_| self.source().is_none());
+        let from_systemd =
+            || credential_file(TOKEN_CREDENTIAL).filter(|_| self.secret_source().is_none());
         self.token.clone().or_else(from_systemd)
     }
 
     /// Reads the secret if it is in a file. The caller reports a failure as a usage error. An unreachable vault is not
-    /// a usage error, so [`RunArgs::enable_tls`] reads a vault later.
-    pub(super) fn read_file(&self) -> Result<Option<ClusterSecret>, String> {
-        let Some(SecretSource::File(file)) = self.source() else {
+    /// a usage error, so [`Run::enable_tls`] reads a vault later.
+    pub(super) fn read_secret_file(&self) -> Result<Option<ClusterSecret>, String> {
+        let Some(SecretSource::File(file)) = self.secret_source() else {
             return Ok(None);
         };
         let secret = read_secret(&file).map(Some);
         secret.map_err(|error| format!("{error:#}"))
     }
-}
 
-impl RunArgs {
     /// If the node has a secret, enables TLS on all connections, and encrypts what the node writes to the object store.
-    /// `secret_from_file` is the result of [`SecretArgs::read_file`].
+    /// `secret_from_file` is the result of [`Self::read_secret_file`].
     pub(super) async fn enable_tls(
         &self,
         env: &mut Env,
         secret_from_file: Option<ClusterSecret>,
     ) -> anyhow::Result<()> {
-        let Some(source) = self.secret.source() else {
+        let Some(source) = self.secret_source() else {
             anyhow::ensure!(
                 secret_from_file.is_none(),
                 "the credential {SECRET_CREDENTIAL} has disappeared"
             );
-            if self.secret.insecure_listen && self.secret.token_file().is_none() {
+            if self.insecure_listen && self.token_file().is_none() {
                 warn!(
                     "INSECURE: with --insecure-listen and no secret, nothing is encrypted, and ANYONE who reaches {} or {} \
                      controls the cluster and is root on its machines. Make a secret with `kagero secret`, and use \
@@ -193,7 +132,7 @@ impl RunArgs {
         env.network = tls_network;
         env.objects = env.objects.take().map(|objects| {
             let (network, entropy) = (env.network.clone(), env.entropy.clone());
-            let accepts_unencrypted = self.secret.open_snapshots;
+            let accepts_unencrypted = self.open_snapshots;
             Rc::new(SealedObjects::new(
                 objects,
                 network,
@@ -208,15 +147,15 @@ impl RunArgs {
     fn server_names(&self) -> ServerNames {
         let endpoints = [Some(&self.api), Some(&self.listen), self.advertise.as_ref()];
         let endpoints: Vec<_> = endpoints.into_iter().flatten().collect();
-        let service_ips = self.network.service_cidr.iter();
+        let service_ips = self.service_cidr.iter();
         let service_ips = service_ips.filter_map(|range| first_service_address(Some(range)));
         let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
         let addresses = endpoints.iter().filter_map(|address| ip(address));
         let mut addresses: Vec<IpAddr> = loopback
             .into_iter()
             .chain(addresses)
-            .chain(self.network.node_ip.iter().copied())
-            .chain(self.network.moving.api_address.iter().copied())
+            .chain(self.node_ip.iter().copied())
+            .chain(self.api_address.iter().copied())
             .chain(self.advertise_api.map(|address| address.ip()))
             .chain(service_ips)
             .collect();

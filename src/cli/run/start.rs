@@ -1,5 +1,5 @@
 //! Runs one node until SIGTERM: creates the production environment, and passes it with the options to
-//! [`kagero_node::start`].
+//! [`kagero_node::start_parts`].
 
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -17,16 +17,17 @@ use kagero_keeping::membership::joiner::precautions::Precautions;
 use kagero_leader::manifests::follow::Repository;
 use kagero_leader::watchman::Receivers;
 use kagero_machine::dns_command::DnsCommand;
-use kagero_node::{self as node, Options};
+use kagero_node::{self as node};
 use kagero_trust::{ClusterSecret, JoinToken};
 use sd_notify::NotifyState;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::{RunArgs, cloud, containers, local_snapshots, logging, shutdown, stores, worker};
+use super::local_snapshots::StateFolder;
+use super::{Run, cloud, containers, logging, shutdown, stores, worker};
 use crate::cli::identity::Identity;
 use crate::cli::real_env::{self, CLOSE_TIMEOUT};
-use crate::cli::{EXIT_USAGE, RuntimeChoice, machine, run_in_actix, signals};
+use crate::cli::{EXIT_USAGE, RuntimeChoice, machine, manifests, run_in_actix, signals, tenant};
 
 /// The inputs that are read or opened before the node starts: the object store, the manifests and the credentials.
 pub(super) struct StartupInput {
@@ -49,7 +50,7 @@ enum Ending {
     Failure(String),
 }
 
-impl RunArgs {
+impl Run {
     /// Runs the node until it ends.
     pub(in crate::cli) fn execute(self) -> ExitCode {
         let input = match self.check().and_then(|()| self.read_startup_input()) {
@@ -73,9 +74,8 @@ impl RunArgs {
     /// Opens the object store, and reads the secret and the manifests, so that errors are found before the node starts.
     pub(super) fn read_startup_input(&self) -> Result<StartupInput, String> {
         let object_store = self.open_store("--snapshots", self.snapshots.as_deref())?;
-        let restore_from =
-            self.open_store("--restore-from", self.secret.state.restore_from.as_deref())?;
-        let manifests = self.following.open(self.manifests.as_deref());
+        let restore_from = self.open_store("--restore-from", self.restore_from.as_deref())?;
+        let manifests = manifests::open(self);
         let (manifests, repository) = manifests.map_err(|error| format!("{error:#}"))?;
         let dns_hook = self.dns_command.as_deref().map(|path| {
             HookFile::open(path)
@@ -83,15 +83,11 @@ impl RunArgs {
         });
         Ok(StartupInput {
             dns_hook: dns_hook.transpose()?,
-            receivers: self
-                .secret
-                .notify
-                .open(self.secret.token_file().is_some())?,
+            receivers: self.open_receivers()?,
             object_store,
             restore_from,
-            secret: self.secret.read_file()?,
+            secret: self.read_secret_file()?,
             token: self
-                .secret
                 .token_file()
                 .map(|file| worker::read_token(&file))
                 .transpose()?,
@@ -117,53 +113,23 @@ impl RunArgs {
         Ok(result?)
     }
 
-    /// Starts the node with what its machine remembers, and keeps that up to date.
-    async fn start_as(
-        &self,
-        identity: Identity,
-        env: kagero_env::Env,
-        options: Options,
-        setup: node::Setup,
-        mut keeping: node::Keeping,
-    ) -> anyhow::Result<node::Node> {
-        keeping.precautions = Precautions {
-            objection: identity.objection(),
-            // With `--require-init`, `init` is for one start only.
-            delays_init: self.config.is_some() && !self.require_init,
-        };
-        keeping.engine = Some(Rc::new(kagero_restic::Restic::default()));
-        keeping.keeps_last_words = true;
-        keeping.duty = Some(Rc::new(kagero_tenant::Keeper {
-            program: Rc::new(crate::cli::tenant::ThisProgram),
-        }));
-        let interval = &self.secret.state.backup_volumes;
-        keeping.backup_volumes.clone_from(interval);
-        keeping.image_bytes_max = self.secret.state.image_quota;
-        keeping.program = Some(crate::cli::tenant::pack_program);
-        keeping.kubernetes_version = self.secret.state.kubernetes_version;
-        let keeps_copies = keeping.reserved.is_some();
-        keeping.lacks_disk = self.local_snapshots && !keeps_copies;
-        identity.record_start().await;
-        let node = node::start_keeping(env, options, setup, keeping).await?;
-        kagero_env::task::spawn(identity.record_cluster(node.entered_cluster(), keeps_copies));
-        Ok(node)
-    }
-
     async fn serve(self, input: StartupInput) -> anyhow::Result<()> {
         let identity = Identity::of(&self)?;
         let name = identity.own.name.clone();
         self.check_ports().await?;
-        let access_log = self.ingress.open_access_log()?;
+        let access_log = self.open_access_log()?;
         let advertised_ip = ip(self.advertise.as_ref().unwrap_or(&self.listen));
-        let node_ips = self.network.other_addresses(advertised_ip);
-        let network = self
-            .network
-            .options(advertised_ip, &node_ips, &self.dns_upstream);
+        let node_ips = self.other_addresses(advertised_ip);
+        let network = self.network_options(advertised_ip, &node_ips);
         let network = network.map_err(anyhow::Error::msg)?;
         let mut runtime_options = self.runtime_options(&name)?;
         runtime_options.over_ipv6 = network.ipv6.is_some();
-        real_env::check_ranges(self.runtime, &network, &runtime_options.run_dir)?;
-        let runtime = self.runs_pods.0.then_some(self.runtime);
+        real_env::check_ranges(
+            self.runtime_or_process(),
+            &network,
+            &runtime_options.run_dir,
+        )?;
+        let runtime = self.runtime;
         if runtime != Some(RuntimeChoice::Process) {
             // The process runtime creates this directory itself, with a mode that lets the pods' users enter.
             let run_dir = &runtime_options.run_dir;
@@ -172,16 +138,15 @@ impl RunArgs {
         }
         let mut env = real_env::node_env(runtime, &runtime_options, &network).await?;
         let _lock = runtime_options.lock_run_dir()?;
-        let state_folder =
-            local_snapshots::StateFolder::open(&runtime_options, self.local_snapshots)?;
+        let state_folder = StateFolder::open(&runtime_options, self.local_snapshots)?;
         env.objects.clone_from(&input.object_store);
         let configured_id = self.machine_id.clone();
         let run_dir = &runtime_options.run_dir;
         let metadata = match configured_id {
-            Some(id) if !self.runs_pods.0 => {
-                self.cloud.connect_from_outside(&mut env, id, run_dir)?
+            Some(id) if !self.runs_pods() => {
+                self.connect_cloud_from_outside(&mut env, id, run_dir)?
             }
-            id => self.cloud.connect(&mut env, id, run_dir).await?,
+            id => self.connect_cloud(&mut env, id, run_dir).await?,
         };
         self.enable_tls(&mut env, input.secret).await?;
         let certificate_renewer = match input.token {
@@ -196,42 +161,50 @@ impl RunArgs {
         info!(name = %options.name, runtime = env.runtime.name(), "starting");
         let mut stop_signals = signals::StopSignals::listen()?;
         let (runtime, workers) = (Rc::clone(&env.runtime), env.workers.clone());
-        let disk = state_folder.as_ref().map(|folder| folder.sealed(&env));
-        let setup = node::Setup {
-            lanes: Box::new(Threads::from_here()),
-            addresses: self.open_moving_addresses(&options.name)?,
-            disk,
-            repository: input.repository,
-            keeps_history: true,
-            pushed_images: Some(runtime_options.data_dir.join(containers::REGISTRY_FOLDER)),
-            trusted_proxies: self.ingress.trusted_proxies(),
-            public_addresses: self.network.public_addresses(),
-            advertise_api: self.advertise_api,
-            requires_init: self.require_init,
-            addresses_of_others: self.addresses_of_others(),
-        };
-        let keeping = state_folder
-            .as_ref()
-            .map(|folder| folder.keeping(&self.secret.state));
-        let mut keeping = keeping.unwrap_or_default();
         let renewal_failure = Rc::default();
-        keeping.watching = Some(node::Watching {
-            receivers: input.receivers,
-            renewal_failure: Rc::clone(&renewal_failure),
-        });
-        keeping.access_log = access_log;
+        let mut parts = node::Parts {
+            settings: self.settings.clone(),
+            lanes: Box::new(Threads::from_here()),
+            disk: state_folder.as_ref().map(|folder| folder.sealed(&env)),
+            journal: state_folder.as_ref().map(StateFolder::journal),
+            reserved: state_folder.as_ref().and_then(StateFolder::reserved),
+            precautions: Precautions {
+                objection: identity.objection(),
+                // With `--require-init`, `init` is for one start only.
+                delays_init: self.config.is_some() && !self.require_init,
+            },
+            engine: Some(Rc::new(kagero_restic::Restic::default())),
+            addresses: self.open_moving_addresses(&options.name)?,
+            addresses_of_others: self.addresses_of_others(),
+            trusted_proxies: self.trusted_proxies(),
+            access_log,
+            repository: input.repository,
+            pushed_images: Some(runtime_options.data_dir.join(containers::REGISTRY_FOLDER)),
+            program: Some(tenant::pack_program),
+            duty: Some(Rc::new(kagero_tenant::Keeper {
+                program: Rc::new(tenant::ThisProgram),
+            })),
+            watching: Some(node::Watching {
+                receivers: input.receivers,
+                renewal_failure: Rc::clone(&renewal_failure),
+            }),
+            keeps_history: true,
+            keeps_last_words: true,
+            ..node::Parts::default()
+        };
+        let keeps_copies = parts.reserved.is_some();
+        parts.lacks_disk = self.local_snapshots && !keeps_copies;
         if env.runtime.runs_pods() {
             let settings = devices::Settings::new(run_dir, &runtime_options.data_dir);
-            keeping.devices = Some(devices::Devices::open(settings, env.clock.clone()).await);
-            keeping.storage_drivers = Some(Rc::new(DriverSockets::new(&runtime_options.data_dir)));
+            parts.devices = Some(devices::Devices::open(settings, env.clock.clone()).await);
+            parts.storage_drivers = Some(Rc::new(DriverSockets::new(&runtime_options.data_dir)));
         }
-        keeping.following = self.following.choices();
         if let Some(store) = input.restore_from {
-            keeping.restore_from = Some(self.prepare_restore_from(store, &env, &identity).await?);
+            parts.restore_from = Some(self.prepare_restore_from(store, &env, &identity).await?);
         }
-        let mut node = self
-            .start_as(identity, env, options, setup, keeping)
-            .await?;
+        identity.record_start().await;
+        let mut node = node::start_parts(env, options, parts).await?;
+        kagero_env::task::spawn(identity.record_cluster(node.entered_cluster(), keeps_copies));
         if let Some(store) = input.object_store {
             stores::start_check(store, node.warnings.clone());
         }

@@ -11,32 +11,31 @@ use kagero_host::bucket::{self, Bucket, BucketError};
 use kagero_keeping::archive::{Archive, trial};
 use kagero_machine::worker::node_warnings::NodeWarnings;
 
-use super::RunArgs;
+use super::Run;
 use crate::cli::identity::Identity;
 
-impl RunArgs {
+impl Run {
     /// Refuses the settings with which a copy of a cluster's configuration would act on that cluster.
     pub(super) fn check_restore_from(&self) -> Result<(), String> {
-        let Some(url) = &self.secret.state.restore_from else {
+        let Some(url) = &self.restore_from else {
             return Ok(());
         };
         let own = self
             .snapshots
             .as_deref()
             .map(|own| own.trim_end_matches('/'));
-        let moving = &self.network.moving;
         let settings = [
             (
                 "the same --snapshots",
                 own == Some(url.trim_end_matches('/')),
             ),
-            ("--machines", !self.cloud.machines.is_empty()),
+            ("--machines", !self.machines.is_empty()),
             ("--dns-command", self.dns_command.is_some()),
             (
                 "--load-balancer-range",
-                !moving.load_balancer_range.is_empty(),
+                !self.load_balancer_range.is_empty(),
             ),
-            ("--api-address", !moving.api_address.is_empty()),
+            ("--api-address", !self.api_address.is_empty()),
         ];
         match settings.iter().find(|(_, is_set)| *is_set) {
             Some((setting, _)) => Err(format!(
@@ -87,7 +86,7 @@ impl RunArgs {
             store,
             network,
             entropy,
-            self.secret.open_snapshots,
+            self.open_snapshots,
         )))
     }
 }

@@ -1,17 +1,64 @@
 //! Tests for the parsing and validation of the arguments of `kagero run`.
 
 use super::*;
-use crate::cli::{Cli, Command};
-use clap::Parser;
+use kagero_cluster::raft::state_quota::QUOTA_BYTES_MIN;
+use std::time::Duration;
 
-fn parse(flags: &str) -> Result<RunArgs, clap::Error> {
-    let words = ["kagero", "run"]
-        .into_iter()
-        .chain(flags.split_whitespace());
-    match Cli::try_parse_from(words)?.command {
-        Command::Run(arguments) => Ok(*arguments),
-        other => panic!("expected the `run` command, got {other:?}"),
+fn parse(flags: &str) -> Result<Run, clap::Error> {
+    let command = Run::augment_args(Command::new("run").no_binary_name(true));
+    Run::from_arg_matches(&command.try_get_matches_from(flags.split_whitespace())?)
+}
+
+#[test]
+fn the_table_agrees_with_the_released_constants() {
+    let image_dir = Settings::default().image_dir;
+    assert_eq!(image_dir, Path::new(real_env::IMAGE_DIR));
+    assert_eq!(
+        kagero_settings::values::STATE_QUOTA_BYTES_MIN,
+        QUOTA_BYTES_MIN
+    );
+}
+
+#[test]
+fn the_help_has_groups_and_begins_with_a_first_cluster() {
+    let help = Run::augment_args(Command::new("run"))
+        .render_help()
+        .to_string();
+    let is_heading = |line: &&str| line.ends_with(':') && !line.starts_with(' ');
+    let headings: Vec<_> = help.lines().filter(is_heading).collect();
+    assert_eq!(headings[..2], ["A first cluster:", "Sites:"]);
+    let (first, _) = help.split_once("Sites:").unwrap();
+    for flag in [
+        "--config", "--secret", "--listen", "--api", "--seeds", "--init",
+    ] {
+        assert!(first.contains(&format!("  {flag} ")), "{flag}");
     }
+}
+
+#[test]
+fn a_worker_refuses_what_needs_the_secret_and_ignores_other_settings_of_members() {
+    let check = |flags: &str| {
+        parse(&format!("--seeds a:1 --token t {flags}"))
+            .unwrap()
+            .check()
+    };
+    assert_eq!(check("--pod-security restricted --voters 5"), Ok(()));
+    for flag in ["--init", "--image-quota=1Gi", "--notify=https://a/hunter2"] {
+        let error = check(flag).unwrap_err();
+        assert!(
+            error.starts_with(flag.split('=').next().unwrap()),
+            "{error}"
+        );
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
+fn the_idle_time_is_a_minute_unless_it_is_set() {
+    let idle_seconds = |flags| Some(parse(flags).ok()?.machine_options().idle_timeout.as_secs());
+    assert_eq!(idle_seconds(""), Some(60));
+    assert_eq!(idle_seconds("--machine-idle-time 10m"), Some(600));
+    assert_eq!(idle_seconds("--machine-idle-time 10"), None);
 }
 
 #[test]
@@ -41,6 +88,10 @@ fn the_error_for_an_invalid_value_names_the_flag_and_the_value() {
         ("--node-ip ::1", "'::1'"),
         ("--snapshots /var/k", "'/var/k'"),
         ("--snapshots http://b/p", "'http://b/p'"),
+        ("--backup-volumes often", "'often'"),
+        ("--ingress-trusted-proxies proxy", "'proxy'"),
+        ("--secret vault://a", "'vault://a'"),
+        ("--manifests-token vault://a", "'vault://a'"),
         ("--snapshot-interval 0s", "'0s'"),
         ("--snapshot-interval 25h", "'25h'"),
         ("--snapshot-interval 10", "'10'"),
@@ -80,7 +131,7 @@ fn a_node_without_a_runtime_names_ranges_and_refuses_the_flags_of_machines() {
         |flags: &str| parse(&format!("--seeds a:1 --cloud none --runtime none {flags}")).unwrap();
     let with_range = member("--load-balancer-range 240.0.0.0/28 --registry-mirrors a=https://b");
     assert_eq!(
-        (with_range.runs_pods.0, with_range.check()),
+        (with_range.runs_pods(), with_range.check()),
         (false, Ok(()))
     );
     assert_eq!(with_range.addresses_of_others().ranges.len(), 1);
@@ -94,7 +145,7 @@ fn a_node_without_a_runtime_names_ranges_and_refuses_the_flags_of_machines() {
         assert!(error.contains("--runtime none"), "{error}");
     }
     for flags in ["", "--runtime process"] {
-        assert!(parse(flags).unwrap().runs_pods.0);
+        assert!(parse(flags).unwrap().runs_pods());
     }
 }
 
@@ -251,7 +302,7 @@ fn the_state_quota_comes_from_the_flag_or_has_a_default() {
 /// A known weakness, which the manual lists.
 #[test]
 fn the_image_quota_has_no_default() {
-    let quota = |flags: &str| parse(flags).unwrap().secret.state.image_quota;
+    let quota = |flags: &str| parse(flags).unwrap().image_quota;
     assert_eq!(quota("--init --image-quota 1Gi"), Some(1 << 30));
     assert_eq!(quota("--init"), None);
 }

@@ -5,9 +5,10 @@ use std::path::Path;
 use kagero_client::text_file;
 use kagero_env::Env;
 use kagero_keeping::membership::certificate::CertificateRenewer;
+use kagero_settings::TABLE;
 use kagero_trust::{JoinRequest, JoinToken};
 
-use super::RunArgs;
+use super::Run;
 use super::local_snapshots::StateFolder;
 
 /// Reads a join token from a file.
@@ -18,33 +19,17 @@ pub(super) fn read_token(path: &Path) -> Result<JoinToken, String> {
     JoinToken::parse(&text).map_err(|error| format!("--token {path_text}: {error}"))
 }
 
-impl RunArgs {
+impl Run {
     /// If this node is a worker, refuses the flags that only a node with the cluster's secret can use.
     pub(super) fn check_worker(&self) -> Result<(), String> {
-        if self.secret.token_file().is_none() {
+        if self.token_file().is_none() {
             return Ok(());
         }
-        let flags_that_need_secret = [
-            ("--secret", self.secret.secret.is_some()),
-            ("--init", self.init),
-            ("--auto-recover", self.auto_recover),
-            ("--snapshots", self.snapshots.is_some()),
-            (
-                "--backup-volumes",
-                self.secret.state.backup_volumes.is_some(),
-            ),
-            ("--image-quota", self.secret.state.image_quota.is_some()),
-            (
-                "--kubernetes-version",
-                self.secret.state.kubernetes_version.is_some(),
-            ),
-            ("--restore-from", self.secret.state.restore_from.is_some()),
-            ("--dns-command", self.dns_command.is_some()),
-            ("--manifests", self.manifests.is_some()),
-        ];
-        match flags_that_need_secret.iter().find(|(_, is_set)| *is_set) {
-            Some((flag, _)) => Err(format!(
-                "{flag} is for nodes with the cluster's secret: leave it out with --token"
+        let mut given = TABLE.iter().filter(|it| self.given().contains_key(it.name));
+        match given.find(|row| row.needs_secret) {
+            Some(row) => Err(format!(
+                "--{} is for nodes with the cluster's secret: leave it out with --token",
+                row.name
             )),
             None => Ok(()),
         }

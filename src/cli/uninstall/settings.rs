@@ -8,14 +8,14 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use kagero_client::output::print_stderr;
 use kagero_env::runtime::RuntimeOptions;
 
 use crate::cli::identity::{Identity, record};
 use crate::cli::reset::JOURNAL_FOLDER;
 use crate::cli::run::local_snapshots;
-use crate::cli::{Command, settings};
+use crate::cli::settings;
 
 pub(in crate::cli) const CONFIG_FILE: &str = "/etc/kagero/config.yaml";
 /// The environment file, which the systemd unit also reads.
@@ -93,9 +93,7 @@ pub(in crate::cli) fn default_node() -> anyhow::Result<RuntimeOptions> {
 }
 
 fn runtime_options_of(arguments: Vec<OsString>) -> anyhow::Result<RuntimeOptions> {
-    let Command::Run(run) = settings::parse(arguments)?.command else {
-        bail!("the arguments were not parsed as `kagero run`");
-    };
+    let run = settings::parse_run(arguments)?;
     run.runtime_options(&Identity::of(&run)?.own.name)
 }
 

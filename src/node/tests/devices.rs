@@ -14,7 +14,7 @@ use serde_json::json;
 use super::host::{Host, options};
 use super::last_words::crashing_runtime::CrashingRuntime;
 use super::workers::{PODS, secret, worker};
-use crate::{Keeping, Setup};
+use crate::Parts;
 
 const NODE: &str = "/api/v1/nodes/n4";
 const ALLOCATABLE: &str = "/status/allocatable/a.io~1gpu";
@@ -30,16 +30,12 @@ async fn start_worker(net: &TestNet, folder: &Path, random_seed: u64) -> Host {
         shared_folder: folder.to_owned(),
         ..Settings::new(folder, folder)
     };
-    let keeping = Keeping {
+    let parts = Parts {
         devices: Some(Devices::open(settings, env.clock.clone()).await),
-        ..Keeping::default()
+        ..Parts::default()
     };
     let api = options.api.clone();
-    Host::run(
-        api,
-        crate::start_keeping(env, options, Setup::default(), keeping),
-    )
-    .await
+    Host::run(api, crate::start_parts(env, options, parts)).await
 }
 
 async fn wait_for(client: &Client, path: &str, pointer: &str, part: &str) {

@@ -7,7 +7,7 @@ use kagero_keeping::membership::joiner::precautions::Precautions;
 use kagero_protocol::testing::peer_address;
 use tokio::time::{Duration, sleep};
 
-use crate::Setup;
+use crate::Parts;
 use crate::tests::host::{Host, options};
 
 const OBJECTION: &str = "this machine has had a cluster";
@@ -39,24 +39,12 @@ impl Installer {
         let mut options = options(number);
         options.seeds = (1..=self.seed_count).map(peer_address).collect();
         options.init = self.init;
-        let setup = Setup {
+        let parts = Parts {
             disk: Some(MemoryObjectStore::default().as_objects()),
-            ..Setup::default()
+            precautions: self.precautions.clone(),
+            ..Parts::default()
         };
-        let (api, precautions) = (options.api.clone(), self.precautions.clone());
-        Host::run(
-            api,
-            crate::start_keeping(
-                env,
-                options,
-                setup,
-                crate::Keeping {
-                    precautions,
-                    ..Default::default()
-                },
-            ),
-        )
-        .await
+        Host::run(options.api.clone(), crate::start_parts(env, options, parts)).await
     }
 
     async fn assert_objects(&self, host: &Host) {

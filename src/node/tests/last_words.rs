@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::host::{Host, PausedClock, options};
-use crate::{Keeping, Setup};
+use crate::Parts;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
@@ -22,17 +22,13 @@ async fn start(net: &TestNet, number: u16, clock: Rc<PausedClock>) -> Host {
     let mut env = env(net, number.into());
     env.clock = clock;
     env.runtime = Rc::new(CrashingRuntime::new(env.clock.clone()));
-    let keeping = Keeping {
+    let parts = Parts {
         keeps_last_words: true,
-        ..Keeping::default()
+        ..Parts::default()
     };
     let options = options(number);
     let api = options.api.clone();
-    Host::run(
-        api,
-        crate::start_keeping(env, options, Setup::default(), keeping),
-    )
-    .await
+    Host::run(api, crate::start_parts(env, options, parts)).await
 }
 
 async fn create_pod(client: &Client, name: &str, node: &str, restart_policy: &str) {

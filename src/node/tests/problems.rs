@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 
 use super::host::{Host, PausedClock, options};
-use crate::{Keeping, Setup, Watching};
+use crate::{Parts, Watching};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const DELAY: Duration = Duration::from_secs(40);
@@ -66,20 +66,16 @@ impl Outside {
             notify: Some(notify),
             heartbeat: Some(self.clone()),
         };
-        let keeping = Keeping {
+        let parts = Parts {
             watching: Some(Watching {
                 receivers,
                 ..Watching::default()
             }),
-            ..Keeping::default()
+            ..Parts::default()
         };
         let options = options(number);
         let api = options.api.clone();
-        Host::run(
-            api,
-            crate::start_keeping(env, options, Setup::default(), keeping),
-        )
-        .await
+        Host::run(api, crate::start_parts(env, options, parts)).await
     }
 
     async fn reasons(&self, host: &Host) -> Vec<String> {

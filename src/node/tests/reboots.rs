@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use kagero_cluster::disk_link::SyncWrites;
 use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::network::PeerRole;
 use kagero_env::sealed::SealedObjects;
@@ -14,13 +13,14 @@ use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
 use kagero_keeping::archive::Archive;
 use kagero_protocol::testing::peer_address;
+use kagero_settings::choices::SyncChoice;
 use kagero_trust::ClusterSecret;
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 
 use self::machines::{Machines, cluster};
+use crate::Parts;
 use crate::tests::host::{Host, options};
-use crate::{Keeping, Setup};
 
 mod crashes;
 mod epochs;
@@ -345,7 +345,7 @@ async fn a_newer_snapshot_in_the_object_store_wins_over_the_disks() {
     let bucket = Some(MemoryObjectStore::default());
     let mut machines = Machines {
         bucket,
-        sync_writes: SyncWrites::Never,
+        sync_writes: SyncChoice::Never,
         ..Machines::default()
     }
     .cluster(1)

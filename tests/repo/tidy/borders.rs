@@ -8,7 +8,7 @@ use super::sources;
 
 const COMMANDS: [&str; 6] = ["client", "up", "ui", "batch", "compose", "tenant"];
 /// The crates that commands share with nodes. All build on macOS (suite `client-targets`).
-const SHARED: [&str; 14] = [
+const SHARED: [&str; 15] = [
     "apply",
     "backoff",
     "cloud",
@@ -21,6 +21,7 @@ const SHARED: [&str; 14] = [
     "raft",
     "records",
     "resource",
+    "settings",
     "store",
     "trust",
 ];

@@ -14,7 +14,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kagero_cluster::disk_link::SyncWrites;
+use kagero_settings::choices::SyncChoice;
 use kagero_store::Revision;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -81,9 +81,9 @@ pub(super) fn plan(seed: u64) -> Plan {
         has_disks: true,
         // The divisor shares no factor with those for the size and the object store.
         sync_writes: match seed % 9 {
-            2 | 5 => SyncWrites::Always,
-            4 => SyncWrites::Never,
-            _ => SyncWrites::Auto,
+            2 | 5 => SyncChoice::Always,
+            4 => SyncChoice::Never,
+            _ => SyncChoice::Auto,
         },
         spare_machine_count: SPARE_MACHINES.min(MACHINES_MAX + 1 - machine_count),
         // The defaults of `kagero run`.

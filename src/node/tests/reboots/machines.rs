@@ -16,7 +16,7 @@ pub(super) struct Machines {
     pub(super) secrets: Vec<&'static str>,
     pub(super) disks: BTreeMap<u16, MemoryObjectStore>,
     pub(super) journals: BTreeMap<u16, MemoryJournal>,
-    pub(super) sync_writes: SyncWrites,
+    pub(super) sync_writes: SyncChoice,
     pub(super) hosts: BTreeMap<u16, Host>,
     pub(super) starts: u64,
 }
@@ -57,25 +57,21 @@ impl Machines {
                 Rc::new(SealedObjects::new(disk, network, env.entropy.clone(), true))
             };
             let disk = Some(disk).filter(|_| !self.has_no_disks);
-            let setup = Setup {
+            let mut settings = kagero_settings::Settings::default();
+            settings.sync_writes = self.sync_writes;
+            let parts = Parts {
+                settings: Arc::new(settings),
                 disk,
-                ..Setup::default()
-            };
-            let keeping = Keeping {
                 journal: Some(Arc::new(self.journals.entry(number).or_default().clone())),
                 reserved: Some(Rc::new(self.disks[&number].clone())),
-                sync_writes: self.sync_writes,
                 restore_from: self
                     .restore_from
                     .as_ref()
                     .map(MemoryObjectStore::as_objects),
-                ..Keeping::default()
+                ..Parts::default()
             };
-            let host = Host::run(
-                options.api.clone(),
-                crate::start_keeping(env, options, setup, keeping),
-            )
-            .await;
+            let host =
+                Host::run(options.api.clone(), crate::start_parts(env, options, parts)).await;
             self.hosts.insert(number, host);
         }
     }

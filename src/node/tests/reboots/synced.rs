@@ -74,7 +74,7 @@ async fn three_voters_wait_for_no_disk_until_they_become_fewer() {
 
 #[actix::test]
 async fn three_voters_on_one_power_strip_lose_nothing() {
-    let sync_writes = SyncWrites::Always;
+    let sync_writes = SyncChoice::Always;
     let mut machines = Machines {
         sync_writes,
         ..Machines::default()
