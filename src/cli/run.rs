@@ -130,12 +130,6 @@ impl Run {
         read("--snapshots", settings.snapshots.as_ref(), bucket::parse)?;
         let other_store = settings.restore_from.as_ref();
         read("--restore-from", other_store, bucket::parse)?;
-        let interval = settings.backup_volumes.as_ref();
-        read(
-            "--backup-volumes",
-            interval,
-            kagero_keeping::backup::parse_interval,
-        )?;
         for range in &settings.ingress_trusted_proxies {
             let flag = "--ingress-trusted-proxies";
             read(flag, Some(range), ingress::parse_proxy_range)?;

@@ -10,6 +10,7 @@ use clap::value_parser;
 use jiff::SignedDuration;
 use kagero_apply::manifests::record::Mode;
 use kagero_apply::manifests::rendering::{HELM_IMAGE, KUSTOMIZE_IMAGE};
+use kagero_records::claim_backups::parse_interval;
 use kagero_records::machines::PoolSize;
 use kagero_records::pod_network::PodNetworkMode;
 use kagero_resource::cache::addresses::Span;
@@ -75,7 +76,8 @@ settings! {
         snapshot_interval: Duration, Cluster, Members = one("TIME", values::time, "60s");
         /// Back up every claim of local-path to --snapshots this often, also on workers: 1m to 365d. A claim's annotation
         /// kagero.dev/backup overrides it, also with `never`
-        backup_volumes: Option<String>, Cluster, Members = optional("TIME", StringValueParser::new()).needs_secret();
+        backup_volumes: Option<String>, Cluster, Members = optional("TIME", values::backup_interval)
+            .compared_as(|text| parse_interval(text).map_or(text.to_owned(), |it| it.to_string())).needs_secret();
         /// Another cluster's --snapshots, which is only read: to try its backups. A cluster without a state begins as a new one
         /// with the newest snapshot there, and `kagero backup restore` finds the volumes. Needs that cluster's secret
         restore_from: Option<String>, Node, Members = optional("URL", StringValueParser::new()).needs_secret();

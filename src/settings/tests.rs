@@ -42,6 +42,7 @@ fn texts_with_one_meaning_are_the_same() {
         ("machines", Some("a=1,b=0-2"), Some("b=0-2,a=1-1"), true),
         ("snapshots", Some("s3://b/p/"), Some("s3://b/p"), true),
         ("snapshots", Some("s3://b/p"), None, false),
+        ("backup-volumes", Some("1d"), Some("24h"), true),
         ("auto-recover", Some("false"), None, true),
         ("auto-recover", Some("yes"), Some("true"), true),
         ("auto-recover", Some("true"), None, false),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use jiff::SignedDuration;
+use kagero_records::claim_backups::parse_interval;
 use kagero_records::machines::PoolSize;
 
 pub(crate) fn voters(text: &str) -> Result<usize, String> {
@@ -100,6 +101,11 @@ pub(crate) fn notify_delay(text: &str) -> Result<SignedDuration, &'static str> {
         .ok()
         .filter(|delay| (DELAY_MIN..=DELAY_MAX).contains(delay));
     delay.ok_or("expected a time from 5s to 24h, such as 2m")
+}
+
+/// Checks `--backup-volumes`, whose text stands in for the annotation of claims.
+pub(crate) fn backup_interval(text: &str) -> Result<String, String> {
+    parse_interval(text).map(|_| text.to_owned())
 }
 
 /// Parses a pool's name and its number of machines: `main=3` or `batch=0-20`.
