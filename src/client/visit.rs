@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
+use kagero_records::settings;
 use kagero_records::site_traffic::LISTENERS;
 use kagero_resource::cache::addresses::asks_for_address;
 use kagero_resource::cache::ingress_hosts::rules_of;
@@ -32,7 +33,6 @@ use crate::ssh::{self, Server};
 /// A few nodes and names show what a firewall does to all.
 const TRIALS_MAX: usize = 16;
 const LISTENERS_DEFAULT: &str = "80,443";
-const SAVED_SETTINGS: &str = "/api/v1/namespaces/kube-system/configmaps/kagero-settings";
 const NETWORKING: &str = "/apis/networking.k8s.io/v1";
 
 /// What a visitor meets at one port of one node.
@@ -132,7 +132,11 @@ async fn read_sites(client: &Client, namespace: Option<&str>) -> anyhow::Result<
 
 /// The cluster's setting `ingress`.
 async fn saved_listeners(client: &Client) -> anyhow::Result<String> {
-    let saved = match client.get(SAVED_SETTINGS).await {
+    let path = format!(
+        "/api/v1/namespaces/kube-system/configmaps/{}",
+        settings::NAME
+    );
+    let saved = match client.get(&path).await {
         Err(error) if matches!(error.code(), Some(403 | 404)) => serde_json::Value::Null,
         saved => saved?,
     };

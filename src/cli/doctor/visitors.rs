@@ -57,7 +57,7 @@ pub(super) async fn check(node: &Preview) -> Vec<Finding> {
         run_blocking(move || try_listeners(stranger, &listeners).unwrap_or_else(unchecked))
     });
     let mut findings = join_all(trials).await.concat();
-    if let Some(port) = node.registry_port() {
+    if let Some(port) = node.options.registry_port {
         findings.extend(try_registry(port).await.unwrap_or_else(unchecked));
     }
     if findings.is_empty() {
