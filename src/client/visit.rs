@@ -19,6 +19,7 @@ use kagero_resource::cache::ingress_hosts::rules_of;
 use kagero_resource::cache::ingresses::{is_served_by_kagero, serves_ingresses};
 use kagero_resource::cache::nodes::{addresses_of, has_runtime, is_ready, outside_addresses};
 use kagero_resource::cache::storage::annotation;
+use kagero_settings::Settings;
 use serde::de::DeserializeOwned;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
@@ -32,7 +33,7 @@ use crate::ssh::{self, Server};
 
 /// A few nodes and names show what a firewall does to all.
 const TRIALS_MAX: usize = 16;
-const LISTENERS_DEFAULT: &str = "80,443";
+const SETTING: &str = "ingress";
 const NETWORKING: &str = "/apis/networking.k8s.io/v1";
 
 /// What a visitor meets at one port of one node.
@@ -83,7 +84,7 @@ pub async fn survey(client: &Client, namespace: Option<&str>) -> anyhow::Result<
     nodes.retain(|node| is_ready(node) && (serves(node) || sites.is_empty() && has_runtime(node)));
     // A node listens only while there is a site, and only then tells where.
     let planned = if sites.is_empty() {
-        Some(saved_listeners(client).await?)
+        saved_listeners(client).await?
     } else {
         None
     };
@@ -131,7 +132,7 @@ async fn read_sites(client: &Client, namespace: Option<&str>) -> anyhow::Result<
 }
 
 /// The cluster's setting `ingress`.
-async fn saved_listeners(client: &Client) -> anyhow::Result<String> {
+async fn saved_listeners(client: &Client) -> anyhow::Result<Option<String>> {
     let path = format!(
         "/api/v1/namespaces/kube-system/configmaps/{}",
         settings::NAME
@@ -140,8 +141,9 @@ async fn saved_listeners(client: &Client) -> anyhow::Result<String> {
         Err(error) if matches!(error.code(), Some(403 | 404)) => serde_json::Value::Null,
         saved => saved?,
     };
-    let text = saved["data"]["ingress"].as_str();
-    Ok(text.unwrap_or(LISTENERS_DEFAULT).to_owned())
+    let default = kagero_settings::find(SETTING).and_then(|row| row.default);
+    let text = saved["data"][SETTING].as_str().or(default);
+    Ok(text.map(str::to_owned))
 }
 
 /// Empty if the user may not read the list.
@@ -218,7 +220,7 @@ fn places(nodes: &[Node], known: &[Known], planned: Option<&str>) -> Vec<Place> 
         let mut addresses: BTreeSet<IpAddr> =
             own.chain(reached.iter().map(|it| it.address)).collect();
         let told = annotation(&node.metadata, LISTENERS).or(planned);
-        let [http, https] = parse_listeners(told.unwrap_or(LISTENERS_DEFAULT))?;
+        let [http, https] = listeners(told)?;
         if !http.ip().is_unspecified() {
             reached.retain(|it| it.address == http.ip());
             addresses = [http.ip()].into();
@@ -235,16 +237,16 @@ fn places(nodes: &[Node], known: &[Known], planned: Option<&str>) -> Vec<Place> 
     nodes.iter().filter_map(place).collect()
 }
 
-/// Two ports or addresses; `None` for `off`, and for ports that are chosen at the start.
-fn parse_listeners(text: &str) -> Option<[SocketAddr; 2]> {
-    let parse = |text: &str| {
-        let anywhere = |port: u16| SocketAddr::from(([0; 4], port));
-        let address = text.trim().parse().map(anywhere);
-        let address = address.or_else(|_| text.trim().parse::<SocketAddr>());
-        address.ok().filter(|address| address.port() != 0)
-    };
-    let (http, https) = text.split_once(',')?;
-    Some([parse(http)?, parse(https)?])
+/// The listeners of a value of the setting `ingress`, or of its default. `None` for `off`, and for ports that are chosen at
+/// the start.
+fn listeners(text: Option<&str>) -> Option<[SocketAddr; 2]> {
+    let given = text.map(|text| (SETTING.to_owned(), text.to_owned()));
+    let lists = Settings::from_given(&given.into_iter().collect()).ok()?;
+    let listeners = lists.ingress.0?.map(|list| list[0]);
+    listeners
+        .iter()
+        .all(|it| it.port() != 0)
+        .then_some(listeners)
 }
 
 impl Place {
