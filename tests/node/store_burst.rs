@@ -6,7 +6,7 @@
 #![cfg(target_os = "linux")]
 
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kagero::env::allocator::release_memory;
 use kagero_test_support::churn::{Churn, WARM_UP_CYCLES, resident_bytes};
@@ -17,7 +17,14 @@ const BURST_OBJECTS: u64 = 50_000;
 /// Size of each object in bytes.
 const OBJECT_BYTES: usize = 2_000;
 
+/// mimalloc returns a page only after the page has been free for one second, and only during a later call.
+const ALLOCATOR_DELAY: Duration = Duration::from_millis(1_100);
+
 #[test]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the allocator has a clock of its own"
+)]
 fn a_busy_store_returns_the_memory_of_a_burst() {
     let mut churn = Churn::warmed_up();
     let key = |n| format!("pods/default/burst-{n}");
@@ -29,8 +36,14 @@ fn a_busy_store_returns_the_memory_of_a_burst() {
     for n in 0..BURST_OBJECTS {
         churn.delete(key(n));
     }
-    // Keep the store busy: each cycle creates and deletes one object.
-    churn.run_cycles(WARM_UP_CYCLES);
+    // Keep the store busy: each cycle creates and deletes one object. The first cycles push the burst out of the watch
+    // history. The last ones come after the allocator's delay, however fast this machine is.
+    churn.run_cycles(WARM_UP_CYCLES / 2);
+    let freed = Instant::now();
+    while freed.elapsed() < ALLOCATOR_DELAY {
+        churn.run_cycles(1_000);
+    }
+    churn.run_cycles(WARM_UP_CYCLES / 2);
     let after = resident_bytes();
     println!("a burst of {BURST_OBJECTS} objects: {before} → {peak} → {after} bytes resident");
     assert!(
@@ -63,8 +76,7 @@ fn an_idle_node_returns_the_memory_of_a_burst() {
     }
     let after_delete = resident_bytes();
     release_memory();
-    // mimalloc returns a page only after the page has been free for one second, and only during a later call.
-    sleep(Duration::from_millis(1_100));
+    sleep(ALLOCATOR_DELAY);
     release_memory();
     let after = resident_bytes();
     println!("{before} → {peak} → {after_delete} → {after} bytes resident");
