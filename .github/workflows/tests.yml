@@ -35,6 +35,7 @@ jobs:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
         with:
+          micromamba-version: 2.9.0-0
           init-shell: none
       - name: Prepare the tools
         run: |
@@ -50,14 +51,19 @@ jobs:
         uses: actions/cache/restore@v5
         with:
           path: target/suite-record
-          key: suite-record-${{ github.run_id }}-${{ github.run_attempt }}
-          restore-keys: suite-record-
+          key: suite-runs-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: suite-runs-
       - name: Run the suites that are due
         if: inputs.due-minutes
         timeout-minutes: 330 # less than the job has, so that the record is kept
         env:
           MINUTES: ${{ inputs.due-minutes }}
-        run: .ci/run --due "$MINUTES"
+          SUITE_RECORD: target/suite-record
+        # The workflow cannot commit, so it continues a copy of the record. Of a suite's lines, the newest counts.
+        run: |
+          mkdir -p target
+          cat tests/record.txt >>"$SUITE_RECORD"
+          .ci/run --due "$MINUTES"
       - name: Keep the record
         if: always() && steps.record.outcome == 'success'
         uses: actions/cache/save@v5

@@ -1,6 +1,6 @@
 //! Tests upgrades: the snapshots and backups of earlier releases open whole, and `kagero roll` leaves no mark.
 //!
-//! The snapshots are in `fixtures/releases`. `tests/manual/roll` restarts whole clusters.
+//! The snapshots are in `fixtures/releases`. The suite `upgrade` restarts whole clusters.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

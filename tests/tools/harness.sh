@@ -13,7 +13,7 @@ simulation_pid=""
 # The results are kept in files, because the simulation's suites run in another process.
 readonly summary_file="$scratch/summary" failed_lines_file="$scratch/failed-lines" failures_file="$scratch/failures"
 touch "$summary_file" "$failed_lines_file" "$failures_file"
-suite_began=0
+suite_began=0 suite_failures=0
 
 # Lists leftovers, one `kind id …` per line. Processes are recognised by their environment, and pods by their directory.
 # Do not use it in a pipe: it would find the pipe's own processes.
@@ -88,10 +88,12 @@ need_rust() {
     echo "missing: cargo (https://rustup.rs)" >&2
     exit 1
   fi
-  if ! cargo nextest --version >/dev/null 2>&1; then
-    echo "installing cargo-nextest"
-    cargo install --locked --quiet cargo-nextest
-  fi
+}
+
+# Cargo would prefer a nextest in its own folder to one on the PATH, so this one is called directly.
+pinned_nextest() {
+  local folder
+  folder="$(tests/tools/pinned nextest)" && "$folder/bin/cargo-nextest" nextest "$@"
 }
 
 engine_answers() { docker version >/dev/null 2>&1; }
@@ -135,7 +137,15 @@ close() {
   echo "$line, in $((SECONDS - suite_began)) s${4:+; $4}" >>"$summary_file"
   echo "$line, $SECONDS s after the start"
   echo "$3" >>"$failures_file"
+  suite_failures=$((suite_failures + $3))
 }
+
+begin_suite() {
+  suite_failures=0
+  note_start "$1"
+}
+
+end_suite() { note_end "$1" "$suite_failures"; }
 
 # tell_again SUITE PATTERN LOG: prints the log's lines about failures once more at the very end, for readers who see only
 # the end of the output.
@@ -166,7 +176,7 @@ nextest() {
   local name=$1 code=0 log="$scratch/$BASHPID.log" summary passed failed
   shift
   open "$name"
-  cargo nextest run --no-fail-fast "$@" 2>&1 | tee "$log" || code=$?
+  pinned_nextest run --no-fail-fast "$@" 2>&1 | tee "$log" || code=$?
   summary="$(grep -E '^ +Summary ' "$log" | tail -n 1 || true)"
   passed="$(counted passed "$summary")"
   failed=$(($(counted failed "$summary") + $(counted 'timed out' "$summary")))

@@ -110,6 +110,7 @@ incarnation() { query "/api/v1/nodes/$(name "$1")" '.metadata.annotations["kager
 has_ready_nodes() { query /api/v1/nodes "[.items[].status.conditions[] | select(.type == \"Ready\" and .status == \"True\")] | length == $1"; }
 # Neither cordoned nor marked for an eviction.
 takes_pods() { query "/api/v1/nodes/$(name "$1")" '.spec.unschedulable or .metadata.annotations["kagero.dev/eviction"] | not'; }
+pods_and_restarts() { query /api/v1/namespaces/default/pods --compact-output '[.items[] | [.metadata.uid, .status.containerStatuses[].restartCount]]'; }
 pod_of() { query "/api/v1/pods?labelSelector=app%3D$1" '[.items[].metadata.uid] | join(" ")'; }
 machine_of() { query "/api/v1/pods?labelSelector=app%3D$1" '.items[0].spec.nodeName | capture("^m(?<n>[0-9]+)-").n'; }
 # has_left APPLICATION N: its pod runs on another machine.
@@ -288,11 +289,19 @@ shut_down() {
 # roll PROGRAM [FLAG…]: `kagero roll` restarts each node with that program.
 roll() {
   cat >"$files/restart" <<END
+echo "\$NODE \$ADDRESS" >>"$files/rolled"
 machine="$files/\${ADDRESS##*.}"
 ln -sf "$1" "\$machine/kagero"
 nsenter --target "\$(cat "\$machine/init")" --mount --pid sh -c "kill \$(cat "\$machine/pid")"
 END
+  rm -f "$files/rolled"
   admin roll ". $files/restart" "${@:2}" || fail "kagero roll"
+}
+
+# has_rolled N…: the last `roll` ran its command once for each of these machines, with its name and address, and for no other.
+has_rolled() {
+  local n
+  same "the rolled nodes" "$(for n; do echo "$(name "$n") 10.0.0.$n"; done | sort)" "$(sort "$files/rolled")"
 }
 
 # evict APPLICATION N: the machine gets a notice of 30 s. It goes off when that ends, or once the application runs elsewhere.

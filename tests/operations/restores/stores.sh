@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The machines and applications, real object stores, and checks of the backups of the claim `db`.
 set -euo pipefail
-PATH="$("$(dirname "${BASH_SOURCE[0]}")/../../tools/backup-programs"):$PATH"
+PATH="$("$(dirname "${BASH_SOURCE[0]}")/../../tools/pinned" backups)/bin:$PATH"
 # shellcheck source=tests/operations/applications.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../applications.sh"
 

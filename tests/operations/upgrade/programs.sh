@@ -4,7 +4,7 @@
 # shellcheck source=tests/operations/writer.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../writer.sh"
 
-pods() { query /api/v1/namespaces/default/pods --compact-output '[.items[] | [.metadata.uid, .status.containerStatuses[].restartCount]]'; }
+program_of() { on "$1" readlink "/proc/$(<"$files/$1/pid")/exe"; }
 
 # earlier_cluster N…: with pods on each machine.
 earlier_cluster() {
@@ -19,13 +19,13 @@ earlier_cluster() {
   done
   run_database rows
   await "all pods run" query /api/v1/namespaces/default/pods 'all(.items[]; .status.phase == "Running")'
-  first_servers="$(servers "$@")" first_pods="$(pods)"
+  first_servers="$(servers "$@")" first_pods="$(pods_and_restarts)"
 }
 
 has_same_pods() {
   answers "the database" rows page 1 db
   same "the pods' processes" "$first_servers" "$(servers "${machines[@]}")"
-  answers "the pods and their restarts" "$first_pods" pods
+  answers "the pods and their restarts" "$first_pods" pods_and_restarts
 }
 
 # change WHAT PROGRAM N…: `kagero roll` restarts these nodes with the program. The writer goes on until they have taken writes.
@@ -33,9 +33,10 @@ change() {
   local n
   start_writer "${machines[@]}"
   roll "$2" --nodes "$(for n in "${@:3}"; do name "$n"; done | paste -sd ,)"
+  has_rolled "${@:3}"
   goes_on "after $1" "${machines[@]}"
   for n in "${@:3}"; do
-    same "the program of node $n" "$2" "$(on "$n" readlink "/proc/$(<"$files/$n/pid")/exe")"
+    same "the program of node $n" "$2" "$(program_of "$n")"
     await "node $n takes pods" takes_pods "$n"
   done
   has_same_pods

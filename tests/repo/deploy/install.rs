@@ -1,6 +1,6 @@
 //! Runs `install.sh`, the script of `cloud-init.yaml` and `package.sh` with a folder in place of the machine.
 //!
-//! `tests/manual/install` installs the real program on a real Debian.
+//! `tests/manual/installs bare` installs the real program on a real Debian.
 
 #![allow(
     clippy::disallowed_types,

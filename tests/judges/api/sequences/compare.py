@@ -1,6 +1,6 @@
 """Sends random sequences of writes to a real kube-apiserver and to Kagero, and compares each answer field by field.
 
-Called by `run`, which starts both. Each difference is printed once, with the shortest sequence that still shows it.
+Called by `../run`, which starts both. Each difference is printed once, with the shortest sequence that still shows it.
 """
 
 import argparse
@@ -53,7 +53,7 @@ class Server:
 
 
 def kubernetes(url):
-    return Server("Kubernetes", url, ssl._create_unverified_context(), {"Authorization": "Bearer oracle"})
+    return Server("Kubernetes", url, ssl._create_unverified_context(), {"Authorization": "Bearer admin"})
 
 
 def kagero(kubeconfig):
