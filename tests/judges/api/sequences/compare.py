@@ -90,6 +90,14 @@ def sequence(chance, kind):
         yield write
 
 
+def marked(value):
+    """Tolerations that Kubernetes has shown, as Kagero shows them: see the intended difference `default-tolerations`."""
+    if isinstance(value, list):
+        return [marked(item) for item in value]
+    is_default = isinstance(value, dict) and value.get("key", "").startswith("node.kubernetes.io/") and value.get("tolerationSeconds") == 5
+    return {**value, "value": ""} if is_default else value
+
+
 def perform(server, kind, name, write, revision):
     """Sends a write. To replace an object of a custom kind, the client must first read its revision."""
     body = write["body"]
@@ -97,6 +105,8 @@ def perform(server, kind, name, write, revision):
     query = {"fieldManager": write["manager"]}
     if isinstance(body, dict) and write["how"] in ("apply", "create", "replace"):
         body = {"apiVersion": kind.api_version, "kind": kind.kind, **body, "metadata": {**body.get("metadata", {}), "name": name}}
+    if write["how"] == "json" and server.name == "Kagero":
+        body = [{**step, "value": marked(step["value"])} if step["op"] == "test" else step for step in body]
     if write["how"] == "create":
         return server.send("POST", kind.path, query, body)
     if write["how"] == "replace":
