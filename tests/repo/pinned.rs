@@ -25,7 +25,7 @@ fn unpinned_installs(script: &str) -> Vec<String> {
         r#"\b(cargo[", ]+b?install|pip[3x]?[", ]+(install|download)|npm[", ]+(i|install|add|exec)\b|npx |go[", ]+(install|get)\b|gem install|(micromamba|conda)[", ]+(create|install|\$)|git\b.* clone .*https://)"#,
     )
     .unwrap();
-    let from_table = Regex::new(r#" "[\w=$-]*\$\{?pinned[^"]*"$"#).unwrap();
+    let from_table = Regex::new(r#" "[\w=$:/.-]*\$\{?pinned[^"]*"$"#).unwrap();
     // Comments, and texts for people that quote a command.
     let prose = Regex::new(r"(?m)^\s*#.*|`[^`\n]*`|\b(check|echo) .[\w ]+").unwrap();
     let code = prose.replace_all(script, "").replace("\\\n", " ");
@@ -78,7 +78,8 @@ fn each_way_to_install_without_the_table_is_found() {
 #[test]
 fn each_pinned_package_has_an_exact_version() {
     let exact =
-        Regex::new(r"^[^=<>~^*]+==(v?\d+(\.\d+)+(\.post\d+|[ab]\d+)?|[0-9a-f]{40})$").unwrap();
+        Regex::new(r"^[^=<>~^*]+==(([a-z-]+-|v)?\d+(\.\d+)+(\.post\d+|[ab]\d+)?|[0-9a-f]{40})$")
+            .unwrap();
     let table = fs::read_to_string(TABLE).unwrap();
     for line in table.lines().filter(|line| !line.starts_with('#')) {
         for word in line.split_whitespace().skip(2) {

@@ -245,6 +245,24 @@ fn a_rebase_causes_no_run_unless_the_clone_lacks_the_old_commit() {
 }
 
 #[test]
+fn a_process_that_a_suite_leaves_behind_fails_the_run() {
+    let checkout = Checkout::new();
+    // One is found by its environment, and the other by its folder.
+    let script = r#"#!/bin/bash
+        mkfifo bin/silence
+        read -t 60 <>bin/silence &
+        mkdir "$XDG_RUNTIME_DIR/pod" && cd "$XDG_RUNTIME_DIR/pod"
+        env -i sleep 60 &
+    "#;
+    checkout.write("bin/cargo", script);
+    let output = checkout.run("format");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(!output.status.success());
+    let found = printed.lines().filter(|line| line.starts_with("process "));
+    assert_eq!(found.count(), 2, "{printed}");
+}
+
+#[test]
 fn the_record_and_git_cannot_fail_a_plain_run() {
     let checkout = Checkout::new();
     checkout.write("tests/record.txt", "<<<<<<< ours\nformat a b c\n");

@@ -18,15 +18,14 @@ suite_began=0 suite_failures=0
 # Lists leftovers, one `kind id …` per line. Processes are recognised by their environment, and pods by their directory.
 # Do not use it in a pipe: it would find the pipe's own processes.
 left_behind() {
-  local entry where words
-  for entry in /proc/[0-9]*; do
-    where="$(readlink "$entry/cwd" 2>/dev/null || true)"
-    if [[ "$where" == "$runs"/* ]] ||
-      { tr '\0' '\n' <"$entry/environ" | grep -qxF "XDG_RUNTIME_DIR=$runs"; } 2>/dev/null; then
-      words="$(tr '\0' ' ' <"$entry/cmdline")"
-      echo "process ${entry#/proc/} $words"
-    fi
-  done
+  local entry found words
+  # A process may end while it is being listed. `env` keeps grep from finding itself.
+  found="$(find /proc/[0-9]*/cwd -maxdepth 0 -lname "$runs/*" 2>/dev/null || true)"
+  found+=$'\n'"$(env -u XDG_RUNTIME_DIR grep -slzxF "XDG_RUNTIME_DIR=$runs" /proc/[0-9]*/environ || true)"
+  while read -r entry; do
+    { words="$(tr '\0' ' ' <"/proc/$entry/cmdline")"; } 2>/dev/null || continue
+    echo "process $entry $words"
+  done < <(grep -oE '[0-9]+' <<<"$found" | sort -u)
   docker ps --all --format 'container {{.ID}} {{.Label "kagero.dev/scope"}}' 2>/dev/null | grep -F " $runs/" || true
   for entry in "$runs"/*; do
     [[ ! -e "$entry" ]] || echo "directory ${entry##*/}"

@@ -1,19 +1,21 @@
 # shellcheck shell=bash
 # The machines, and images of the layers that `layer` makes. Before a case sources this, it sets `layers` to those that it needs,
-# and `published` to the GitHub repository and tag of its chart or manifest. That checkout is then in $checkout.
+# and `published` to the entry of .config/pinned-tools with its chart or manifest. That checkout is then in $checkout.
 here="$(realpath "$(dirname "${BASH_SOURCE[0]}")")"
 set -euo pipefail
 PROGRAMS_CACHE="$(realpath -m "${PROGRAMS_CACHE:-$here/../../../target/programs}")"
 PROGRAMS_SOURCES="$(realpath -m "${PROGRAMS_SOURCES:-$PROGRAMS_CACHE/sources}")"
 export PROGRAMS_CACHE PROGRAMS_SOURCES WAIT_SECONDS="${WAIT_SECONDS:-300}"
-read -r repository release <<<"${published:-}"
+pinned="${published:+$("$here/../../tools/pinned" --list "$published")}"
+repository="${pinned%==*}" release="${pinned#*==}"
 checkout="$PROGRAMS_SOURCES/${repository#*/}"
 
 # The closed host can download nothing.
 if [[ -z "${CLOSED_HOST:-}" ]]; then
   if [[ -n "$repository" ]]; then
+    mkdir -p "$PROGRAMS_SOURCES"
     [[ -d "$checkout" ]] ||
-      git -c advice.detachedHead=false clone --quiet --depth 1 --branch "$release" "https://github.com/$repository" "$checkout"
+      git -C "$PROGRAMS_SOURCES" -c advice.detachedHead=false clone --quiet --depth 1 --branch "$release" "https://github.com/${pinned%==*}"
     if ! git -C "$checkout" diff --quiet "$release" --; then
       echo "$checkout must be an unchanged checkout of $repository at $release" >&2
       exit 2
