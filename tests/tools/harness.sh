@@ -13,20 +13,19 @@ simulation_pid=""
 # The results are kept in files, because the simulation's suites run in another process.
 readonly summary_file="$scratch/summary" failed_lines_file="$scratch/failed-lines" failures_file="$scratch/failures"
 touch "$summary_file" "$failed_lines_file" "$failures_file"
-suite_began=0
+suite_began=0 suite_failures=0
 
 # Lists leftovers, one `kind id …` per line. Processes are recognised by their environment, and pods by their directory.
 # Do not use it in a pipe: it would find the pipe's own processes.
 left_behind() {
-  local entry where words
-  for entry in /proc/[0-9]*; do
-    where="$(readlink "$entry/cwd" 2>/dev/null || true)"
-    if [[ "$where" == "$runs"/* ]] ||
-      { tr '\0' '\n' <"$entry/environ" | grep -qxF "XDG_RUNTIME_DIR=$runs"; } 2>/dev/null; then
-      words="$(tr '\0' ' ' <"$entry/cmdline")"
-      echo "process ${entry#/proc/} $words"
-    fi
-  done
+  local entry found words
+  # A process may end while it is being listed. `env` keeps grep from finding itself.
+  found="$(find /proc/[0-9]*/cwd -maxdepth 0 -lname "$runs/*" 2>/dev/null || true)"
+  found+=$'\n'"$(env -u XDG_RUNTIME_DIR grep -slzxF "XDG_RUNTIME_DIR=$runs" /proc/[0-9]*/environ || true)"
+  while read -r entry; do
+    { words="$(tr '\0' ' ' <"/proc/$entry/cmdline")"; } 2>/dev/null || continue
+    echo "process $entry $words"
+  done < <(grep -oE '[0-9]+' <<<"$found" | sort -u)
   docker ps --all --format 'container {{.ID}} {{.Label "kagero.dev/scope"}}' 2>/dev/null | grep -F " $runs/" || true
   for entry in "$runs"/*; do
     [[ ! -e "$entry" ]] || echo "directory ${entry##*/}"
@@ -88,10 +87,12 @@ need_rust() {
     echo "missing: cargo (https://rustup.rs)" >&2
     exit 1
   fi
-  if ! cargo nextest --version >/dev/null 2>&1; then
-    echo "installing cargo-nextest"
-    cargo install --locked --quiet cargo-nextest
-  fi
+}
+
+# Cargo would prefer a nextest in its own folder to one on the PATH, so this one is called directly.
+pinned_nextest() {
+  local folder
+  folder="$(tests/tools/pinned nextest)" && "$folder/bin/cargo-nextest" nextest "$@"
 }
 
 engine_answers() { docker version >/dev/null 2>&1; }
@@ -135,7 +136,15 @@ close() {
   echo "$line, in $((SECONDS - suite_began)) s${4:+; $4}" >>"$summary_file"
   echo "$line, $SECONDS s after the start"
   echo "$3" >>"$failures_file"
+  suite_failures=$((suite_failures + $3))
 }
+
+begin_suite() {
+  suite_failures=0
+  note_start "$1"
+}
+
+end_suite() { note_end "$1" "$suite_failures"; }
 
 # tell_again SUITE PATTERN LOG: prints the log's lines about failures once more at the very end, for readers who see only
 # the end of the output.
@@ -166,7 +175,7 @@ nextest() {
   local name=$1 code=0 log="$scratch/$BASHPID.log" summary passed failed
   shift
   open "$name"
-  cargo nextest run --no-fail-fast "$@" 2>&1 | tee "$log" || code=$?
+  pinned_nextest run --no-fail-fast "$@" 2>&1 | tee "$log" || code=$?
   summary="$(grep -E '^ +Summary ' "$log" | tail -n 1 || true)"
   passed="$(counted passed "$summary")"
   failed=$(($(counted failed "$summary") + $(counted 'timed out' "$summary")))

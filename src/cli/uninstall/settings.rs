@@ -8,14 +8,14 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use kagero_client::output::print_stderr;
 use kagero_env::runtime::RuntimeOptions;
 
 use crate::cli::identity::{Identity, record};
 use crate::cli::reset::JOURNAL_FOLDER;
 use crate::cli::run::local_snapshots;
-use crate::cli::{Command, settings};
+use crate::cli::settings;
 
 pub(in crate::cli) const CONFIG_FILE: &str = "/etc/kagero/config.yaml";
 /// The environment file, which the systemd unit also reads.
@@ -93,13 +93,11 @@ pub(in crate::cli) fn default_node() -> anyhow::Result<RuntimeOptions> {
 }
 
 fn runtime_options_of(arguments: Vec<OsString>) -> anyhow::Result<RuntimeOptions> {
-    let Command::Run(run) = settings::parse(arguments)?.command else {
-        bail!("the arguments were not parsed as `kagero run`");
-    };
+    let run = settings::parse_run(arguments)?;
     run.runtime_options(&Identity::of(&run)?.own.name)
 }
 
-/// Removes a directory if it contains only a node's files. Otherwise keeps everything and returns advice for the user.
+/// Removes a directory if it contains only a node's files. Otherwise keeps everything and returns why.
 pub(super) fn remove_if_node_owned(directory: &Path) -> anyhow::Result<Option<String>> {
     let path_text = directory.display();
     let context = || format!("removing {path_text}");
@@ -120,7 +118,7 @@ pub(super) fn remove_if_node_owned(directory: &Path) -> anyhow::Result<Option<St
     }
     if !other_entries.is_empty() {
         return Ok(Some(format!(
-            "left {path_text} as it is, because not everything in it is the node's: {}. Delete what you do not need",
+            "not everything in it is the node's: {}",
             other_entries.join(", ")
         )));
     }
