@@ -6,19 +6,13 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::*;
-use crate::cli::{Command, settings};
+use crate::cli::settings;
 
 fn options(flags: &str) -> Run {
     let words = ["kagero", "run"]
         .into_iter()
         .chain(flags.split_whitespace());
-    match settings::parse(words.map(Into::into).collect())
-        .unwrap()
-        .command
-    {
-        Command::Run(options) => *options,
-        _ => panic!("another command"),
-    }
+    settings::parse_run(words.map(Into::into).collect()).unwrap()
 }
 
 fn machine() -> (TempDir, Host) {

@@ -8,12 +8,6 @@ use kagero_env::clock::SystemClock;
 use kagero_env::issuer::Issuer;
 use kagero_http::{Login, LoginRules};
 
-/// The options for OpenID Connect.
-#[derive(Args, Clone, Debug)]
-#[expect(
-    clippy::struct_field_names,
-    reason = "the fields are named after the flags"
-)]
 use crate::cli::run::Run;
 
 impl Run {
