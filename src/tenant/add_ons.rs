@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use kagero_apply::manifests::checkout::Checkout;
 use kagero_apply::manifests::record::{PATH, Record, is_applied_in_part};
 use kagero_apply::manifests::tree::Tree;
