@@ -44,7 +44,7 @@ pub(super) enum Invocation {
     /// Run one node
     #[cfg(target_os = "linux")]
     #[command(after_help = run::EXAMPLES)]
-    Run(Box<run::RunArgs>),
+    Run(Box<run::Run>),
     /// Run a cluster of node processes on this machine, until Ctrl-C
     #[cfg(target_os = "linux")]
     #[command(after_help = dev::EXAMPLES)]
@@ -150,7 +150,7 @@ pub(super) enum SecretAction {
 /// Parses the command line, the `KAGERO_*` variables and the file of `--config`.
 pub(super) fn parse(arguments: Vec<OsString>) -> Result<Invocation, SettingsError> {
     let matches = help::with_groups(Invocation::command()).try_get_matches_from(&arguments)?;
-    let matches = settings::with_file(arguments, matches)?;
+    let matches = settings::with_file(Invocation::command, arguments, matches)?;
     let mut invocation = Invocation::from_arg_matches(&matches)?;
     if let Some((_, matches)) = matches.subcommand() {
         let choice = invocation.choose_cluster(matches);

@@ -30,6 +30,8 @@ mod leftovers;
 mod machine;
 #[cfg(target_os = "linux")]
 mod manifests;
+#[cfg(target_os = "linux")]
+mod mounts;
 mod own_cluster;
 #[cfg(target_os = "linux")]
 pub mod pause;
@@ -58,7 +60,7 @@ use std::future::Future;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, ValueEnum};
+use clap::CommandFactory;
 use futures::future::LocalBoxFuture;
 use invocation::{Invocation, SecretAction};
 use kagero_batch::BatchError;
@@ -67,6 +69,8 @@ use kagero_client::output::{print, print_stderr};
 use kagero_client::secret_source::SecretSource;
 use kagero_io::timers;
 
+pub use kagero_settings::choices::RuntimeChoice;
+
 pub use self::retired::{Cli, Command, SecretCommand};
 pub use crate::offered::cli::{access, client, secret_source};
 
@@ -74,19 +78,6 @@ pub use crate::offered::cli::{access, client, secret_source};
 const EXIT_FAILED: u8 = 1;
 /// Exit code after an invalid command line or configuration.
 const EXIT_USAGE: u8 = 2;
-
-/// Values of `--runtime`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum RuntimeChoice {
-    /// `kagero` if supported, otherwise `docker`; only `dev` and `demo` fall back to `process`
-    Auto,
-    /// Containers run through the Docker Engine API
-    Docker,
-    /// Containers run by Kagero itself, without an engine; requires root
-    Kagero,
-    /// Plain processes of this host, not isolated
-    Process,
-}
 
 /// Parses the command line, runs the command and returns its exit code.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
@@ -111,7 +102,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     };
     match invocation {
         #[cfg(target_os = "linux")]
-        Invocation::Run(arguments) => arguments.execute(),
+        Invocation::Run(run) => run.execute(),
         #[cfg(target_os = "linux")]
         Invocation::Dev(arguments) => run_in_actix(arguments.execute()),
         #[cfg(target_os = "linux")]
@@ -292,7 +283,7 @@ fn exit_code(result: anyhow::Result<()>) -> ExitCode {
 /// The name of a container runtime, as it is written after `--runtime`.
 #[cfg(target_os = "linux")]
 fn runtime_name(runtime: RuntimeChoice) -> String {
-    let value = runtime.to_possible_value();
+    let value = clap::ValueEnum::to_possible_value(&runtime);
     value
         .expect("every runtime has a name")
         .get_name()

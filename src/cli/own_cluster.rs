@@ -5,6 +5,7 @@ use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::print_stderr;
 use kagero_client::roll::Destinations;
 use kagero_client::secret_source::SecretSource;
+use kagero_up::{Managed, cluster_of};
 
 const REMEDY: &str = "name the cluster's secret with --secret FILE";
 
@@ -13,15 +14,22 @@ pub(super) fn secret_of(choice: &ClusterChoice) -> anyhow::Result<(SecretSource,
     if let Some(secret) = &choice.secret {
         return Ok((secret.clone(), None));
     }
-    let (context, _) = choice.chosen_context().context(REMEDY)?.context(REMEDY)?;
-    let (secret, servers) = kagero_up::current_cluster().with_context(|| {
+    let (context, server) = choice.chosen_context().context(REMEDY)?.context(REMEDY)?;
+    let Managed {
+        secret, servers, ..
+    } = cluster_of(Some(&context))?.with_context(|| {
         format!("`kagero up` keeps no secret for the context {context}: {REMEDY}")
     })?;
     print_stderr(format_args!("using the secret in {}", secret.display()));
+    let mut servers: Vec<_> = servers.into_iter().map(|it| it.api).collect();
+    if servers.is_empty() {
+        servers.push(server);
+    }
     Ok((SecretSource::File(secret), Some(servers.join(","))))
 }
 
 /// Empty for a context that `kagero up` has not made.
-pub(super) fn destinations_of(_context: &str) -> anyhow::Result<Destinations> {
-    Ok(Vec::new())
+pub(super) fn destinations_of(context: &str) -> anyhow::Result<Destinations> {
+    let managed = cluster_of(Some(context))?;
+    Ok(managed.map(|it| it.machines).unwrap_or_default())
 }

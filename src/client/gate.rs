@@ -15,7 +15,7 @@ use crate::addresses::ip;
 use crate::client::Client;
 use crate::cluster_choice::{ClusterChoice, explain};
 use crate::output::print;
-use crate::wait::{self, Deadline, Timeout, Unmet};
+use crate::wait::{self, Deadline, Timeout};
 use crate::{duration, status};
 
 /// The end of the command's `--help`.
@@ -84,15 +84,6 @@ pub(crate) async fn wait_for_yes(
     deadline: Deadline,
 ) -> anyhow::Result<()> {
     wait::until(deadline, async || Ok(ask(client, name, stop).await?)).await
-}
-
-/// Repeats a question until the answer is yes.
-pub async fn wait(
-    patience: Duration,
-    mut question: impl AsyncFnMut() -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let condition = async || question().await.map_err(Unmet::passing);
-    wait::until(Deadline::after(patience), condition).await
 }
 
 /// Fails until the restarted node `name` has its place again.

@@ -26,3 +26,4 @@ mod revoke;
 mod streams;
 mod ui;
 mod upgrade;
+mod waiting;

@@ -18,6 +18,7 @@ mod restarts;
 mod service;
 mod settings;
 mod store;
+mod visitors;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -32,7 +33,7 @@ use report::{Finding, Report};
 use tokio::time::timeout;
 
 use super::invocation::Invocation;
-use super::run::RunArgs;
+use super::run::Run;
 use super::run::preview::Preview;
 use super::settings::SettingsError;
 use super::{EXIT_FAILED, EXIT_USAGE};
@@ -68,13 +69,13 @@ pub struct DoctorArgs {
     #[arg(long)]
     ignore_service: bool,
     #[command(flatten)]
-    node: RunArgs,
+    node: Run,
 }
 
 /// Leaves the options of `kagero run` out of the help.
 pub(super) fn hide_node_option(option: Arg) -> Arg {
-    let is_own = ["output", "ignore_service"].contains(&option.get_id().as_str());
-    option.hide(!is_own)
+    let is_own = ["output", "ignore_service", "help"].contains(&option.get_id().as_str());
+    option.hide(!is_own).help_heading(None)
 }
 
 impl DoctorArgs {
@@ -154,6 +155,7 @@ async fn examine(settings: &anyhow::Result<Preview>) -> Vec<(&'static str, Vec<F
             with(node, |node| async { forwarding::check(node) }),
         ),
         ("firewall", with(node, |node| firewall::check(node, known))),
+        ("visitors", with(node, visitors::check)),
         ("ports", with(node, |node| ports::check(node, &peers))),
         ("mtu", with(node, |node| mtu::check(node, &peers))),
         ("clocks", clocks::check(&peers).boxed_local()),

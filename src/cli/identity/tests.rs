@@ -6,16 +6,13 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::*;
-use crate::cli::invocation::{self, Invocation};
+use crate::cli::settings;
 
-fn options(flags: &str) -> RunArgs {
+fn options(flags: &str) -> Run {
     let words = ["kagero", "run"]
         .into_iter()
         .chain(flags.split_whitespace());
-    match invocation::parse(words.map(Into::into).collect()).unwrap() {
-        Invocation::Run(options) => *options,
-        _ => panic!("another command"),
-    }
+    settings::parse_run(words.map(Into::into).collect()).unwrap()
 }
 
 fn machine() -> (TempDir, Host) {

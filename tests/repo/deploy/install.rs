@@ -1,6 +1,6 @@
 //! Runs `install.sh`, the script of `cloud-init.yaml` and `package.sh` with a folder in place of the machine.
 //!
-//! `tests/manual/install` installs the real program on a real Debian.
+//! `tests/manual/installs bare` installs the real program on a real Debian.
 
 #![allow(
     clippy::disallowed_types,
@@ -148,6 +148,19 @@ fn the_findings_of_the_doctor_are_printed_and_do_not_fail_the_installation() {
     assert!(output.contains("kagero 1.0 doctor"), "{output}");
     let output = machine.run("sh new/install.sh --seeds n1 --no-doctor");
     assert!(!output.contains("doctor"), "{output}");
+}
+
+#[test]
+fn a_joined_node_is_noticed_although_the_program_is_not_in_the_path() {
+    let machine = Machine::new();
+    let output = machine.run(
+        "mkdir -p run/systemd/system bin; ln -s /bin/true bin/systemctl
+        PATH=$PWD/bin:/usr/bin:/bin sh new/install.sh --seeds n1",
+    );
+    assert!(
+        output.contains("joined after 1 s:\nkagero 1.0 status"),
+        "{output}"
+    );
 }
 
 #[test]
