@@ -121,6 +121,9 @@ pub(super) enum Invocation {
     },
     /// Print the version, and the commit that the program was built from
     Version,
+    /// Open the way through ssh, and print the login (the `exec` of a kubeconfig that `up` has written)
+    #[command(hide = true)]
+    Tunnel(kagero_client::ssh::TunnelArgs),
     /// Hold a pod's namespaces open (the entry point of its image)
     #[cfg(target_os = "linux")]
     #[command(hide = true)]

@@ -181,6 +181,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
             print(String::from_utf8_lossy(&script));
             ExitCode::SUCCESS
         }
+        Invocation::Tunnel(arguments) => run_in_actix(arguments.execute()),
         Invocation::Version => {
             print(concat!(
                 "kagero ",

@@ -126,54 +126,12 @@ pub fn render(name: &str, server: &str, credentials: &Credentials) -> String {
 #[doc(hidden)]
 pub fn render_with_spares(name: &str, servers: &[&str], credentials: &Credentials) -> String {
     let mut config = empty_config();
-    push_servers(&mut config, name, servers, credentials);
-    yaml::to_text(&config)
-}
-
-/// Like [`render_with_spares`], into a file. It replaces all contexts that an earlier call with this name has written.
-#[doc(hidden)]
-pub fn replace_with_spares(
-    path: &Path,
-    name: &str,
-    servers: &[&str],
-    credentials: &Credentials,
-) -> anyhow::Result<()> {
-    let config = if path.exists() {
-        read(path)?
-    } else {
-        empty_config()
-    };
-    let count = config["clusters"].as_array().map_or(0, Vec::len) + servers.len();
-    let names: Vec<_> = (0..count).map(|index| spare_name(name, index)).collect();
-    let mut config = without_entries(
-        config,
-        &names.iter().map(String::as_str).collect::<Vec<_>>(),
-    );
-    push_servers(&mut config, name, servers, credentials);
-    write(path, &config)
-}
-
-/// The name of the current context, and the `host:port` of each server that [`replace_with_spares`] has written for it.
-#[doc(hidden)]
-pub fn current_servers(path: &Path) -> anyhow::Result<(String, Vec<String>)> {
-    let config = read(path)?;
-    let name = config["current-context"].as_str().unwrap_or_default();
-    let server = |index| {
-        let cluster = find_entry(&config, "clusters", &spare_name(name, index))?;
-        host_and_port(cluster["cluster"]["server"].as_str()?).ok()
-    };
-    let count = config["clusters"].as_array().map_or(0, Vec::len);
-    Ok((name.to_owned(), (0..count).map_while(server).collect()))
-}
-
-fn push_servers(config: &mut Value, name: &str, servers: &[&str], credentials: &Credentials) {
     for (index, server) in servers.iter().enumerate() {
-        push(
-            config,
-            entries_of(&spare_name(name, index), server, credentials),
-        );
+        let entries = entries_of(&spare_name(name, index), server, credentials);
+        push(&mut config, entries);
     }
     config["current-context"] = json!(name);
+    yaml::to_text(&config)
 }
 
 fn spare_name(name: &str, index: usize) -> String {
@@ -469,22 +427,6 @@ mod tests {
         let after_remove = read(&path).unwrap();
         assert_eq!(after_remove["contexts"].as_array().unwrap().len(), 2);
         assert_eq!(after_remove["current-context"], "home");
-    }
-
-    #[test]
-    fn fewer_servers_leave_no_spare_context_behind() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("config");
-        replace_with_spares(&path, "other", &["z:1"], &credentials()).unwrap();
-        for servers in [&["a:1", "b:1", "c:1"][..], &["b:1", "c:1"]] {
-            replace_with_spares(&path, "home", servers, &credentials()).unwrap();
-            let (name, found) = current_servers(&path).unwrap();
-            assert_eq!(
-                (name.as_str(), found.join(" ")),
-                ("home", servers.join(" "))
-            );
-        }
-        assert_eq!(read(&path).unwrap()["users"].as_array().unwrap().len(), 3);
     }
 
     #[test]
