@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use kagero_client::kubeconfig;
 use kagero_client::output::{print, print_stderr};
-use kagero_client::wait::Timeout;
+use kagero_client::wait::{Timeout, UNLIMITED};
 use kagero_env::entropy::Entropy;
 use tokio::time::{Instant, sleep};
 
@@ -145,8 +145,10 @@ async fn serve(
     let progress = Progress::new();
     progress.start_step("starting");
     // The default is for each node that is started later, so that it fits any number of them.
-    let given = timeout.given().map(|_| timeout.deadline());
-    let deadline = || given.unwrap_or_else(|| timeout.deadline());
+    let given = Timeout::<UNLIMITED>::default()
+        .or(timeout.given())
+        .deadline();
+    let deadline = || given.or_after(Duration::from_secs(READY_SECONDS));
     let ready = cluster.wait_until_ready(deadline).await;
     progress.finish();
     let status = ready?;

@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A site without a certificate is left undone: its services run, but browsers warn its visitors.
 pub async fn wait(namespace: &Namespace, objects: &[Value]) -> Outcome {
-    let (deadline, mut outcome) = (namespace.deadline(PATIENCE), Outcome::default());
+    let (deadline, mut outcome) = (namespace.deadline.or_after(PATIENCE), Outcome::default());
     for ingress in objects.iter().filter(|it| it["spec"]["tls"].is_array()) {
         let missing = format!("https://{} has no valid certificate", host(ingress));
         match wait::until(deadline, async || ask(namespace, ingress).await).await {

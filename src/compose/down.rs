@@ -33,7 +33,7 @@ pub async fn execute(
 ) -> anyhow::Result<()> {
     let (with_volumes, deadline) = (arguments.volumes, arguments.timeout.deadline());
     let namespace = options
-        .namespace(cluster.client_for_change(), Some(deadline))
+        .namespace(cluster.client_for_change(), deadline)
         .await?;
     let project = &namespace.project;
     let (client, id) = (&namespace.client, namespace.set_id());

@@ -68,7 +68,7 @@ impl<'a> Helper<'a> {
         step_limit: Duration,
     ) -> anyhow::Result<Value> {
         let began = Instant::now();
-        wait::until(self.namespace.deadline(step_limit), async || {
+        wait::until(self.namespace.deadline.or_after(step_limit), async || {
             let pod = self.namespace.client.get(&self.path).await;
             let pod = pod.with_context(|| format!("{subject}: reading its pod"))?;
             if pod["status"]["containerStatuses"][0]["state"][wanted].is_object() {

@@ -183,7 +183,7 @@ impl Options {
     async fn namespace(
         &self,
         client: impl Future<Output = anyhow::Result<Client>>,
-        deadline: Option<Deadline>,
+        deadline: Deadline,
     ) -> anyhow::Result<Namespace> {
         let project = if let Some(name) = &self.project_name {
             name.clone()
@@ -206,7 +206,7 @@ impl ComposeArgs {
             !options.dry_run || matches!(self.command, Up(_) | Down(_)),
             "only `up` and `down` have --dry-run"
         );
-        let namespace = async || options.namespace(cluster.client(), None).await;
+        let namespace = async || options.namespace(cluster.client(), Deadline::NEVER).await;
         let to_change = async |deadline| {
             options
                 .namespace(cluster.client_for_change(), deadline)
@@ -222,21 +222,20 @@ impl ComposeArgs {
             Logs(it) => async { logs::execute(&namespace().await?, it).await }.boxed_local(),
             Exec(it) => async { exec::execute(&namespace().await?, &it.own).await }.boxed_local(),
             Cp(it) if it.own.is_upload() => {
-                async { cp::execute(&to_change(None).await?, &it.own).await }.boxed_local()
-            }
-            Cp(it) => async { cp::execute(&namespace().await?, &it.own).await }.boxed_local(),
-            Stop(it) => {
-                async { power::stop(&to_change(Some(it.own.deadline())).await?, &it.own).await }
+                async { cp::execute(&to_change(Deadline::NEVER).await?, &it.own).await }
                     .boxed_local()
             }
-            Start(it) => async {
-                power::start(&to_change(Some(it.own.deadline())).await?, &it.own, false).await
+            Cp(it) => async { cp::execute(&namespace().await?, &it.own).await }.boxed_local(),
+            Stop(it) => async { power::stop(&to_change(it.own.deadline()).await?, &it.own).await }
+                .boxed_local(),
+            Start(it) => {
+                async { power::start(&to_change(it.own.deadline()).await?, &it.own, false).await }
+                    .boxed_local()
             }
-            .boxed_local(),
-            Restart(it) => async {
-                power::start(&to_change(Some(it.own.deadline())).await?, &it.own, true).await
+            Restart(it) => {
+                async { power::start(&to_change(it.own.deadline()).await?, &it.own, true).await }
+                    .boxed_local()
             }
-            .boxed_local(),
         };
         verb.await
     }

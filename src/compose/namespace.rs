@@ -1,13 +1,11 @@
 //! [`Namespace`]: where a project runs. Other people's objects may be there too, and the user may have no rights
 //! outside it. So only what has the project's label is ever changed.
 
-use std::time::Duration;
-
 use anyhow::{Context, bail, ensure};
 use futures::future::try_join_all;
 use kagero_apply::SetId;
 use kagero_client::client::{Client, ClientError};
-use kagero_client::wait::{Deadline, Timeout};
+use kagero_client::wait::Deadline;
 use kagero_io::entropy::Entropy;
 use serde_json::Value;
 
@@ -52,12 +50,12 @@ pub struct Namespace {
     pub project: String,
     /// Tells this command's pods from those of others.
     pub command_id: String,
-    /// When all waits of the command end; `None` leaves each its own limit.
-    deadline: Option<Deadline>,
+    /// When all waits of the command end. Without a limit, each has its own.
+    pub deadline: Deadline,
 }
 
 impl Namespace {
-    pub fn new(client: Client, project: &str, deadline: Option<Deadline>) -> anyhow::Result<Self> {
+    pub fn new(client: Client, project: &str, deadline: Deadline) -> anyhow::Result<Self> {
         Ok(Self {
             client,
             name: translate::namespace(project)?,
@@ -65,12 +63,6 @@ impl Namespace {
             command_id: format!("{:x}", u64::from_le_bytes(Entropy::from_system().bytes())),
             deadline,
         })
-    }
-
-    /// The command's deadline, or else that of a step which begins now and may take so long.
-    pub fn deadline(&self, step_limit: Duration) -> Deadline {
-        let of_step = || Timeout::<0>::of(step_limit).deadline();
-        self.deadline.unwrap_or_else(of_step)
     }
 
     pub fn set_id(&self) -> SetId {

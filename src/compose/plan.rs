@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use clap::Args;
 use kagero_client::output::print_stderr;
-use kagero_client::wait::{Deadline, Timeout};
+use kagero_client::wait::{Deadline, Timeout, UNLIMITED};
 use serde_json::Value;
 
 use crate::file::{File, Given, LeaveOut};
@@ -57,8 +57,10 @@ pub struct PlanArgs {
 
 impl PlanArgs {
     /// Only a given `--timeout` is for the whole command. Its default must not count the time of builds and transfers.
-    pub fn deadline(&self) -> Option<Deadline> {
-        self.timeout.given().map(|_| self.timeout.deadline())
+    pub fn deadline(&self) -> Deadline {
+        Timeout::<UNLIMITED>::default()
+            .or(self.timeout.given())
+            .deadline()
     }
 
     fn step_limit(&self) -> Duration {

@@ -1,7 +1,5 @@
 //! `kagero compose stop`, `start` and `restart`.
 
-use std::time::Duration;
-
 use anyhow::Context;
 use clap::Args;
 use kagero_client::client::Patch;
@@ -147,6 +145,6 @@ pub async fn start(
         }
     }
     let objects = Vec::from_iter(&workloads);
-    let mut rollout = Rollout::new(namespace, namespace.deadline(Duration::MAX));
+    let mut rollout = Rollout::new(namespace, namespace.deadline);
     rollout.await_all(&objects).await.map(drop)
 }

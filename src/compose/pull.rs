@@ -69,7 +69,7 @@ pub async fn execute(
         cluster.client_for_change().await?,
         arguments.timeout.deadline(),
     );
-    let namespace = Namespace::new(client, text(&file.config["name"]), Some(deadline))?;
+    let namespace = Namespace::new(client, text(&file.config["name"]), deadline)?;
     let contents = namespace.contents().await?;
     let mut given = Given {
         state: State::read(&contents)?,

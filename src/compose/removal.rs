@@ -18,7 +18,9 @@ pub async fn await_all(
     namespace: &Namespace,
     list: impl AsyncFn() -> Result<Vec<Value>, ClientError>,
 ) -> anyhow::Result<()> {
-    let deadline = namespace.deadline(Duration::from_secs(WAIT_SECONDS));
+    let deadline = namespace
+        .deadline
+        .or_after(Duration::from_secs(WAIT_SECONDS));
     let gone = wait::until(deadline, async || {
         let left: Vec<_> = list().await?.iter().map(shown).collect();
         if left.is_empty() {

@@ -283,7 +283,9 @@ pub async fn roll_out(
     let (project, contents, dormant) = (&plan.project, &plan.contents, &plan.untouched);
     make_way(namespace, plan).await?;
     dormant::unpin_dependencies(namespace, project, dormant, contents).await?;
-    let deadline = namespace.deadline(plan.step_limit.saturating_add(SETTLING_TIME));
+    let deadline = namespace
+        .deadline
+        .or_after(plan.step_limit.saturating_add(SETTLING_TIME));
     let mut rollout = Rollout::new(namespace, deadline);
     let (others, chosen): (Vec<_>, Vec<_>) =
         (project.workloads.iter()).partition(|workload| dormant.contains(&workload.service));
