@@ -30,6 +30,12 @@ pub struct NotifyArgs {
 }
 
 impl NotifyArgs {
+    /// As without any flag but the cluster's.
+    pub fn of(cluster: ClusterChoice) -> Self {
+        let timeout = Timeout::default();
+        Self { timeout, cluster }
+    }
+
     /// Fails unless each receiver has accepted its call.
     pub async fn execute(self) -> anyhow::Result<()> {
         let client = self.cluster.client().await?.with_timeout(ANSWER_TIMEOUT);

@@ -164,8 +164,7 @@ async fn check_outside(home: &Home, wishes: &Wishes) -> anyhow::Result<Outcome> 
         .or(wishes.value("heartbeat"))
         .is_some()
     {
-        let cluster = home.choice();
-        let sent = NotifyArgs { cluster }.execute().await;
+        let sent = NotifyArgs::of(home.choice()).execute().await;
         let remedy = "`kagero notify` sends another one";
         outcome.check("the trial message has not arrived", sent, remedy);
     }

@@ -3,7 +3,6 @@
 //! The machines have a mark until that has been tried, so that any computer's next run goes on with it.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use anyhow::Context;
 use jiff::Timestamp;
@@ -14,7 +13,7 @@ use kagero_client::outcome::Outcome;
 use kagero_client::output::print_stderr;
 use kagero_client::wait::{self, Deadline, not_yet};
 use kagero_records::backup_tasks::Task;
-use kagero_records::backups::{RestoreReport, RestoreRequest};
+use kagero_records::backups::{self, RestoreReport, RestoreRequest};
 use kagero_resource::cache::nodes::{condition, is_ready};
 
 use crate::cluster::{self, PATIENCE};
@@ -22,9 +21,6 @@ use crate::install;
 use crate::prepare::Target;
 use crate::settings::INIT;
 use crate::volumes::Claims;
-
-/// New machines must first pull the images.
-const PODS_PATIENCE: Duration = Duration::from_secs(10 * 60);
 
 /// `nodes` are those of `targets`. Returns when the volumes' pods run, or with what has not come back.
 pub async fn finish(
@@ -44,9 +40,34 @@ pub async fn finish(
     Box::pin(wait_for_missing_folders(client, targets, nodes, deadline)).await?;
     let task = Task::Restore(RestoreRequest::default());
     let report = Box::pin(tasks::run(client, task, deadline)).await;
-    let report: RestoreReport = serde_json::from_value(report.context("restoring the volumes")?)?;
-    let pods_deadline = deadline.or_after(PODS_PATIENCE);
-    let outcome = Box::pin(restored::outcome(client, &report, pods_deadline)).await;
+    let mut report: RestoreReport =
+        serde_json::from_value(report.context("restoring the volumes")?)?;
+    // An earlier run may have filled some, and was cut off before their pods ran.
+    let claims = wait::until(deadline.or_after(PATIENCE), async || {
+        Ok(Claims::read(client).await?)
+    })
+    .await?;
+    report
+        .restored
+        .extend(claims.folders_counted_on().map(|it| backups::Outcome {
+            object: format!("persistentvolumeclaims {}", it.claim),
+            note: String::new(),
+        }));
+    let mut outcome = Outcome::default();
+    let remedy = format!(
+        "Mend that, and run `kagero backup restore --from {}`",
+        report.snapshot
+    );
+    for failure in std::mem::take(&mut report.failed) {
+        outcome.undone(
+            format!("{} is not restored", failure.object),
+            failure.note,
+            &remedy,
+        );
+    }
+    if outcome.is_done() {
+        outcome = Box::pin(restored::outcome(client, &report, deadline)).await;
+    }
     for Target { machine, step, .. } in targets {
         step.is_restoring = false;
         install::rewrite(machine, step).await?;
