@@ -30,6 +30,7 @@ use super::kubeconfig::profile::Profile;
 use super::kubeconfig::{self};
 use super::output::print_stderr;
 use super::secret_source::SecretSource;
+use super::ssh;
 use super::status;
 
 pub use super::retired::ApiChoice;
@@ -337,11 +338,17 @@ pub(crate) fn is_flag(matches: &ArgMatches, id: &str) -> bool {
 }
 
 /// A client with all rights, which begins with the node at `address`.
-pub(crate) fn administrator_client(
+fn administrator_client(secret: &ClusterSecret, address: &str) -> anyhow::Result<Client> {
+    administrator_client_among(&ssh::servers_with(secret)?, secret, address)
+}
+
+/// The same, where some `servers` need ssh.
+pub(crate) fn administrator_client_among(
+    servers: &[ssh::Server],
     secret: &ClusterSecret,
     address: &str,
 ) -> anyhow::Result<Client> {
-    let network = Credentials::administrator(secret)?.network(address)?;
+    let network = ssh::network(servers, &Credentials::administrator(secret)?)?;
     let network = Advised::on(network, io::ErrorKind::InvalidData, WRONG_SECRET_ADVICE);
     Ok(Client::new(network, address).with_failover(Hints::default()))
 }

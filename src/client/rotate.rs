@@ -21,7 +21,6 @@ use kagero_apply::sealed::SEALED_WITH_LABEL;
 use kagero_io::clock::SystemClock;
 use kagero_io::entropy::Entropy;
 use kagero_io::network::Network;
-use kagero_io::tcp::Tcp;
 use kagero_io::tls::{ServerNames, TlsNetwork};
 use kagero_protocol::dial::{RECONNECT_INTERVAL, dial_any_role};
 use kagero_protocol::registration::read_registration;
@@ -34,10 +33,11 @@ use tokio::time::timeout;
 use super::access::API_ADDRESS_DEFAULT;
 use super::backup::LIST_PATH;
 use super::client::Client;
-use super::cluster_choice::{ClusterChoice, administrator_client, name_cluster};
+use super::cluster_choice::{ClusterChoice, administrator_client_among, name_cluster};
 use super::secret_source::{SecretSource, SecretStore};
 use super::status::items;
 use crate::output::print_stderr;
+use crate::ssh;
 use crate::wait::{Deadline, Timeout, UNLIMITED, Unmet, Wait, not_yet};
 
 pub use super::retired::RotateArgs;
@@ -197,23 +197,26 @@ impl Rotation<'_> {
     pub async fn run(&self) -> anyhow::Result<()> {
         let store = self.store;
         let (secret, stored_text) = store.read_with_text().await?;
+        let servers = ssh::servers_with(&secret)?;
+        let peers = Box::pin(ssh::to_peers(&servers)).await?;
         // During a rotation, the store holds two secrets: the new one, then the old one.
         let (new_text, checks) = match (&secret.split()[..], self.finish) {
             // Otherwise the secret without its mark would be taken for a new one, although it may have leaked.
             (_, false) if stored_text.starts_with(BYTE_ORDER_MARK) => bail!(
                 "{store} begins with a byte order mark. Remove it first, as deploy/docs/guides/secret.md describes"
             ),
-            ([new, old], _) => (None, SecretChecks::new(old, new)?),
+            ([new, old], _) => (None, SecretChecks::new(old, new, &peers)?),
             ([_], true) => bail!("{store} has only one secret, so there is none to remove"),
             ([old], false) => {
                 let text = ClusterSecret::generate(Entropy::from_system().bytes());
                 let new = ClusterSecret::parse(&text).context("making a secret")?;
                 let both = format!("{text}\n{}\n", stored_text.trim());
-                (Some(both), SecretChecks::new(old, &new)?)
+                (Some(both), SecretChecks::new(old, &new, &peers)?)
             }
             _ => bail!("{store} has no secret"),
         };
-        let client_with = |check: &SecretCheck| administrator_client(&check.secret, self.api);
+        let client_with =
+            |check: &SecretCheck| administrator_client_among(&servers, &check.secret, self.api);
         let (old_client, new_client) = (client_with(&checks.old)?, client_with(&checks.new)?);
         // The secret that stays valid during this command comes first, so that its client learns the other members.
         let clients = if self.finish {
@@ -337,11 +340,15 @@ impl Rotation<'_> {
 }
 
 impl SecretChecks {
-    fn new(old: &ClusterSecret, new: &ClusterSecret) -> anyhow::Result<Self> {
+    fn new(
+        old: &ClusterSecret,
+        new: &ClusterSecret,
+        peers: &Rc<dyn Network>,
+    ) -> anyhow::Result<Self> {
         Ok(Self {
-            old: SecretCheck::new(old)?,
-            new: SecretCheck::new(new)?,
-            only_new: SecretCheck::exclusive(new)?,
+            old: SecretCheck::new(old, peers)?,
+            new: SecretCheck::new(new, peers)?,
+            only_new: SecretCheck::exclusive(new, peers)?,
         })
     }
 
@@ -371,18 +378,18 @@ impl SecretChecks {
 }
 
 impl SecretCheck {
-    fn new(secret: &ClusterSecret) -> anyhow::Result<Self> {
+    fn new(secret: &ClusterSecret, peers: &Rc<dyn Network>) -> anyhow::Result<Self> {
         Ok(Self {
             secret: secret.clone(),
-            network: Rc::new(tls_network(secret)?),
+            network: Rc::new(tls_network(secret, peers)?),
         })
     }
 
     /// A check that fails if the node also trusts a second secret.
-    fn exclusive(secret: &ClusterSecret) -> anyhow::Result<Self> {
+    fn exclusive(secret: &ClusterSecret, peers: &Rc<dyn Network>) -> anyhow::Result<Self> {
         Ok(Self {
             secret: secret.clone(),
-            network: Rc::new(tls_network(secret)?.refusing_peers_with_two_secrets()),
+            network: Rc::new(tls_network(secret, peers)?.refusing_peers_with_two_secrets()),
         })
     }
 
@@ -438,10 +445,10 @@ async fn await_former_key(
 }
 
 /// A network that uses TLS, with the same kind of certificates as a node that has `secret`.
-fn tls_network(secret: &ClusterSecret) -> anyhow::Result<TlsNetwork> {
+fn tls_network(secret: &ClusterSecret, peers: &Rc<dyn Network>) -> anyhow::Result<TlsNetwork> {
     let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
     let names = ServerNames::default();
-    TlsNetwork::new(Rc::new(Tcp), secret, names, clock, entropy).context("making certificates")
+    TlsNetwork::new(peers.clone(), secret, names, clock, entropy).context("making certificates")
 }
 
 /// Prints how the changed secret gets to the nodes.
@@ -488,6 +495,10 @@ mod tests {
 
     use super::*;
 
+    fn tcp() -> Rc<dyn Network> {
+        Rc::new(kagero_io::tcp::Tcp)
+    }
+
     fn identity() -> Identity {
         Identity {
             id: PeerId(1),
@@ -505,7 +516,7 @@ mod tests {
 
     /// Starts a fake node that accepts `secret`, on a port of this machine. The node answers until its task is aborted.
     async fn start_node(secret: &ClusterSecret) -> (String, tokio::task::JoinHandle<()>) {
-        let check = SecretCheck::new(secret).unwrap();
+        let check = SecretCheck::new(secret, &tcp()).unwrap();
         let mut listener = check.network.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let server = tokio::task::spawn_local(async move {
@@ -531,7 +542,7 @@ mod tests {
     async fn handshakes_show_which_secrets_a_node_accepts() {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let parse = |text: &str| ClusterSecret::parse(text).unwrap();
-        let checks = SecretChecks::new(&parse(&old), &parse(&new)).unwrap();
+        let checks = SecretChecks::new(&parse(&old), &parse(&new), &tcp()).unwrap();
         for (secret_text, accepted) in [
             (old.clone(), AcceptedSecrets::Old),
             (format!("{new}\n{old}"), AcceptedSecrets::Both),
@@ -565,7 +576,7 @@ mod tests {
         let parse = |text: &str| ClusterSecret::parse(text).unwrap();
         // `unknown` takes the place of the old secret in the checks. So each handshake for the old secret fails, as if
         // a machine in the network's path had broken it.
-        let checks = SecretChecks::new(&parse(&unknown), &parse(&new)).unwrap();
+        let checks = SecretChecks::new(&parse(&unknown), &parse(&new), &tcp()).unwrap();
         let (address, server) = start_node(&parse(&format!("{new}\n{old}"))).await;
         let dialled_node = Contact {
             address,

@@ -12,20 +12,27 @@ pub(crate) mod ticket;
 mod tunnel;
 pub(crate) mod ways;
 
+use std::net::SocketAddr;
 use std::rc::Rc;
 
 use anyhow::{Context, ensure};
 use connection::{Connection, Manner};
 use kagero_io::network::Network;
+use kagero_trust::ClusterSecret;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 pub use tunnel::TunnelArgs;
 use ways::Ways;
 
+use crate::addresses::ip;
 use crate::client::Client;
 use crate::client::transport::Transport;
 use crate::credentials::Credentials;
+use crate::kubeconfig::install;
+use crate::output::print_stderr;
 
+/// That of every node that `kagero up` manages.
+const PEER_PORT: u16 = 7443;
 const NO_SSH: &str = "cannot start `ssh`: install OpenSSH's client";
 
 /// One machine's API, and how this computer reaches it.
@@ -71,6 +78,29 @@ impl Server {
 /// with `ssh` when it has to, but asks the user nothing: [`Server::open`] does that.
 pub fn network(servers: &[Server], credentials: &Credentials) -> anyhow::Result<Rc<dyn Network>> {
     Transport::through(Ways::new(servers)?, credentials).network(None)
+}
+
+/// The servers of the cluster with this secret, if this computer reaches it through `ssh`; otherwise none.
+pub(crate) fn servers_with(secret: &ClusterSecret) -> anyhow::Result<Vec<Server>> {
+    Ok(install::servers_with(&Credentials::administrator(secret)?))
+}
+
+/// A network without TLS that reaches the port between nodes on each of these servers as it reaches the API.
+pub(crate) async fn to_peers(servers: &[Server]) -> anyhow::Result<Rc<dyn Network>> {
+    let peer = |server: &Server| {
+        Some(Server {
+            api: SocketAddr::new(ip(&server.api)?, PEER_PORT).to_string(),
+            ssh: Some(server.ssh.clone()?),
+        })
+    };
+    let peers: Vec<_> = servers.iter().filter_map(peer).collect();
+    for peer in &peers {
+        // The caller decides whether it can do without that machine.
+        if let Err(error) = peer.open().await {
+            print_stderr(format_args!("warning: {error:#}"));
+        }
+    }
+    Ok(Rc::new(Ways::new(&peers)?))
 }
 
 /// Where the user's configuration sends `ssh`.

@@ -136,6 +136,23 @@ pub(crate) fn ticket_of(settings: &Value) -> Option<PathBuf> {
     text(&extension["extension"]["file"]).map(PathBuf::from)
 }
 
+/// The servers of the cluster with this secret, if a context of kubectl's reaches it through `ssh`. A command with a
+/// secret needs no kubeconfig, so faults of those files do not count.
+pub(crate) fn servers_with(credentials: &Credentials) -> Vec<Server> {
+    const END: &str = "-----END CERTIFICATE-----";
+    let is_ours = |ticket: &Ticket| {
+        let mut roots = credentials.authorities.split_inclusive(END).map(str::trim);
+        roots.any(|root| !root.is_empty() && ticket.authorities.contains(root))
+    };
+    let configs = default_paths()
+        .into_iter()
+        .filter_map(|path| read(&path).ok());
+    let clusters = configs.flat_map(|config| elements(&config["clusters"]).to_vec());
+    let paths = clusters.filter_map(|entry| ticket_of(&entry["cluster"]));
+    let mut tickets = paths.filter_map(|path| Ticket::load(&path).ok());
+    tickets.find(is_ours).map_or_else(Vec::new, |it| it.servers)
+}
+
 /// Gives the ticket's proxy to each cluster entry that names the ticket's file, also where the user has copied it to.
 pub(crate) fn update_proxy(ticket_path: &Path, ticket: &Ticket) -> anyhow::Result<()> {
     for path in default_paths().iter().chain([&ticket.kubeconfig]) {

@@ -5,9 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use kagero_io::network::{BoxStream, Network};
+use kagero_io::network::{BoxStream, Listener, Network};
 use kagero_io::tcp::Tcp;
 use tokio::time::timeout;
 
@@ -60,13 +61,6 @@ impl Ways {
     fn connection(&self, address: &str) -> Option<&Rc<Connection>> {
         let way = self.0.iter().find(|way| way.server.api == address)?;
         way.connection.as_ref()
-    }
-
-    pub(crate) async fn connect(&self, address: &str) -> io::Result<BoxStream> {
-        match self.connection(address) {
-            Some(connection) => Ok(Box::new(connection.connect().await?)),
-            None => Tcp.connect(address).await,
-        }
     }
 
     /// The true cause of an error in the first exchange on a stream: `ssh` passes a refusal on as the stream's end.
@@ -135,6 +129,20 @@ impl Ways {
             }
         }
         found
+    }
+}
+
+#[async_trait(?Send)]
+impl Network for Ways {
+    async fn listen(&self, _address: &str) -> io::Result<Box<dyn Listener>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    async fn connect(&self, address: &str) -> io::Result<BoxStream> {
+        match self.connection(address) {
+            Some(connection) => Ok(Box::new(connection.connect().await?)),
+            None => Tcp.connect(address).await,
+        }
     }
 }
 

@@ -96,6 +96,13 @@ kagero gate n3 --timeout 60s
 # shellcheck disable=SC2016 # `roll` sets it
 kagero roll 'ssh $SSH systemctl restart kagero'
 
+step 'commands that take the secret'
+secret=$home/.config/kagero/default/secret
+says n3 kagero status --secret "$secret" --server 10.0.0.2
+refused 'n1, n2, n3' kagero secret rotate --timeout 5s
+for n in 1 2 3; do ssh "root@10.0.0.$n" 'cat >/etc/kagero/secret' <"$secret"; done
+kagero secret rotate --timeout 90s
+
 step 'the first node is down, and then its machine'
 on 1 systemctl stop kagero
 within 60 laptop kubectl get namespace site
