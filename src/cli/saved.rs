@@ -53,7 +53,7 @@ pub(super) async fn execute(node: Run) -> anyhow::Result<()> {
     let url = node.snapshots.as_deref();
     let url = url.context("the setting `snapshots` is missing: it names the store to read")?;
     let bucket = Rc::new(Bucket::open(url).with_context(|| format!("--snapshots {url}"))?);
-    let secret = match node.secret_source()? {
+    let secret = match node.secret_source() {
         Some(source) => Some(source.open()?.read().await?),
         None => None,
     };
@@ -76,9 +76,20 @@ fn with_secret(
     };
     // A sealed store takes the secret from its network.
     let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
-    let network = TlsNetwork::new(Rc::new(Tcp), secret, ServerNames::default(), clock, entropy.clone());
+    let network = TlsNetwork::new(
+        Rc::new(Tcp),
+        secret,
+        ServerNames::default(),
+        clock,
+        entropy.clone(),
+    );
     let network: Rc<dyn Network> = Rc::new(network.context("making certificates")?);
-    Ok(Rc::new(SealedObjects::new(bucket, network, entropy, accepts_unencrypted)))
+    Ok(Rc::new(SealedObjects::new(
+        bucket,
+        network,
+        entropy,
+        accepts_unencrypted,
+    )))
 }
 
 async fn describe(
@@ -87,13 +98,17 @@ async fn describe(
     secret: Option<&ClusterSecret>,
 ) -> anyhow::Result<Backup> {
     for skipped in &snapshot.skipped {
-        print_stderr(format_args!("warning: a newer snapshot cannot be read: {skipped}"));
+        print_stderr(format_args!(
+            "warning: a newer snapshot cannot be read: {skipped}"
+        ));
     }
     let view = snapshot.store.view();
     let nodes = registered_nodes(&view).map(|(node, _, contact)| Node {
         name: contact.name,
         address: contact.address,
-        public_addresses: addresses_of(&node, "ExternalIP").map(str::to_owned).collect(),
+        public_addresses: addresses_of(&node, "ExternalIP")
+            .map(str::to_owned)
+            .collect(),
         is_worker: contact.token.is_some(),
     });
     let mut backup = Backup {
@@ -113,7 +128,9 @@ async fn describe(
         match open_value(&sealed_path(&name), &sealed.0, &keys) {
             Ok(value) => drop(settings.insert(name, String::from_utf8(value)?)),
             Err(error) => {
-                print_stderr(format_args!("warning: the setting `{name}` is left out: {error}"));
+                print_stderr(format_args!(
+                    "warning: the setting `{name}` is left out: {error}"
+                ));
                 backup.unreadable.push(name);
             }
         }

@@ -3,6 +3,7 @@
 //! The kubeconfig file is replaced atomically, and only its owner can read it (mode 0600). Entries of other clusters
 //! are kept.
 
+pub(crate) mod install;
 pub(crate) mod profile;
 
 use std::fs;
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 
 use super::credentials::Credentials;
 use super::{text_file, yaml};
+pub use install::{Contexts, Current, current_name, install, servers_of};
 use profile::Profile;
 
 /// The keys of a kubeconfig whose values are lists of named entries.
@@ -124,51 +126,12 @@ pub fn render(name: &str, server: &str, credentials: &Credentials) -> String {
 #[doc(hidden)]
 pub fn render_with_spares(name: &str, servers: &[&str], credentials: &Credentials) -> String {
     let mut config = empty_config();
-    push_servers(&mut config, name, servers, credentials);
-    yaml::to_text(&config)
-}
-
-/// Like [`render_with_spares`], into a file. It replaces all contexts that an earlier call with this name has written.
-#[doc(hidden)]
-pub fn replace_with_spares(
-    path: &Path,
-    name: &str,
-    servers: &[&str],
-    credentials: &Credentials,
-) -> anyhow::Result<()> {
-    let config = if path.exists() {
-        read(path)?
-    } else {
-        empty_config()
-    };
-    let count = config["clusters"].as_array().map_or(0, Vec::len) + servers.len();
-    let names: Vec<_> = (0..count).map(|index| spare_name(name, index)).collect();
-    let mut config = without_entries(
-        config,
-        &names.iter().map(String::as_str).collect::<Vec<_>>(),
-    );
-    push_servers(&mut config, name, servers, credentials);
-    write(path, &config)
-}
-
-/// The name of the current context, and the `host:port` of each server that [`replace_with_spares`] has written for it.
-#[doc(hidden)]
-pub fn current_servers(path: &Path) -> anyhow::Result<(String, Vec<String>)> {
-    let config = read(path)?;
-    let name = config["current-context"].as_str().unwrap_or_default();
-    let server = |index| {
-        let cluster = find_entry(&config, "clusters", &spare_name(name, index))?;
-        host_and_port(cluster["cluster"]["server"].as_str()?).ok()
-    };
-    let count = config["clusters"].as_array().map_or(0, Vec::len);
-    Ok((name.to_owned(), (0..count).map_while(server).collect()))
-}
-
-fn push_servers(config: &mut Value, name: &str, servers: &[&str], credentials: &Credentials) {
     for (index, server) in servers.iter().enumerate() {
-        push_entries(config, &spare_name(name, index), server, credentials);
+        let entries = entries_of(&spare_name(name, index), server, credentials);
+        push(&mut config, entries);
     }
     config["current-context"] = json!(name);
+    yaml::to_text(&config)
 }
 
 fn spare_name(name: &str, index: usize) -> String {
@@ -178,8 +141,8 @@ fn spare_name(name: &str, index: usize) -> String {
     }
 }
 
-/// Adds a cluster, a user and a context, all three with the name `name`.
-fn push_entries(config: &mut Value, name: &str, server: &str, credentials: &Credentials) {
+/// A cluster, a context and a user, all three with the name `name`.
+fn entries_of(name: &str, server: &str, credentials: &Credentials) -> [Value; 3] {
     let to_base64 = |text: &str| json!(STANDARD.encode(text));
     let mut cluster = json!({
         "server": url(server),
@@ -193,11 +156,14 @@ fn push_entries(config: &mut Value, name: &str, server: &str, credentials: &Cred
         user["client-certificate-data"] = to_base64(certificate);
         user["client-key-data"] = to_base64(key);
     }
-    let new_entries = [
+    [
         json!({"name": name, "cluster": cluster}),
         json!({"name": name, "context": {"cluster": name, "user": name, "namespace": "default"}}),
         json!({"name": name, "user": user}),
-    ];
+    ]
+}
+
+fn push(config: &mut Value, new_entries: [Value; 3]) {
     for (list, entry) in ENTRY_LISTS.iter().zip(new_entries) {
         if let Value::Array(entries) = &mut config[list] {
             entries.push(entry);
@@ -219,7 +185,7 @@ pub fn add(
         empty_config()
     };
     for (name, server) in entries {
-        push_entries(&mut config, name, server, credentials);
+        push(&mut config, entries_of(name, server, credentials));
     }
     let previous_context = std::mem::replace(&mut config["current-context"], json!(names.first()));
     let parents = path.ancestors().skip(1);
@@ -461,22 +427,6 @@ mod tests {
         let after_remove = read(&path).unwrap();
         assert_eq!(after_remove["contexts"].as_array().unwrap().len(), 2);
         assert_eq!(after_remove["current-context"], "home");
-    }
-
-    #[test]
-    fn fewer_servers_leave_no_spare_context_behind() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("config");
-        replace_with_spares(&path, "other", &["z:1"], &credentials()).unwrap();
-        for servers in [&["a:1", "b:1", "c:1"][..], &["b:1", "c:1"]] {
-            replace_with_spares(&path, "home", servers, &credentials()).unwrap();
-            let (name, found) = current_servers(&path).unwrap();
-            assert_eq!(
-                (name.as_str(), found.join(" ")),
-                ("home", servers.join(" "))
-            );
-        }
-        assert_eq!(read(&path).unwrap()["users"].as_array().unwrap().len(), 3);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use anyhow::{Context, bail, ensure};
 use futures::future::try_join_all;
 use kagero_apply::SetId;
 use kagero_client::client::{Client, ClientError};
+use kagero_client::wait::Deadline;
 use kagero_io::entropy::Entropy;
 use serde_json::Value;
 
@@ -49,15 +50,18 @@ pub struct Namespace {
     pub project: String,
     /// Tells this command's pods from those of others.
     pub command_id: String,
+    /// When all waits of the command end. Without a limit, each has its own.
+    pub deadline: Deadline,
 }
 
 impl Namespace {
-    pub fn new(client: Client, project: &str) -> anyhow::Result<Self> {
+    pub fn new(client: Client, project: &str, deadline: Deadline) -> anyhow::Result<Self> {
         Ok(Self {
             client,
             name: translate::namespace(project)?,
             project: project.to_owned(),
             command_id: format!("{:x}", u64::from_le_bytes(Entropy::from_system().bytes())),
+            deadline,
         })
     }
 

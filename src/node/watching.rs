@@ -68,6 +68,11 @@ pub(super) fn start(
         cluster: actors.store_service.clone().recipient(),
         machines: actors.machines.clone().recipient(),
         vitals,
+        settings: watchman::settings::report(
+            &actors.wiring.settings,
+            env.network.is_worker(),
+            env.clock.wall_time(),
+        ),
         pod_security: options.pod_security,
         submit: actors.store_service.clone().recipient(),
         receivers: watching.receivers,

@@ -16,15 +16,15 @@ use kagero_resource::validate::tenant::{MEMORY_BYTES_MIN, NESTED_MAX, image_erro
 use serde_json::{Map, Value, json};
 
 use crate::add_ons;
+use crate::plan::roles_of;
 use crate::plan::{CONFIG, Plan};
 use crate::record::{Member, SECRET};
 use crate::resolve::{PLAN_BYTES_MAX, parse_store};
-use crate::scope::Scope;
 use crate::template::{MEMBERS_MAX, member_name};
 
 #[derive(Args, Debug, Default)]
 pub struct Options {
-    /// Pods of the control plane, 1 or 3 [default: 3 if the host has three machines, otherwise 1]
+    /// Pods of the control plane, 1 or 3; a tenant can grow, but not shrink [default: 3 if the host has three machines, otherwise 1]
     #[arg(long, value_name = "N", value_parser = parse_members)]
     members: Option<usize>,
     /// Memory limit of each member; the tenant's state may take a twelfth of it [default: 1Gi]
@@ -174,7 +174,7 @@ fn parse_settings(text: &str) -> Result<Map<String, Value>, String> {
         return Err("expected 'KEY: VALUE', with a space after the colon".into());
     };
     for (key, value) in &settings {
-        if Scope::of(key) == Some(Scope::Fixed) {
+        if roles_of(key).is_none() {
             return Err(format!("`{key}` cannot be chosen for members in pods"));
         }
         if ["snapshots", "manifests"].contains(&key.as_str()) && !value.is_null() {

@@ -29,8 +29,15 @@ fn a_difference_is_told_and_what_all_members_have_is_saved_and_outlives_the_secr
     let [old, new] = [(); 2].map(|()| machines.kagero(&["secret"]).1);
     write_private(&secret, &old);
     fs::create_dir(&store).unwrap();
-    let (secret_path, url) = (secret.to_str().unwrap(), format!("file://{}", store.display()));
-    fs::write(&config, format!("secret: {secret_path}\nsnapshots: {url}\n")).unwrap();
+    let (secret_path, url) = (
+        secret.to_str().unwrap(),
+        format!("file://{}", store.display()),
+    );
+    fs::write(
+        &config,
+        format!("secret: {secret_path}\nsnapshots: {url}\n"),
+    )
+    .unwrap();
     let config = config.to_str().unwrap();
     let saved = |machines: &Machines| {
         let (code, output, errors) = machines.kagero(&["saved", "--config", config]);
@@ -39,7 +46,15 @@ fn a_difference_is_told_and_what_all_members_have_is_saved_and_outlives_the_secr
     };
     let causes = |machines: &Machines| {
         let server = format!("https://{}", machines.get("n1").api);
-        let status = ["status", "-o", "json", "--secret", secret_path, "--server", &server];
+        let status = [
+            "status",
+            "-o",
+            "json",
+            "--secret",
+            secret_path,
+            "--server",
+            &server,
+        ];
         let output = machines.kagero(&status).1;
         assert!(!output.contains("s3cr3t"), "{output}");
         let status: Value = serde_json::from_str(&output).unwrap_or_default();
@@ -50,17 +65,40 @@ fn a_difference_is_told_and_what_all_members_have_is_saved_and_outlives_the_secr
         about_settings.map(cause).collect::<Value>()
     };
     let start = |machines: &mut Machines, number: usize, own: &[&str]| {
-        let flags = ["--config", config, "--snapshot-interval", "1s", "--notify", URL];
-        machines.start(&format!("n{number}"), &seeds[number - 1], &[&flags, own].concat());
+        let flags = [
+            "--config",
+            config,
+            "--snapshot-interval",
+            "1s",
+            "--notify",
+            URL,
+        ];
+        machines.start(
+            &format!("n{number}"),
+            &seeds[number - 1],
+            &[&flags, own].concat(),
+        );
     };
     assert_eq!(saved(&machines), Value::Null);
     assert_eq!(fs::read_dir(&store).unwrap().count(), 0, "it only reads");
 
-    start(&mut machines, 1, &["--pod-security", "restricted", "--notify-after", "3m"]);
-    start(&mut machines, 2, &["--pod-security", "restricted", "--notify-after", "180s"]);
+    start(
+        &mut machines,
+        1,
+        &["--pod-security", "restricted", "--notify-after", "3m"],
+    );
+    start(
+        &mut machines,
+        2,
+        &["--pod-security", "restricted", "--notify-after", "180s"],
+    );
     let backup = until("the saved settings", FORMATION_TIMEOUT, || {
         let backup = saved(&machines);
-        expect(backup["settings"].is_object() && backup["nodes"][1].is_object(), &backup).map(|()| backup)
+        expect(
+            backup["settings"].is_object() && backup["nodes"][1].is_object(),
+            &backup,
+        )
+        .map(|()| backup)
     });
     assert_eq!(backup["settings"]["pod-security"], "restricted");
     assert_eq!(backup["settings"]["notify"], URL);
@@ -68,10 +106,18 @@ fn a_difference_is_told_and_what_all_members_have_is_saved_and_outlives_the_secr
     assert_eq!(backup["nodes"][1]["address"], *seeds[1]);
 
     machines.stop("n2");
-    start(&mut machines, 2, &["--notify-after", "180s", "--service-cidr", "10.44.0.0/16"]);
+    start(
+        &mut machines,
+        2,
+        &["--notify-after", "180s", "--service-cidr", "10.44.0.0/16"],
+    );
     until("both differences", FORMATION_TIMEOUT, || {
         let causes = causes(&machines);
-        let differs = json!(["SettingDiffers", "pod-security", "n1 has `restricted`; n2 has `baseline`"]);
+        let differs = json!([
+            "SettingDiffers",
+            "pod-security",
+            "n1 has `restricted`; n2 has `baseline`"
+        ]);
         let is_told = causes[0][0] == "SettingCannotChange" && causes[1] == differs;
         expect(is_told && causes[2].is_null(), &causes)
     });
@@ -79,7 +125,13 @@ fn a_difference_is_told_and_what_all_members_have_is_saved_and_outlives_the_secr
     let only_new = machines.file("all", "new");
     write_private(&only_new, &new);
     write_private(&secret, &format!("{new}{old}"));
-    let with_new = ["saved", "--config", config, "--secret", only_new.to_str().unwrap()];
+    let with_new = [
+        "saved",
+        "--config",
+        config,
+        "--secret",
+        only_new.to_str().unwrap(),
+    ];
     let backup = until("a snapshot of the new secret", FORMATION_TIMEOUT, || {
         let (_, output, errors) = machines.kagero(&with_new);
         serde_json::from_str::<Value>(&output).map_err(|_| errors)

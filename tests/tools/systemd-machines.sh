@@ -3,6 +3,7 @@
 #
 # Source it with the script's arguments, in the checkout. It starts the script again in namespaces of its own, so all
 # processes, mounts and devices end with it. That side is 10.0.0.254, and works in the folder $work.
+# A script that is not directly in tests/manual names its path in $entry.
 debian=${KAGERO_SYSTEMD_DEBIAN:-/var/tmp/kagero-systemd-sudo-debian}
 
 fail() {
@@ -42,7 +43,7 @@ if [ -z "${INSIDE:-}" ]; then
     --include=systemd,systemd-sysv,dbus,openssh-server,sudo,busybox-static bookworm "$debian" http://deb.debian.org/debian
   work=$(mktemp -d /var/tmp/kagero-machines-XXXX)
   trap 'within 30 remove_cgroups "*"; rm -rf --one-file-system "$work"' EXIT
-  INSIDE=$work unshare --mount --pid --net --mount-proc --fork --kill-child "tests/manual/${0##*/}" "$@"
+  INSIDE=$work unshare --mount --pid --net --mount-proc --fork --kill-child "${entry:-tests/manual/${0##*/}}" "$@"
   exit
 fi
 
@@ -69,6 +70,7 @@ step() { echo "$SECONDS s: $*"; }
 
 # Boots the empty machine nNUMBER at 10.0.0.NUMBER. It cannot change the kernel's settings, except those of its own network.
 # A second argument is another host name. If the folder $work/backups exists, the machine has it as /backups.
+# Its /var/lib is memory, so that its node does not find this computer's disk too full.
 boot() {
   local root=$work/n$1
   cp -a "$debian" "$root" && echo "${2:-n$1}" >"$root/etc/hostname" && install -D -m 0600 "$work/key.pub" "$root/root/.ssh/authorized_keys"
@@ -84,6 +86,7 @@ boot() {
     # shellcheck disable=SC2016 # the machine's shell expands it
     exec nsenter --net="/run/netns/n$1" unshare --mount --pid --uts --ipc --cgroup --kill-child bash -ec '
       mount --bind $0 $0; cd $0
+      mv var/lib var/first; mkdir var/lib; mount -t tmpfs -o mode=755,size=4g tmpfs var/lib; cp -a var/first/. var/lib
       if [ -d ../backups ]; then mkdir backups; mount --bind ../backups backups; fi
       mount -t proc proc proc; mount --bind proc/sys/net proc/sys/net; mount --rbind proc/sys proc/sys; mount -o remount,bind,ro proc/sys
       mount -t sysfs -o ro sysfs sys; mount -t tmpfs -o mode=755 tmpfs sys/fs/cgroup

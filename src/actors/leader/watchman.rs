@@ -1,11 +1,12 @@
 //! [`Watchman`] keeps the list of problems while this node leads, and answers the questions about it.
 //!
 //! The list is in the leader's memory alone, so it causes no write, and is there while the state is full. The other
-//! members ask the leader for it. The decisions are in `kagero_problems`.
+//! members ask the leader for it. The decisions are in `kagero_problems`. Each round also reviews the nodes' [`settings`].
 
 mod gathering;
 mod notifying;
 mod polling;
+pub mod settings;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -28,8 +29,10 @@ use kagero_protocol::inquiry::{AskLeader, Inquiry, InquiryError, inquire};
 use kagero_protocol::messages::{DescribeCluster, Submit};
 use kagero_raft::{ClusterId, Term};
 use kagero_records::problems::Severity;
+use kagero_records::settings::Report;
 use kagero_records::vitals::Vitals;
 use kagero_resource::Status;
+use kagero_trust::ClusterSecret;
 pub use notifying::{Notify, Receivers};
 use prometheus::{IntGaugeVec, Opts, Registry};
 use serde::Serialize;
@@ -38,6 +41,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::notifying::Notifier;
 use self::polling::Polls;
+use self::settings::Saver;
 use crate::informer::GetCache;
 use crate::machines::DescribeFleet;
 
@@ -68,9 +72,11 @@ pub struct Dependencies {
     pub machines: Recipient<DescribeFleet>,
     /// Measures this node.
     pub vitals: MeasureVitals,
+    /// This node's settings. Without them, it neither compares nor saves those of the others.
+    pub settings: Option<Report>,
     /// The level of namespaces without a label.
     pub pod_security: kagero_resource::PodSecurity,
-    /// Writes down what was told.
+    /// Writes down what was told, and the settings.
     pub submit: Recipient<Submit>,
     /// Get the messages and the heartbeats.
     pub receivers: Receivers,
@@ -97,6 +103,7 @@ struct Shift {
     /// Held during a round.
     state: Mutex<ShiftState>,
     notifier: Notifier,
+    saver: Saver,
     /// Whether the last round has made a list.
     is_judging: Cell<bool>,
 }
@@ -111,6 +118,8 @@ struct ShiftState {
 struct Round {
     at: Instant,
     revision: u64,
+    /// With another one, the secret settings must be sealed anew.
+    secret: Option<ClusterSecret>,
     judgement: Arc<Judgement>,
 }
 
@@ -180,6 +189,7 @@ impl Post {
                     term,
                     state: Mutex::default(),
                     notifier: Notifier::new(&self.deps, term.0, &state.view),
+                    saver: Saver::default(),
                     is_judging: Cell::new(false),
                 })
             });
@@ -229,13 +239,14 @@ impl Post {
             .flatten()
             .ok_or_else(not_leader)?;
         let has_news = state.polls.refresh(&self.deps, &cache, is_asked).await;
-        let revision = cache.revision();
+        let (revision, secret) = (cache.revision(), self.deps.network.secret());
         let holds = |last: &&Round| {
             let is_idle = last.judgement.open.is_empty() && !shift.notifier.is_busy();
             is_idle
                 && !has_news
                 && !is_asked
                 && last.revision == revision
+                && last.secret == secret
                 && last.at.elapsed() < IDLE_INTERVAL
         };
         if let Some(last) = state.last.as_ref().filter(holds) {
@@ -245,18 +256,23 @@ impl Post {
         facts.nodes = state.polls.answers();
         shift.notifier.add_to(&mut facts);
         let mut judge = std::mem::take(&mut state.judge);
+        let (reviews, sealing) = (self.deps.settings.is_some(), secret.clone());
         let judging = self.deps.workers.compute(move || {
             gathering::add_from_state(&mut facts);
+            let unsaved = reviews.then(|| settings::review(&mut facts, sealing.as_ref()));
             let judgement = judge.judge(&facts);
-            (judge, Arc::new(judgement))
+            (judge, Arc::new(judgement), unsaved.flatten())
         });
-        let (judge, judgement) = judging.await?;
+        let (judge, judgement, unsaved) = judging.await?;
         state.judge = judge;
         if self
             .shift()
             .is_none_or(|current| current.term != shift.term)
         {
             return Err(not_leader());
+        }
+        if let Some(record) = unsaved {
+            shift.saver.save(&self.deps.submit, record);
         }
         for severity in [Severity::Warning, Severity::Critical] {
             let problems = judgement.overview.problems.iter();
@@ -271,6 +287,7 @@ impl Post {
         state.last = Some(Round {
             at: Instant::now(),
             revision,
+            secret,
             judgement: judgement.clone(),
         });
         Ok(judgement)

@@ -12,7 +12,7 @@ use kagero_protocol::wire::Contact;
 use kagero_records::vitals::Vitals;
 use kagero_resource::Cache;
 use kagero_resource::cache::ingresses::{serves_ingresses, serves_own_addresses};
-use kagero_resource::cache::nodes::{CONTACT, is_ready};
+use kagero_resource::cache::nodes::{CONTACT, INCARNATION, is_ready};
 use kagero_resource::cache::storage::annotation;
 use tokio::time::{Instant, timeout};
 
@@ -29,9 +29,20 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(super) struct Polls {
-    /// For each ready node that was asked: when, and what it has answered.
-    by_node: BTreeMap<String, (Instant, NodeAnswer)>,
+    /// For each ready node that was asked.
+    by_node: BTreeMap<String, Poll>,
     is_complete: bool,
+}
+
+struct Poll {
+    at: Instant,
+    /// The process that was asked.
+    incarnation: Option<String>,
+    answer: NodeAnswer,
+}
+
+fn incarnation_of(node: &Node) -> Option<&str> {
+    annotation(&node.metadata, INCARNATION)
 }
 
 pub(super) fn contact_of(node: &Node) -> Option<Contact> {
@@ -48,18 +59,19 @@ impl Polls {
     ) -> bool {
         let (mut earlier, mut due) = (std::mem::take(&mut self.by_node), Vec::new());
         for (key, node) in cache.list::<Node>().filter(|(_, node)| is_ready(node)) {
-            let known = earlier.remove_entry(&key.name);
+            // A new process may have other settings.
+            let known = earlier.remove_entry(&key.name).filter(|(_, poll)| {
+                deps.settings.is_none() || poll.incarnation.as_deref() == incarnation_of(node)
+            });
             let is_urgent = serves_ingresses(&node.metadata)
                 || serves_own_addresses(&node.metadata)
-                || known
-                    .as_ref()
-                    .is_some_and(|(_, (_, answer))| answer.is_err());
+                || known.as_ref().is_some_and(|(_, poll)| poll.answer.is_err());
             let age_max = match (is_asked, is_urgent) {
                 (true, _) => ASKED_AGE_MAX,
                 (false, true) => URGENT_AGE_MAX,
                 (false, false) => AGE_MAX,
             };
-            let asked_at = known.as_ref().map(|(_, (time, _))| *time);
+            let asked_at = known.as_ref().map(|(_, poll)| poll.at);
             if asked_at.is_none_or(|time| time.elapsed() >= age_max) {
                 due.push((asked_at, &key.name, node));
             }
@@ -72,16 +84,20 @@ impl Polls {
         due.truncate(NODES_PER_ROUND_MAX);
         let now = Instant::now();
         let answers = join_all(due.iter().map(|(_, name, node)| ask(deps, name, node))).await;
-        for ((_, name, _), answer) in due.iter().zip(answers) {
-            self.by_node
-                .insert((*name).clone(), (now, answer.map(Arc::new)));
+        for ((_, name, node), answer) in due.iter().zip(answers) {
+            let poll = Poll {
+                at: now,
+                incarnation: incarnation_of(node).map(str::to_owned),
+                answer: answer.map(Arc::new),
+            };
+            self.by_node.insert((*name).clone(), poll);
         }
         !due.is_empty()
     }
 
     pub(super) fn answers(&self) -> BTreeMap<String, NodeAnswer> {
         let all = self.by_node.iter();
-        all.map(|(name, (_, answer))| (name.clone(), answer.clone()))
+        all.map(|(name, poll)| (name.clone(), poll.answer.clone()))
             .collect()
     }
 
@@ -95,6 +111,7 @@ pub(super) async fn own_vitals(deps: &Dependencies) -> Vitals {
     Vitals {
         notifies: deps.receivers.notify.is_some(),
         has_heartbeat: deps.receivers.heartbeat.is_some(),
+        settings: deps.settings.clone(),
         ..(deps.vitals)().await
     }
 }

@@ -53,7 +53,8 @@ fn part_of(node: &Node) -> Option<Ranges> {
 fn has_part(whole: &str, part: Ranges) -> bool {
     whole.parse::<Ranges>().is_ok_and(|whole| {
         let mut pairs = whole.all().zip(part.all());
-        whole.families().eq(part.families()) && pairs.all(|(whole, part)| whole.contains(part.first()))
+        whole.families().eq(part.families())
+            && pairs.all(|(whole, part)| whole.contains(part.first()))
     })
 }
 

@@ -15,7 +15,10 @@ use super::*;
 const URL: &str = "https://ntfy.test/s3cr3t";
 
 fn secret(lines: &[&str]) -> ClusterSecret {
-    let lines: Vec<_> = lines.iter().map(|it| format!("{it}-0123456789abcdef0123456789abcdef")).collect();
+    let lines: Vec<_> = lines
+        .iter()
+        .map(|it| format!("{it}-0123456789abcdef0123456789abcdef"))
+        .collect();
     ClusterSecret::parse(&lines.join("\n")).unwrap()
 }
 
@@ -29,7 +32,8 @@ impl Cluster {
     fn new() -> Self {
         let mut world = World::new();
         world.create("namespaces", json!({"metadata": {"name": STATE_NAMESPACE}}));
-        let services = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.43.0.0/16"]}});
+        let services =
+            json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.43.0.0/16"]}});
         world.create("servicecidrs.networking.k8s.io", services);
         Self {
             world,
@@ -41,7 +45,9 @@ impl Cluster {
     /// Starts a node with settings such as `voters=1 audit=all`. A name that begins with `w` is a worker's.
     fn start(&mut self, name: &str, settings: &str) {
         let pairs = settings.split(' ').filter_map(|it| it.split_once('='));
-        let given = pairs.chain([("name", name)]).map(|(name, text)| (name.to_owned(), text.to_owned()));
+        let given = pairs
+            .chain([("name", name)])
+            .map(|(name, text)| (name.to_owned(), text.to_owned()));
         let settings = Settings::from_given(&given.collect()).unwrap();
         let is_worker = name.starts_with('w');
         let contact = Contact {
@@ -51,7 +57,8 @@ impl Cluster {
         };
         if self.world.get(&format!("nodes//{name}")).is_none() {
             self.world.advance_clock(Duration::from_secs(1));
-            self.world.create("nodes", json!({"metadata": {"name": name}}));
+            self.world
+                .create("nodes", json!({"metadata": {"name": name}}));
         }
         let annotations = json!({CONTACT: json!(contact).to_string()});
         self.change(name, json!({"metadata": {"annotations": annotations}}));
@@ -64,7 +71,9 @@ impl Cluster {
             settings,
             ..Vitals::default()
         };
-        self.facts.nodes.insert(name.to_owned(), Ok(Arc::new(vitals)));
+        self.facts
+            .nodes
+            .insert(name.to_owned(), Ok(Arc::new(vitals)));
     }
 
     fn change(&mut self, name: &str, patch: serde_json::Value) {
@@ -72,7 +81,10 @@ impl Cluster {
     }
 
     fn set_ready(&mut self, name: &str, status: &str) {
-        self.change(name, json!({"status": {"conditions": [{"type": "Ready", "status": status}]}}));
+        self.change(
+            name,
+            json!({"status": {"conditions": [{"type": "Ready", "status": status}]}}),
+        );
     }
 
     /// Returns whether the round has written.
@@ -92,7 +104,11 @@ impl Cluster {
                 other => format!("{}={other:?}", nodes.join("+")),
             });
             let fixed = it.fixed.iter().map(|it| format!("fixed={}", it.value));
-            format!("{}: {}", it.setting, values.chain(fixed).collect::<Vec<_>>().join(" "))
+            format!(
+                "{}: {}",
+                it.setting,
+                values.chain(fixed).collect::<Vec<_>>().join(" ")
+            )
         };
         self.facts.disagreements.iter().map(describe).collect()
     }
@@ -113,7 +129,10 @@ const NONE: [&str; 0] = [];
 #[test]
 fn only_different_meanings_among_the_nodes_that_run_and_act_on_a_setting_differ() {
     let mut cluster = Cluster::new();
-    cluster.start("n1", "snapshot-interval=120s pod-security=baseline max-pods=5");
+    cluster.start(
+        "n1",
+        "snapshot-interval=120s pod-security=baseline max-pods=5",
+    );
     cluster.start("n2", "snapshot-interval=2m max-pods=6");
     cluster.start("w1", "");
     cluster.start("dead", "voters=5");
@@ -126,7 +145,10 @@ fn only_different_meanings_among_the_nodes_that_run_and_act_on_a_setting_differ(
     cluster.start("w1", "registry-port=5000");
     assert_eq!(
         cluster.differences(),
-        ["registry-port: n1+n2=Unset w1=5000", "pod-security: n1=baseline n2=privileged"]
+        [
+            "registry-port: n1+n2=Unset w1=5000",
+            "pod-security: n1=baseline n2=privileged"
+        ]
     );
 }
 
@@ -146,7 +168,10 @@ fn a_value_is_saved_when_all_members_have_it_and_stays_while_they_differ() {
     assert!(!cluster.round(), "another spelling is no change");
     cluster.start("n1", "snapshot-interval=5m");
     assert!(!cluster.round(), "the members differ");
-    cluster.facts.nodes.insert("n2".to_owned(), Err("no answer".to_owned()));
+    cluster
+        .facts
+        .nodes
+        .insert("n2".to_owned(), Err("no answer".to_owned()));
     assert!(!cluster.round(), "a member that runs may differ");
     cluster.start("n2", "snapshot-interval=5m");
     assert!(cluster.round());
@@ -189,7 +214,10 @@ fn the_saved_ranges_stay_the_real_ones() {
     cluster.start("n1", "pod-cidr=10.70.0.0/16 service-cidr=10.71.0.0/16");
     assert_eq!(
         cluster.differences(),
-        ["pod-cidr: n1=10.70.0.0/16 fixed=10.60.0.0/20", "service-cidr: n1=10.71.0.0/16 fixed=10.43.0.0/16"]
+        [
+            "pod-cidr: n1=10.70.0.0/16 fixed=10.60.0.0/20",
+            "service-cidr: n1=10.71.0.0/16 fixed=10.43.0.0/16"
+        ]
     );
     assert_eq!(cluster.saved("pod-cidr").unwrap(), "10.60.0.0/20");
     assert_eq!(cluster.saved("service-cidr").unwrap(), "10.43.0.0/16");
@@ -200,9 +228,21 @@ fn the_saved_ranges_stay_the_real_ones() {
 #[test]
 fn the_pods_range_of_an_earlier_release_follows_from_the_oldest_nodes_part() {
     for (part, values, real) in [
-        ("10.60.0.0/24", ["10.60.0.0/20", "10.70.0.0/16"], "10.60.0.0/20"),
-        ("10.60.0.0/24", ["10.70.0.0/16", "10.60.0.0/20"], "10.60.0.0/20"),
-        ("10.42.1.0/24", ["10.42.0.0/16,fd00:42::/56"; 2], "10.42.0.0/16"),
+        (
+            "10.60.0.0/24",
+            ["10.60.0.0/20", "10.70.0.0/16"],
+            "10.60.0.0/20",
+        ),
+        (
+            "10.60.0.0/24",
+            ["10.70.0.0/16", "10.60.0.0/20"],
+            "10.60.0.0/20",
+        ),
+        (
+            "10.42.1.0/24",
+            ["10.42.0.0/16,fd00:42::/56"; 2],
+            "10.42.0.0/16",
+        ),
         ("10.60.3.0/24", ["10.70.0.0/16"; 2], "10.60.0.0/16"),
     ] {
         let mut cluster = Cluster::new();
@@ -211,12 +251,18 @@ fn the_pods_range_of_an_earlier_release_follows_from_the_oldest_nodes_part() {
             cluster.change(name, json!({"spec": {"podCIDRs": [part]}}));
         }
         let differences = cluster.differences();
-        assert!(differences[0].ends_with(&format!("fixed={real}")), "{differences:?}");
+        assert!(
+            differences[0].ends_with(&format!("fixed={real}")),
+            "{differences:?}"
+        );
         assert_eq!(cluster.saved("pod-cidr").unwrap(), real);
     }
 }
 
 #[test]
 fn a_node_without_any_setting_reports_nothing() {
-    assert_eq!(report(&Settings::default(), false, Timestamp::UNIX_EPOCH), None);
+    assert_eq!(
+        report(&Settings::default(), false, Timestamp::UNIX_EPOCH),
+        None
+    );
 }
