@@ -13,7 +13,7 @@ use std::process::Stdio;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, bail};
 use kagero_client::access::Credentials;
 use kagero_client::client::{Client, ClientError};
 use kagero_client::status::{is_condition_true, items};
