@@ -5,6 +5,7 @@
 
 mod borders;
 pub mod source;
+mod waits;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -306,7 +307,7 @@ fn src_does_not_name_the_simulator(source: &Source) -> Violations {
 
 type Rule = fn(&Source) -> Violations;
 
-const RULES: [Rule; 8] = [
+const RULES: [Rule; 9] = [
     rooms_import_in_order,
     actors_import_in_order,
     pure_rooms_are_pure,
@@ -315,6 +316,7 @@ const RULES: [Rule; 8] = [
     nothing_is_unfinished,
     maps_are_ordered,
     src_does_not_name_the_simulator,
+    waits::commands_share_one_wait,
 ];
 
 /// Adds the path of every Rust file below a directory to `files`, in sorted order.

@@ -155,18 +155,18 @@ async fn no_file_is_replaced_if_one_is_refused() {
             fs::write(&path, text).unwrap();
             path
         });
-    let command = |files| SealArgs {
-        secret: SecretSource::File(secret.clone()),
-        open: false,
-        in_place: true,
-        files,
+    let run = |files| {
+        let command = Seal {
+            cluster: SecretChoice::default(),
+            open: false,
+            in_place: true,
+            files,
+        };
+        command.execute(SecretSource::File(secret.clone()))
     };
-    command(vec![good.clone(), bad])
-        .execute()
-        .await
-        .unwrap_err();
+    run(vec![good.clone(), bad]).await.unwrap_err();
     assert_eq!(fs::read_to_string(&good).unwrap(), plain);
-    command(vec![good.clone()]).execute().await.unwrap();
+    run(vec![good.clone()]).await.unwrap();
     assert_eq!(
         fs::read_to_string(&good).unwrap(),
         seal("stringData: {a: b}")

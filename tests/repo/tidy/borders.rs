@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::sources;
 
-const COMMANDS: [&str; 6] = ["client", "up", "ui", "batch", "compose", "tenant"];
+pub(super) const COMMANDS: [&str; 6] = ["client", "up", "ui", "batch", "compose", "tenant"];
 /// The crates that commands share with nodes. All build on macOS (suite `client-targets`).
 const SHARED: [&str; 15] = [
     "apply",
