@@ -47,11 +47,12 @@ fn flag_tables(command: &clap::Command, parent_commands: &str) -> String {
     let rows = command.get_arguments().filter(is_visible);
     let (settings, flags): (Vec<_>, Vec<_>) = rows.partition(is_setting);
     if let Some(group) = settings.first().and_then(|arg| arg.get_help_heading()) {
-        text += &if name == "kagero run" {
+        let sentence = if name == "kagero run" {
             "\nEach [setting](settings.md) is a flag. `--config FILE` names a YAML file with them.\n".to_owned()
         } else {
             format!("\nIt also takes the [settings](settings.md) of the group \"{group}\".\n")
         };
+        text += &sentence;
     }
     if !flags.is_empty() {
         text += "\n| flag | default | |\n|---|---|---|\n";
