@@ -132,11 +132,13 @@ fn a_difference_is_told_and_what_all_members_have_is_saved_and_outlives_the_secr
         "--secret",
         only_new.to_str().unwrap(),
     ];
-    let backup = until("a snapshot of the new secret", FORMATION_TIMEOUT, || {
+    let backup = until("the new secret opens all", FORMATION_TIMEOUT, || {
         let (_, output, errors) = machines.kagero(&with_new);
-        serde_json::from_str::<Value>(&output).map_err(|_| errors)
+        let mut answer: Value = serde_json::from_str(&output).map_err(|_| errors)?;
+        let backup = answer["backup"].take();
+        expect(backup["unreadable"] == json!([]), &backup).map(|()| backup)
     });
-    let settings = &backup["backup"]["settings"];
+    let settings = &backup["settings"];
     assert_eq!(settings["notify"], URL);
     assert_eq!(settings["pod-security"], "restricted");
     assert_eq!(settings["service-cidr"], "10.43.0.0/16");
