@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::TcpListener;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -58,8 +58,10 @@ const NO_NAME: Case = Impossible("it takes no name");
 const NO_LOGIN: Case = Impossible("it makes its own cluster, and its user");
 
 /// The command, its stage, and its cases: a forbidden user, a wrong name, and a result that never comes.
+type Row = (&'static str, Stage, [Case; 3]);
+
 #[rustfmt::skip]
-const TABLE: &[(&str, Stage, [Case; 3])] = &[
+const TABLE: &[Row] = &[
     ("compose restart", Project, [Run("", FORBIDDEN), Run("wob", NO_SERVICE), Run("web", "the services are not ready")]),
     ("compose start", Project, [Run("", FORBIDDEN), Run("-p shpo", "no services of a project shpo"), Run("web", "the services are not ready")]),
     ("compose up", Project, [Run("", FORBIDDEN), Run("wob", NO_SERVICE), Run("web", WAITED)]),
@@ -112,7 +114,7 @@ const SSH: &str = r#"case "$*" in
   *) echo 'ssh: Could not resolve hostname typo.test' >&2; exit 255 ;;
 esac"#;
 
-const OBJECTS: &str = "
+const OBJECTS: &str = "---
 {apiVersion: v1, kind: Namespace, metadata: {name: gone}}
 ---
 apiVersion: apps/v1
@@ -211,6 +213,22 @@ impl Desk {
         (!is_right).then(|| format!("== {user}: {line}\nexpected {cause:?} within {limit:?}; {code:?} after {time:.1?}:\n{said}"))
     }
 
+    /// Judges the results that never come. Each list runs in a thread of its own.
+    fn wait_out(&self, lists: &[Vec<&Row>]) -> Vec<String> {
+        let judge = |row: &&Row| self.judge((row.0, row.1), 2, row.2[2]);
+        scope(|threads| {
+            let mut spawned = Vec::new();
+            for rows in lists {
+                spawned
+                    .push(threads.spawn(move || rows.iter().filter_map(judge).collect::<Vec<_>>()));
+            }
+            spawned
+                .into_iter()
+                .flat_map(|thread| thread.join().unwrap())
+                .collect()
+        })
+    }
+
     fn set_up_laptop(&self) {
         std::os::unix::fs::symlink(
             KAGERO,
@@ -255,7 +273,7 @@ impl Desk {
         );
     }
 
-    fn set_up_node(&self, receiver: &TcpListener) -> Machines {
+    fn set_up_node(&self, receiver: SocketAddr) -> Machines {
         let folder = self.0.path().display();
         self.write("objects.yaml", OBJECTS);
         self.write(
@@ -270,7 +288,7 @@ impl Desk {
             format!("--secret={folder}/secret"),
             format!("--snapshots=file://{folder}/store"),
             format!("--image-dir={folder}/images"),
-            format!("--notify=http://{}/", receiver.local_addr().unwrap()),
+            format!("--notify=http://{receiver}/"),
             "--init".to_owned(),
         ];
         machines.start("n1", &peer, &flags.each_ref().map(String::as_str));
@@ -292,13 +310,14 @@ impl Desk {
 #[test]
 fn no_command_succeeds_without_its_result_or_waits_in_vain() {
     let (desk, dev) = (&Desk(tempfile::tempdir().unwrap()), Dev::start(1, "kagero"));
-    let receiver = TcpListener::bind("127.0.0.1:0").unwrap();
+    #[expect(clippy::disallowed_types, reason = "a real port that never answers")]
+    let receiver = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     desk.set_up_laptop();
     desk.issue_kubeconfigs("dev", dev.secret().to_str().unwrap(), &dev.node("n1").api);
     let machines = scope(|threads| {
         threads.spawn(|| desk.set_up_project());
         threads.spawn(|| desk.set_up_tenants());
-        desk.set_up_node(&receiver)
+        desk.set_up_node(receiver.local_addr().unwrap())
     });
 
     let mut faults = Vec::new();
@@ -307,20 +326,7 @@ fn no_command_succeeds_without_its_result_or_waits_in_vain() {
             (0..2).filter_map(|column| desk.judge((command, stage), column, cases[column])),
         );
     }
-    // Each list runs in a thread of its own.
-    let wait_out = |lists: Vec<Vec<&(&str, Stage, [Case; 3])>>| {
-        scope(|threads| {
-            let judge = |row: &&(&str, Stage, [Case; 3])| desk.judge((row.0, row.1), 2, row.2[2]);
-            let spawned = lists
-                .iter()
-                .map(|rows| threads.spawn(move || Vec::from_iter(rows.iter().filter_map(judge))));
-            let ended = Vec::from_iter(spawned)
-                .into_iter()
-                .map(|thread| thread.join().unwrap());
-            Vec::from_iter(ended.flatten())
-        })
-    };
-    let (frozen, others): (Vec<_>, Vec<_>) =
+    let (frozen, others): (Vec<&Row>, Vec<&Row>) =
         TABLE.iter().partition(|row| matches!(row.2[2], Frozen(..)));
     let of_stage = |stage| {
         others
@@ -329,12 +335,10 @@ fn no_command_succeeds_without_its_result_or_waits_in_vain() {
             .filter(|row| row.1 == stage)
             .collect()
     };
-    faults.extend(wait_out(
-        [Project, Tenants, Node, Laptop].map(of_stage).into(),
-    ));
+    faults.extend(desk.wait_out(&[Project, Tenants, Node, Laptop].map(of_stage)));
     let node = machines.get("n1").node_process().pid;
     signal(node, Signal::STOP);
-    faults.extend(wait_out(frozen.into_iter().map(|row| vec![row]).collect()));
+    faults.extend(desk.wait_out(&frozen.into_iter().map(|row| vec![row]).collect::<Vec<_>>()));
     signal(node, Signal::CONT);
     desk.prepare(Node, "kubectl delete pod guarded");
     assert!(faults.is_empty(), "{}", faults.join("\n"));
@@ -371,7 +375,7 @@ fn find_waiting(words: &[&str], found: &mut BTreeSet<String>) {
     });
     let lines = subcommands.flat_map(|part| part.lines().skip(1));
     let names = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
-    let names = Vec::from_iter(names.filter(|name| !["", "help"].contains(name)));
+    let names: Vec<_> = names.filter(|name| !["", "help"].contains(name)).collect();
     for name in &names {
         find_waiting(&[words, &[name]].concat(), found);
     }
@@ -388,6 +392,6 @@ fn find_waiting(words: &[&str], found: &mut BTreeSet<String>) {
 fn each_command_with_a_timeout_has_a_row() {
     let mut waiting = BTreeSet::new();
     find_waiting(&[], &mut waiting);
-    let rows = BTreeSet::from_iter(TABLE.iter().map(|row| row.0.to_owned()));
+    let rows: BTreeSet<_> = TABLE.iter().map(|row| row.0.to_owned()).collect();
     assert_eq!(waiting, rows);
 }

@@ -137,7 +137,7 @@ impl DemoArgs {
         let interrupted = |signal| anyhow!("{signal}: stopped");
         let runner = deadline.bound(
             "no container runtime has answered",
-            self.containers.choose_runner(),
+            Box::pin(self.containers.choose_runner()),
         );
         let runner = stop_signals.race(runner).await;
         let runtime = match runner.map_err(interrupted)?? {
@@ -169,7 +169,7 @@ impl DemoArgs {
             anyhow::Ok((cluster, container))
         };
         let setup = stop_signals
-            .race(deadline.bound("the nodes have not started", setup))
+            .race(deadline.bound("the nodes have not started", Box::pin(setup)))
             .await;
         let (cluster, container) = setup.map_err(interrupted)???;
         let mut demo = Demo {
