@@ -39,8 +39,13 @@ const NO_CLUSTER_ADVICE: &str = "No kubeconfig was found, and no node runs here.
     or start one: `kagero dev` on this machine, `kagero up` on servers";
 const WRONG_SECRET_ADVICE: &str =
     "Check that the secret is this cluster's, and that the port is the API's (6443 by default)";
-/// The installed service's settings. A machine that has them is a node, also while the service is stopped.
-const NODE_CONFIG_FILE: &str = "/etc/kagero/config.yaml";
+/// What shows that this machine is a node, also while that is stopped: the enabled service, and the node's record of who
+/// it is. The settings' file does not, because the package brings it to a laptop too.
+const NODE_TRACES: [&str; 3] = [
+    "/etc/systemd/system/multi-user.target.wants/kagero.service",
+    "/etc/kagero/node_identity.json",
+    "/var/lib/kagero/node_identity.json",
+];
 /// How long a node on this machine may take to show itself. A longer silence counts as a node that hangs.
 const LOCAL_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const PLAIN_SCHEME: &str = "http://";
@@ -295,10 +300,9 @@ pub fn name_cluster(context: Option<&str>, server: &str) {
     }
 }
 
-/// Whether this machine is configured as a node, or one answers at the default address.
+/// Whether this machine is set up as a node, or one answers at the default address.
 async fn is_node() -> bool {
-    // Only a node has a folder of that name that its other users may not read.
-    if Path::new(NODE_CONFIG_FILE).try_exists().unwrap_or(true) {
+    if NODE_TRACES.iter().any(|path| Path::new(path).exists()) {
         return true;
     }
     let local = Client::new(Rc::new(Tcp), API_ADDRESS_DEFAULT).with_timeout(LOCAL_ANSWER_TIMEOUT);

@@ -38,7 +38,7 @@ pub const EXAMPLES: &str = "Examples:
   kagero roll 'ssh $SSH sudo reboot'
   kagero roll --nodes n2,n3 'ssh $SSH sudo systemctl restart kagero'
   kagero roll --drain 'ssh $SSH ./new-kernel.sh'                  a script that reboots
-  kagero roll 'ssh -J me@203.0.113.1 me@$ADDRESS sudo reboot'     without `kagero up`, through a jump host
+  kagero roll 'ssh -J me@203.0.113.1 me@$ADDRESS sudo reboot'     through a jump host
 
 For each node, the command is run by sh on this machine, with the node's name in $NODE and its address in $ADDRESS. $SSH is the
 machine as you named it to `kagero up`, with its user, alias or port; in other clusters it is the address too. Pods keep

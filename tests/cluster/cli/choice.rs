@@ -1,6 +1,6 @@
 //! Tests which cluster each command chooses, and that a command that changes something names it first.
 //!
-//! Each script has a network and an `/etc` of its own. No server listens on port 2, the current context's, so the
+//! Each script has a network, an `/etc` and a `/var/lib` of its own. No server listens on port 2, the current context's, so the
 //! error shows which address was chosen.
 
 use std::fs;
@@ -16,6 +16,10 @@ clusters:
 const PRELUDE: &str = r#"
 ip link set lo up
 mount -t tmpfs none /etc
+mount -t tmpfs none /var/lib
+# As after installing the package, which makes no node.
+mkdir /etc/kagero
+touch /etc/kagero/config.yaml
 kagero() { "$PROGRAM" "$@"; }
 kagero secret > secret
 start_node() {
@@ -109,14 +113,19 @@ fn each_command_takes_each_spelling_and_a_flag_precedes_a_variable() {
 
 #[test]
 fn on_a_node_the_commands_that_stop_nodes_leave_kubectls_cluster_alone() {
-    let configured = "mkdir /etc/kagero; touch /etc/kagero/config.yaml;";
+    let enabled = "cd /etc; mkdir -p systemd/system/multi-user.target.wants; touch systemd/system/multi-user.target.wants/kagero.service;";
     for command in STOPPING {
-        for node in [configured, "export KAGERO_SECRET=secret;"] {
+        for node in [enabled, "export KAGERO_SECRET=secret;"] {
             let script = format!("{node} kagero {command}");
             assert_says(&script, "connect to 127.0.0.1:6443:");
             assert_says(&(script + " --context other"), "connect to 127.0.0.1:3:");
         }
     }
+    // This node notes who it is, and has ended when the command runs.
+    let stopped = "$PROGRAM run --init --cloud none --runtime process --run-dir $PWD/run 2> log &
+        for _ in $(seq 600); do kagero status --api 127.0.0.1:6443 > /dev/null 2>&1 && break; sleep 0.1; done
+        kill $!; wait; kagero evict n9";
+    assert_says(stopped, "connect to 127.0.0.1:6443:");
     for flags in ["", "--secret secret"] {
         let script = format!("start_node {flags}; kagero evict n9");
         assert_says(&script, "cluster: 127.0.0.1:6443\n");

@@ -23,7 +23,6 @@ const EXEMPT: [(&str, &[&str]); 5] = [
             "cli/identity.rs",
             "cli/run/",
             "client/manifests/sources.rs",
-            "client/manifests/token.rs",
             "tenant/address.rs",
             "tenant/keeper.rs",
         ],
