@@ -26,8 +26,8 @@ use crate::client::proxy::read_head;
 
 /// How long a program on this computer may take to say what it wants.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Each connection needs two open files, and macOS allows 256.
-const CONNECTIONS_MAX: usize = 100;
+/// A dashboard has a connection for each watch. Each needs two open files.
+pub(super) const CONNECTIONS_MAX: usize = 1_000;
 /// How often the relay looks whether it is still needed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 

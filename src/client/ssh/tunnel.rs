@@ -13,6 +13,7 @@ use clap::Args;
 use kagero_io::clock::{Clock, SystemClock};
 use kagero_io::network::Network;
 use kagero_io::tcp::Tcp;
+use rustix::process::{Resource, getrlimit, setrlimit, setsid};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
@@ -45,6 +46,7 @@ impl TunnelArgs {
     /// Prints an `ExecCredential` once the kubeconfig's proxy leads to a server.
     pub async fn execute(self) -> anyhow::Result<()> {
         let mut ticket = Ticket::load(&self.ticket)?;
+        allow_open_files().context("raising the limit of open files")?;
         if self.relay {
             return self.be_relay(ticket.proxy).await;
         }
@@ -103,7 +105,7 @@ impl TunnelArgs {
     async fn be_relay(self, proxy: LocalProxy) -> anyhow::Result<()> {
         // Neither Ctrl-C nor the end of one terminal may cut the streams of other commands.
         ensure!(
-            rustix::process::setsid().is_ok(),
+            setsid().is_ok(),
             "--relay is not for a shell: kubectl starts it by itself"
         );
         let listener = match Tcp.listen(&proxy.address()).await {
@@ -116,6 +118,17 @@ impl TunnelArgs {
         print(char::from(LISTENING));
         Relay::new(self.ticket, proxy).run(listener).await
     }
+}
+
+/// macOS begins with 256. The relay and `ssh` inherit the limit.
+fn allow_open_files() -> io::Result<()> {
+    let wanted = 4 * relay::CONNECTIONS_MAX as u64;
+    let mut limit = getrlimit(Resource::Nofile);
+    if limit.current.is_some_and(|current| current < wanted) {
+        limit.current = Some(limit.maximum.map_or(wanted, |most| most.min(wanted)));
+        setrlimit(Resource::Nofile, limit)?;
+    }
+    Ok(())
 }
 
 /// The `proxy-url` that the calling program has read, if it tells.

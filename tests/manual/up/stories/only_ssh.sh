@@ -9,7 +9,7 @@ says() { laptop "${@:2}" 2>&1 | tee said && grep -qE "$1" said; }
 logins() { on "$1" journalctl -u ssh | grep -c 'Accepted publickey.* from 198.51.100.2'; }
 proxy_url() { laptop kubectl config view --minify --raw -o 'jsonpath={.clusters[0].cluster.proxy-url}'; }
 # proxy_answers PROXY TARGET CODE
-proxy_answers() { [ "$(laptop curl -sk -m 10 -x "$1" -o /dev/null -w '%{http_connect}' "https://$2/readyz")" = "$3" ]; }
+proxy_answers() { [ "$(laptop curl -sk -m 10 -x "$1" -o /dev/null -w '%{http_connect}' "https://$2/readyz" || true)" = "$3" ]; }
 
 boot 1 && boot 2 && boot 3
 nft 'add rule ip router closed iifname wan tcp dport != 22 drop; add rule ip router closed iifname wan ip daddr 203.0.113.3 drop'
@@ -33,19 +33,21 @@ services:
   web:
     image: $(kagero image push ./app.tar)
     command: [/busybox, sh, -c, 'echo started; /busybox mkdir /www; echo hello >/www/index.html; exec /busybox httpd -f -p 8080 -h /www']
-    labels: {kagero.dev/host: 'shop.example.com:8080'}
+    labels: {traefik.enable: 'true', traefik.http.routers.a.rule: 'Host(\`shop.test\`)', traefik.http.services.a.loadbalancer.server.port: '8080'}
     stop_grace_period: 1s
 END
 refused 'visitors cannot reach the sites: a firewall closes TCP 80 of n1 .*203.0.113.1' kagero compose up
-nft 'insert rule ip router closed tcp dport { 80, 443 } ip daddr != 203.0.113.3 accept'
+nft 'insert rule ip router closed tcp dport 80 ip daddr != 203.0.113.3 accept'
 kagero compose up
 
 step 'streams'
 says '^hello$' kubectl exec -n site deployment/web -- /busybox cat /www/index.html
 says '^hello$' env KUBECTL_REMOTE_COMMAND_WEBSOCKETS=false kubectl exec -n site deployment/web -- /busybox cat /www/index.html
 says '^hello$' kagero compose exec -T web /busybox cat /www/index.html
-laptop kubectl logs -f -n site deployment/web >followed 2>&1 &
-laptop kubectl port-forward -n site deployment/web 8080 >/dev/null 2>&1 &
+"${LAPTOP[@]}" kubectl logs -f -n site deployment/web >followed 2>&1 &
+disown
+"${LAPTOP[@]}" kubectl port-forward -n site deployment/web 8080 >/dev/null 2>&1 &
+disown
 within 30 grep -x started followed
 within 30 says '^hello$' curl -sm 5 http://127.0.0.1:8080
 
@@ -70,7 +72,9 @@ for job in "${jobs[@]}"; do wait "$job"; done
 step 'another program has the port'
 reboot_laptop
 laptop "${debian:?}/bin/busybox" httpd -p "${url#*@}" -h "$home/bin"
-refused 'has taken the port.*repeat the command' laptop kubectl get nodes
+# Some builds of kubectl ask for the server's version first, and so repeat by themselves.
+laptop kubectl get nodes >said 2>&1 || true
+grep 'has taken the port.*repeat the command' said
 [ "$(proxy_url)" != "$url" ]
 ready 3
 
