@@ -1,7 +1,10 @@
 //! Finds a cluster's machines: logs in to the recorded and the named ones, and finds the laptop's way to each API.
 
+use std::net::IpAddr;
+
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::join_all;
+use k8s_openapi::api::core::v1::Node;
 use kagero_client::addresses::{is_loopback, parse_api};
 use kagero_client::knock::{self, Answer};
 use kagero_client::ssh::{self, Server};
@@ -10,14 +13,28 @@ use crate::home::{Entry, Record, host};
 use crate::machine::{Facts, Machine, Process};
 use crate::settings::API_PORT;
 use crate::wishes::Wishes;
-use crate::{all, network};
+use crate::{all, cluster, network};
+
+/// The recorded machines that do not answer, by their nodes' addresses, each with the reason.
+#[must_use]
+pub struct Silent(Vec<(IpAddr, anyhow::Error)>);
+
+impl Silent {
+    /// Fails unless they have all moved: the cluster serves, and has none of its `nodes` at their addresses.
+    pub fn check(mut self, nodes: Option<&[Node]>) -> anyhow::Result<()> {
+        self.0
+            .retain(|(address, _)| nodes.is_none_or(|it| cluster::node_at(it, *address).is_some()));
+        all(self.0.into_iter().map(|(_, error)| Err::<(), _>(error)))?;
+        Ok(())
+    }
+}
 
 /// One after the other, because `ssh` and `sudo` may ask the user. Each machine gets its node's address.
 pub async fn connect(
     named: &[String],
     record: &Record,
     wishes: &Wishes,
-) -> anyhow::Result<Vec<Machine>> {
+) -> anyhow::Result<(Vec<Machine>, Silent)> {
     let (mut connected, mut failures) = (Vec::new(), Vec::new());
     for destination in destinations(named, record)? {
         match Machine::connect(destination).await {
@@ -25,27 +42,43 @@ pub async fn connect(
             Err(error) => failures.push((destination, error)),
         }
     }
-    // A recorded machine may have been named by a new address. Its node's settings still have the old one.
-    let is_found = |entry: &Entry| {
-        let mut nodes = connected.iter().filter(|it| it.facts.settings.is_some());
-        nodes.any(|it| it.facts.address == entry.address)
-    };
-    all(failures.into_iter().map(|(destination, error)| {
-        match record.machines.iter().find(|it| it.destination == destination) {
-            Some(entry) if is_found(entry) => Ok(()),
-            Some(_) => Err(anyhow!(
-                "{error:#}. If it has a new address, name that. If it is gone for good: kagero remove --lost {destination}"
-            )),
-            None => Err(error),
+    let nodes = connected.iter().filter(|it| it.facts.settings.is_some());
+    let addresses: Vec<_> = nodes.map(|it| it.facts.address).collect();
+    // Another computer, or the user's hand, may have moved a recorded machine's node there.
+    let has_unknown_node = addresses
+        .iter()
+        .any(|address| record.machines.iter().all(|it| it.address != *address));
+    let (mut errors, mut silent) = (Vec::new(), Vec::new());
+    for (destination, error) in failures {
+        let Some(entry) = record
+            .machines
+            .iter()
+            .find(|it| it.destination == destination)
+        else {
+            errors.push(error);
+            continue;
+        };
+        // A machine that is named by a new address still has the old one in its settings.
+        if addresses.contains(&entry.address) {
+            continue;
         }
-    }))?;
+        let error = anyhow!(
+            "{error:#}. If it has a new address, name that. If it is gone for good: kagero remove --lost {destination}"
+        );
+        if has_unknown_node {
+            silent.push((entry.address, error));
+        } else {
+            errors.push(error);
+        }
+    }
+    all(errors.into_iter().map(Err::<(), _>))?;
     let mut facts: Vec<_> = connected.iter_mut().map(|it| &mut it.facts).collect();
     network::place(&mut facts, wishes)?;
     let machines = without_doubles(connected)?;
     all(machines
         .iter()
         .map(|it| network::check_move(&it.facts, named)))?;
-    Ok(machines)
+    Ok((machines, Silent(silent)))
 }
 
 fn destinations<'a>(named: &'a [String], record: &'a Record) -> anyhow::Result<Vec<&'a str>> {

@@ -65,7 +65,7 @@ struct Findings<'a> {
 impl Sources {
     pub async fn prepare(&self, home: &Home, wishes: &Wishes) -> anyhow::Result<Prepared> {
         let (record, own_secret) = (home.record()?, self.own_secret(home)?);
-        let mut machines = logins::connect(&self.machines, &record, wishes).await?;
+        let (mut machines, silent) = logins::connect(&self.machines, &record, wishes).await?;
         let mut facts: Vec<_> = machines.iter().map(|it| it.facts.clone()).collect();
         let secret = plan::secret(own_secret.as_deref(), &facts, &home.name)?.map_or_else(
             || ClusterSecret::generate(Entropy::from_system().bytes()) + "\n",
@@ -75,6 +75,11 @@ impl Sources {
             Cluster::new(&ClusterSecret::parse(&secret).context("the cluster's secret")?)?;
         let entries = logins::entries(&facts).await?;
         let serving = Box::pin(ask_nodes(&cluster, &mut facts, &entries)).await?;
+        let nodes = match &serving {
+            Some(client) => Some(cluster::list(client, "nodes").await?),
+            None => None,
+        };
+        silent.check(nodes.as_deref())?;
         let findings = Findings {
             sources: self,
             wishes,

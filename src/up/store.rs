@@ -15,7 +15,7 @@ use crate::machine::Machine;
 use crate::settings::{API_PORT, PEER_PORT, STORE, Settings};
 
 const SAVED: &str = r#"program=$1; set -a; . ./environment
-"$program" saved --config trial.yaml 2>errors || { cat errors; exit 1; }"#;
+"$program" saved --config trial.yaml 2>errors || { sed 's/^error: //' errors; exit 1; }"#;
 /// A machine that accepts one of these is on, also if its firewall hides the node, or the node is stopped for now.
 const TELLING_PORTS: [u16; 5] = [PEER_PORT, API_PORT, 22, 80, 443];
 

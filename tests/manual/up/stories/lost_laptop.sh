@@ -25,8 +25,7 @@ changes_nothing refused 'add --secret' kagero up --backups file:///backups root@
 changes_nothing refused '.service-cidr. cannot change' kagero up "${back[@]}" --set service-cidr=10.43.0.0/16 root@203.0.113.2
 
 step 'the restore is cut off, and its first machine is lost'
-killed_at 'c: installing' "${back[@]}" root@203.0.113.2 c
-within 60 on 3 systemctl is-active kagero
+killed_at 'c: the node n3 is ready' "${back[@]}" root@203.0.113.2 c
 wipe 2
 take_new_laptop
 killed_at 'restoring the volumes' "${back[@]}" c

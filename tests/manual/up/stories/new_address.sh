@@ -8,6 +8,7 @@ move() {
   ip neighbour flush dev lan
   within 30 on "$2" true
 }
+: "${home:?}"
 mkdir backups
 boot 1
 kagero up root@203.0.113.1 --backups file:///backups
@@ -17,9 +18,15 @@ step 'the only server moves, and its node starts again in vain'
 move 1 4
 on 4 systemctl restart --no-block kagero
 refused 'If it has a new address, name that' kagero up
+record=$home/.config/kagero/default/cluster.json
+cp "$record" outdated.json
 kagero up root@203.0.113.4
 within 60 has_row
 kagero backup save
+
+step 'a computer that has missed the move learns it in the same way'
+cp outdated.json "$record"
+kagero up root@203.0.113.4
 
 step 'one of two moves while its node runs, so the other has no majority'
 boot 2
