@@ -36,7 +36,7 @@ enum Stage {
     Tenants,
     /// A cluster with a store, a silent receiver, a budget that allows nothing, and the deleted namespace `gone`.
     Node,
-    /// No cluster, and a script in the place of ssh.
+    /// No kubeconfig, and a script in the place of ssh. The cluster `old` is that of [`Node`], with two more machines.
     Laptop,
 }
 
@@ -54,6 +54,9 @@ const WAITED: &str = "waited 1s";
 const NO_SERVICE: &str = "no service wob";
 const NO_TENANT: &str = "there is no tenant shpo";
 const UNREACHABLE: &str = "does not answer this machine";
+const NO_ADMINISTRATOR: &str = "only an administrator";
+const NO_SSH: &str = "refusing.test: cannot log in";
+const BACKUP: &str = "backups/volumes/goen/data/20270101T000000Z_1";
 const NO_NAME: Case = Impossible("it takes no name");
 const NO_LOGIN: Case = Impossible("it makes its own cluster, and its user");
 
@@ -85,23 +88,27 @@ const TABLE: &[Row] = &[
         Run("bank --image kagero.internal/a/none:3", "after 1 s (--timeout)"),
     ]),
     ("tenant delete", Tenants, [Run("shop --yes", FORBIDDEN), Run("shpo --yes", NO_TENANT), Run("shop --yes", "still being deleted")]),
-    ("gate", Node, [Run("n1", FORBIDDEN), Run("n9", "no node n9"), Run("n1", "budget")]),
+    ("gate", Node, [Run("n1", FORBIDDEN), Run("n9", "no node \"n9\""), Run("n1", "budget")]),
     ("revoke", Node, [Run("user/ann", FORBIDDEN), Run("user/nan", "nan"), Run("user/ann", WAITED)]),
     ("notify", Node, [Run("", FORBIDDEN), NO_NAME, Run("", WAITED)]),
-    ("backup restore", Node, [Run("", FORBIDDEN), Run("--namespace goen", "goen"), Run("--namespace gone", WAITED)]),
-    ("backup save", Node, [Run("", FORBIDDEN), NO_NAME, Frozen("", WAITED)]),
-    ("backup list", Node, [Run("", FORBIDDEN), NO_NAME, Frozen("", WAITED)]),
-    ("backup show", Node, [Run("", FORBIDDEN), Run("--namespace goen", "goen"), Frozen("", WAITED)]),
-    ("backup verify", Node, [Run("", FORBIDDEN), Run("goen", "goen"), Frozen("", WAITED)]),
-    ("backup key", Node, [Run("a", FORBIDDEN), Run("goen", "goen"), Frozen("a", WAITED)]),
-    ("backup discard", Node, [Run("--namespace gone", FORBIDDEN), Run("--namespace goen", "goen"), Frozen("--namespace gone", WAITED)]),
+    ("backup restore", Node, [Run("", NO_ADMINISTRATOR), Run("--namespace goen", "goen"), Run("--namespace gone", WAITED)]),
+    ("backup save", Node, [Run("", NO_ADMINISTRATOR), NO_NAME, Frozen("", "within 1s")]),
+    ("backup list", Node, [Run("", NO_ADMINISTRATOR), NO_NAME, Frozen("", "within 1s")]),
+    ("backup show", Node, [Run("", NO_ADMINISTRATOR), Run("--namespace goen", "goen"), Frozen("", "within 1s")]),
+    ("backup verify", Node, [Run("", NO_ADMINISTRATOR), Run("--namespace goen", "goen"), Frozen("", WAITED)]),
+    ("backup key", Node, [Run(BACKUP, NO_ADMINISTRATOR), Run(BACKUP, "goen"), Frozen(BACKUP, "within 1s")]),
+    ("backup discard", Node, [Run("--namespace gone", NO_ADMINISTRATOR), Run("--namespace goen", "goen"), Frozen("--namespace gone", WAITED)]),
     ("image push", Node, [Run("./app.tar", FORBIDDEN), Run("./app.tar --namespace goen", "goen"), Frozen("./app.tar", WAITED)]),
     ("diff", Node, [Run("manifests", FORBIDDEN), Run("manifest", "manifest"), Frozen("manifests", WAITED)]),
     ("recover", Node, [Run("--yes", FORBIDDEN), Run("--yes --dead n9", "nothing to recover"), Frozen("--yes", WAITED)]),
     ("roll", Node, [Run("true", FORBIDDEN), Run("--nodes n9 true", "n9"), Run("--no-drain true", WAITED)]),
-    ("secret rotate", Node, [Run("--secret other-secret", "secret"), Run("--secret secert", "secert"), Run("--secret unread-copy", WAITED)]),
-    ("up", Laptop, [Run("--name new root@refusing.test", "Permission denied"), Run("--name new root@typo.test", "Could not resolve"), Run("--name new root@silent.test", WAITED)]),
-    ("remove", Laptop, [Run("--name old root@refusing.test", "Permission denied"), Run("--name old root@typo.test", "typo.test"), Run("--name old root@silent.test", WAITED)]),
+    ("secret rotate", Node, [
+        Run("--api $(cat api) --secret other-secret", "the secret is this cluster's"),
+        Run("--api $(cat api) --secret secert", "secert"),
+        Run("--api $(cat api) --secret unread-copy", WAITED),
+    ]),
+    ("up", Laptop, [Run("--name new root@refusing.test", NO_SSH), Run("--name new root@typo.test", "typo.test: cannot log in"), Run("--name new root@silent.test", WAITED)]),
+    ("remove", Laptop, [Run("--name old root@refusing.test", NO_SSH), Run("--name old root@typo.test", "typo.test"), Run("--name old root@silent.test", WAITED)]),
     ("dev", Laptop, [NO_LOGIN, NO_NAME, Impossible("nothing outside can hold its cluster back; `dev_gives_up…` gives it no time")]),
     ("demo", Laptop, [NO_LOGIN, NO_NAME, Run("--runtime process --pods 1", WAITED)]),
 ];
@@ -238,17 +245,6 @@ impl Desk {
         .unwrap();
         self.write("bin/docker", "#!/bin/sh\nexit 1");
         self.write("bin/docker-compose", &format!("#!/bin/sh\n{COMPOSE}"));
-        let machine = |name: &str, address: &str| json!({"destination": format!("root@{name}.test"), "address": address, "api": reserve_address()});
-        let machines = [
-            machine("refusing", "127.0.0.2"),
-            machine("silent", "127.0.0.3"),
-        ];
-        let record = json!({"machines": machines, "settings": {}, "environment": {}});
-        self.write(".config/kagero/old/cluster.json", &record.to_string());
-        self.prepare(
-            Laptop,
-            "umask 077; kagero secret >.config/kagero/old/secret",
-        );
     }
 
     fn set_up_project(&self) {
@@ -292,7 +288,15 @@ impl Desk {
             "--init".to_owned(),
         ];
         machines.start("n1", &peer, &flags.each_ref().map(String::as_str));
-        self.issue_kubeconfigs("node", "secret", &machines.get("n1").api);
+        let api = &machines.get("n1").api;
+        self.issue_kubeconfigs("node", "secret", api);
+        self.write("api", api);
+        let entries = [("n1", 1), ("refusing", 2), ("silent", 3)].map(|(name, number)| {
+            json!({"destination": format!("root@{name}.test"), "address": format!("127.0.0.{number}"), "api": api})
+        });
+        let record = json!({"machines": entries, "settings": {}, "environment": {}});
+        self.write(".config/kagero/old/cluster.json", &record.to_string());
+        self.prepare(Laptop, "cp secret .config/kagero/old");
         until("the node serves", FORMATION_TIMEOUT, || {
             let (code, said) =
                 self.run(Node, "admin", "kubectl get node/n1 serviceaccount/default");
