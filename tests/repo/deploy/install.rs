@@ -155,7 +155,7 @@ fn a_joined_node_is_noticed_although_the_program_is_not_in_the_path() {
     let machine = Machine::new();
     let output = machine.run(
         "mkdir -p run/systemd/system bin; ln -s /bin/true bin/systemctl
-        PATH=$PWD/bin:/usr/bin:/bin sh new/install.sh --seeds n1",
+        PATH=$PWD/bin:/usr/bin:/bin sh new/install.sh --seeds n1 --restart",
     );
     assert!(
         output.contains("joined after 1 s:\nkagero 1.0 status"),
