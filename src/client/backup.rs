@@ -50,6 +50,8 @@ pub const CONTENT_PATH: &str = "/kagero/v1/backups/content";
 pub const RESTORE_PATH: &str = "/kagero/v1/restores";
 /// How long `save`, `list` and `show` may take without `--timeout`.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1_800);
+/// A large store takes long to list, so it is the deadline that ends a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
 /// Arguments of `kagero backup`.
 #[derive(Args, Debug)]
@@ -145,9 +147,7 @@ impl Backups {
         };
         let (output, deadline) = (self.output, self.timeout.deadline());
         let limited = deadline.or_after(TIMEOUT_DEFAULT);
-        // A large store takes long to list, so a request may take all the time.
-        let request_timeout = self.timeout.given().filter(|limit| !limit.is_zero());
-        let client = client.with_timeout(request_timeout.unwrap_or(TIMEOUT_DEFAULT));
+        let client = client.with_timeout(REQUEST_TIMEOUT);
         let task = match self.command {
             BackupAction::Save => return save_all(&client, limited, output).await,
             BackupAction::List => {

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{LIST_PATH, decode};
-use crate::client::{Client, Patch};
+use crate::client::{Client, Patch, TIMEOUT_DEFAULT};
 use crate::status::items;
 use crate::wait::{self, Deadline, not_yet};
 
@@ -56,6 +56,8 @@ pub async fn save(client: &Client, deadline: Deadline) -> anyhow::Result<Vec<Sav
     // This fails at once if the object store is missing or down.
     let list = deadline.bound("the object store is not listed", client.get(LIST_PATH));
     decode::<BackupList>(client, list.await?)?;
+    // The other requests do not reach the store, so a member that hangs is soon left.
+    let client = &client.clone().with_timeout(TIMEOUT_DEFAULT);
     let claims = client.get("/api/v1/persistentvolumeclaims").await?;
     let mut requests = Vec::new();
     for claim in items(&claims) {
