@@ -17,7 +17,7 @@ pub(super) fn secret_of(choice: &ClusterChoice) -> anyhow::Result<(SecretSource,
     let (context, server) = choice.chosen_context().context(REMEDY)?.context(REMEDY)?;
     let Managed {
         secret, servers, ..
-    } = cluster_of(Some(&context))?.with_context(|| {
+    } = cluster_of(&context)?.with_context(|| {
         format!("`kagero up` keeps no secret for the context {context}: {REMEDY}")
     })?;
     print_stderr(format_args!("using the secret in {}", secret.display()));
@@ -30,6 +30,6 @@ pub(super) fn secret_of(choice: &ClusterChoice) -> anyhow::Result<(SecretSource,
 
 /// Empty for a context that `kagero up` has not made.
 pub(super) fn destinations_of(context: &str) -> anyhow::Result<Destinations> {
-    let managed = cluster_of(Some(context))?;
+    let managed = cluster_of(context)?;
     Ok(managed.map(|it| it.machines).unwrap_or_default())
 }

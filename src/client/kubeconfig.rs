@@ -33,7 +33,8 @@ pub fn default_path() -> Option<PathBuf> {
 }
 
 /// The files that kubectl would merge: those of `$KUBECONFIG` that exist, or else `~/.kube/config`.
-pub(crate) fn default_paths() -> Vec<PathBuf> {
+#[doc(hidden)]
+pub fn default_paths() -> Vec<PathBuf> {
     let mut paths: Vec<_> = match std::env::var_os("KUBECONFIG") {
         Some(list) if !list.is_empty() => std::env::split_paths(&list).collect(),
         _ => default_path().into_iter().collect(),

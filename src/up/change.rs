@@ -14,7 +14,7 @@ use crate::{all, install, logins, settings};
 
 /// Starts the nodes that are missing. In order, so that after an interruption the machines with a node are seeds. One that
 /// moves is last, so that the next run still sees why the others had to start again.
-pub async fn start(targets: &mut [Target]) -> anyhow::Result<()> {
+pub async fn start(cluster: &Cluster, targets: &mut [Target]) -> anyhow::Result<()> {
     let starts = targets
         .iter_mut()
         .filter(|it| it.step.action != Action::Restart);
@@ -22,7 +22,9 @@ pub async fn start(targets: &mut [Target]) -> anyhow::Result<()> {
     starts.sort_by_key(|it| it.machine.facts.former_address.is_some());
     for target in starts {
         install::carry_out(&mut target.machine, &target.step).await?;
-        logins::confirm(&mut target.entry, &target.machine.facts).await?;
+        if target.step.action == Action::Start {
+            logins::confirm(cluster, &mut target.entry, &target.machine.facts).await?;
+        }
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use kagero_client::cluster_choice::name_cluster;
 use kagero_client::kubeconfig;
 use kagero_client::ssh::Server;
 
-use crate::home::{CONTEXT_SUFFIX, Home, Record, host, kubeconfig_path};
+use crate::home::{CONTEXT_SUFFIX, Home, Record, host};
 
 /// The name of a user's first cluster.
 const FIRST_NAME: &str = "default";
@@ -22,6 +22,9 @@ pub struct HomeChoice {
     /// Or the cluster's context, which is NAME.kagero
     #[arg(long, value_name = "NAME", value_parser = name_in, conflicts_with = "name")]
     context: Option<String>,
+    /// Kubeconfig to use [default: kubectl's]
+    #[arg(long, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
 }
 
 /// What this computer knows of a cluster that `kagero up` manages.
@@ -34,37 +37,29 @@ pub struct Managed {
     pub machines: Vec<(IpAddr, String)>,
 }
 
-/// The cluster of this context, or else of the current one. `None` if `kagero up` does not manage it from here.
-pub fn cluster_of(context: Option<&str>) -> anyhow::Result<Option<Managed>> {
-    let context = match context {
-        Some(context) => Some(context.to_owned()),
-        None => current_context()?,
-    };
-    let Some(Ok(name)) = context.as_deref().map(name_in) else {
+/// The cluster of this context. `None` if `kagero up` does not manage it from here.
+pub fn cluster_of(context: &str) -> anyhow::Result<Option<Managed>> {
+    let Ok(name) = name_in(context) else {
         return Ok(None);
     };
-    let home = Home::named(&name)?;
+    let home = Home::named(&name, None)?;
     if !home.secret_path().exists() {
         return Ok(None);
     }
     let machines = home.record()?.machines.into_iter();
     Ok(Some(Managed {
         secret: home.secret_path(),
-        servers: kubeconfig::servers_of(&kubeconfig_path()?, &home.context())?,
+        servers: kubeconfig::servers_of(&home.kubeconfig_path()?, &home.context())?,
         machines: machines.map(|it| (it.address, it.destination)).collect(),
     }))
-}
-
-pub fn current_context() -> anyhow::Result<Option<String>> {
-    kubeconfig::default_path().map_or(Ok(None), |path| kubeconfig::current_name(&path))
 }
 
 impl HomeChoice {
     /// Chooses the cluster, and tells the user. `named` are the machines on the command line.
     pub fn home(&self, named: &[String]) -> anyhow::Result<Home> {
         let home = match self.name.as_ref().or(self.context.as_ref()) {
-            Some(name) => Home::named(name)?,
-            None => by_current_context(named)?,
+            Some(name) => self.named(name)?,
+            None => self.by_current_context(named)?,
         };
         let record = home.record()?;
         let first = record.machines.first().map(|it| &it.destination);
@@ -72,22 +67,29 @@ impl HomeChoice {
         name_cluster(Some(&home.context()), first.map_or("no machine", |it| it));
         Ok(home)
     }
-}
 
-fn by_current_context(named: &[String]) -> anyhow::Result<Home> {
-    let Some(context) = current_context()? else {
-        return Home::named(FIRST_NAME);
-    };
-    if let Ok(name) = name_in(&context) {
-        return Home::named(&name);
+    fn named(&self, name: &str) -> anyhow::Result<Home> {
+        Home::named(name, self.kubeconfig.clone())
     }
-    let home = Home::named(FIRST_NAME)?;
-    ensure!(
-        home.secret()?.is_none() || is_meant(&home.record()?, named),
-        "the current context is `{context}`, which `kagero up` does not manage. Choose a cluster with --name: \
-         `{FIRST_NAME}`, another of yours, or a new name"
-    );
-    Ok(home)
+
+    fn by_current_context(&self, named: &[String]) -> anyhow::Result<Home> {
+        let first = self.named(FIRST_NAME)?;
+        let doubt = match first.current_context()? {
+            Some(context) => match name_in(&context) {
+                Ok(name) => return self.named(&name),
+                Err(_) => {
+                    format!("the current context is `{context}`, which `kagero up` does not manage")
+                }
+            },
+            None if first.is_the_only_one()? => return Ok(first),
+            None => "there is no current context, and you have several clusters".to_owned(),
+        };
+        ensure!(
+            first.secret()?.is_none() || is_meant(&first.record()?, named),
+            "{doubt}. Choose a cluster with --name: `{FIRST_NAME}`, another of yours, or a new name"
+        );
+        Ok(first)
+    }
 }
 
 /// Whether the command line names machines, and only such of this cluster.

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use kagero_client::access::Credentials;
 use kagero_client::client::Client;
 use kagero_client::knock::Answer;
+use kagero_client::ssh::Server;
 use kagero_client::wait::{self, Deadline, Unmet, not_yet};
 use kagero_client::{gate, status};
 use kagero_protocol::gate::Stop;
@@ -88,6 +89,12 @@ impl Cluster {
     /// A client that asks only this machine.
     pub fn client(&self, entry: &Entry) -> anyhow::Result<Client> {
         entry.server.client(&self.credentials)
+    }
+
+    /// Whether what listens there proves that it has the cluster's secret. Any answer does, also a refusal.
+    pub async fn has_node_at(&self, server: &Server) -> anyhow::Result<bool> {
+        let answer = server.client(&self.credentials)?.get(status::PATH).await;
+        Ok(answer.map_or_else(|error| error.code().is_some(), |_| true))
     }
 
     /// Whether the machine's node says that it has found no cluster.

@@ -66,14 +66,18 @@ impl UpArgs {
         let wishes = self.wishes.read()?;
         let home = self.home.home(&self.sources.machines)?;
         let _lock = (!self.dry_run).then(|| home.lock()).transpose()?;
-        let prepared = Box::pin(self.sources.prepare(&home, &wishes)).await;
+        let deadline = self.timeout.deadline();
+        let preparing = Box::pin(self.sources.prepare(&home, &wishes));
+        let prepared = deadline
+            .bound("the machines are not all checked", preparing)
+            .await;
+        let prepared = prepared.unwrap_or_else(|error| Err(error.into()));
         let prepared =
             prepared.map_err(|error| anyhow::anyhow!("{error:#}\nNo machine was changed."))?;
         if self.dry_run {
             print("The machines are fit for this plan. None was changed.\n");
             return Ok(());
         }
-        let deadline = self.timeout.deadline();
         Box::pin(carry_out(&home, &wishes, prepared, deadline)).await
     }
 }
@@ -93,8 +97,12 @@ async fn carry_out(
     home.save_secret(&prepared.secret)?;
     home.save(&record)?;
 
-    change::start(&mut targets).await?;
+    change::start(&cluster, &mut targets).await?;
     let nodes = Box::pin(change::restart(&cluster, &mut targets, deadline)).await?;
+    let is_restoring = phase.restoring().is_some();
+    if is_restoring {
+        restore::settle_state(&mut targets).await?;
+    }
     record.machines = entries(&targets);
     home.provide_kubeconfig(&secret, &record).await?;
     // Only now, because a store in the record promises a backup.
@@ -108,7 +116,7 @@ async fn carry_out(
     let votes = change::wait_for_votes(&client, &targets, deadline).await;
     let what = "the cluster would not outlive the loss of a machine";
     outcome.check(what, votes, "`kagero status` shows the members");
-    if phase.is_restoring() {
+    if is_restoring {
         outcome.extend(Box::pin(restore::finish(&client, &mut targets, &nodes, deadline)).await?);
     }
     let claims = wait::until(deadline.or_after(PATIENCE), async || {
@@ -116,7 +124,7 @@ async fn carry_out(
     })
     .await?;
     // A restore has its own list, and the leader's problems lag behind it.
-    if !phase.is_restoring() {
+    if !is_restoring {
         claims.check_data(&mut outcome);
     }
     if record.settings.contains_key(STORE) {

@@ -24,6 +24,8 @@ const KUBECONFIG_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3_600);
 pub struct Home {
     pub name: String,
     folder: PathBuf,
+    /// The file that the user has named in place of kubectl's.
+    kubeconfig: Option<PathBuf>,
 }
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]
@@ -61,12 +63,8 @@ pub fn host(destination: &str) -> &str {
     destination.rsplit('@').next().unwrap_or_default()
 }
 
-pub fn kubeconfig_path() -> anyhow::Result<PathBuf> {
-    kubeconfig::default_path().context("there is no home folder: set KUBECONFIG")
-}
-
 impl Home {
-    pub fn named(name: &str) -> anyhow::Result<Self> {
+    pub fn named(name: &str, kubeconfig: Option<PathBuf>) -> anyhow::Result<Self> {
         let chosen = std::env::var_os("XDG_CONFIG_HOME")
             .map(PathBuf::from)
             .filter(|path| path.is_absolute());
@@ -75,7 +73,42 @@ impl Home {
         Ok(Self {
             name: name.to_owned(),
             folder: root.join("kagero").join(name),
+            kubeconfig,
         })
+    }
+
+    /// Whether this computer has the secret of no other cluster.
+    pub fn is_the_only_one(&self) -> anyhow::Result<bool> {
+        let root = self.folder.parent().expect("the folder has a name");
+        if !root.exists() {
+            return Ok(true);
+        }
+        for entry in root
+            .read_dir()
+            .with_context(|| root.display().to_string())?
+        {
+            let folder = entry?.path();
+            if folder != self.folder && folder.join("secret").exists() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// The file that gets the contexts. kubectl prefers it to its others.
+    pub fn kubeconfig_path(&self) -> anyhow::Result<PathBuf> {
+        let path = self.kubeconfig.clone().or_else(kubeconfig::default_path);
+        path.context("there is no home folder: set KUBECONFIG")
+    }
+
+    /// That of the first file that has one, as for all commands.
+    pub fn current_context(&self) -> anyhow::Result<Option<String>> {
+        let paths = self
+            .kubeconfig
+            .clone()
+            .map_or_else(kubeconfig::default_paths, |it| vec![it]);
+        let mut names = paths.iter().map(|path| kubeconfig::current_name(path));
+        names.find_map(Result::transpose).transpose()
     }
 
     pub fn secret_path(&self) -> PathBuf {
@@ -133,6 +166,7 @@ impl Home {
     pub fn choice(&self) -> ClusterChoice {
         ClusterChoice {
             context: Some(self.context()),
+            kubeconfig: self.kubeconfig.clone(),
             ..ClusterChoice::default()
         }
     }
@@ -143,10 +177,10 @@ impl Home {
         secret: &ClusterSecret,
         record: &Record,
     ) -> anyhow::Result<()> {
-        let (path, name) = (kubeconfig_path()?, self.context());
+        let (path, name) = (self.kubeconfig_path()?, self.context());
         let servers: Vec<_> = record.machines.iter().map(|it| it.server.clone()).collect();
         let log_in = async || anyhow::Ok(self.choice().client().await?.get(status::PATH).await?);
-        let before = kubeconfig::current_name(&path)?;
+        let before = self.current_context()?;
         let switches = before
             .as_ref()
             .is_none_or(|it| record.is_new && *it != name);

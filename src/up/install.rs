@@ -3,7 +3,7 @@
 use anyhow::{Context, ensure};
 use kagero_client::output::print_stderr;
 
-use crate::machine::Machine;
+use crate::machine::{Machine, Restoring};
 use crate::plan::{Action, Step, UNIT};
 use crate::programs::Program;
 use crate::settings;
@@ -12,13 +12,19 @@ pub const INSTALLED_PROGRAM: &str = "/usr/local/bin/kagero";
 const STAGED_PROGRAM: &str = "./kagero";
 const INSTALLER: &str = include_str!("../../deploy/install.sh");
 
-/// `$1` is `--restart` or `--no-start`, `$2` says whether the variables change, and `$3` whether a restore is unfinished. The
+/// `$1` is `--restart` or `--no-start`, `$2` says whether the variables change, and `$3` what is being restored. The
 /// marks come first: from then on, the next run knows that the process may be older than its files.
 const INSTALL: &str = r#"if [ "$1" = --restart ] && systemctl is-active --quiet kagero; then
   systemctl show --value -p InvocationID kagero >/run/kagero/stale-process
 fi
 mkdir -p -m 0700 /etc/kagero
-if [ "$3" = true ]; then touch /etc/kagero/restoring; else rm -f /etc/kagero/restoring; fi
+if [ -n "$3" ]; then
+  echo "$3" >/etc/kagero/restoring.new
+  sync /etc/kagero/restoring.new
+  mv /etc/kagero/restoring.new /etc/kagero/restoring
+else
+  rm -f /etc/kagero/restoring
+fi
 sync /etc/kagero
 if [ "$2" = true ]; then
   install -m 0600 environment /etc/kagero/environment.new
@@ -104,7 +110,11 @@ pub async fn carry_out(machine: &mut Machine, step: &Step) -> anyhow::Result<()>
         .shell
         .change(
             INSTALL,
-            &[flag, &has_new_variables, &step.is_restoring.to_string()],
+            &[
+                flag,
+                &has_new_variables,
+                step.restoring.map_or("", Restoring::word),
+            ],
         )
         .await
         .context(destination.clone())?;

@@ -9,11 +9,12 @@ use kagero_client::addresses::{is_loopback, parse_api};
 use kagero_client::knock::{self, Answer};
 use kagero_client::ssh::{self, Server};
 
+use crate::cluster::{self, Cluster};
 use crate::home::{Entry, Record, host};
-use crate::machine::{Facts, Machine, Process};
+use crate::machine::{Facts, Machine};
 use crate::settings::API_PORT;
 use crate::wishes::Wishes;
-use crate::{all, cluster, network};
+use crate::{all, network};
 
 /// The recorded machines that do not answer, by their nodes' addresses, each with the reason.
 #[must_use]
@@ -123,8 +124,8 @@ fn without_doubles(connected: Vec<Machine>) -> anyhow::Result<Vec<Machine>> {
 }
 
 /// What the laptop records of each machine.
-pub async fn entries(machines: &[Facts]) -> anyhow::Result<Vec<Entry>> {
-    let find = |facts| way_to_api(facts, Facts::is_running(facts));
+pub async fn entries(cluster: &Cluster, machines: &[Facts]) -> anyhow::Result<Vec<Entry>> {
+    let find = |facts| way_to_api(cluster, facts, Facts::is_running(facts));
     let servers = all(join_all(machines.iter().map(find)).await)?;
     let mut entries = Vec::new();
     for (facts, server) in machines.iter().zip(servers) {
@@ -139,9 +140,9 @@ pub async fn entries(machines: &[Facts]) -> anyhow::Result<Vec<Entry>> {
 }
 
 /// Tries a direct way again after the node has started. Until then, a firewall's refusal looks like an open port.
-pub async fn confirm(entry: &mut Entry, facts: &Facts) -> anyhow::Result<()> {
-    if entry.server.ssh.is_none() && facts.process == Process::Absent {
-        entry.server = way_to_api(facts, true).await?;
+pub async fn confirm(cluster: &Cluster, entry: &mut Entry, facts: &Facts) -> anyhow::Result<()> {
+    if entry.server.ssh.is_none() {
+        entry.server = way_to_api(cluster, facts, true).await?;
         let opened = entry.server.open().await;
         opened.context(entry.destination.clone())?;
     }
@@ -149,20 +150,26 @@ pub async fn confirm(entry: &mut Entry, facts: &Facts) -> anyhow::Result<()> {
 }
 
 /// The host that `ssh` uses, or the node's own address, or else through `ssh`.
-async fn way_to_api(facts: &Facts, is_listening: bool) -> anyhow::Result<Server> {
+async fn way_to_api(
+    cluster: &Cluster,
+    facts: &Facts,
+    is_listening: bool,
+) -> anyhow::Result<Server> {
     let host = ssh::host_of(&facts.destination).await?;
     let named = parse_api(&host.name).ok().filter(|it| !is_loopback(it));
     let mut candidates: Vec<_> = named.into_iter().chain([facts.at(API_PORT)]).collect();
     candidates.dedup();
     for api in candidates {
-        let is_open = match knock::all(std::slice::from_ref(&api)).await[0] {
-            Answer::Accepted => true,
-            // Beyond a jump host, the same address may be another machine's.
-            Answer::Refused => host.is_direct && !is_listening,
+        let server = Server::direct(api);
+        let is_open = match knock::all(std::slice::from_ref(&server.api)).await[0] {
             Answer::Silence => false,
+            // From here, and above all beyond a jump host, the same address may be a stranger's.
+            _ if !is_listening => host.is_direct,
+            Answer::Accepted => cluster.has_node_at(&server).await?,
+            Answer::Refused => false,
         };
         if is_open {
-            return Ok(Server { api, ssh: None });
+            return Ok(server);
         }
     }
     Ok(Server {

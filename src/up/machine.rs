@@ -50,8 +50,7 @@ pub struct Facts {
     pub secret: Option<String>,
     /// Whether its node has been in a cluster.
     pub remembers: bool,
-    /// Whether it has the mark of a restore that `up` has not finished.
-    pub is_restoring: bool,
+    pub restoring: Option<Restoring>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +60,30 @@ pub enum Process {
     Current,
     /// It started before its files were last replaced.
     Stale,
+}
+
+/// The mark of a restore that `up` has not finished, in `/etc/kagero/restoring`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Restoring {
+    /// Nobody has been told that the cluster is back, so any machine may still found it anew.
+    State,
+    /// The cluster has served, and is as precious as any.
+    Volumes,
+}
+
+impl Restoring {
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::State => "state",
+            Self::Volumes => "volumes",
+        }
+    }
+
+    fn parse(word: &str) -> Option<Self> {
+        [Self::State, Self::Volumes]
+            .into_iter()
+            .find(|it| it.word() == word)
+    }
 }
 
 impl Machine {
@@ -158,7 +181,7 @@ async fn survey(shell: &mut Shell, destination: &str) -> anyhow::Result<Facts> {
         former_address: None,
         links,
         remembers: remembers == "yes",
-        is_restoring: settings.is_some() && fact("restoring") == "yes",
+        restoring: Restoring::parse(fact("restoring")).filter(|_| settings.is_some()),
         host_name: fact("host").to_owned(),
         boot: fact("boot").to_owned(),
         architecture,
@@ -227,7 +250,7 @@ impl Facts {
             environment: Environment::new(),
             secret: None,
             remembers: false,
-            is_restoring: false,
+            restoring: None,
         }
     }
 }

@@ -7,7 +7,7 @@ use kagero_settings::Scope;
 use serde_json::Value;
 
 use crate::home::Record;
-use crate::machine::{Facts, Process};
+use crate::machine::{Facts, Process, Restoring};
 use crate::programs::{Sums, VERSION, sha256};
 use crate::settings::{
     self, API_PORT, Environment, INIT, PEER_PORT, SECRET_PATH, Settings, VOLUME_INTERVAL,
@@ -45,8 +45,7 @@ pub struct Step {
     pub action: Action,
     pub settings: Settings,
     pub environment: Environment,
-    /// Whether the machine gets the mark of an unfinished restore.
-    pub is_restoring: bool,
+    pub restoring: Option<Restoring>,
     /// What differs, in words without a secret.
     pub changes: Vec<String>,
 }
@@ -61,8 +60,13 @@ pub enum Action {
 }
 
 impl Phase {
-    pub fn is_restoring(self) -> bool {
-        matches!(self, Self::Returning | Self::Filling)
+    /// The mark that the machines get.
+    pub fn restoring(self) -> Option<Restoring> {
+        match self {
+            Self::New | Self::Existing => None,
+            Self::Returning => Some(Restoring::State),
+            Self::Filling => Some(Restoring::Volumes),
+        }
     }
 }
 
@@ -70,11 +74,11 @@ impl Origin {
     /// What the machines say. The laptop's record counts only if none has a node.
     pub fn of(machines: &[Facts], record: &Record, is_serving: bool) -> Self {
         let exists = is_serving || machines.iter().any(|it| it.remembers);
-        let phase = match (exists, machines.iter().any(|it| it.is_restoring)) {
-            (false, _) => Phase::New,
-            (true, false) => Phase::Existing,
-            (true, true) if is_serving => Phase::Filling,
-            (true, true) => Phase::Returning,
+        let phase = match machines.iter().filter_map(|it| it.restoring).max() {
+            _ if !exists => Phase::New,
+            None => Phase::Existing,
+            Some(Restoring::State) if !is_serving => Phase::Returning,
+            Some(_) => Phase::Filling,
         };
         let installed = machines.iter().filter(|it| it.settings.is_some());
         let own = installed.clone().filter_map(|it| it.settings.as_ref());
@@ -302,14 +306,14 @@ fn compare(
     environment: Environment,
     program: &str,
 ) -> Step {
-    let is_restoring = phase.is_restoring();
+    let restoring = phase.restoring();
     let Some(old) = &facts.settings else {
         let changes = vec![format!("install a node at {}", facts.address)];
         return Step {
             action: Action::Start,
             settings,
             environment,
-            is_restoring,
+            restoring,
             changes,
         };
     };
@@ -352,7 +356,7 @@ fn compare(
         action,
         settings,
         environment,
-        is_restoring,
+        restoring,
         changes,
     }
 }

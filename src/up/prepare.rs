@@ -73,7 +73,7 @@ impl Sources {
         );
         let cluster =
             Cluster::new(&ClusterSecret::parse(&secret).context("the cluster's secret")?)?;
-        let entries = logins::entries(&facts).await?;
+        let entries = logins::entries(&cluster, &facts).await?;
         let serving = Box::pin(ask_nodes(&cluster, &mut facts, &entries)).await?;
         let nodes = match &serving {
             Some(client) => Some(cluster::list(client, "nodes").await?),
@@ -183,7 +183,7 @@ impl Findings<'_> {
     ) -> anyhow::Result<()> {
         let is_awaited = self.sources.secret.is_some()
             || self.record.settings.contains_key(STORE)
-            || self.facts.iter().any(|it| it.is_restoring);
+            || self.facts.iter().any(|it| it.restoring.is_some());
         let program = self.stage(machine, step).await?;
         let backup = store::read(machine, program).await.map_err(|error| {
             let remedy = if is_awaited {

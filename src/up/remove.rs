@@ -6,9 +6,10 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kagero_client::client::{Client, ClientError};
+use kagero_client::knock::{self, Answer};
 use kagero_client::output::{print, print_stderr};
 use kagero_client::wait::{self, Deadline, Timeout, UNLIMITED, not_yet};
-use kagero_client::{roll, status};
+use kagero_client::{roll, ssh, status};
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::storage::{folder_node, is_usable_on};
 use kagero_resource::grounds::Ground;
@@ -54,6 +55,7 @@ impl RemoveArgs {
     pub async fn execute(self) -> anyhow::Result<()> {
         let home = self.home.home(std::slice::from_ref(&self.machine))?;
         let _lock = home.lock()?;
+        let deadline = self.timeout.deadline();
         let mut record = home.record()?;
         let Some(index) = record
             .machines
@@ -82,12 +84,15 @@ impl RemoveArgs {
         let cluster = Cluster::new(&secret)?;
         let entry = record.machines.remove(index);
         let destination = &entry.destination;
-        let Some(client) = first_answering(&cluster, &record.machines).await? else {
+        let asking = Box::pin(first_answering(&cluster, &record.machines));
+        let Some(client) = deadline.bound("no other machine answers", asking).await?? else {
+            if self.lost
+                && let Err(error) = entry.server.open().await
+            {
+                print_stderr(format_args!("{error:#}"));
+            }
             ensure!(
-                self.lost
-                    && first_answering(&cluster, std::slice::from_ref(&entry))
-                        .await?
-                        .is_none(),
+                self.lost && ask(&cluster, &entry).await?.is_none(),
                 "no other machine answers, so the cluster would end with {destination}. If you want that, run `kagero uninstall` \
                  there, and then `kagero remove --lost {destination}`"
             );
@@ -106,7 +111,10 @@ impl RemoveArgs {
         };
         let mut machine = None;
         if !self.lost {
-            let connected = Machine::connect(destination).await;
+            let connecting = Box::pin(Machine::connect(destination));
+            let connected = deadline
+                .bound(format!("{destination} does not answer"), connecting)
+                .await?;
             let connected = connected.map_err(|error| {
                 anyhow::anyhow!("{error:#}. If it is gone for good, add --lost")
             })?;
@@ -123,7 +131,7 @@ impl RemoveArgs {
             );
             machine = Some(connected);
         }
-        Box::pin(self.take_out(&client, &entry, machine))
+        Box::pin(self.take_out(&client, &entry, machine, deadline))
             .await
             .context(destination.clone())?;
         Box::pin(replace_seed(&entry, &record.machines)).await?;
@@ -144,8 +152,8 @@ impl RemoveArgs {
         client: &Client,
         entry: &Entry,
         machine: Option<Machine>,
+        deadline: Deadline,
     ) -> anyhow::Result<()> {
-        let deadline = self.timeout.deadline();
         let nodes = cluster::list(client, "nodes").await?;
         let Some(node) = cluster::node_at(&nodes, entry.address) else {
             self.erase(machine).await?;
@@ -227,23 +235,53 @@ impl RemoveArgs {
 async fn first_answering(cluster: &Cluster, entries: &[Entry]) -> anyhow::Result<Option<Client>> {
     let mut refusal = None;
     for entry in entries {
-        let client = cluster.client(entry)?;
-        let Err((error, ground)) = client.ask(status::PATH, None).await else {
-            return Ok(Some(client));
+        let answer = match check_login(entry).await {
+            Ok(()) => ask(cluster, entry).await,
+            Err(error) => Err(error),
         };
-        let is_absent = match &error {
-            ClientError::Connect { error, .. } => error.kind() != ErrorKind::InvalidData,
-            ClientError::Timeout { .. } => true,
-            _ => ground == Some(Ground::NoCluster),
-        };
-        if is_absent {
-            print_stderr(format_args!("{}: {error}", entry.destination));
-        } else {
-            refusal = Some(anyhow::Error::new(error).context(entry.destination.clone()));
+        match answer {
+            Ok(Some(client)) => return Ok(Some(client)),
+            Ok(None) => {}
+            Err(error) => refusal = Some(error),
         }
     }
-    let remedy = "the cluster does not serve this computer. If it has lost its majority, use `kagero recover` first";
-    refusal.map_or(Ok(None), |error| Err(error.context(remedy)))
+    refusal.map_or(Ok(None), Err)
+}
+
+/// Opens the way through ssh, if the machine needs it. A machine that is on but refuses that is not absent.
+async fn check_login(entry: &Entry) -> anyhow::Result<()> {
+    let Err(error) = entry.server.open().await else {
+        return Ok(());
+    };
+    let host = ssh::host_of(&entry.destination).await?;
+    let is_on = host.is_direct && knock::all(&[host.address]).await == [Answer::Accepted];
+    ensure!(
+        !is_on,
+        "{0} is on, so the cluster may run, but: {error:#}. If that is another machine by now: kagero remove --lost {0}",
+        entry.destination
+    );
+    Ok(())
+}
+
+/// `None` if the machine cannot be reached, or has found no cluster.
+async fn ask(cluster: &Cluster, entry: &Entry) -> anyhow::Result<Option<Client>> {
+    const REMEDY: &str = "the cluster does not serve this computer. If it has lost its majority, use `kagero recover` first";
+    let client = cluster.client(entry)?;
+    let Err((error, ground)) = client.ask(status::PATH, None).await else {
+        return Ok(Some(client));
+    };
+    let is_absent = match &error {
+        ClientError::Connect { error, .. } => error.kind() != ErrorKind::InvalidData,
+        ClientError::Timeout { .. } => true,
+        _ => ground == Some(Ground::NoCluster),
+    };
+    if !is_absent {
+        return Err(error)
+            .context(entry.destination.clone())
+            .context(REMEDY);
+    }
+    print_stderr(format_args!("{}: {error}", entry.destination));
+    Ok(None)
 }
 
 async fn wait_until_forgotten(
@@ -294,7 +332,7 @@ async fn replace_seed(removed: &Entry, rest: &[Entry]) -> anyhow::Result<()> {
             action: Action::Rewrite,
             settings,
             environment: machine.facts.environment.clone(),
-            is_restoring: machine.facts.is_restoring,
+            restoring: machine.facts.restoring,
             changes: Vec::new(),
         };
         install::rewrite(machine, &mut step).await?;

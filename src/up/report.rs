@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kagero_client::client::Client;
 
-use crate::choice::current_context;
 use crate::home::Home;
 use crate::prepare::Target;
 use crate::settings::{STORE, Settings, VOLUME_INTERVAL};
@@ -125,7 +124,10 @@ pub fn summary(home: &Home, risks: &[String], is_done: bool) -> anyhow::Result<S
             home.name
         ));
     }
-    if let Some(current) = current_context()?.filter(|it| !it.starts_with(&context)) {
+    if let Some(current) = home
+        .current_context()?
+        .filter(|it| !it.starts_with(&context))
+    {
         lines.push(format!(
             "The current context stays `{current}`, so other commands need --context {context}."
         ));

@@ -18,9 +18,20 @@ use kagero_resource::cache::nodes::{condition, is_ready};
 
 use crate::cluster::{self, PATIENCE};
 use crate::install;
+use crate::machine::Restoring;
 use crate::prepare::Target;
 use crate::settings::INIT;
 use crate::volumes::Claims;
+
+/// Once the cluster serves, no machine may found it again. With `init`, one that is installed anew could.
+pub async fn settle_state(targets: &mut [Target]) -> anyhow::Result<()> {
+    for Target { machine, step, .. } in targets {
+        step.settings.remove(INIT);
+        step.restoring = Some(Restoring::Volumes);
+        install::rewrite(machine, step).await?;
+    }
+    Ok(())
+}
 
 /// `nodes` are those of `targets`. Returns when the volumes' pods run, or with what has not come back.
 pub async fn finish(
@@ -29,12 +40,6 @@ pub async fn finish(
     nodes: &[Node],
     deadline: Deadline,
 ) -> anyhow::Result<Outcome> {
-    // With `init`, a machine that is installed anew could form a second cluster.
-    for Target { machine, step, .. } in &mut *targets {
-        if step.settings.remove(INIT).is_some() {
-            install::rewrite(machine, step).await?;
-        }
-    }
     print_stderr("restoring the volumes");
     Box::pin(delete_lost_nodes(client, nodes, deadline)).await?;
     Box::pin(wait_for_missing_folders(client, targets, nodes, deadline)).await?;
@@ -69,7 +74,7 @@ pub async fn finish(
         outcome = Box::pin(restored::outcome(client, &report, deadline)).await;
     }
     for Target { machine, step, .. } in targets {
-        step.is_restoring = false;
+        step.restoring = None;
         install::rewrite(machine, step).await?;
     }
     Ok(outcome)

@@ -45,7 +45,9 @@ fn quoted(text: &str) -> String {
 impl Shell {
     pub async fn open(destination: &str) -> anyhow::Result<Self> {
         let mut ssh = Command::new("ssh");
-        ssh.args(SSH_OPTIONS).args(["--", destination, "sh"]);
+        ssh.kill_on_drop(true)
+            .args(SSH_OPTIONS)
+            .args(["--", destination, "sh"]);
         let ssh = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut ssh = ssh.context("cannot start `ssh`: install OpenSSH's client")?;
         let mut shell = Self {

@@ -74,7 +74,7 @@ impl Backup {
     }
 
     /// Fails if anything answers at a saved node's address, for `machine` or for the laptop. An idle cluster writes nothing,
-    /// so the backup's age tells nothing. `given_up` are the addresses of `kagero remove --lost`.
+    /// so the backup's age tells nothing. At the addresses that `kagero remove --lost` has `given_up`, only a node counts.
     pub async fn check_owner_is_gone(
         &self,
         machine: &mut Machine,
@@ -89,11 +89,14 @@ impl Backup {
         let (mut names, mut doors) = (Vec::new(), Vec::new());
         for node in &self.nodes {
             let own = ip(&node.address).or_else(|| node.address.parse().ok());
-            if own.is_some_and(|it| given_up.contains(&it)) {
-                continue;
-            }
+            let is_given_up = own.is_some_and(|it| given_up.contains(&it));
+            let ports = if is_given_up {
+                &[PEER_PORT][..]
+            } else {
+                &TELLING_PORTS
+            };
             for address in own.iter().chain(&node.public_addresses) {
-                for port in TELLING_PORTS.into_iter().filter(|_| !is_heirs(address)) {
+                for &port in ports.iter().filter(|_| !is_heirs(address)) {
                     names.push(&node.name);
                     doors.push(SocketAddr::new(*address, port).to_string());
                 }

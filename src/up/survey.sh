@@ -13,7 +13,7 @@ global() { ip -o address show scope global 2>/dev/null | sed -n 's|.* inet6* \([
 echo "addresses=$({ source_for 192.0.2.1; source_for 2001:db8::1; hostname -I 2>/dev/null; global; } | tr '\n' ' ')"
 echo "route4=$(! grep -qsE '^[^[:space:]]+[[:space:]]00000000[[:space:]]' /proc/net/route || echo yes)"
 echo "route6=$(! grep -sE '^0{32} 00 ' /proc/net/ipv6_route | grep -qv ' lo$' || echo yes)"
-echo "restoring=$([ ! -f /etc/kagero/restoring ] || echo yes)"
+echo "restoring=$(cat /etc/kagero/restoring 2>/dev/null)"
 echo "systemd=$([ ! -d /run/systemd/system ] || echo yes)"
 echo "package=$([ ! -f /var/lib/dpkg/info/kagero.list ] || echo yes)"
 echo "user=$(grep -sE '^(Dynamic)?User=' $unit | head -n 1)"

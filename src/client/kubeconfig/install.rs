@@ -37,7 +37,7 @@ pub struct Contexts<'a> {
 pub enum Current {
     /// It becomes this cluster's.
     Switch,
-    /// It stays, unless there is none.
+    /// It stays, also if it is empty: another of kubectl's files may have it.
     Keep,
 }
 
@@ -81,8 +81,9 @@ pub fn install(path: &Path, contexts: &Contexts<'_>, current: Current) -> anyhow
         push(&mut config, [cluster, context, user]);
     }
     let is_gone = |chosen: &String| names[servers.len()..].contains(chosen);
-    let kept = text(&old["current-context"]).filter(|it| current == Current::Keep && !is_gone(it));
-    config["current-context"] = json!(kept.as_deref().unwrap_or(name));
+    let kept = text(&old["current-context"]).unwrap_or_default();
+    let stays = current == Current::Keep && !is_gone(&kept);
+    config["current-context"] = json!(if stays { &kept } else { name });
     write(path, &config)?;
     if ticket.is_none() && ticket_path.exists() {
         std::fs::remove_file(&ticket_path)

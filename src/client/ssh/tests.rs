@@ -56,7 +56,7 @@ fn only_a_context_with_ssh_has_a_proxy_and_a_login_program() {
     let mixed = [by_ssh("a:1"), Server::direct("b:1"), by_ssh("c:1")];
     let mut urls = Vec::new();
     for servers in [&mixed[..], &mixed[1..], &mixed[1..2]] {
-        write(folder.path(), "home", servers, Current::Keep);
+        write(folder.path(), "home", servers, Current::Switch);
         assert_eq!(servers_of(&path, "home").unwrap(), servers);
         let profile = Profile::load(std::slice::from_ref(&path), None).unwrap();
         assert_eq!(profile.credentials().unwrap(), Some(credentials()));
@@ -77,7 +77,7 @@ fn the_current_context_changes_only_on_request_or_when_it_is_gone() {
     let two = [Server::direct("a:1"), Server::direct("b:1")];
     assert_eq!(current_name(&path).unwrap(), None);
     for (name, current, expected) in [
-        ("home", Current::Keep, "home"),
+        ("home", Current::Switch, "home"),
         ("work", Current::Keep, "home"),
         ("work", Current::Switch, "work"),
         ("work", Current::Keep, "work"),

@@ -115,7 +115,7 @@ fn after_the_loss_of_all_machines_the_laptop_knows_the_backups() {
     origin.phase = Phase::Returning;
     let returning = plan_from(&machines, &origin, &wishes(&[])).unwrap();
     assert_eq!(founders(&returning), [true, false]);
-    assert!(returning.iter().all(|it| it.is_restoring));
+    assert!(returning.iter().all(|it| it.restoring.is_some()));
 }
 
 fn founders(steps: &[Step]) -> Vec<bool> {
@@ -131,7 +131,9 @@ fn a_restore_that_has_lost_its_founder_gets_another() {
     up(&mut machines, &wishes(&[("snapshots", "s3://b")]));
     machines[0] = empty(3);
     assert_eq!(founders(&plan(&machines, &wishes(&[]))), [false, false]);
-    machines[1].is_restoring = true;
+    machines[1].restoring = Some(Restoring::Volumes);
+    assert_eq!(founders(&plan(&machines, &wishes(&[]))), [false, false]);
+    machines[1].restoring = Some(Restoring::State);
     let steps = plan(&machines, &wishes(&[]));
     assert_eq!(founders(&steps), [false, true]);
     assert_eq!(steps[1].action, Start);
