@@ -142,13 +142,18 @@ pub async fn await_outcome(
         return Ok(outcome);
     };
     let lines = kagero_client::status::manifests::describe(&record);
-    if record.problem.is_empty() {
+    // A webhook or an operator among the add-ons waits for the first machine, which can join only after this command.
+    let awaits_machine = !record.problem.is_empty()
+        && is_in_part
+        && tenant.record.nested == 0
+        && address::joined_machines(tenant, server).await?.is_empty();
+    if record.problem.is_empty() || awaits_machine {
         print_stderr(lines.trim_end());
     } else if is_in_part {
         outcome.undone(
             format!("{name} serves, but with only a part of its add-ons"),
             lines.trim_end(),
-            format!("It keeps trying. A webhook or an operator among them needs a machine: kagero tenant token {name}"),
+            "It keeps trying. Repeat the command to see how far it is",
         );
     } else {
         outcome.undone(

@@ -236,7 +236,10 @@ impl CreateArgs {
         let mut outcome = Outcome::default();
         check_members(&tenant, &status, &mut outcome);
         if stored.is_some_and(|it| it.1.worker_settings() != tenant.plan.worker_settings()) {
-            check_joined(&tenant, &server, &mut outcome).await?;
+            // The tenant can neither change their settings nor tell whether somebody has.
+            print_stderr(format_args!(
+                "warning: joined machines keep their settings until you run the line of `kagero tenant token {name}` there, with --restart"
+            ));
         }
         if is_new && self.tenant_secret.is_some() {
             check_restored(&tenant, &server, order.timeout(), &mut outcome).await?;
@@ -363,23 +366,6 @@ fn check_members(tenant: &Tenant, status: &TenantStatus, outcome: &mut Outcome) 
             ),
         );
     }
-}
-
-/// For changed settings of workers, which only the machines themselves can take.
-async fn check_joined(tenant: &Tenant, server: &str, outcome: &mut Outcome) -> anyhow::Result<()> {
-    let joined = address::joined_machines(tenant, server).await;
-    let joined = joined.context("the change is made, but the joined machines cannot be listed")?;
-    if !joined.is_empty() {
-        outcome.undone(
-            format!("the new settings are not on {}", joined.join(", ")),
-            "joined machines keep their own",
-            format!(
-                "Run the line of `kagero tenant token {}` there, with --restart",
-                tenant.name
-            ),
-        );
-    }
-    Ok(())
 }
 
 /// A mistyped path is an empty store, which gives an empty tenant.

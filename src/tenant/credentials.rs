@@ -13,7 +13,7 @@ use kagero_client::kubeconfig;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::revoke::Revocation;
 use kagero_client::rotate::{Keyring, Rotation};
-use kagero_client::wait::Timeout;
+use kagero_client::wait::{Deadline, Timeout};
 use kagero_protocol::wire::Contact;
 use kagero_trust::{ADMINS, ClusterSecret};
 use serde_json::json;
@@ -135,7 +135,10 @@ impl RotateArgs {
                 store: &store,
                 api: &server,
                 finish: self.finish,
-                deadline: order.deadline(),
+                // Machines may take ten minutes, far longer than a step's default.
+                deadline: order
+                    .timeout_seconds
+                    .map_or(Deadline::NEVER, |_| order.deadline()),
             }
             .run(),
         )
