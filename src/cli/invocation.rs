@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
+use kagero_client::cluster_choice::near_node_flag;
 use kagero_client::manifests::diff;
 use kagero_client::{backup, evict, gate, notify, recover, revoke, roll, rotate, seal, status};
 
@@ -36,7 +37,7 @@ pub(super) enum Invocation {
     #[command(after_help = diff::EXAMPLES)]
     Diff(diff::DiffArgs),
     /// Ask whether the cluster can spare a node now
-    #[command(after_help = gate::EXAMPLES)]
+    #[command(after_help = gate::EXAMPLES, mut_args = near_node_flag)]
     Gate(gate::GateArgs),
     /// Let the cluster send a trial message and a heartbeat
     #[command(after_help = notify::EXAMPLES)]
@@ -70,7 +71,7 @@ pub(super) enum Invocation {
     #[command(after_help = issue::TOKEN_EXAMPLES)]
     Token(issue::IssueToken),
     /// Revoke the access of a user, a join token or a worker
-    #[command(after_help = revoke::EXAMPLES)]
+    #[command(after_help = revoke::EXAMPLES, mut_args = near_node_flag)]
     Revoke(revoke::Revoke),
     /// Show a cluster's problems, members, nodes and pods
     #[command(after_help = status::EXAMPLES)]
@@ -82,16 +83,16 @@ pub(super) enum Invocation {
     #[command(after_help = kagero_tenant::EXAMPLES)]
     Tenant(kagero_tenant::TenantArgs),
     /// Announce that a node's machine will be removed
-    #[command(after_help = evict::EXAMPLES)]
+    #[command(after_help = evict::EXAMPLES, mut_args = near_node_flag)]
     Evict(evict::EvictNode),
     /// Run a command, such as an upgrade, for one node at a time without losing quorum
-    #[command(after_help = roll::EXAMPLES)]
+    #[command(after_help = roll::EXAMPLES, mut_args = near_node_flag)]
     Roll(roll::Roll),
     /// Push an image to the cluster; import, pull, list and remove images of --runtime kagero on this machine
     #[command(after_help = image::EXAMPLES)]
     Image(image::ImageArgs),
     /// Recover a cluster that has permanently lost a majority of its voters
-    #[command(after_help = recover::EXAMPLES)]
+    #[command(after_help = recover::EXAMPLES, mut_args = near_node_flag)]
     Recover(recover::RecoverCluster),
     /// Save, list and verify backups, and restore deleted objects and lost volumes from them
     #[command(after_help = backup::EXAMPLES)]
@@ -150,7 +151,7 @@ pub(super) enum Invocation {
 #[derive(Debug, Subcommand)]
 pub(super) enum SecretAction {
     /// Replace the secret of a running cluster without restarts
-    #[command(after_help = rotate::EXAMPLES)]
+    #[command(after_help = rotate::EXAMPLES, mut_args = near_node_flag)]
     Rotate(rotate::RotateSecret),
 }
 

@@ -29,7 +29,7 @@ pub(super) const KUBECONFIG_EXAMPLES: &str = "Examples:
   kagero kubeconfig --secret secret --server 10.0.0.1:6443 > ~/.kube/config        an administrator
   kagero kubeconfig alice --group dev --for 90d > alice.yaml       for the current context, if `kagero up` made it
 
-No node is contacted. The file contains a private key. To revoke it before it expires: kagero revoke user/alice";
+No node is contacted. The file contains a private key. To revoke it before it expires: kagero revoke user/alice --force";
 
 pub(super) const TOKEN_EXAMPLES: &str = "Example:
   (umask 077; kagero token spot --nodes 'spot-*' --labels pool=spot --secret secret > token)

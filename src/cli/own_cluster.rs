@@ -1,6 +1,7 @@
 //! Gives commands what `kagero up` keeps on this computer about the chosen context's cluster.
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
+use kagero_client::access::read_secret;
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::print_stderr;
 use kagero_client::roll::Destinations;
@@ -16,10 +17,19 @@ pub(super) fn secret_of(choice: &ClusterChoice) -> anyhow::Result<(SecretSource,
     }
     let (context, server) = choice.chosen_context().context(REMEDY)?.context(REMEDY)?;
     let Managed {
-        secret, servers, ..
+        secret,
+        servers,
+        apis,
+        ..
     } = cluster_of(&context)?.with_context(|| {
         format!("`kagero up` keeps no secret for the context {context}: {REMEDY}")
     })?;
+    // Somebody else's context may have the same name. One that trusts a replaced secret is known by its server.
+    ensure!(
+        apis.contains(&server) || choice.trusts(&read_secret(&secret)?)?,
+        "the context {context} leads to {server}, which is another cluster than that of {}: {REMEDY}",
+        secret.display()
+    );
     print_stderr(format_args!("using the secret in {}", secret.display()));
     let mut servers: Vec<_> = servers.into_iter().map(|it| it.api).collect();
     if servers.is_empty() {

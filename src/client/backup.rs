@@ -149,7 +149,7 @@ impl Backups {
         let limited = deadline.or_after(TIMEOUT_DEFAULT);
         let client = client.with_timeout(REQUEST_TIMEOUT);
         let task = match self.command {
-            BackupAction::Save => return save_all(&client, limited, output).await,
+            BackupAction::Save => return save_all(&client, deadline, output).await,
             BackupAction::List => {
                 return limited.bound("no list came", list(&client, output)).await?;
             }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, Command, FromArgMatches};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use kagero_io::tcp::Tcp;
 use kagero_trust::ClusterSecret;
 
@@ -63,14 +63,14 @@ pub struct ClusterChoice {
     pub secret: Option<SecretSource>,
 }
 
-// As the user writes them. The node has two spellings, each with its variable.
+// As the user writes them. The node has two spellings. Only one has a variable: see `near_node_flag`.
 #[derive(Args)]
 struct ClusterFlags {
     /// Any node's API: HOST, HOST:PORT or https://HOST:PORT [default: the kubeconfig's, otherwise this machine's]
     #[arg(long, global = true, env = "KAGERO_SERVER", value_name = "URL")]
     server: Option<String>,
     /// Like --server; without credentials for that node, it uses plain HTTP
-    #[arg(long, global = true, env = "KAGERO_API", value_name = "HOST:PORT", value_parser = parse_api)]
+    #[arg(long, global = true, value_name = "HOST:PORT", value_parser = parse_api)]
     api: Option<String>,
     /// Kubeconfig to use [default: kubectl's]
     #[arg(long, global = true, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
@@ -117,26 +117,17 @@ impl FromArgMatches for ClusterChoice {
 }
 
 impl ClusterChoice {
-    /// Drops the variables that compete with a flag, and refuses flags that contradict each other. Among variables,
-    /// `KAGERO_SERVER` comes first, then `KAGERO_API`, `KAGERO_KUBECONFIG` and `KAGERO_SECRET`.
-    pub fn decide(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        self.decide_among(matches, ["server", "api"])
-    }
-
-    /// Like [`Self::decide`], for the commands that scripts run on a node. The variables that the node itself reads,
-    /// `KAGERO_API` and `KAGERO_SECRET`, come before the others.
+    /// Like [`Self::decide`], for the commands that scripts run on a node. `KAGERO_SECRET`, which the node itself reads,
+    /// comes before `KAGERO_KUBECONFIG`.
     #[doc(hidden)]
     pub fn decide_near_node(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         self.prefer_secret(matches);
-        self.decide_among(matches, ["api", "server"])
+        self.decide(matches)
     }
 
-    /// `spellings` are the ids of the node's two flags, in the order of their variables.
-    fn decide_among(
-        &mut self,
-        matches: &ArgMatches,
-        spellings: [&str; 2],
-    ) -> Result<(), clap::Error> {
+    /// Drops the variables that compete with a flag, and refuses flags that contradict each other. Among variables, that of
+    /// the node comes first, then `KAGERO_KUBECONFIG` and `KAGERO_SECRET`.
+    pub fn decide(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         for rival in ["kubeconfig", "api"] {
             if is_flag(matches, "server") && is_flag(matches, rival) {
                 let problem =
@@ -144,7 +135,11 @@ impl ClusterChoice {
                 return Err(clap::Error::raw(ErrorKind::ArgumentConflict, problem));
             }
         }
-        let given = || spellings.into_iter().filter(|id| matches.contains_id(id));
+        let given = || {
+            ["server", "api"]
+                .into_iter()
+                .filter(|id| matches.contains_id(id))
+        };
         let spelling = given().find(|id| is_flag(matches, id)).or(given().next());
         if let Some(id) = spelling {
             self.server = matches.get_one(id).cloned();
@@ -256,6 +251,16 @@ impl ClusterChoice {
         Ok(self.profile()?.map(|it| (it.context, it.server.address)))
     }
 
+    /// Whether the chosen context trusts an authority of this secret.
+    #[doc(hidden)]
+    pub fn trusts(&self, secret: &ClusterSecret) -> anyhow::Result<bool> {
+        let own = Credentials::administrator(secret)?;
+        let credentials = self.profile()?.map(|it| it.credentials()).transpose()?;
+        Ok(credentials
+            .flatten()
+            .is_some_and(|it| own.has_root_among(&it.authorities)))
+    }
+
     /// The `host:port` of the node that a flag or a variable names.
     #[doc(hidden)]
     pub fn node(&self) -> anyhow::Result<Option<String>> {
@@ -289,6 +294,16 @@ impl ClusterChoice {
             }
             (paths, _) => Profile::load(paths, context).map(Some),
         }
+    }
+}
+
+/// Adapts a flag of the commands that scripts run on a node. They read the node's own `KAGERO_API`, and not `KAGERO_SERVER`.
+/// No command reads both, so that a variable which is meant for one kind never sends the other to another cluster.
+pub fn near_node_flag(flag: Arg) -> Arg {
+    match flag.get_id().as_str() {
+        "server" => flag.env(None),
+        "api" => flag.env("KAGERO_API"),
+        _ => flag,
     }
 }
 

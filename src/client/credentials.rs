@@ -34,6 +34,13 @@ pub struct Credentials {
 }
 
 impl Credentials {
+    /// Whether one of the authorities is in this PEM text.
+    pub(crate) fn has_root_among(&self, pem: &str) -> bool {
+        const END: &str = "-----END CERTIFICATE-----";
+        let mut roots = self.authorities.split_inclusive(END).map(str::trim);
+        roots.any(|root| !root.is_empty() && pem.contains(root))
+    }
+
     /// Issues a client certificate for `user`. No node is contacted, because the keys of the certificate authorities
     /// are derived from the cluster's secret.
     pub fn issue(

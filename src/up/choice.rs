@@ -33,6 +33,8 @@ pub struct Managed {
     pub secret: PathBuf,
     /// The ways to the machines' APIs.
     pub servers: Vec<Server>,
+    /// The `host:port` of each machine's API, as `up` has recorded it.
+    pub apis: Vec<String>,
     /// Each node's address, with what `ssh` takes for its machine.
     pub machines: Vec<(IpAddr, String)>,
 }
@@ -50,6 +52,7 @@ pub fn cluster_of(context: &str) -> anyhow::Result<Option<Managed>> {
     Ok(Some(Managed {
         secret: home.secret_path(),
         servers: kubeconfig::servers_of(&home.kubeconfig_path()?, &home.context())?,
+        apis: machines.clone().map(|it| it.server.api).collect(),
         machines: machines.map(|it| (it.address, it.destination)).collect(),
     }))
 }

@@ -51,8 +51,9 @@ impl Saved {
     }
 }
 
-/// Backs up everything: first the claims, then the state.
-pub async fn save(client: &Client, deadline: Deadline) -> anyhow::Result<Vec<Saved>> {
+/// Backs up everything: first the claims, then the state. If `whole` has no limit, each of the two has its own.
+pub async fn save(client: &Client, whole: Deadline) -> anyhow::Result<Vec<Saved>> {
+    let deadline = whole.or_after(super::TIMEOUT_DEFAULT);
     // This fails at once if the object store is missing or down.
     let list = deadline.bound("the object store is not listed", client.get(LIST_PATH));
     decode::<BackupList>(client, list.await?)?;
@@ -91,10 +92,10 @@ pub async fn save(client: &Client, deadline: Deadline) -> anyhow::Result<Vec<Sav
         };
         results.push(Saved::new(what, result));
     }
-    let deadline = if deadline.has_passed() {
+    let deadline = if whole.has_passed() {
         Deadline::after(LATE_STATE_TIMEOUT)
     } else {
-        deadline
+        whole.or_after(super::TIMEOUT_DEFAULT)
     };
     results.push(save_state(client, deadline).await);
     Ok(results)

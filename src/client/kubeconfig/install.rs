@@ -140,11 +140,7 @@ pub(crate) fn ticket_of(settings: &Value) -> Option<PathBuf> {
 /// The servers of the cluster with this secret, if a context of kubectl's reaches it through `ssh`. A command with a
 /// secret needs no kubeconfig, so faults of those files do not count.
 pub(crate) fn servers_with(credentials: &Credentials) -> Vec<Server> {
-    const END: &str = "-----END CERTIFICATE-----";
-    let is_ours = |ticket: &Ticket| {
-        let mut roots = credentials.authorities.split_inclusive(END).map(str::trim);
-        roots.any(|root| !root.is_empty() && ticket.authorities.contains(root))
-    };
+    let is_ours = |ticket: &Ticket| credentials.has_root_among(&ticket.authorities);
     let configs = default_paths()
         .into_iter()
         .filter_map(|path| read(&path).ok());

@@ -48,8 +48,8 @@ impl Identity {
         if context.state.signer.is_worker() {
             // A worker (a node that only runs pods) cannot authenticate clients. It forwards their connections to
             // another node, so a request only arrives here while the worker still looks for its cluster.
-            return Err(Self::unauthorized(
-                "this node has not found its cluster yet",
+            return Err(kagero_protocol::errors::no_cluster(
+                "this worker has not found it yet",
             ));
         }
         if context.state.signer.keys().is_none() {

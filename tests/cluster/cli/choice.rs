@@ -97,8 +97,6 @@ fn each_command_takes_each_spelling_and_a_flag_precedes_a_variable() {
         for (variables, flags) in [
             ("", "--server http://127.0.0.1:3"),
             ("", "--api 127.0.0.1:3"),
-            ("KAGERO_SERVER=http://127.0.0.1:3", ""),
-            ("KAGERO_API=127.0.0.1:3", ""),
             ("KAGERO_API=127.0.0.1:4", "--server http://127.0.0.1:3"),
             ("KAGERO_SERVER=http://127.0.0.1:4", "--api 127.0.0.1:3"),
             ("KAGERO_API=127.0.0.1:4", "--context other"),
@@ -108,6 +106,19 @@ fn each_command_takes_each_spelling_and_a_flag_precedes_a_variable() {
         }
         let both = format!("kagero {command} --server 127.0.0.1:3 --api 127.0.0.1:4");
         assert_says(&both, "use only one of them");
+    }
+}
+
+#[test]
+fn a_command_reads_only_the_variable_of_its_kind() {
+    let (server, api) = ("KAGERO_SERVER=http://127.0.0.1", "KAGERO_API=127.0.0.1");
+    let near_node = STOPPING.iter().chain(&["revoke user/a"]);
+    let others = ["status", "backup list", "notify", "tenant list"];
+    let commands = near_node.map(|it| (it, api, server));
+    for (command, own, other) in commands.chain(others.iter().map(|it| (it, server, api))) {
+        let script = format!("{other}:4 $PROGRAM {command}");
+        assert_says(&script, "connect to 127.0.0.1:2:");
+        assert_says(&format!("{own}:3 {script}"), "connect to 127.0.0.1:3:");
     }
 }
 
@@ -156,6 +167,19 @@ fn the_commands_that_need_the_secret_take_that_of_the_chosen_context() {
     }
     let script = format!("{MANAGED} kagero secret rotate --context shop.kagero");
     assert_says(&script, "cluster: shop.kagero (127.0.0.1:6443)");
+}
+
+#[test]
+fn a_strangers_context_of_the_same_name_does_not_get_the_secret() {
+    let named = "| sed -E 's/kagero-[0-9a-z]+$/shop.kagero/' > copy; kagero token a --nodes a --kubeconfig copy";
+    let issue = |secret: &str, server: &str| {
+        format!(
+            "{MANAGED} kagero secret > theirs; kagero kubeconfig --secret {secret} --server {server} {named}"
+        )
+    };
+    assert_says(&issue("theirs", "192.0.2.1"), "another cluster than");
+    assert_says(&issue("secret", "192.0.2.1"), "using the secret in");
+    assert_says(&issue("theirs", "127.0.0.1"), "using the secret in");
 }
 
 #[test]
