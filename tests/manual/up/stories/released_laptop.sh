@@ -30,8 +30,9 @@ mv released-backups backups
 mv released-folder "$home/.config"
 boot 2
 kagero remove --lost --with-volumes root@203.0.113.1
-cp "$home/.config/kagero/default/secret" "$home/site"
-kagero up --name elsewhere --secret secret --backups file:///backups --dry-run root@203.0.113.2 2>&1 | grep 'has no settings'
+cp -p "$home/.config/kagero/default/secret" "$home/site"
+kagero up --name elsewhere --secret secret --backups file:///backups --dry-run root@203.0.113.2 2>&1 | tee said
+grep -q 'has no settings' said
 kagero up root@203.0.113.2
 has_row
 has_setting 2 acme-email me@example.com
