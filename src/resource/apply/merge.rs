@@ -1,7 +1,7 @@
 //! Server-side apply: merges a configuration into an object, and removes the fields that the configuration's manager no
 //! longer lists.
 //!
-//! The results are the same as those of Kubernetes' library structured-merge-diff. `tests/manual/oracle` checks this.
+//! The results are the same as those of Kubernetes' library structured-merge-diff. The suite `same-answers` checks this.
 //!
 //! A *step* selects one child of a value, in Kubernetes' `FieldsV1` notation: `f:spec` selects a member of an object,
 //! and `k:{"name":"web"}` selects a list item by its key. An *atomic* value is replaced as a whole, not merged.

@@ -206,7 +206,7 @@ fn the_oldest_update_entries_are_merged_if_there_are_too_many() {
     assert!(entries.to_string().contains("ancient-changes"));
 }
 
-/// A regression test: `tests/manual/oracle` found that Kagero differed from Kubernetes for an empty string and an empty list.
+/// A regression test: the suite `same-answers` found that Kagero differed from Kubernetes for an empty string and an empty list.
 #[test]
 fn a_manager_owns_the_empty_strings_and_lists_that_it_applies() {
     let config =

@@ -227,16 +227,18 @@ fn replacement_list(items: Vec<Value>, key: &'static str) -> Vec<Value> {
 /// Merges a list of scalars like a set: a value that is already in the list is not added again. The values from the
 /// patch keep the order that they have in the patch.
 fn merge_scalars(mut current: Vec<Value>, patch: &[Value]) -> Vec<Value> {
+    // A wrong patch may have objects here.
+    let patch: Vec<Value> = patch.iter().map(without_directives).collect();
     let order = ElementOrder {
         list_name: "",
         merge_key: None,
-        client_order: first_positions(patch, None),
+        client_order: first_positions(&patch, None),
         server_order: first_positions(&current, None),
     };
     let mut seen = scalar_ids(&current);
     for value in patch {
-        if seen.insert(element_id(value, None)) {
-            current.push(value.clone());
+        if seen.insert(element_id(&value, None)) {
+            current.push(value);
         }
     }
     order.sort(current)

@@ -355,6 +355,14 @@ fn a_patch_that_is_not_an_object_is_refused() {
     );
 }
 
+#[test]
+fn a_list_of_scalars_keeps_no_directive() {
+    let current = json!({"metadata": {"finalizers": []}});
+    let patch = json!({"metadata": {"finalizers": [{"$patch": null}]}});
+    let result = apply_to_kind("v1", "Pod", &current, &patch);
+    assert_eq!(result, Ok(json!({"metadata": {"finalizers": [{}]}})));
+}
+
 /// Random JSON, built from the keys and values that have a meaning in a patch of a pod. The JSON may be an invalid patch.
 fn arbitrary_patch() -> impl Strategy<Value = Value> {
     let words = vec![
