@@ -423,7 +423,9 @@ async fn wait_until_back(
     });
     let news = back.await.map_err(|error| {
         if error.is::<TimedOut>() {
-            error.context(format!("{name} is not back ({exit_status})"))
+            error.context(format!(
+                "{name} is not back after the command, which ended with {exit_status}"
+            ))
         } else {
             error
         }

@@ -13,7 +13,7 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use async_trait::async_trait;
 use clap::Args;
 use futures::{StreamExt, stream};
@@ -206,7 +206,7 @@ impl Rotation<'_> {
                 "{store} begins with a byte order mark. Remove it first, as deploy/docs/guides/secret.md describes"
             ),
             ([new, old], _) => (None, SecretChecks::new(old, new, &peers)?),
-            ([_], true) => bail!("{store} has only one secret, so there is none to remove"),
+            ([only], true) => return Box::pin(self.resume_finish(only, &servers, &peers)).await,
             ([old], false) => {
                 let text = ClusterSecret::generate(Entropy::from_system().bytes());
                 let new = ClusterSecret::parse(&text).context("making a secret")?;
@@ -279,6 +279,36 @@ impl Rotation<'_> {
         Ok(())
     }
 
+    /// Goes on with a `--finish` that has changed the store, but not yet all nodes.
+    async fn resume_finish(
+        &self,
+        secret: &ClusterSecret,
+        servers: &[ssh::Server],
+        peers: &Rc<dyn Network>,
+    ) -> anyhow::Result<()> {
+        let store = self.store;
+        let checks = SecretChecks::without_old(secret, peers)?;
+        let client = administrator_client_among(servers, secret, self.api)?;
+        let nodes = self
+            .deadline
+            .bound("no answer came", self.list_nodes([&client; 2]));
+        let nodes = nodes.await??;
+        let expected_states = &[AcceptedSecrets::New];
+        // No success, because the user may have left out the first step, and take a leaked secret for replaced.
+        ensure!(
+            !checks
+                .lagging_nodes(&nodes, expected_states)
+                .await
+                .is_empty(),
+            "{store} has only one secret, and no node accepts another, so there is none to remove. To replace it, leave out --finish"
+        );
+        store.explain(&nodes);
+        self.wait_for_nodes([&client; 2], &checks, expected_states, Duration::ZERO)
+            .await?;
+        self.print_result();
+        Ok(())
+    }
+
     /// Returns the [`Contact`] (name and address) of each registered node. The key is the node's name.
     async fn list_nodes(
         &self,
@@ -328,6 +358,10 @@ impl Rotation<'_> {
     fn print_result(&self) {
         if self.finish {
             crate::output::print("The old secret is not accepted any more, by any node.\n");
+            print_stderr(
+                "Replace each saved copy of the secret, since the old one cannot read new backups. If `kagero up` manages the \
+                 cluster, run it now: it renews this computer's login.",
+            );
             return;
         }
         crate::output::print("All nodes accept the new secret.\n");
@@ -350,6 +384,13 @@ impl SecretChecks {
             new: SecretCheck::new(new, peers)?,
             only_new: SecretCheck::exclusive(new, peers)?,
         })
+    }
+
+    /// For an old secret that is no longer known. One that no node accepts stands in for it, so that only the exclusive check
+    /// tells [`AcceptedSecrets::New`] from [`AcceptedSecrets::Both`].
+    fn without_old(new: &ClusterSecret, peers: &Rc<dyn Network>) -> anyhow::Result<Self> {
+        let unknown = ClusterSecret::generate(Entropy::from_system().bytes());
+        Self::new(&ClusterSecret::parse(&unknown)?, new, peers)
     }
 
     /// The names of the nodes that are not in one of the `expected_states`.

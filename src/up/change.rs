@@ -3,6 +3,7 @@
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
 use kagero_client::client::Client;
+use kagero_client::outcome::Outcome;
 use kagero_client::output::print_stderr;
 use kagero_client::roll;
 use kagero_client::wait::{self, Deadline, not_yet};
@@ -47,13 +48,25 @@ pub async fn restart(
         .filter(|(it, _)| it.step.action == Action::Restart)
         .collect();
     restarts.sort_by_key(|(_, node)| cluster::name(node) == leader);
-    for (target, node) in restarts {
+    let destinations = restarts.iter().map(|(it, _)| it.entry.destination.clone());
+    let destinations: Vec<_> = destinations.collect();
+    for (done, (target, node)) in restarts.into_iter().enumerate() {
         let entry = &target.entry;
         let witness = entries.iter().find(|it| *it != entry).unwrap_or(entry);
         let restart = Box::pin(install::carry_out(&mut target.machine, &target.step));
         let (client, name) = (cluster.client(witness)?, cluster::name(node));
-        roll::restart_node(&client, name, deadline, restart).await?;
-        cluster.wait_for(entry, deadline).await?;
+        let back = async {
+            roll::restart_node(&client, name, deadline, restart).await?;
+            cluster.wait_for(entry, deadline).await
+        };
+        let mut outcome = Outcome::default();
+        let what = format!(
+            "the change is not complete on {}",
+            destinations[done..].join(", ")
+        );
+        let remedy = "Repeat the command with the same flags";
+        outcome.check(what, Box::pin(back).await, remedy);
+        outcome.finish()?;
     }
     for (entry, node) in entries.iter().zip(&nodes) {
         print_stderr(format_args!(

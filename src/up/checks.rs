@@ -6,7 +6,7 @@ use kagero_client::output::print_stderr;
 use serde::Deserialize;
 
 use crate::knock;
-use crate::machine::{Facts, Machine};
+use crate::machine::{CONFIG_PATH, Facts, Machine};
 use crate::plan::Step;
 use crate::settings::{API_PORT, PEER_PORT};
 
@@ -53,7 +53,7 @@ pub async fn try_step(
         let text = format!(
             "{}: {}{}",
             check.name,
-            check.detail,
+            check.detail.replace("--config trial.yaml", CONFIG_PATH),
             command.unwrap_or_default()
         );
         if VITAL_CHECKS.contains(&check.name.as_str()) {

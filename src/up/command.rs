@@ -113,6 +113,17 @@ async fn carry_out(
     Box::pin(change::check_pod_network(&mut targets, &nodes, deadline)).await?;
     let client = cluster.client(&record.machines[0])?;
     let mut outcome = Outcome::default();
+    let steps: Vec<_> = targets
+        .iter()
+        .map(|it| (&*it.entry.destination, &it.step))
+        .collect();
+    for (setting, [one, other]) in plan::disagreements(&steps) {
+        outcome.undone(
+            format!("the nodes do not agree on `{setting}`"),
+            format!("{one} and {other} have different values"),
+            format!("Choose one with --set {setting}=VALUE"),
+        );
+    }
     let votes = change::wait_for_votes(&client, &targets, deadline).await;
     let what = "the cluster would not outlive the loss of a machine";
     outcome.check(what, votes, "`kagero status` shows the members");

@@ -3,7 +3,7 @@
 use anyhow::{Context, ensure};
 use kagero_client::output::print_stderr;
 
-use crate::machine::{Machine, Restoring};
+use crate::machine::{Machine, Process, Restoring};
 use crate::plan::{Action, Step, UNIT};
 use crate::programs::Program;
 use crate::settings;
@@ -12,8 +12,8 @@ pub const INSTALLED_PROGRAM: &str = "/usr/local/bin/kagero";
 const STAGED_PROGRAM: &str = "./kagero";
 const INSTALLER: &str = include_str!("../../deploy/install.sh");
 
-/// `$1` is `--restart` or `--no-start`, `$2` says whether the variables change, and `$3` what is being restored. The
-/// marks come first: from then on, the next run knows that the process may be older than its files.
+/// `$1` is `--restart` or `--no-start`, `$2` says whether the variables change, `$3` what is being restored, and `$4`
+/// whether the process then needs no restart for its files. The marks come first: from then on, the next run knows that the process may be older than its files.
 const INSTALL: &str = r#"if [ "$1" = --restart ] && systemctl is-active --quiet kagero; then
   systemctl show --value -p InvocationID kagero >/run/kagero/stale-process
 fi
@@ -32,7 +32,11 @@ if [ "$2" = true ]; then
   mv /etc/kagero/environment.new /etc/kagero/environment
   sync /etc/kagero
 fi
-sh install.sh --config config.yaml --no-doctor "$1" || { journalctl -u kagero -n 5 --no-pager -o cat; exit 1; }"#;
+sh install.sh --config config.yaml --no-doctor "$1" || { journalctl -u kagero -n 5 --no-pager -o cat; exit 1; }
+if [ "$4" = true ] && systemctl is-active --quiet kagero; then
+  sum=$(cat /etc/kagero/config.yaml /etc/kagero/environment 2>/dev/null | sha256sum)
+  echo "$(systemctl show --value -p InvocationID kagero) $sum" >/run/kagero/settings-in-force
+fi"#;
 
 /// Copies all that the step needs into the shell's own folder, where `trial.yaml` has its settings with the
 /// secret in that folder. Returns the path of the program.
@@ -106,6 +110,7 @@ pub async fn carry_out(machine: &mut Machine, step: &Step) -> anyhow::Result<()>
     let destination = &machine.facts.destination;
     print_stderr(format_args!("{destination}: {doing}"));
     let has_new_variables = (step.environment != machine.facts.environment).to_string();
+    let is_current = step.action != Action::Rewrite || machine.facts.process == Process::Current;
     machine
         .shell
         .change(
@@ -114,9 +119,13 @@ pub async fn carry_out(machine: &mut Machine, step: &Step) -> anyhow::Result<()>
                 flag,
                 &has_new_variables,
                 step.restoring.map_or("", Restoring::word),
+                &is_current.to_string(),
             ],
         )
         .await
         .context(destination.clone())?;
+    if is_current {
+        machine.facts.process = Process::Current;
+    }
     Ok(())
 }

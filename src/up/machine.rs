@@ -9,7 +9,7 @@ use crate::network::{Family, Links};
 use crate::settings::{self, API_PORT, Environment, SECRET_PATH, Settings};
 use crate::shell::Shell;
 
-const CONFIG_PATH: &str = "/etc/kagero/config.yaml";
+pub const CONFIG_PATH: &str = "/etc/kagero/config.yaml";
 const ENVIRONMENT_PATH: &str = "/etc/kagero/environment";
 /// Prints `yes` if a node has been in a cluster here. `$1` is its data directory. The first releases keep no identity.
 const REMEMBERS: &str = r#"if grep -qsE '"cluster": *"' /etc/kagero/node_identity.json /var/lib/kagero/node_identity.json ||
@@ -58,7 +58,7 @@ pub enum Process {
     /// None runs, or it is in no cluster, so no gate can be asked.
     Absent,
     Current,
-    /// It started before its files were last replaced.
+    /// It started before its files were last replaced or edited.
     Stale,
 }
 
@@ -188,9 +188,9 @@ async fn survey(shell: &mut Shell, destination: &str) -> anyhow::Result<Facts> {
         program: fact("program").to_owned(),
         unit: fact("unit").to_owned(),
         version: fact("version").to_owned(),
-        process: match (fact("running"), fact("stale"), fact("replaced")) {
-            ("", ..) => Process::Absent,
-            (_, "", "") => Process::Current,
+        process: match ["running", "stale", "replaced", "edited"].map(fact) {
+            ["", ..] => Process::Absent,
+            [_, "", "", ""] => Process::Current,
             _ => Process::Stale,
         },
         settings,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
-use kagero_settings::Scope;
+use kagero_settings::{Row, Scope, TABLE};
 use serde_json::Value;
 
 use crate::home::Record;
@@ -114,10 +114,16 @@ pub fn secret<'a>(
         return Ok(None);
     };
     let is_other = |(_, secret): &(_, &str)| !is_same_secret(secret, chosen);
-    crate::all(held.filter(is_other).map(|(destination, _)| -> anyhow::Result<()> {
+    crate::all(held.filter(is_other).map(|(destination, secret)| -> anyhow::Result<()> {
+        let is_shared = |line: &str| chosen.split_whitespace().any(|own| own == line);
+        ensure!(
+            !secret.split_whitespace().any(is_shared),
+            "{destination}: the secret of `{name}` is being replaced, and its {SECRET_PATH} is at another step. Copy the newer file \
+             to where the older one is, and repeat this"
+        );
         bail!(
-            "{destination}: it belongs to another cluster than `{name}`, because its secret differs. Choose another --name, \
-             or erase its node and data with `kagero uninstall` there. If you are replacing the secret, copy it there first"
+            "{destination}: it belongs to another cluster than `{name}`, because its secret differs. Choose that cluster with \
+             --name. Only if you need it no more, erase its node and data with `kagero uninstall` there"
         )
     }))?;
     Ok(Some(chosen))
@@ -131,6 +137,7 @@ pub fn steps(
     programs: &Sums,
 ) -> anyhow::Result<Vec<Step>> {
     check_fixed(&origin.established, wishes)?;
+    check_removals(machines, origin, wishes)?;
     let founder = (origin.phase == Phase::Returning).then(|| founder(machines));
     let seeds = match founder {
         // Earlier seeds may be lost, and the founder would wait for them.
@@ -199,6 +206,32 @@ fn check_fixed(established: &[Settings], wishes: &Wishes) -> anyhow::Result<()> 
         }
     }
     Ok(())
+}
+
+/// A name that is no setting can only be removed from a file that has it by mistake.
+fn check_removals(machines: &[Facts], origin: &Origin, wishes: &Wishes) -> anyhow::Result<()> {
+    let files = machines.iter().filter_map(|it| it.settings.as_ref());
+    let files = files.chain([&origin.settings]);
+    for key in wishes.settings.keys() {
+        if !files.clone().any(|it| it.contains_key(key)) {
+            kagero_settings::row(key)?;
+        }
+    }
+    Ok(())
+}
+
+/// The settings that must be the same on all nodes, and are not after these steps. Each has two machines that differ.
+pub fn disagreements<'a>(steps: &[(&'a str, &Step)]) -> Vec<(&'static str, [&'a str; 2])> {
+    let differing = |row: &Row| {
+        let text = |step: &Step| settings::flag_text(&step.settings, row.name);
+        let ((first, step), others) = steps.split_first()?;
+        let mut others = others.iter();
+        let (other, _) =
+            others.find(|(_, it)| !row.same(text(step).as_deref(), text(it).as_deref()))?;
+        Some((row.name, [*first, *other]))
+    };
+    let rows = TABLE.iter().filter(|row| row.scope == Scope::Cluster);
+    rows.filter_map(differing).collect()
 }
 
 /// The machine that takes the store over: the one of an earlier run, or else one that has had the state, or else the first.

@@ -22,4 +22,18 @@ echo "unit=$(sum $unit)"
 echo "version=$(/usr/local/bin/kagero version 2>/dev/null | cut -d ' ' -f 2)"
 echo "running=$(! systemctl is-active --quiet kagero 2>/dev/null || echo yes)"
 echo "stale=$(! grep -qsxF "$invocation" /run/kagero/stale-process || echo yes)"
+# `up` notes which settings a process goes with. Without such a note, the files' times tell whether the process has read them.
+is_edited() {
+  if grep -qs "^$invocation " /run/kagero/settings-in-force; then
+    ! grep -qF " $(cat /etc/kagero/config.yaml /etc/kagero/environment 2>/dev/null | sha256sum)" /run/kagero/settings-in-force
+  else
+    started=$(TZ=UTC systemctl show --value -p ExecMainStartTimestamp kagero 2>/dev/null)
+    [ -n "$started" ] && started=$(date -d "$started" +%s) || return 1
+    for changed in $(stat -c %Y /etc/kagero/config.yaml /etc/kagero/environment 2>/dev/null); do
+      [ "$changed" -le "$started" ] || return 0
+    done
+    return 1
+  fi
+}
+echo "edited=$(! is_edited || echo yes)"
 echo "replaced=$(case $(readlink "/proc/$process/exe") in *' (deleted)') echo yes ;; esac)"

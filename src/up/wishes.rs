@@ -74,13 +74,10 @@ impl WishArgs {
                 "the setting `{key}` is given twice"
             );
         }
-        match self.backups.as_deref() {
-            None => {}
-            Some("") => {
-                let interval = settings::VOLUME_INTERVAL.to_owned();
-                wishes.settings.entry(interval).or_default();
-            }
-            Some(_) => wishes.saves_volumes = true,
+        wishes.saves_volumes = self.backups.as_ref().is_some_and(|url| !url.is_empty());
+        if wishes.settings.get(STORE).is_some_and(String::is_empty) {
+            let interval = settings::VOLUME_INTERVAL.to_owned();
+            wishes.settings.entry(interval).or_default();
         }
         if let Some(path) = &self.environment {
             let variables = text_file::read(path)
@@ -129,8 +126,12 @@ fn parse_setting(text: &str) -> anyhow::Result<(String, String)> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// The error never has the value of a secret setting.
+/// The table takes any text for a secret setting, so no error has one. `doctor` judges those on the machines.
 fn check(key: &str, value: &str) -> anyhow::Result<()> {
+    // The plan knows whether a machine has that name by mistake.
+    if value.is_empty() && kagero_settings::find(key).is_none() {
+        return Ok(());
+    }
     let row = kagero_settings::row(key)?;
     ensure!(
         row.scope != Scope::Identity,
@@ -165,8 +166,6 @@ mod tests {
     #[test]
     fn a_refusal_does_not_repeat_a_secret() {
         for setting in [
-            "notify=ftp://host/hunter2",
-            "heartbeat=hunter2",
             "notfy=https://host/hunter2",
             "notify https://host/hunter2?a=b",
         ] {

@@ -56,6 +56,8 @@ impl Preview {
         if let Some(file) = self.options.token_file() {
             worker::read_token(&file).map_err(anyhow::Error::msg)?;
         }
+        self.options.open_receivers().map_err(anyhow::Error::msg)?;
+        self.options.open_dns_hook().map_err(anyhow::Error::msg)?;
         self.options.node_options(self.name.clone(), None).map(drop)
     }
 

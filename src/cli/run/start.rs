@@ -71,18 +71,22 @@ impl Run {
         run_in_actix(self.serve(input))
     }
 
+    pub(super) fn open_dns_hook(&self) -> Result<Option<HookFile>, String> {
+        let dns_hook = self.dns_command.as_deref().map(|path| {
+            HookFile::open(path)
+                .map_err(|error| format!("--dns-command {}: {error}", path.display()))
+        });
+        dns_hook.transpose()
+    }
+
     /// Opens the object store, and reads the secret and the manifests, so that errors are found before the node starts.
     pub(super) fn read_startup_input(&self) -> Result<StartupInput, String> {
         let object_store = self.open_store("--snapshots", self.snapshots.as_deref())?;
         let restore_from = self.open_store("--restore-from", self.restore_from.as_deref())?;
         let manifests = manifests::open(self);
         let (manifests, repository) = manifests.map_err(|error| format!("{error:#}"))?;
-        let dns_hook = self.dns_command.as_deref().map(|path| {
-            HookFile::open(path)
-                .map_err(|error| format!("--dns-command {}: {error}", path.display()))
-        });
         Ok(StartupInput {
-            dns_hook: dns_hook.transpose()?,
+            dns_hook: self.open_dns_hook()?,
             receivers: self.open_receivers()?,
             object_store,
             restore_from,

@@ -209,3 +209,51 @@ fn another_secret_and_a_newer_program_are_refused() {
     };
     assert!(try_plan(&[newer], &wishes(&[])).is_err());
 }
+
+#[test]
+fn a_name_that_is_no_setting_is_removed_only_where_it_stands() {
+    let mut machines = vec![empty(1)];
+    up(&mut machines, &wishes(&[]));
+    let removal = wishes(&[("max-podz", "")]);
+    let error = try_plan(&machines, &removal).err().unwrap().to_string();
+    assert!(error.contains("unknown setting `max-podz`"), "{error}");
+    let file = machines[0].settings.as_mut().unwrap();
+    file.insert("max-podz".to_owned(), "3".into());
+    assert!(
+        !plan(&machines, &removal)[0]
+            .settings
+            .contains_key("max-podz")
+    );
+}
+
+#[test]
+fn machines_that_differ_in_a_setting_of_the_cluster_are_found() {
+    let mut machines = vec![empty(1), empty(2)];
+    up(&mut machines, &wishes(&[]));
+    let file = machines[1].settings.as_mut().unwrap();
+    let by_hand = [
+        ("pod-security", "privileged"),
+        ("max-pods", "5"),
+        ("voters", "3"),
+    ];
+    file.extend(by_hand.map(|(key, value)| (key.to_owned(), value.into())));
+    let found = |wishes| {
+        let steps = plan(&machines, &wishes);
+        disagreements(&[("a", &steps[0]), ("b", &steps[1])])
+    };
+    assert_eq!(found(wishes(&[])), [("pod-security", ["a", "b"])]);
+    assert_eq!(found(wishes(&[("pod-security", "")])), []);
+}
+
+#[test]
+fn a_secret_that_is_being_replaced_is_not_taken_for_another_clusters() {
+    let mut machines = vec![empty(1)];
+    machines[0].secret = Some("old\n".to_owned());
+    let error = secret(Some("new\nold\n"), &machines, "a")
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("being replaced") && !error.contains("uninstall"),
+        "{error}"
+    );
+}
