@@ -4,6 +4,8 @@
 mkdir backups
 boot 1
 kagero up root@203.0.113.1
+changes_nothing refused 'settings: .*notify' kagero up --notify ftp://host/hunter2 >said
+! grep hunter2 said || fail 'it prints a secret'
 start_database
 sed 's/restart: always/&, ports: ["5432:5432"]/' "$home/site/compose.yaml" >"$home/site/other.yaml"
 kagero compose -p other -f other.yaml up
