@@ -116,7 +116,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         Invocation::Secret {
             command: Some(SecretAction::Rotate(arguments)),
         } => with_secret(&arguments.cluster.clone(), |secret| {
-            arguments.execute(secret)
+            arguments.execute(secret, own_cluster::destinations_of)
         }),
         Invocation::Seal(arguments) => with_secret(&arguments.cluster.choice(), |secret| {
             arguments.execute(secret)

@@ -235,7 +235,7 @@ impl RotateArgs {
             finish: self.finish,
             timeout: Timeout::default(),
         };
-        successor.execute(self.secret).await
+        successor.execute(self.secret, |_| Ok(Vec::new())).await
     }
 }
 

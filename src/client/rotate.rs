@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -37,6 +38,7 @@ use super::cluster_choice::{ClusterChoice, administrator_client_among, name_clus
 use super::secret_source::{SecretSource, SecretStore};
 use super::status::items;
 use crate::output::print_stderr;
+use crate::roll::Destinations;
 use crate::ssh;
 use crate::wait::{Deadline, Timeout, UNLIMITED, Unmet, Wait, not_yet};
 
@@ -47,7 +49,7 @@ pub const EXAMPLES: &str = "Example, on a machine of the cluster or one that rea
   kagero secret rotate --secret secret --api 10.0.0.1:6443            add a new secret alongside the old one
   kagero secret rotate --secret secret --api 10.0.0.1:6443 --finish   remove the old secret
 
-Without --secret, it takes the current context, and the secret that `kagero up` keeps for it.
+Without --secret, it takes the current context, the secret that `kagero up` keeps for it, and ssh where the nodes' ports are closed.
 
 The first command writes the new secret above the old one into the file, lists the machines to copy it to, and waits until all nodes
 accept both. Then make new kubeconfigs and join tokens. The second command removes the old secret in the same way, and credentials derived
@@ -165,6 +167,8 @@ pub struct Rotation<'a> {
     pub store: &'a dyn Keyring,
     /// The API of any node.
     pub api: &'a str,
+    /// What `ssh` takes for the nodes at these addresses, in case their port is closed to this computer.
+    pub machines: &'a [(IpAddr, String)],
     /// Whether the old secret is removed.
     pub finish: bool,
     /// When to give up waiting for the nodes.
@@ -173,7 +177,12 @@ pub struct Rotation<'a> {
 
 impl RotateSecret {
     /// Begins, continues or finishes a rotation of `secret`, which the caller has found for the chosen cluster.
-    pub async fn execute(self, secret: SecretSource) -> anyhow::Result<()> {
+    /// `destinations_of` gets the name of the chosen context.
+    pub async fn execute(
+        self,
+        secret: SecretSource,
+        destinations_of: fn(&str) -> anyhow::Result<Destinations>,
+    ) -> anyhow::Result<()> {
         let chosen = match self.cluster.secret {
             Some(_) => None,
             None => self.cluster.chosen_context()?,
@@ -182,7 +191,9 @@ impl RotateSecret {
         let api = self.cluster.node()?.or(server);
         let api = api.as_deref().unwrap_or(API_ADDRESS_DEFAULT);
         name_cluster(context.as_deref(), api);
+        let machines = context.as_deref().map(destinations_of).transpose()?;
         let rotation = Rotation {
+            machines: &machines.unwrap_or_default(),
             store: &secret.open()?,
             api,
             finish: self.finish,
@@ -198,7 +209,7 @@ impl Rotation<'_> {
         let store = self.store;
         let (secret, stored_text) = store.read_with_text().await?;
         let servers = ssh::servers_with(&secret)?;
-        let peers = Box::pin(ssh::to_peers(&servers)).await?;
+        let peers = Box::pin(ssh::to_peers(&servers, self.machines)).await?;
         // During a rotation, the store holds two secrets: the new one, then the old one.
         let (new_text, checks) = match (&secret.split()[..], self.finish) {
             // Otherwise the secret without its mark would be taken for a new one, although it may have leaked.

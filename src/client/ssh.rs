@@ -12,11 +12,13 @@ pub(crate) mod ticket;
 mod tunnel;
 pub(crate) mod ways;
 
-use std::net::SocketAddr;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use anyhow::{Context, ensure};
 use connection::{Connection, Manner};
+use futures::future::join_all;
 use kagero_io::network::Network;
 use kagero_trust::ClusterSecret;
 use serde::{Deserialize, Serialize};
@@ -28,6 +30,7 @@ use crate::addresses::ip;
 use crate::client::Client;
 use crate::client::transport::Transport;
 use crate::credentials::Credentials;
+use crate::knock::{self, Answer};
 use crate::kubeconfig::install;
 use crate::output::print_stderr;
 
@@ -85,15 +88,28 @@ pub(crate) fn servers_with(secret: &ClusterSecret) -> anyhow::Result<Vec<Server>
     Ok(install::servers_with(&Credentials::administrator(secret)?))
 }
 
-/// A network without TLS that reaches the port between nodes on each of these servers as it reaches the API.
-pub(crate) async fn to_peers(servers: &[Server]) -> anyhow::Result<Rc<dyn Network>> {
-    let peer = |server: &Server| {
-        Some(Server {
-            api: SocketAddr::new(ip(&server.api)?, PEER_PORT).to_string(),
-            ssh: Some(server.ssh.clone()?),
-        })
+/// A network without TLS that reaches the port between nodes. It uses `ssh` for each of the `servers` whose API needs that,
+/// and for each of the `machines` whose port is closed to this computer, as in a cloud's private network.
+pub(crate) async fn to_peers(
+    servers: &[Server],
+    machines: &[(IpAddr, String)],
+) -> anyhow::Result<Rc<dyn Network>> {
+    let peer_port = |address: IpAddr| SocketAddr::new(address, PEER_PORT).to_string();
+    let closed = machines.iter().map(async |(address, destination)| {
+        let is_open = knock::at(&peer_port(*address)).await == Answer::Accepted;
+        (!is_open).then(|| (*address, destination.clone()))
+    });
+    let mut destinations: BTreeMap<_, _> = join_all(closed).await.into_iter().flatten().collect();
+    destinations.extend(
+        servers
+            .iter()
+            .filter_map(|it| Some((ip(&it.api)?, it.ssh.clone()?))),
+    );
+    let peer = |(address, destination)| Server {
+        api: peer_port(address),
+        ssh: Some(destination),
     };
-    let peers: Vec<_> = servers.iter().filter_map(peer).collect();
+    let peers: Vec<_> = destinations.into_iter().map(peer).collect();
     for peer in &peers {
         // The caller decides whether it can do without that machine.
         if let Err(error) = peer.open().await {

@@ -134,6 +134,7 @@ impl RotateArgs {
             Rotation {
                 store: &store,
                 api: &server,
+                machines: &[],
                 finish: self.finish,
                 // Machines may take ten minutes, far longer than a step's default.
                 deadline: order
