@@ -127,16 +127,19 @@ async fn carry_out(
     let votes = change::wait_for_votes(&client, &targets, deadline).await;
     let what = "the cluster would not outlive the loss of a machine";
     outcome.check(what, votes, "`kagero status` shows the members");
-    if is_restoring {
-        outcome.extend(Box::pin(restore::finish(&client, &mut targets, &nodes, deadline)).await?);
-    }
-    let claims = wait::until(deadline.or_after(PATIENCE), async || {
+    let restored = if is_restoring {
+        Some(Box::pin(restore::finish(&client, &mut targets, &nodes, deadline)).await?)
+    } else {
+        None
+    };
+    let mut claims = wait::until(deadline.or_after(PATIENCE), async || {
         Ok(Claims::read(&client).await?)
     })
     .await?;
-    // A restore has its own list, and the leader's problems lag behind it.
-    if !is_restoring {
-        claims.check_data(&mut outcome);
+    match restored {
+        None => claims.check_data(&mut outcome),
+        Some(restored) if restored.is_done() => claims.note_restore(),
+        Some(restored) => outcome.extend(restored),
     }
     if record.settings.contains_key(STORE) {
         let has_restarted = targets.iter().any(|it| it.step.action == Action::Restart);

@@ -32,6 +32,8 @@ pub struct Claims {
     bound: Vec<PersistentVolumeClaim>,
     volumes: Vec<PersistentVolume>,
     overview: Overview,
+    /// The list of problems lags behind a restore, and may still name losses that it has mended.
+    are_restored: bool,
 }
 
 /// A claim's data on one machine's disk.
@@ -51,7 +53,13 @@ impl Claims {
             bound,
             volumes: cluster::list(client, "persistentvolumes").await?,
             overview: serde_json::from_value(client.get(PATH).await?)?,
+            are_restored: false,
         })
+    }
+
+    /// Notes that a restore has just given each claim its data.
+    pub fn note_restore(&mut self) {
+        self.are_restored = true;
     }
 
     /// The problem of a claim that lacks its data.
@@ -61,7 +69,9 @@ impl Claims {
             *reason == Reason::ClaimWithoutData
                 && [&*it.object.namespace, &it.object.name] == key(claim)
         });
-        found.map(|(_, problem)| problem)
+        found
+            .map(|(_, problem)| problem)
+            .filter(|_| !self.are_restored)
     }
 
     fn with_data(&self) -> impl Iterator<Item = &PersistentVolumeClaim> {
