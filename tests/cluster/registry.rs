@@ -335,7 +335,10 @@ fn a_push_sends_only_what_is_new_and_old_images_go_unless_they_are_used() {
         image.unwrap()
     };
     let used = push(0, "sending 4.0 of 4.0 MB");
-    assert_eq!(shop.run("image 0 | push - -n shop 2>&1").unwrap(), used);
+    let again = shop.run("image 0 | push - -n shop 2>&1").unwrap();
+    let (cluster, rest) = again.split_once('\n').unwrap();
+    assert!(cluster.starts_with("cluster: "), "{again}");
+    assert_eq!(rest, used);
     shop.run(&format!(
         "k -n bank create deployment app --replicas 0 --image {used}"
     ))

@@ -115,6 +115,7 @@ wipe 1
 reboot_laptop
 laptop kubectl get namespace site
 says n3 kagero status
+within 90 ready 2
 kagero remove --lost root@203.0.113.1
 kagero remove inner
 within 60 ready 1
