@@ -70,7 +70,7 @@ impl GateArgs {
     }
 }
 
-/// Asks once. If the gate says no, the error has its [`Refusal`].
+/// Asks once. If the gate says no, the error has its [`gate::Refusal`].
 pub(crate) async fn ask(client: &Client, name: &str, stop: Stop) -> anyhow::Result<()> {
     let answer = gate::ask(name, async || facts(client, name, stop).await).await;
     answer.with_context(|| format!("{name} must not stop now"))
