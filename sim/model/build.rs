@@ -9,14 +9,14 @@ use std::{env, fs};
 const MODULES: [(&str, &str, &str); 4] = [
     ("kagero_cluster", "disk_link", "../../src/actors/cluster"),
     (
-        "kagero_keeping::recovery",
+        "kagero_epochs::recovery",
         "continuation",
-        "../../src/actors/keeping/recovery",
+        "../../src/actors/epochs/recovery",
     ),
     (
-        "kagero_keeping::membership::joiner",
+        "kagero_epochs::membership::joiner",
         "reunion",
-        "../../src/actors/keeping/membership/joiner",
+        "../../src/actors/epochs/membership/joiner",
     ),
     ("crate", "product", "src"),
 ];
@@ -105,7 +105,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let path = format!("{folder}/{module}.rs");
         println!("cargo::rerun-if-changed={path}");
         let mut text =
-            fs::read_to_string(path)?.replace("super::super::", "kagero_keeping::membership::");
+            fs::read_to_string(path)?.replace("super::super::", "kagero_epochs::membership::");
         for (parent, name, _) in MODULES {
             text = text.replace(&format!("{parent}::{name}"), &format!("super::{name}"));
         }

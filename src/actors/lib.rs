@@ -4,8 +4,8 @@
 //! The actors know nothing of HTTP. An actor gets the other actors that it needs as constructor arguments (`Recipient`
 //! or `Addr`), and never looks them up in Actix's registry.
 //!
-//! The actors are in the crates of the folders `cluster`, `keeping`, `api`, `leader` and `machine`. This crate has the
-//! [`server`] of the peer port, which routes to them, and gathers them under the paths that releases have offered.
+//! The actors are in the crates of the folders `cluster`, `epochs`, `volumes`, `keeping`, `api`, `leader` and
+//! `machine`. This crate has the [`server`] of the peer port, which routes to them, and gathers them under the paths that releases have offered.
 
 mod mailbox_window;
 mod retired;
@@ -16,9 +16,11 @@ pub use kagero_api as api;
 #[doc(hidden)]
 pub use kagero_cluster::testing;
 pub use kagero_cluster::{cache_lag, epoch, mailbox, metrics, raft, replica};
-pub use kagero_keeping::{archive, backup, disk, follow, history, membership, registry};
+pub use kagero_epochs::{archive, disk, membership};
+pub use kagero_keeping::{follow, history, registry};
 pub use kagero_leader::{self as leader, account_secrets, certificates};
 pub use kagero_machine::{addresses, dns_command, ingress, policies, services};
+pub use kagero_volumes::backup;
 
 /// The messages between nodes, and the actor that sends calls.
 pub mod protocol {
@@ -28,14 +30,14 @@ pub mod protocol {
 
 /// Recovers a cluster that lost its majority.
 pub mod recovery {
-    pub use kagero_keeping::recovery::*;
+    pub use kagero_epochs::recovery::*;
 
     pub use crate::retired::RecoveryDependencies as Dependencies;
 }
 
 /// The actors that run a node's pods and keep their volumes.
 pub mod worker {
-    pub use kagero_keeping::{folders, moves};
     pub use kagero_machine::worker::*;
     pub use kagero_protocol::current_leader;
+    pub use kagero_volumes::{folders, moves};
 }

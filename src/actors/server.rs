@@ -21,9 +21,8 @@ use kagero_env::fair_tasks::{FairTasks, TaskFlow};
 use kagero_env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
 use kagero_env::lanes::OnLane;
 use kagero_env::network::{Listener, PeerRole};
-use kagero_keeping::backup::remote::{DepotServer, Lender};
+use kagero_epochs::membership::workers::WorkerService;
 use kagero_keeping::follow::service::FollowerService;
-use kagero_keeping::membership::workers::WorkerService;
 use kagero_machine::worker::agent::NodeAgent;
 use kagero_machine::worker::session::{
     LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded, SessionOpened, SessionSlowed,
@@ -37,6 +36,7 @@ use kagero_protocol::wire::{
     Answer, Answered, Call, FromDialler, FromListener, ToCaller, ToLeader, ToNode,
 };
 use kagero_resource::Status;
+use kagero_volumes::backup::remote::{DepotServer, Lender};
 pub use pod_streams::PodStreams;
 pub use router::PeerRouter;
 use tokio::sync::{Notify, Semaphore, mpsc};

@@ -11,12 +11,12 @@ use kagero_env::lanes::OnLane;
 use kagero_env::memory::Memory;
 use kagero_env::signer::Signer;
 use kagero_env::worker_threads::WorkerThreads;
-use kagero_keeping::backup::Backups;
 use kagero_protocol::messages::{
     DescribeCluster, GetView, MeasureCluster, OpenLog, Recover, Submit, Watch,
 };
 use kagero_protocol::streams::OpenStream;
 use kagero_store::View;
+use kagero_volumes::backup::Backups;
 
 use crate::auth::login::Login;
 

@@ -15,10 +15,10 @@ use kagero_env::Env;
 use kagero_env::gateway_listener::GatewayListener;
 use kagero_env::lanes::OnLane;
 use kagero_env::signer::Signer;
+use kagero_epochs::membership::readiness;
 use kagero_http::{Extras, LocalNode, Login, State, connections_max, serve_with_extras};
-use kagero_keeping::backup::Backups;
-use kagero_keeping::membership::readiness;
 use kagero_keeping::registry::Registry;
+use kagero_volumes::backup::Backups;
 use tokio::sync::watch;
 
 use super::addresses::listen_also_at;

@@ -6,16 +6,17 @@ use kagero_cluster::replica::StoreHandle;
 use kagero_env::Env;
 use kagero_env::repositories::Engine;
 use kagero_env::task::spawn;
-use kagero_keeping::archive::Archive;
-use kagero_keeping::backup::depot::{Depots, read_from};
-use kagero_keeping::backup::failures::Failures;
-use kagero_keeping::backup::former_key::FormerKey;
-use kagero_keeping::backup::remote::{Lender, Members, RemoteDepot};
-use kagero_keeping::backup::state::{StateBackups, refuse_requests};
-use kagero_keeping::backup::volumes::Uploader;
-use kagero_keeping::backup::{Backups, Reporter, defaults, metrics};
+use kagero_epochs::archive::Archive;
 use kagero_keeping::registry::backups::ImageBackups;
 use kagero_raft::PeerId;
+use kagero_volumes::backup::depot::{Depots, read_from};
+use kagero_volumes::backup::failures::Failures;
+use kagero_volumes::backup::former_key::FormerKey;
+use kagero_volumes::backup::images::ImageCopies;
+use kagero_volumes::backup::remote::{Lender, Members, RemoteDepot};
+use kagero_volumes::backup::state::{StateBackups, refuse_requests};
+use kagero_volumes::backup::volumes::Uploader;
+use kagero_volumes::backup::{Backups, Reporter, defaults, metrics};
 
 use super::{NodeActors, Options};
 
@@ -79,6 +80,7 @@ pub(super) fn start(
     images: Option<ImageBackups>,
     failures: Failures,
 ) -> Option<Backups> {
+    let copies = images.clone().map(|it| Rc::new(it) as Rc<dyn ImageCopies>);
     let (replica, submit) = actors.volume_access(env, options, id);
     let (reporter, cluster_view) = (reporter(actors, env, options), actors.cluster_view.clone());
     let is_leading = Rc::new(move || cluster_view.is_leading());
@@ -107,8 +109,8 @@ pub(super) fn start(
             failures: failures.clone(),
         };
         spawn(former_key.run());
-        spawn(state.run_with(images.clone(), failures.clone()));
-        if let Some(images) = images.clone() {
+        spawn(state.run_with(copies.clone(), failures.clone()));
+        if let Some(images) = images {
             spawn(images.run(reporter.clone(), failures));
         }
     } else {
@@ -120,6 +122,6 @@ pub(super) fn start(
     Some(
         Backups::new(archive, reporter, env.workers.clone())
             .with_depot(depot)
-            .with_images(images),
+            .with_images(copies),
     )
 }

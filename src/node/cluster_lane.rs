@@ -10,11 +10,11 @@ use kagero_cluster::rpc::RpcClient;
 use kagero_env::frames::Budget;
 use kagero_env::lanes::{LaneEnv, OnLane};
 use kagero_env::signer::Signer;
-use kagero_keeping::backup::remote::Lender;
+use kagero_epochs::membership::workers::{CallQueue, RevocationCache, WorkerService};
 use kagero_keeping::follow::service::FollowerService;
-use kagero_keeping::membership::workers::{CallQueue, RevocationCache, WorkerService};
 use kagero_protocol::dial::PeerIntroduction;
 use kagero_protocol::inquiry::Inquiry;
+use kagero_volumes::backup::remote::Lender;
 
 use super::port::Port;
 use super::wiring::{Ends, Feeds, Wiring};

@@ -25,17 +25,17 @@ use kagero_env::Env;
 use kagero_env::audit::AuditLog;
 use kagero_env::lanes::{Lane, LaneEnded};
 use kagero_env::objects::ObjectsError;
+use kagero_epochs::archive::guard::Guarded;
+use kagero_epochs::archive::ownership::ArchiveOwner;
+use kagero_epochs::archive::snapshots::SaveNow;
+use kagero_epochs::disk::Disk;
+use kagero_epochs::disk::keeper::Keeper;
+use kagero_epochs::membership::gate::Gate;
+use kagero_epochs::membership::joiner::Joiner;
+use kagero_epochs::membership::joiner::apis::FindReplicas;
+use kagero_epochs::membership::leadership_transfer::{Leaving, SetLeaving};
 use kagero_http::Login;
-use kagero_keeping::archive::guard::Guarded;
-use kagero_keeping::archive::ownership::ArchiveOwner;
-use kagero_keeping::archive::snapshots::SaveNow;
-use kagero_keeping::disk::Disk;
-use kagero_keeping::disk::keeper::Keeper;
 use kagero_keeping::history::History;
-use kagero_keeping::membership::gate::Gate;
-use kagero_keeping::membership::joiner::Joiner;
-use kagero_keeping::membership::joiner::apis::FindReplicas;
-use kagero_keeping::membership::leadership_transfer::{Leaving, SetLeaving};
 use kagero_machine::addresses::{AddressKeeper, publish_settings};
 use kagero_machine::ingress;
 use kagero_machine::ingress::IngressOptions;
@@ -429,7 +429,7 @@ async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<No
         are_given.then(|| public_addresses.collect()),
     );
     let images = registry::replicate(&env, &actors, registry.as_ref());
-    let failures = kagero_keeping::backup::failures::Failures::default();
+    let failures = kagero_volumes::backup::failures::Failures::default();
     let backups = backups::start(
         &actors,
         &env,

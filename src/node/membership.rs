@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use kagero_keeping::membership::joiner::GetJoinState;
+use kagero_epochs::membership::joiner::GetJoinState;
 use tokio::time::sleep;
 
 use super::Node;

@@ -4,10 +4,10 @@
 use actix::prelude::*;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::replica::StoreHandle;
-use kagero_keeping::disk::keeper::Keeper;
-use kagero_keeping::disk::risk;
-use kagero_keeping::membership::joiner::Joiner;
-use kagero_keeping::membership::joiner::standing::GetStanding;
+use kagero_epochs::disk::keeper::Keeper;
+use kagero_epochs::disk::risk;
+use kagero_epochs::membership::joiner::Joiner;
+use kagero_epochs::membership::joiner::standing::GetStanding;
 use kagero_protocol::errors::no_cluster;
 use kagero_protocol::messages::{ClusterStatus, DescribeCluster};
 use kagero_resource::Status;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use kagero_keeping::membership::leadership_transfer::{Leaving, SetLeaving};
+use kagero_epochs::membership::leadership_transfer::{Leaving, SetLeaving};
 use kagero_machine::worker::agent::halt::{GetUnfinishedHalt, HaltPods};
 use kagero_machine::worker::session::GetCurrentLeader;
 use kagero_machine::worker::session::assigning::IsDrained;

@@ -5,9 +5,9 @@ use std::rc::Rc;
 use actix::Recipient;
 use kagero_cluster::replica::Replica;
 use kagero_env::Env;
-use kagero_keeping::backup::depot::Depots;
-use kagero_keeping::folders;
 use kagero_protocol::messages::Submit;
+use kagero_volumes::backup::depot::Depots;
+use kagero_volumes::folders;
 
 use super::{NodeActors, Options};
 

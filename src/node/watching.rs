@@ -6,12 +6,12 @@ use std::rc::Rc;
 use actix::prelude::*;
 use kagero_env::Env;
 use kagero_env::devices::Devices;
-use kagero_keeping::backup::failures::Failures;
 use kagero_leader::informer::GetCache;
 use kagero_leader::watchman::{self, Receivers, Watchman};
 use kagero_machine::ingress;
 use kagero_machine::worker::agent::space::MeasureSpace;
 use kagero_records::vitals::Vitals;
+use kagero_volumes::backup::failures::Failures;
 
 use super::{NodeActors, Options};
 
@@ -43,7 +43,7 @@ pub(super) fn start(
             ingresses: ingress.troubles(),
             journal_failure: disk
                 .as_ref()
-                .and_then(kagero_keeping::disk::Disk::journal_problem),
+                .and_then(kagero_epochs::disk::Disk::journal_problem),
             renewal_failure: watching.renewal_failure.borrow().clone(),
             backup_failure: backup_failures.first(),
             orders_certificates,

@@ -38,7 +38,7 @@ struct Hello {
     /// Whether the dialling node can read a slowdown ([`Outbox::slow_down`]).
     #[serde(default)]
     slows: bool,
-    /// The connection has the frames of `actors/keeping/backup/remote`, for the node of this name. Release 617c2f7c
+    /// The connection has the frames of `actors/volumes/backup/remote`, for the node of this name. Release 617c2f7c
     /// ignores this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     backups_of: Option<String>,

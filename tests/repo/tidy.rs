@@ -486,7 +486,7 @@ fn forbidden_imports_between_rooms_are_found() {
     check(
         "src/actors/machine/worker/session.rs",
         "use kagero_leader::session;",
-        "use kagero_keeping::folders;",
+        "use kagero_volumes::folders;",
     );
     check(
         "src/node/lib.rs",
@@ -519,7 +519,7 @@ fn an_import_cycle_in_actors_is_found() {
         "use super::rpc; use super::super::raft::Term;",
     );
     check(
-        "src/actors/keeping/archive/claim.rs",
+        "src/actors/epochs/archive/claim.rs",
         "use super::super::{disk, membership};",
         "use super::recovery::Promise;",
     );

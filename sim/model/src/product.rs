@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use kagero_cluster::disk_link::{SyncWrites, VotingNodes};
 use kagero_cluster::raft::peer::recovery::promise_conflict;
-use kagero_keeping::membership::joiner::reunion;
-use kagero_keeping::recovery::continuation::{self, Testimony, Verdict};
+use kagero_epochs::membership::joiner::reunion;
+use kagero_epochs::recovery::continuation::{self, Testimony, Verdict};
 use kagero_protocol::recovery::Promise;
 use kagero_protocol::standing::Remembered;
 use kagero_raft::{PeerId, Position, plan_recovery};

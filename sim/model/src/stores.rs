@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use kagero_keeping::archive::lineage::{Kin, Lineage, Start};
-use kagero_keeping::archive::{Claim, Purpose};
+use kagero_epochs::archive::lineage::{Kin, Lineage, Start};
+use kagero_epochs::archive::{Claim, Purpose};
 use kagero_raft::PeerId;
 
 #[derive(Clone, Copy, Debug)]

@@ -17,7 +17,7 @@ use kagero_env::lanes::{Lane, Lanes};
 use kagero_env::objects::Objects;
 use kagero_env::sealed::SealedObjects;
 use kagero_env::worker_threads::WorkerThreads;
-use kagero_keeping::membership::certificate::CertificateRenewer;
+use kagero_epochs::membership::certificate::CertificateRenewer;
 use kagero_leader::watchman::{Notify, Receivers};
 use kagero_machine::addresses::AddressOptions;
 use kagero_node::{self as node, Options};

@@ -2,7 +2,7 @@
 
 use kagero_cluster::epoch::recovery_record;
 use kagero_cluster::raft::state_quota::SmallestQuota;
-use kagero_keeping::archive;
+use kagero_epochs::archive;
 use kagero_protocol::messages::{ClusterStatus, MemberStatus, StateQuotaStatus};
 use kagero_protocol::wire::Contact;
 use kagero_raft::{ClusterId, PeerId, Status};

@@ -1,4 +1,4 @@
-//! What Raft's lane shares with the task that writes the disk (`keeping/disk/keeper.rs`), and when it waits for that.
+//! What Raft's lane shares with the task that writes the disk (`epochs/disk/keeper.rs`), and when it waits for that.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};

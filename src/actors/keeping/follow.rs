@@ -38,8 +38,8 @@ use kagero_store::{Operation, Record, Store, View};
 use rand::Rng;
 use tokio::sync::watch;
 
-use super::membership::joiner::Joiner;
-use super::membership::joiner::apis::FindReplicas;
+use kagero_epochs::membership::joiner::Joiner;
+use kagero_epochs::membership::joiner::apis::FindReplicas;
 
 const PODS_PREFIX: &str = "pods/";
 /// A message is sent in parts. A part is full at this size, in bytes, which is far below the size limit of a frame.

@@ -29,7 +29,7 @@ use self::saver::Saver;
 use self::series::SERIES;
 pub use self::table::Range;
 use self::table::Table;
-use crate::archive::ownership::ArchiveOwner;
+use kagero_epochs::archive::ownership::ArchiveOwner;
 
 /// When the leader samples, within each step. That is far from both ends, so a late timer leaves no step empty.
 const SAMPLE_OFFSET_MS: i64 = 2_000;

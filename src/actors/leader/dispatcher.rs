@@ -19,7 +19,7 @@ use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::lanes::LaneEnv;
 use kagero_env::network::Network;
-use kagero_keeping::membership::last_contact::NodeContact;
+use kagero_epochs::membership::last_contact::NodeContact;
 use kagero_protocol::commit::ProposeError;
 use kagero_protocol::messages::{Submit, SubmitInTerm};
 use kagero_protocol::node_messages::WirePod;

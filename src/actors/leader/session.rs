@@ -20,7 +20,7 @@ use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::frames::{Backoff, Outbox};
 use kagero_env::network::{Network, PeerRole};
-use kagero_keeping::membership::last_contact::NodeContact;
+use kagero_epochs::membership::last_contact::NodeContact;
 use kagero_protocol::dial::{Connection, DialError, dial_node};
 use kagero_protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use kagero_protocol::node_messages::{HeldPod, NodeDescription, PodReport, WireMap, WirePod};

@@ -13,18 +13,18 @@ use kagero_cluster::raft::peer::{Propose, RaftPeer};
 use kagero_cluster::raft::state_quota::WriteOrigin;
 use kagero_cluster::rpc::{RpcClient, RpcError, RpcRequest};
 use kagero_env::network::PeerRole;
-use kagero_keeping::follow::service::FollowerService;
-use kagero_keeping::history::History;
-use kagero_keeping::membership::admission::Admit;
-use kagero_keeping::membership::formation::VETO_CODE;
-use kagero_keeping::membership::joiner::standing::GetStanding;
-use kagero_keeping::membership::joiner::{
+use kagero_epochs::membership::admission::Admit;
+use kagero_epochs::membership::formation::VETO_CODE;
+use kagero_epochs::membership::joiner::standing::GetStanding;
+use kagero_epochs::membership::joiner::{
     Bootstrap, BootstrapRefused, GetJoinState, JoinState, Joiner,
 };
-use kagero_keeping::membership::voters::Membership;
-use kagero_keeping::membership::workers::WorkerService;
-use kagero_keeping::recovery;
-use kagero_keeping::recovery::{GetRecoveryReport, RecoveryCoordinator};
+use kagero_epochs::membership::voters::Membership;
+use kagero_epochs::membership::workers::WorkerService;
+use kagero_epochs::recovery;
+use kagero_epochs::recovery::{GetRecoveryReport, RecoveryCoordinator};
+use kagero_keeping::follow::service::FollowerService;
+use kagero_keeping::history::History;
 use kagero_keeping::registry::image_service::ImageService;
 use kagero_machine::worker::agent::NodeAgent;
 use kagero_machine::worker::session::{GetCurrentLeader, LeaderSession};

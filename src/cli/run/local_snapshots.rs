@@ -53,7 +53,7 @@ fn open_bucket(folder: &Path) -> anyhow::Result<Bucket> {
 }
 
 async fn read_addresses(objects: &dyn Objects) -> anyhow::Result<Vec<String>> {
-    let remembered = kagero_keeping::disk::read_remembered(objects).await?;
+    let remembered = kagero_epochs::disk::read_remembered(objects).await?;
     Ok(remembered
         .into_iter()
         .flat_map(|remembered| remembered.addresses)

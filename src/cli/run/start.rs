@@ -13,7 +13,7 @@ use kagero_env::lanes::Threads;
 use kagero_env::objects::Objects;
 use kagero_env::storage_drivers::DriverSockets;
 use kagero_env::worker_threads;
-use kagero_keeping::membership::joiner::precautions::Precautions;
+use kagero_epochs::membership::joiner::precautions::Precautions;
 use kagero_leader::manifests::follow::Repository;
 use kagero_leader::watchman::Receivers;
 use kagero_machine::dns_command::DnsCommand;

@@ -7,8 +7,8 @@ use kagero_env::Env;
 use kagero_env::objects::Objects;
 use kagero_env::sealed::SealedObjects;
 use kagero_env::task::spawn;
+use kagero_epochs::archive::{Archive, trial};
 use kagero_host::bucket::{self, Bucket, BucketError};
-use kagero_keeping::archive::{Archive, trial};
 use kagero_machine::worker::node_warnings::NodeWarnings;
 
 use super::Run;

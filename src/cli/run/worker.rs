@@ -4,7 +4,7 @@ use std::path::Path;
 
 use kagero_client::text_file;
 use kagero_env::Env;
-use kagero_keeping::membership::certificate::CertificateRenewer;
+use kagero_epochs::membership::certificate::CertificateRenewer;
 use kagero_settings::TABLE;
 use kagero_trust::{JoinRequest, JoinToken};
 

@@ -9,11 +9,11 @@
 //! |---|---|---|
 //! | the last pod that uses the volume has ended | `node_lifecycle/notice.rs` | |
 //! | no pod may use the volume | this file | `leaving` on the volume |
-//! | the volume's folder is in the object store | the old node (`actors/keeping/moves.rs`) | `saved` on the volume |
+//! | the volume's folder is in the object store | the old node (`actors/volumes/moves.rs`) | `saved` on the volume |
 //! | the saved copy is the only valid copy | this file | `restore` on the claim |
 //! | the volume is deleted, and the claim waits for a node | this file | |
 //! | the claim has a new volume with the same data | the new node | `restore` and `awaits-snapshot` on the new volume |
-//! | a snapshot in the object store has the new volume | `actors/keeping/archive/snapshots.rs` | no `awaits-snapshot` |
+//! | a snapshot in the object store has the new volume | `actors/epochs/archive/snapshots.rs` | no `awaits-snapshot` |
 //! | the claim is bound, and the move is complete | this file | no `restore` on the claim |
 //!
 //! If the folder is not saved in time, the volume stays on its node, like a volume without `kagero.dev/follow`.

@@ -5,13 +5,13 @@
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use kagero_env::lanes::OnLane;
-use kagero_keeping::backup::{Backups, NO_STORE, overview};
 use kagero_protocol::messages::Consistency;
 use kagero_records::backup_tasks::{MarkedList, TaskCall};
 use kagero_records::backups::RestoreRequest;
 use kagero_records::claim_backups::ClaimBackups;
 use kagero_resource::Status;
 use kagero_resource::rbac::Access;
+use kagero_volumes::backup::{Backups, NO_STORE, overview};
 
 use crate::auth::identity::Identity;
 use crate::context::Context;

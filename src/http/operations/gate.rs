@@ -1,7 +1,7 @@
 //! `/kagero/v1/gate?node=NAME&stop=process|machine`: whether the cluster can spare a node now.
 
 use actix_web::{HttpRequest, web};
-use kagero_keeping::membership::gate::Gate;
+use kagero_epochs::membership::gate::Gate;
 use kagero_protocol::gate::Stop;
 use kagero_resource::Status;
 

@@ -3,7 +3,7 @@
 use kagero_cluster::testing::host::{env, eventually};
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
-use kagero_keeping::membership::joiner::precautions::Precautions;
+use kagero_epochs::membership::joiner::precautions::Precautions;
 use kagero_protocol::testing::peer_address;
 use tokio::time::{Duration, sleep};
 

@@ -15,12 +15,12 @@ use kagero_env::repositories::Failure;
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
 use kagero_env::volumes::MemoryDisk;
-use kagero_keeping::backup::depot::{ClaimId, Depot, Holding};
-use kagero_keeping::backup::remote::{Members, RemoteDepot};
-use kagero_keeping::backup::source::Source;
 use kagero_protocol::testing::peer_address;
 use kagero_records::backups::INTERVAL;
 use kagero_resource::cache::storage::{RESTORE_FROM, SELECTED_NODE};
+use kagero_volumes::backup::depot::{ClaimId, Depot, Holding};
+use kagero_volumes::backup::remote::{Members, RemoteDepot};
+use kagero_volumes::backup::source::Source;
 use serde_json::{Value, json};
 
 use super::any_node::{CLAIM, CLAIMS, create_claim, start_members, start_with_volumes};

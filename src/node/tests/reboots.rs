@@ -11,7 +11,7 @@ use kagero_env::sealed::SealedObjects;
 use kagero_env::state_files::MemoryJournal;
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
-use kagero_keeping::archive::Archive;
+use kagero_epochs::archive::Archive;
 use kagero_protocol::testing::peer_address;
 use kagero_settings::choices::SyncChoice;
 use kagero_trust::ClusterSecret;

@@ -9,7 +9,7 @@ use kagero_client::client::{Client, Patch};
 use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
-use kagero_keeping::archive::{Header, decode};
+use kagero_epochs::archive::{Header, decode};
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kagero_apply::manifests::Manifest;
-use kagero_keeping::archive::{Header, decode};
+use kagero_epochs::archive::{Header, decode};
 use kagero_store::Revision;
 use serde_json::{Value, json};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use kagero_env::Env;
 use kagero_env::network::{Certificate, Network};
 use kagero_env::tls::{ServerNames, TlsClient, TlsNetwork};
-use kagero_keeping::membership::certificate::CertificateRenewer;
+use kagero_epochs::membership::certificate::CertificateRenewer;
 use kagero_trust::{
     ADMINS, Authorities, CertificateUsage, ClusterSecret, JoinRequest, JoinToken, JoinTokenIssuer,
     LeafSpec, Realm, SERVER_NAME, TokenScope, certificate_pem, key_pem,

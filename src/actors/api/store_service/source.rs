@@ -8,7 +8,7 @@ use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::raft::peer::removed::StopElections;
 use kagero_cluster::raft::peer::{Published, SoftState};
 use kagero_cluster::replica::StoreHandle;
-use kagero_keeping::membership::removed::is_removed;
+use kagero_epochs::membership::removed::is_removed;
 use kagero_protocol::wire::Contact;
 use kagero_raft::{ClusterId, PeerId, Role};
 

@@ -26,7 +26,7 @@ use super::packing::{Packs, parts};
 use super::selection::Reader;
 use super::topics::{Subscription, Update};
 use super::{has_leader, split_into_parts, worker_writes};
-use crate::membership::workers::WorkerService;
+use kagero_epochs::membership::workers::WorkerService;
 
 /// How often a member checks that it still has a leader. Without a leader, its state may be out of date.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(10);

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use super::forwarder::Forwarder;
 use super::{Follower, RECONNECT_DELAY, has_leader};
-use crate::membership::joiner::apis::FindReplicas;
+use kagero_epochs::membership::joiner::apis::FindReplicas;
 
 /// How long a node waits for a replica with a leader before it subscribes. A join or an election is mostly over by then.
 const LEADER_WAIT: Duration = Duration::from_secs(1);

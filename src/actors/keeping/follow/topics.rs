@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use super::PODS_PREFIX;
 use super::hub::Changes;
 use super::selection::{Reader, Selection, node_of_pod};
-use crate::membership::workers::owns_node_name;
+use kagero_epochs::membership::workers::owns_node_name;
 
 /// The number of updates that may wait for a connection. A node that falls further behind gets the whole topic again.
 const UPDATES_MAX: usize = 32;

@@ -43,10 +43,10 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::selection::{CLAIMS_PREFIX, VOLUMES_PREFIX};
-use crate::backup;
-use crate::backup::source::{Source, decide};
-use crate::folders::state::key_of;
-use crate::membership::workers::owns_node_name;
+use kagero_epochs::membership::workers::owns_node_name;
+use kagero_volumes::backup;
+use kagero_volumes::backup::source::{Source, decide};
+use kagero_volumes::folders::state::key_of;
 
 /// The longest path that Linux accepts.
 const PATH_BYTES_MAX: usize = 4_096;

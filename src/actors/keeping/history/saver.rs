@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::{COPY_OFFSET_MS, History, Range};
-use crate::archive::ownership::{ArchiveOwner, OwnershipError};
+use kagero_epochs::archive::ownership::{ArchiveOwner, OwnershipError};
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The pause after a failure. It doubles up to [`SAVE_INTERVAL`], so a store that refuses deletions does not fill up.

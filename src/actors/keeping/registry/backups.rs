@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 
+use async_trait::async_trait;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use kagero_env::objects::Pieces;
 use kagero_images::{Digest, Hasher};
@@ -16,12 +17,13 @@ use kagero_records::backups::{Outcome, RestoreReport, RestoreRequest};
 use kagero_records::claim_backups::Verified;
 use kagero_resource::Status;
 use kagero_store::View;
+use kagero_volumes::backup::images::ImageCopies;
 use rand::seq::SliceRandom;
 use tokio::sync::Mutex;
 
 use super::image_service::{blobs_of, image_key, images};
 use super::{Registry, retention};
-use crate::archive::{Archive, blob_object};
+use kagero_epochs::archive::{Archive, blob_object};
 
 /// A member's access to the images in the object store. Cheap to clone. A node without a [`Registry`] has none.
 #[derive(Clone)]
@@ -42,34 +44,6 @@ impl ImageBackups {
             archive,
             registry,
             turn: Rc::default(),
-        }
-    }
-
-    /// Brings back the images of the snapshot `saved` that `request` covers, waits for their blobs, and adds each to
-    /// `report`. Their namespaces must exist, and their workloads should come afterwards.
-    pub(crate) async fn restore_records(
-        &self,
-        saved: &View,
-        request: &RestoreRequest,
-        report: &mut RestoreReport,
-    ) {
-        for image in images(saved) {
-            let is_alive = retention::owner(saved, &image.image).is_ok();
-            if !is_alive || !is_in(&image, request.namespace.as_deref()) {
-                continue;
-            }
-            let outcome = Outcome {
-                object: format!("image {}", image.image),
-                note: String::new(),
-            };
-            match self.restore(image, request.dry_run).await {
-                Ok(Found::Missing) => report.restored.push(outcome),
-                Ok(Found::Same) => report.unchanged += 1,
-                Ok(Found::Other) => report.kept.push(outcome.with(
-                    "it differs from the snapshot; delete its ConfigMap to get the former one",
-                )),
-                Err(status) => report.failed.push(outcome.with(&status.message)),
-            }
         }
     }
 
@@ -98,51 +72,6 @@ impl ImageBackups {
         Ok(found)
     }
 
-    /// Checks that the store has all blobs of the cluster's images, or of one namespace's, and reads back a random
-    /// choice of about `bytes_max`. Returns a result for each image.
-    pub(crate) async fn verify(&self, namespace: Option<&str>, bytes_max: u64) -> Vec<Verified> {
-        let result = |backup, bytes, problem| Verified {
-            backup,
-            bytes,
-            problem,
-        };
-        let mut chosen = match self.current().await {
-            Ok(all) => all,
-            Err(problem) => return vec![result("images".to_owned(), 0, Some(problem))],
-        };
-        chosen.retain(|image| is_in(image, namespace));
-        chosen.shuffle(&mut self.registry.entropy.clone());
-        if chosen.is_empty() {
-            return Vec::new();
-        }
-        let stored = self.own.blobs().await;
-        let (mut results, mut problems, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
-        for image in chosen {
-            let (before, mut first) = (bytes, None);
-            for blob in blobs_of(&image) {
-                let problem = match (problems.remove(&blob), &stored) {
-                    (Some(known), _) => known,
-                    (_, Err(error)) => Some(error.to_string()),
-                    (_, Ok(stored)) if !stored.contains(&blob) => Some(format!(
-                        "{} is missing: run `kagero backup save`",
-                        blob_object(&blob)
-                    )),
-                    _ if bytes >= bytes_max => None,
-                    _ => self.read_back(&blob, &mut bytes).await.err(),
-                };
-                first = first.or_else(|| problem.clone());
-                problems.insert(blob, problem);
-            }
-            results.push(result(
-                format!("image {}", image.image),
-                bytes - before,
-                first,
-            ));
-        }
-        results.sort_by(|one, other| one.backup.cmp(&other.backup));
-        results
-    }
-
     async fn read_back(&self, blob: &Digest, bytes: &mut u64) -> Result<(), String> {
         let pieces = self.download(blob).await.map_err(|status| status.message)?;
         let mut pieces = checked(blob, pieces);
@@ -150,28 +79,6 @@ impl ImageBackups {
             *bytes += piece.map_err(|error| unreadable(blob, &error))?.len() as u64;
         }
         Ok(())
-    }
-
-    /// Uploads the blobs that the store lacks. Succeeds only if it then has all images. One that is lost does not hold
-    /// up the others.
-    pub(crate) async fn save(&self) -> Result<(), String> {
-        let _turn = self.turn.lock().await;
-        let current = self.current().await?;
-        if current.is_empty() {
-            return Ok(());
-        }
-        let stored = self.own.blobs().await;
-        let (mut seen, mut result) = (stored.map_err(|error| error.to_string())?, Ok(()));
-        for image in current {
-            for blob in blobs_of(&image) {
-                if seen.insert(blob.clone()) {
-                    let (saved, name) = (self.upload(&image.image, &blob).await, &image.image);
-                    let explain = |why| format!("the image {name} has no backup: {why}");
-                    result = result.and(saved.map_err(explain));
-                }
-            }
-        }
-        result
     }
 
     async fn upload(&self, image: &str, blob: &Digest) -> Result<(), String> {
@@ -230,6 +137,98 @@ impl ImageBackups {
     /// The blobs of the cluster's images.
     async fn needed(&self) -> Result<BTreeSet<Digest>, String> {
         Ok(self.current().await?.iter().flat_map(blobs_of).collect())
+    }
+}
+
+#[async_trait(?Send)]
+impl ImageCopies for ImageBackups {
+    async fn save(&self) -> Result<(), String> {
+        let _turn = self.turn.lock().await;
+        let current = self.current().await?;
+        if current.is_empty() {
+            return Ok(());
+        }
+        let stored = self.own.blobs().await;
+        let (mut seen, mut result) = (stored.map_err(|error| error.to_string())?, Ok(()));
+        for image in current {
+            for blob in blobs_of(&image) {
+                if seen.insert(blob.clone()) {
+                    let (saved, name) = (self.upload(&image.image, &blob).await, &image.image);
+                    let explain = |why| format!("the image {name} has no backup: {why}");
+                    result = result.and(saved.map_err(explain));
+                }
+            }
+        }
+        result
+    }
+
+    async fn verify(&self, namespace: Option<&str>, bytes_max: u64) -> Vec<Verified> {
+        let result = |backup, bytes, problem| Verified {
+            backup,
+            bytes,
+            problem,
+        };
+        let mut chosen = match self.current().await {
+            Ok(all) => all,
+            Err(problem) => return vec![result("images".to_owned(), 0, Some(problem))],
+        };
+        chosen.retain(|image| is_in(image, namespace));
+        chosen.shuffle(&mut self.registry.entropy.clone());
+        if chosen.is_empty() {
+            return Vec::new();
+        }
+        let stored = self.own.blobs().await;
+        let (mut results, mut problems, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
+        for image in chosen {
+            let (before, mut first) = (bytes, None);
+            for blob in blobs_of(&image) {
+                let problem = match (problems.remove(&blob), &stored) {
+                    (Some(known), _) => known,
+                    (_, Err(error)) => Some(error.to_string()),
+                    (_, Ok(stored)) if !stored.contains(&blob) => Some(format!(
+                        "{} is missing: run `kagero backup save`",
+                        blob_object(&blob)
+                    )),
+                    _ if bytes >= bytes_max => None,
+                    _ => self.read_back(&blob, &mut bytes).await.err(),
+                };
+                first = first.or_else(|| problem.clone());
+                problems.insert(blob, problem);
+            }
+            results.push(result(
+                format!("image {}", image.image),
+                bytes - before,
+                first,
+            ));
+        }
+        results.sort_by(|one, other| one.backup.cmp(&other.backup));
+        results
+    }
+
+    async fn restore_records(
+        &self,
+        saved: &View,
+        request: &RestoreRequest,
+        report: &mut RestoreReport,
+    ) {
+        for image in images(saved) {
+            let is_alive = retention::owner(saved, &image.image).is_ok();
+            if !is_alive || !is_in(&image, request.namespace.as_deref()) {
+                continue;
+            }
+            let outcome = Outcome {
+                object: format!("image {}", image.image),
+                note: String::new(),
+            };
+            match self.restore(image, request.dry_run).await {
+                Ok(Found::Missing) => report.restored.push(outcome),
+                Ok(Found::Same) => report.unchanged += 1,
+                Ok(Found::Other) => report.kept.push(outcome.with(
+                    "it differs from the snapshot; delete its ConfigMap to get the former one",
+                )),
+                Err(status) => report.failed.push(outcome.with(&status.message)),
+            }
+        }
     }
 }
 

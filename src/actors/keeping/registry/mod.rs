@@ -38,7 +38,7 @@ use tokio::time::Instant;
 use self::image_service::ImageService;
 #[doc(hidden)]
 pub use self::receive::PackProgram;
-use super::membership::joiner::apis::FindReplicas;
+use kagero_epochs::membership::joiner::apis::FindReplicas;
 
 /// The largest manifest, in bytes, as in other registries.
 pub const MANIFEST_BYTES_MAX: usize = 4 << 20;

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::backups::ImageBackups;
 use super::image_service::{IMAGE_KEY_PREFIX, blobs_of, images, last_push};
 use super::{COPY_POLL_INTERVAL, Registry, with_blobs};
-use crate::membership::joiner::apis::FindReplicas;
+use kagero_epochs::membership::joiner::apis::FindReplicas;
 
 /// The shortest time between two checks for new images. A push waits for the next one.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);

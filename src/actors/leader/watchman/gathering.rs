@@ -3,12 +3,12 @@
 use k8s_openapi::api::core::v1::Node;
 use kagero_apply::manifests::record::Record;
 use kagero_cluster::replica::StoreHandle;
-use kagero_keeping::backup::overview;
 use kagero_problems::{Facts, Votes};
 use kagero_protocol::errors::{not_leader, stopping};
 use kagero_protocol::gate::TOLERANT_VOTERS_MIN;
 use kagero_protocol::messages::{ClusterStatus, DescribeCluster};
 use kagero_resource::{Cache, Status};
+use kagero_volumes::backup::overview;
 
 use super::Dependencies;
 use super::polling::contact_of;

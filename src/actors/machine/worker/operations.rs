@@ -13,10 +13,10 @@ use kagero_env::cloud::{Cloud, registries};
 use kagero_env::lanes::OnLane;
 use kagero_env::probe::Prober;
 use kagero_env::runtime::{ContainerRuntime, ListError, PullError, StartError};
-use kagero_keeping::folders::catalog::check_before_start;
 use kagero_protocol::push::NAME_PREFIX;
 use kagero_records::image_facts::DESCRIBE_COMMAND;
 use kagero_resource::limits::without_middle;
+use kagero_volumes::folders::catalog::check_before_start;
 
 use super::agent::pushed_images::PullPort;
 use super::checks::check;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use kagero_env::clock::Clock;
-use kagero_keeping::membership::joiner::{EnterEpoch, FoundByLeader, Joiner, SessionChanged};
+use kagero_epochs::membership::joiner::{EnterEpoch, FoundByLeader, Joiner, SessionChanged};
 pub use kagero_protocol::current_leader::{CurrentLeader, GetCurrentLeader};
 use kagero_protocol::lease::LEASE;
 use kagero_protocol::node_messages::{

@@ -11,7 +11,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use kagero_cluster::periodic::every;
 use kagero_env::cloud::{Cloud, CloudError, Notice};
-use kagero_keeping::membership::leadership_transfer::{Leaving, SetLeaving};
+use kagero_epochs::membership::leadership_transfer::{Leaving, SetLeaving};
 use kagero_resource::cache::nodes::DRAIN_PERIOD_MAX;
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -1,6 +1,6 @@
 //! Tests of what reaches a disk when an epoch begins, and in which order. The model in `sim/model` relies on these rules.
 
-use kagero_keeping::disk::read_remembered;
+use kagero_epochs::disk::read_remembered;
 
 use super::*;
 

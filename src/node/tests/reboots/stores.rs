@@ -1,8 +1,8 @@
 //! Tests of machines with disks and an object store: the store fails, or another cluster reads or takes it.
 
 use kagero_client::client::Patch;
-use kagero_keeping::archive::guard::Guarded;
-use kagero_keeping::archive::lineage::TAKE_STORE;
+use kagero_epochs::archive::guard::Guarded;
+use kagero_epochs::archive::lineage::TAKE_STORE;
 use tokio::sync::watch;
 
 use super::*;

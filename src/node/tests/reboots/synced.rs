@@ -1,7 +1,7 @@
 //! Tests of the changes that are appended to the disk, and of the writes that wait for them.
 
 use kagero_client::client::Patch;
-use kagero_keeping::archive::Header;
+use kagero_epochs::archive::Header;
 use tokio::time::Instant;
 
 use super::*;

@@ -13,10 +13,11 @@ use kagero_store::Store;
 use tokio::time::{Instant, timeout};
 
 use super::ImageBackups;
-use crate::archive::blob_object;
-use crate::backup::Reporter;
-use crate::backup::failures::{Failures, Saved};
 use crate::registry::image_service::{blobs_of, images, last_push};
+use kagero_epochs::archive::blob_object;
+use kagero_volumes::backup::Reporter;
+use kagero_volumes::backup::failures::{Failures, Saved};
+use kagero_volumes::backup::images::ImageCopies;
 
 /// The pauses after failed saves.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));

@@ -11,7 +11,7 @@ use kagero_control::PodCleanup;
 use kagero_env::clock::SystemClock;
 use kagero_env::entropy::Entropy;
 use kagero_env::testing::network::TestNet;
-use kagero_keeping::membership::last_contact::NodeContact;
+use kagero_epochs::membership::last_contact::NodeContact;
 use kagero_protocol::lease::DELETION_DELAY;
 use kagero_resource::cache::{Cached, Partial};
 use kagero_resource::{Deletion, Options, ResourceName};

@@ -15,7 +15,7 @@ use kagero_env::clock::SystemClock;
 use kagero_env::entropy::Entropy;
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::runtime::IdleRuntime;
-use kagero_keeping::membership::joiner::JoinerConfig;
+use kagero_epochs::membership::joiner::JoinerConfig;
 use kagero_protocol::testing::contact;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::reads::ReadTarget;
