@@ -25,7 +25,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
-use kagero_resource::cache::pods::{Requests, has_finished_without_containers, is_tied, is_unique};
+use kagero_resource::cache::pods::{
+    Requests, has_finished_without_containers, is_tied, is_unique, may_run_twice,
+};
 
 use super::bounds::CONTAINERS_PER_TICK_MAX;
 use super::links::ServiceLinks;
@@ -149,10 +151,10 @@ impl Agent {
         self.inherited_ties = ties;
     }
 
-    /// Like [`Self::leases`], for the unique pods that need no lease.
+    /// Like [`Self::leases`], for the pods that need no lease although the runtime may list them as unique.
     #[doc(hidden)]
     pub fn ties(&self) -> BTreeSet<Uid> {
-        let tied = self.pods.iter().filter(|(_, pod)| pod.is_tied);
+        let tied = self.pods.iter().filter(|(_, pod)| pod.is_exempt());
         tied.map(|(uid, _)| uid)
             .chain(&self.inherited_ties)
             .cloned()
@@ -422,8 +424,8 @@ impl Agent {
             if state.desired.is_none() && !(desired.full && has_started(&wanted.pod)) {
                 new_uids.push(state.pod.uid.clone());
             }
-            state.is_tied = is_tied(&wanted.pod);
-            state.on_assigned(unique, wanted.never_ran, now);
+            state.set_uniqueness(unique, is_tied(&wanted.pod), now);
+            state.on_assigned(wanted.never_ran, now);
             if let Some(lease) = self
                 .lease
                 .filter(|lease| lease.leader_term == desired.leader_term)
@@ -630,6 +632,6 @@ fn pod_ref(pod: &Pod) -> Option<PodRef> {
         namespace: meta.namespace.clone().unwrap_or_default(),
         name: meta.name.clone().unwrap_or_default(),
         uid: meta.uid.clone()?,
-        unique: is_unique(pod),
+        unique: is_unique(pod) && !may_run_twice(pod),
     })
 }

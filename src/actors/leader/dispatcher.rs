@@ -27,7 +27,7 @@ use kagero_protocol::wire::Contact;
 use kagero_raft::{ClusterId, PeerId, Term};
 use kagero_resource::ReportedVersion;
 use kagero_resource::cache::nodes::is_ready;
-use kagero_resource::cache::pods::{is_unique, node_name};
+use kagero_resource::cache::pods::{is_unique, needs_lease, node_name};
 use kagero_resource::cache::reads::{ReadTarget, objects_read_by};
 use kagero_resource::cache::{Change, PodSummary};
 use kagero_resource::{Cache, ObjectKey};
@@ -71,6 +71,7 @@ struct PlacedPod {
     /// The ConfigMaps, Secrets and PersistentVolumeClaims that the pod reads.
     reads: BTreeSet<ReadTarget>,
     may_use_drivers: bool,
+    needs_lease: bool,
 }
 
 /// The state that exists only while this node leads.
@@ -320,7 +321,7 @@ impl LeaderState {
     }
 
     /// Sends each node the part of a batch of changes that affects it.
-    fn assign_changes(&mut self, changes: &[Change]) {
+    fn assign_changes(&mut self, changes: &[Change], now: Duration) {
         let mut updates: BTreeMap<String, NodeUpdate> = BTreeMap::new();
         let (mut pods, mut objects) = (BTreeSet::new(), BTreeSet::new());
         for change in changes {
@@ -342,6 +343,7 @@ impl LeaderState {
             }
         }
         for key in pods {
+            let ran_without_lease = self.placed_pods.get(&key).is_some_and(|it| !it.needs_lease);
             if let Some(previous) = self.update_placement(&key) {
                 let update = updates.entry(previous.node).or_default();
                 update.remove.push(previous.uid);
@@ -351,6 +353,9 @@ impl LeaderState {
             if let Some(placed_pod) = self.placed_pods.get(&key)
                 && let Some(pod) = self.cache.get::<Pod>(&key)
             {
+                if ran_without_lease && placed_pod.needs_lease {
+                    self.leases.count_first_lease(&placed_pod.node, now);
+                }
                 let assignment = encode_pod(pod, self.has_never_run(&placed_pod.uid));
                 let update = updates.entry(placed_pod.node.clone()).or_default();
                 update.upsert.push(assignment);
@@ -393,6 +398,7 @@ fn placement(pod: &Pod) -> Option<PlacedPod> {
         uid: pod.metadata.uid.clone()?,
         reads: objects_read_by(pod),
         may_use_drivers: kagero_csi::volumes::may_use_drivers(pod),
+        needs_lease: needs_lease(pod),
     })
 }
 
@@ -451,7 +457,7 @@ impl Handler<CacheChanged> for Dispatcher {
         };
         let CacheChanged { cache, changes, .. } = message;
         leading.cache = cache;
-        leading.assign_changes(&changes);
+        leading.assign_changes(&changes, self.clock.now());
         self.finish_adoptions();
         self.update_sessions(ctx);
         self.follow_failovers(ctx);

@@ -7,7 +7,10 @@
 //! end time on the agent's clock. A pod that is not unique needs no lease.
 //!
 //! Neither does a *tied* pod (`control/node_lifecycle/ties.rs`). Its lease is still renewed, and counts again if a leader
-//! does not know of the tie, or if the node goes back to an earlier release.
+//! does not know of the tie, or if the node goes back to an earlier release. A pod that *may run twice* is not unique here.
+//!
+//! A pod can begin to need a lease while it runs: a StatefulSet adopts it, it loses its tie, or it may no longer run
+//! twice. The message that says so is its first lease, and the leader counts it as one (`dispatcher/leases.rs`).
 
 use std::time::Duration;
 
@@ -21,12 +24,33 @@ use super::{InFlight, PodState, StepContext};
 /// has problems.
 const KILL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
+/// How long a running pod that begins to need a lease may wait for the leader's grant, which normally follows at once.
+/// A leader of c41cf81e does not count this lease, but replaces no pod in the 13 s after its node's last message.
+const FIRST_LEASE: Duration = Duration::from_secs(5);
+
 /// The reason in a container's status while its pod waits for a lease.
 const WAITING_FOR_LEASE: &str = "WaitingForLease";
 
 impl PodState {
     fn needs_lease(&self) -> bool {
         self.pod.unique && !self.is_tied
+    }
+
+    /// Whether the pod needs no lease, although the next process may find it listed as unique. A sandbox keeps the
+    /// labels that it was created with.
+    pub(crate) fn is_exempt(&self) -> bool {
+        let was_unique = self.sandbox.as_ref().is_some_and(|it| it.pod.unique);
+        self.is_tied || was_unique && !self.pod.unique
+    }
+
+    /// Follows the leader's definition of the pod.
+    pub(crate) fn set_uniqueness(&mut self, unique: bool, is_tied: bool, now: Duration) {
+        let is_running = self.sandbox.as_ref().is_some_and(|it| it.running);
+        let runs_without_lease = is_running && !self.needs_lease();
+        (self.pod.unique, self.is_tied) = (unique, is_tied);
+        if runs_without_lease && self.needs_lease() {
+            self.extend_lease(now + FIRST_LEASE);
+        }
     }
 
     /// Whether the pod may run now.
@@ -42,8 +66,7 @@ impl PodState {
     /// Called when the leader assigns the pod to this node. Updates `ran_nowhere_else`, which records that no other
     /// node can have run the pod. An expired lease clears it, because another node may have run the pod in the
     /// meantime. `never_ran` sets it: the leader knows that no other node has ever run the pod.
-    pub(crate) fn on_assigned(&mut self, unique: bool, never_ran: bool, now: Duration) {
-        self.pod.unique = unique;
+    pub(crate) fn on_assigned(&mut self, never_ran: bool, now: Duration) {
         let has_lease = self.has_lease(now);
         if !has_lease {
             self.leased_until = None;

@@ -1,6 +1,6 @@
 //! Tests what a node does without a leader: it halts its pods, and keeps the tied ones running.
 
-use kagero_resource::cache::pods::TIED;
+use kagero_resource::cache::pods::{MAY_RUN_TWICE, TIED};
 
 use super::*;
 
@@ -86,7 +86,8 @@ fn a_tied_pod_needs_no_lease_until_a_leader_does_not_know_of_the_tie() {
         ("original", "make-unique p; assign-full-set p", 0),
         ("p", "assign p; wait 60", 1),
         ("p", RESTART, 1),
-        ("", "set-leader-term 1 1; assign-full-set p", 0),
+        ("", "set-leader-term 1 1; assign-full-set p; wait 4", 1),
+        ("", "wait 1", 0),
     ] {
         world.pods.get_mut("p").unwrap()["metadata"]["annotations"] = json!({ TIED: uid });
         let output = play(&mut world, script);
@@ -95,5 +96,70 @@ fn a_tied_pod_needs_no_lease_until_a_leader_does_not_know_of_the_tie() {
             count,
             "{script}: {output}"
         );
+    }
+}
+
+fn assert_running(world: &mut World, script: &str, count: usize) {
+    let output = play(world, script);
+    let running = world.agent.running_container_count();
+    assert_eq!(running, count, "{script}: {output}");
+    assert!(count == 0 || !output.contains("stop-container"), "{output}");
+}
+
+#[test]
+fn an_adopted_pod_runs_on_only_if_a_lease_follows() {
+    let adoption = "assign-full-set p; wait 60; make-unique p; assign p; wait 4";
+    for (next, count) in [
+        ("grant-lease 74; wait 9", 1),
+        ("restart-agent; send-inventory", 1),
+        ("assign p; wait 1", 0),
+        ("grant-lease 74; wait 10", 0),
+    ] {
+        let mut world = world_with("Always");
+        assert_running(&mut world, adoption, 1);
+        assert_running(&mut world, next, count);
+    }
+}
+
+#[test]
+fn an_adopted_pod_does_not_start_without_a_lease_after_a_reboot() {
+    let mut world = world_with("Always");
+    play(&mut world, "assign-full-set p; make-unique p; assign p");
+    world.inventory.sandboxes[0].running = false;
+    world.exit_containers(|_| true, 255);
+    let reboot = "restart-agent loses-leases; send-inventory; assign-full-set p; wait 2";
+    let output = play(&mut world, reboot);
+    assert!(!output.contains("start-"), "{output}");
+}
+
+#[test]
+fn an_orphan_needs_no_lease_and_survives_its_next_adoption() {
+    let mut world = world_with("Always");
+    let start = "make-unique p; assign-full-set p; grant-lease 10 allow-start";
+    assert_running(&mut world, start, 1);
+    world.pods.get_mut("p").unwrap()["metadata"]["ownerReferences"] = json!([]);
+    assert_running(&mut world, "assign p; wait 60", 1);
+    assert_running(&mut world, RESTART, 1);
+    let adoption = "make-unique p; assign-full-set p; wait 1; grant-lease 71; wait 9";
+    assert_running(&mut world, adoption, 1);
+    assert_running(&mut world, "wait 1", 0);
+}
+
+#[test]
+fn a_pod_that_may_run_twice_needs_a_lease_only_for_a_volume_that_others_can_write() {
+    for (mut volume, count) in [
+        (json!({"emptyDir": {}}), 1),
+        (json!({"hostPath": {"path": "/data"}}), 0),
+        (json!({"nfs": {"server": "s", "path": "/"}}), 0),
+        (json!({"persistentVolumeClaim": {"claimName": "c"}}), 0),
+    ] {
+        let mut world = world_with("Always");
+        volume["name"] = json!("v");
+        let pod = world.pods.get_mut("p").unwrap();
+        pod["metadata"]["annotations"] = json!({ MAY_RUN_TWICE: "true" });
+        pod["spec"]["volumes"] = json!([volume]);
+        let output = play(&mut world, "make-unique p; assign-full-set p; wait 60");
+        assert_eq!(output.contains("WaitingForLease"), count == 0, "{output}");
+        assert_running(&mut world, RESTART, count);
     }
 }

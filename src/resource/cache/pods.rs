@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{
     Container, ContainerStatus, EphemeralContainer, Pod, PodSpec, PodStatus, ResourceRequirements,
+    Volume,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 
@@ -70,6 +71,32 @@ pub const TIED: &str = "kagero.dev/tied";
 pub fn is_tied(pod: &Pod) -> bool {
     let uid = super::storage::annotation(&pod.metadata, TIED);
     uid.is_some() && uid == pod.metadata.uid.as_deref() && is_unique(pod)
+}
+
+/// With the value `true`, this annotation says that a StatefulSet's pod needs only its stable name.
+pub const MAY_RUN_TWICE: &str = "kagero.dev/may-run-twice";
+
+/// Whether the pod's node may treat it as if it were not unique. The leader never does: it cannot know which release
+/// the node runs, so it grants the same leases, and waits as long before it replaces the pod.
+pub fn may_run_twice(pod: &Pod) -> bool {
+    let mut volumes = pod.spec.iter().flat_map(|it| it.volumes.iter().flatten());
+    super::storage::annotation(&pod.metadata, MAY_RUN_TWICE) == Some("true")
+        && volumes.all(is_private)
+}
+
+/// Whether no other pod can write to the volume, not even one with the same name.
+pub(crate) fn is_private(volume: &Volume) -> bool {
+    volume.empty_dir.is_some()
+        || volume.config_map.is_some()
+        || volume.secret.is_some()
+        || volume.projected.is_some()
+        || volume.downward_api.is_some()
+        || volume.image.is_some()
+}
+
+/// Whether the pod runs only while its node has the leader's lease.
+pub fn needs_lease(pod: &Pod) -> bool {
+    is_unique(pod) && !is_tied(pod) && !may_run_twice(pod)
 }
 
 /// Whether pods managed by this kind of object are unique.

@@ -36,6 +36,7 @@ pub(super) const KIND: Kind = Kind {
         set_defaults: defaults::stateful_set,
 
         validate: workload::stateful_set,
+        warn: workload::stateful_set_warnings,
         validate_update: workload::stateful_set_update,
         ..Rules::DEFAULT
     },

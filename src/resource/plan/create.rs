@@ -73,6 +73,7 @@ pub(super) fn create(
     set_server_metadata(ctx, &mut object, inputs);
     let field_warnings = apply_defaults(ctx, &mut object);
     let owners = FirstOwners::of(ctx, &object, decoded.managed_fields, inputs.now);
+    let toleration_warning = tolerations::remove_copied_defaults(ctx, &mut object);
     run_admission_plugins(ctx, &mut object, inputs)?;
     let mut object = run_mutating_webhooks(ctx, object, inputs)?;
     super::host_places::record(ctx, &mut object, None);
@@ -120,6 +121,7 @@ pub(super) fn create(
     let mut reply = super::reply(201, value, Some(ReplyRevision::Committed));
     reply.warnings = decoded.warnings;
     reply.warnings.extend(field_warnings);
+    reply.warnings.extend(toleration_warning);
     reply.warnings.extend(unsupported_warnings);
     reply.warnings.extend(mistake_warnings);
     reply

@@ -1,16 +1,20 @@
 //! Gives a new pod tolerations for a lost node, like Kubernetes' admission plug-in `DefaultTolerationSeconds`.
 //!
 //! They only show the delay that applies anyway, and must not count as the pod's own: see
-//! [`is_default`](crate::cache::taints::is_default). Their mark is an empty `value`, which decoding removes from all
-//! that a client sends. So it is put back where it was before.
+//! [`is_default`](crate::cache::taints::is_default). In a client's new pod, which may be a copy, they are recognised by
+//! their values. The store marks them with an empty `value`, because a pod template may ask for the same values.
+//! Decoding removes that mark, so it is put back where it was before.
 
 use serde_json::{Value, json};
 
 use super::Context;
 use crate::cache::taints::{DEFAULT_TOLERATION_SECONDS, HEALTH_TAINT_KEYS, NOT_READY};
-use crate::schema::json::{items, items_mut, non_empty_str};
+use crate::schema::json::{items, items_mut, non_empty_str, remove};
 use crate::validate::pod_counts::TOLERATIONS_MAX;
 use crate::version::ReportedVersion;
+
+/// How long the default tolerations last in Kubernetes.
+const KUBERNETES_SECONDS: u16 = 300;
 
 /// For each of the [`HEALTH_TAINT_KEYS`], whether a pod has its default toleration.
 #[derive(Clone, Copy)]
@@ -45,15 +49,48 @@ impl Defaults {
     pub(super) fn keep(self, pod: &mut Value) {
         self.mark(pod);
         for key in self.keys() {
-            let tolerations = items(&pod["spec"]["tolerations"]);
-            if !tolerations
-                .iter()
-                .any(|it| has_identity_of_default(it, key))
-            {
+            if tolerations_for(pod, key).next().is_none() {
                 push(pod, key);
             }
         }
     }
+}
+
+/// Removes the defaults that a client's new pod has from its original, in Kagero or in Kubernetes, so that it gets those
+/// of a fresh pod. Returns a warning if that changes a delay.
+pub(super) fn remove_copied_defaults(ctx: &Context<'_>, pod: &mut Value) -> Option<String> {
+    // Each stored pod tolerates both taints, so a pod that does not is no copy.
+    let is_tolerated = |key: &&str| tolerations_for(pod, key).next().is_some();
+    if ctx.kind.built_in_kind() != "Pod"
+        || ctx.request.passes_on_stored_objects()
+        || !HEALTH_TAINT_KEYS.iter().all(is_tolerated)
+    {
+        return None;
+    }
+    let is_from_kubernetes = |it: &Value| it["tolerationSeconds"] == KUBERNETES_SECONDS;
+    let copied_default = |key: &str| {
+        let mut tolerations = tolerations_for(pod, key);
+        // No default is added beside another toleration.
+        let only = tolerations
+            .next()
+            .filter(|_| tolerations.next().is_none())?;
+        let is_default = looks_like_default(only, key)
+            || has_identity_of_default(only, key) && is_from_kubernetes(only);
+        is_default.then(|| only.clone())
+    };
+    let copied = HEALTH_TAINT_KEYS.into_iter().filter_map(copied_default);
+    let copied: Vec<Value> = copied.collect();
+    let tolerations = pod["spec"]["tolerations"].as_array_mut()?;
+    tolerations.retain(|it| !copied.contains(it));
+    if tolerations.is_empty() {
+        remove(&mut pod["spec"], "tolerations");
+    }
+    copied.iter().any(is_from_kubernetes).then(|| {
+        format!(
+            "spec.tolerations: {KUBERNETES_SECONDS} s for a lost node is Kubernetes' default, so Kagero's default of \
+             {DEFAULT_TOLERATION_SECONDS} s applies; to set a delay of your own, choose another number"
+        )
+    })
 }
 
 /// Adds a toleration for each of the two taints that a new pod has none for.
@@ -65,12 +102,8 @@ pub(super) fn add_defaults(ctx: &Context<'_>, pod: &mut Value) {
         return;
     }
     for key in HEALTH_TAINT_KEYS {
-        let is_for_taint = |toleration: &Value| {
-            non_empty_str(&toleration["key"]).is_none_or(|other| other == key)
-                && non_empty_str(&toleration["effect"]).is_none_or(|effect| effect == "NoExecute")
-        };
-        let tolerations = items(&pod["spec"]["tolerations"]);
-        if tolerations.len() < TOLERATIONS_MAX && !tolerations.iter().any(is_for_taint) {
+        let has_room = items(&pod["spec"]["tolerations"]).len() < TOLERATIONS_MAX;
+        if has_room && tolerations_for(pod, key).next().is_none() {
             push(pod, key);
         }
     }
@@ -89,6 +122,14 @@ pub(super) fn taint_new_node(ctx: &Context<'_>, node: &mut Value) {
         taints.push(taint);
         node["spec"]["taints"] = taints.into();
     }
+}
+
+/// The tolerations that take the place of the default for `key`. As in Kubernetes, their operator does not matter.
+fn tolerations_for<'a>(pod: &'a Value, key: &'a str) -> impl Iterator<Item = &'a Value> {
+    items(&pod["spec"]["tolerations"]).iter().filter(move |it| {
+        non_empty_str(&it["key"]).is_none_or(|other| other == key)
+            && non_empty_str(&it["effect"]).is_none_or(|effect| effect == "NoExecute")
+    })
 }
 
 fn push(pod: &mut Value, key: &str) {

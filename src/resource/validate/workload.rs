@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use k8s_openapi::api::core::v1::Volume;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fields::{check_one_of, items_with_paths};
 use super::pod;
 use super::{Causes, check_annotations, check_labels, check_name, check_non_negative};
+use crate::cache::pods::{MAY_RUN_TWICE, is_private};
 use crate::cache::templates::{HASH_LABEL, REVISION_LABEL};
 use crate::request::names;
 use crate::schema::json::items;
@@ -112,6 +115,32 @@ pub fn daemon_set(object: &Value, causes: &mut Causes) {
         }
         _ => {}
     }
+}
+
+/// Warns if a StatefulSet has [`MAY_RUN_TWICE`] without effect, unless the stored one had the same warning.
+pub(crate) fn stateful_set_warnings(object: &Value, current: Option<&Value>) -> Vec<String> {
+    let warning = |set: &Value| {
+        let setting = |object: &Value| object["metadata"]["annotations"][MAY_RUN_TWICE] == "true";
+        if !setting(&set["spec"]["template"]) {
+            return setting(set).then(|| {
+                format!(
+                    "metadata.annotations[{MAY_RUN_TWICE}]: has no effect here; move it to spec.template.metadata.annotations"
+                )
+            });
+        }
+        let spec = with_pvc_volumes(&set["spec"]);
+        let volumes = items(&spec["template"]["spec"]["volumes"]);
+        let shared = volumes
+            .iter()
+            .find(|it| !Volume::deserialize(*it).is_ok_and(|it| is_private(&it)))?;
+        Some(format!(
+            "spec.template.metadata.annotations[{MAY_RUN_TWICE}]: has no effect, because two pods could write to the volume {}. \
+             With a local claim, the pods need no leader anyway",
+            shared["name"]
+        ))
+    };
+    let earlier = current.and_then(warning);
+    Vec::from_iter(warning(object).filter(|it| Some(it) != earlier.as_ref()))
 }
 
 /// Validates an `apps/v1 StatefulSet`.

@@ -23,6 +23,8 @@ pub(super) struct Leases {
 struct NodeLease {
     /// When the last lease was granted, and the location of its holder: the machine's boot id and address.
     last_grant: Option<(Duration, String)>,
+    /// When one of the node's pods last began to need a lease.
+    first_lease_at: Option<Duration>,
     /// The number of deletions of the node's pods whose outcome is not known yet.
     releases_in_flight: usize,
     /// The revision of the latest release. The node must have received this revision before it gets another lease.
@@ -73,6 +75,14 @@ impl Leases {
         Some(Grant { may_start })
     }
 
+    /// Notes that a pod which may be running begins to need a lease. Its node takes that message for a short one.
+    pub(super) fn count_first_lease(&mut self, node: &str, now: Duration) {
+        self.nodes
+            .entry(node.to_owned())
+            .or_default()
+            .first_lease_at = Some(now);
+    }
+
     /// For how long the node has certainly been granted no lease.
     pub(super) fn time_since_grant(&self, node: &str, now: Duration) -> Duration {
         let last_grant = self
@@ -86,7 +96,9 @@ impl Leases {
     /// Begins to release a pod of a node. The node's lease may be valid for up to [`DELETION_DELAY`] after it was
     /// granted. During that time, the call fails with the time left to wait.
     pub(super) fn begin_release(&mut self, node: &str, now: Duration) -> Result<(), Duration> {
-        let waited = self.time_since_grant(node, now);
+        let first_lease_at = self.nodes.get(node).and_then(|lease| lease.first_lease_at);
+        let since_first_lease = first_lease_at.map_or(Duration::MAX, |at| now.saturating_sub(at));
+        let waited = self.time_since_grant(node, now).min(since_first_lease);
         if waited <= DELETION_DELAY {
             return Err(DELETION_DELAY.saturating_sub(waited));
         }

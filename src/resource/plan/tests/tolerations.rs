@@ -58,6 +58,57 @@ fn defaults_stay_defaults_until_their_delay_is_changed() {
     );
 }
 
+fn for_lost_node(key: &str, seconds: u16) -> Value {
+    json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds})
+}
+
+fn pod_with_delays(not_ready: u16, unreachable: u16) -> Value {
+    let mut object = pod("a");
+    object["spec"]["tolerations"] = json!([
+        for_lost_node(NOT_READY, not_ready),
+        for_lost_node(UNREACHABLE, unreachable)
+    ]);
+    object
+}
+
+#[test]
+fn a_copy_gets_the_tolerations_of_a_fresh_pod() {
+    let fresh = Cluster::new().create("pods", pod("a"));
+    for (seconds, warning_count) in [(5, 0), (300, 1)] {
+        let request = post("pods", pod_with_delays(seconds, seconds));
+        let reply = Cluster::new().send(&request).unwrap();
+        assert_eq!(body(&reply)["spec"], fresh["spec"]);
+        let warnings = reply.warnings.iter();
+        let warnings = warnings.filter(|it| it.starts_with("spec.tolerations"));
+        assert_eq!(warnings.count(), warning_count);
+    }
+    for (delays, expected) in [((60, 300), [false, true]), ((60, 60), [false, false])] {
+        let copy = Cluster::new().create("pods", pod_with_delays(delays.0, delays.1));
+        assert_eq!(defaults(&copy), expected);
+        assert_eq!(copy["spec"]["tolerations"][0]["tolerationSeconds"], 60);
+    }
+}
+
+#[test]
+fn the_tolerations_of_a_template_are_the_pods_own_whatever_their_values() {
+    for seconds in [5, 300] {
+        let mut request = post("pods", pod_with_delays(seconds, seconds));
+        request.user = "system:kagero:statefulset-controller".to_owned();
+        let created = body(&Cluster::new().send(&request).unwrap());
+        assert_eq!(defaults(&created), [false, false]);
+    }
+}
+
+#[test]
+fn a_default_cannot_lose_its_operator() {
+    let mut cluster = Cluster::new();
+    cluster.create("pods", pod("a"));
+    let steps = json!([{"op": "remove", "path": "/spec/tolerations/0/operator"}]);
+    let patch = request("pods", Some("a"), Verb::Patch(PatchType::Json, steps));
+    let refusal = cluster.send(&patch).unwrap_err();
+    assert!(refusal.message.contains("can not be modified"), "{refusal}");
+}
+
 #[test]
 fn a_cluster_that_may_have_older_nodes_adds_none() {
     let mut world = crate::world::World::new();

@@ -203,3 +203,44 @@ fn a_batch_plans_a_controllers_pods_as_if_each_were_alone() {
         }
     }
 }
+
+#[test]
+fn may_run_twice_is_refused_if_mistyped_and_warned_of_if_it_has_no_effect() {
+    let annotations = |value: &str| json!({"kagero.dev/may-run-twice": value});
+    let create = |change: &dyn Fn(&mut Value)| {
+        let mut set = object("statefulsets", "a");
+        set["spec"]["template"]["metadata"]["annotations"] = annotations("true");
+        change(&mut set);
+        match Cluster::new().send(&post("statefulsets", set)) {
+            Ok(reply) => reply.warnings.concat(),
+            Err(refusal) => refusal.message,
+        }
+    };
+    let with_volume =
+        |volume: Value| create(&|set| set["spec"]["template"]["spec"]["volumes"] = json!([volume]));
+    assert_eq!(with_volume(json!({"name": "v", "emptyDir": {}})), "");
+    let claim = json!({"metadata": {"name": "data"}, "spec": storage_object("persistentvolumeclaims")["spec"]});
+    for (answer, expected) in [
+        (
+            with_volume(json!({"name": "v", "nfs": {"server": "s", "path": "/"}})),
+            r#"could write to the volume "v""#,
+        ),
+        (
+            create(&|set| set["spec"]["volumeClaimTemplates"] = json!([claim])),
+            r#"could write to the volume "data""#,
+        ),
+        (
+            create(&|set| set["spec"]["template"]["metadata"]["annotations"] = annotations("yes")),
+            r#"Unsupported value: "yes": supported values: "true", "false""#,
+        ),
+        (
+            create(&|set| {
+                set["spec"]["template"]["metadata"]["annotations"] = json!({});
+                set["metadata"]["annotations"] = annotations("true");
+            }),
+            "move it to spec.template.metadata.annotations",
+        ),
+    ] {
+        assert!(answer.contains(expected), "{answer}");
+    }
+}

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use k8s_openapi::api::core::v1::ConfigMap;
+use kagero_cluster::epoch::initial_state::InitialState;
 use kagero_cluster::metrics::ClusterMetrics;
 use kagero_cluster::testing::host::env;
 use kagero_cluster::testing::peer::silent_peer;
@@ -13,7 +14,7 @@ use kagero_env::entropy::Entropy;
 use kagero_env::testing::network::TestNet;
 use kagero_epochs::membership::last_contact::NodeContact;
 use kagero_protocol::lease::DELETION_DELAY;
-use kagero_resource::cache::{Cached, Partial};
+use kagero_resource::cache::{Cached, Change, Partial};
 use kagero_resource::{Deletion, Options, ResourceName};
 use prometheus::Registry;
 use serde_json::{Value, json};
@@ -95,6 +96,40 @@ async fn a_unique_pod_stays_until_its_node_has_been_silent_for_long_enough() {
     leader.refuse(vec![true]).await;
     leader.wait_for("pods/", 0, |_| true).await;
     assert!(start.elapsed() < DELETION_DELAY + Duration::from_secs(5));
+}
+
+#[test]
+fn the_adoption_of_a_pod_counts_as_a_lease_of_its_node() {
+    let mut world = kagero_control::world::World::new();
+    world.create("pods", pod("db-0", &json!([])));
+    let mut leader = LeaderState::new(
+        InitialState::of(&kagero_store::Store::new().view()),
+        Duration::ZERO,
+    );
+    let change = Change {
+        kind_prefix: "pods".to_owned(),
+        key: ObjectKey::new("default", "db-0"),
+        uid: String::new(),
+        owners: Vec::new(),
+        is_deleted_or_deleting: false,
+        deletion_progressed: false,
+        labels_before: None,
+    };
+    let hour = Duration::from_hours(1);
+    for (patch, now, expected) in [
+        (json!({}), hour, Ok(())),
+        (unique_pod("db-0"), hour * 2, Err(DELETION_DELAY)),
+        (
+            json!({"metadata": {"labels": {"a": "b"}}}),
+            hour * 3,
+            Ok(()),
+        ),
+    ] {
+        world.merge("pods/default/db-0", patch);
+        leader.cache = world.cache.clone();
+        leader.assign_changes(std::slice::from_ref(&change), now);
+        assert_eq!(leader.leases.begin_release("gone", now), expected);
+    }
 }
 
 #[test]
