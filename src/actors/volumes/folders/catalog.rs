@@ -125,7 +125,8 @@ impl FolderRecord {
 
 /// The records of this node's folders. It is empty if the runtime has no disk.
 ///
-/// Invariant: after [`Self::load`], `records` has what the disk has, plus the folders in `unrecorded`.
+/// Invariant: after [`Self::load`], `records` has what the disk has, plus the folders in `unrecorded`. No record is
+/// written before that.
 pub(crate) struct Catalog {
     disk: Option<Arc<dyn FolderDisk>>,
     records: RefCell<BTreeMap<String, FolderRecord>>,
@@ -220,8 +221,17 @@ impl Catalog {
         let Some(disk) = &self.disk else {
             return Ok(());
         };
-        let _only_writer = self.is_loaded.lock().await;
+        // The lock is held until the record is on the disk.
+        let is_loaded = self.is_loaded.lock().await;
+        assert!(
+            *is_loaded,
+            "a record must be read before it is replaced, or an old copy could become current"
+        );
         let old = self.get(folder);
+        assert!(
+            old.is_some() || !self.is_unrecorded(folder),
+            "an unrecorded folder has an entry from its name"
+        );
         let new = change(old.clone());
         if new == old && !self.is_unrecorded(folder) {
             return Ok(());

@@ -285,6 +285,10 @@ fn updated_record(
         }
         (standing, _) => (standing, record.generation),
     };
+    assert!(
+        generation >= record.generation,
+        "the state can go back in time, but a folder's record cannot"
+    );
     FolderRecord {
         generation,
         standing,

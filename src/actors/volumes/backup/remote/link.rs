@@ -131,6 +131,7 @@ impl Members {
             address,
             outbox,
             inbox,
+            is_usable: true,
         };
         let call = "Who".to_owned();
         let (reply, _) = link.ask(&Ask::Greet { id: 1, call }, &[]).await?;
@@ -143,11 +144,17 @@ pub(super) struct Link {
     address: String,
     outbox: Outbox<Ask>,
     inbox: Inbox<Reply>,
+    /// Whether each request so far has succeeded.
+    is_usable: bool,
 }
 
 impl Link {
     /// Sends a request. `file` is the content for [`Ask::Write`].
     pub(super) async fn ask(&mut self, ask: &Ask, file: &[Bytes]) -> Result<Replied, Failure> {
+        assert!(
+            std::mem::take(&mut self.is_usable),
+            "the next reply could be that of a request which has failed or was dropped"
+        );
         let limit = match ask {
             Ask::Greet { .. } | Ask::Source(_) | Ask::NoteFailure(..) => STATE_TIMEOUT,
             Ask::Fetch(..) | Ask::Commit(..) => QUEUE_TIMEOUT,
@@ -165,6 +172,7 @@ impl Link {
             self.receive().await
         };
         let replied = timeout(limit, exchange).await;
+        self.is_usable = matches!(replied, Ok(Ok(_)));
         replied.map_err(|_| {
             lost(
                 &self.address,
