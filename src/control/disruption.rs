@@ -19,7 +19,7 @@ use kagero_resource::cache::pods::{is_active, is_ready};
 use kagero_resource::cache::{Cached, Change, controller_of};
 use kagero_resource::request::time::whole_second;
 use kagero_resource::selector::Labels;
-use kagero_resource::{Cache, ObjectKey, Writer};
+use kagero_resource::{Cache, Deletion, ObjectKey, Request, ResourceName, Verb, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
@@ -33,6 +33,40 @@ const WRITER: Writer = Writer {
 /// An eviction adds its pod to `status.disruptedPods`. If the pod's deletion never appears in the cache, the pod stays
 /// in that list for this long (Kubernetes' `DeletionTimeout`).
 const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_secs(120);
+
+/// How often a pod that its budget holds asks again. Such pods are few and wait briefly, so no index finds them.
+pub(crate) const BUDGET_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How a controller takes a pod off its machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Removal {
+    /// `None` for the pod's own grace period.
+    pub(crate) grace_seconds: Option<i64>,
+    /// An eviction charges the pod's budget in the same transaction, and fails if another pod was quicker.
+    pub(crate) is_eviction: bool,
+}
+
+impl Removal {
+    pub(crate) fn request(self, writer: Writer, key: &ObjectKey, pod: &Pod) -> Request {
+        if !self.is_eviction {
+            let deletion = Deletion {
+                grace_period_seconds: self.grace_seconds,
+                ..Deletion::default()
+            };
+            return writer.delete_with_options::<Pod>(key, &pod.metadata, deletion);
+        }
+        let eviction = json!({
+            "apiVersion": "policy/v1",
+            "kind": "Eviction",
+            "metadata": {"name": key.name, "namespace": key.namespace},
+            "deleteOptions": {"gracePeriodSeconds": self.grace_seconds, "preconditions": {"uid": pod.metadata.uid}},
+        });
+        let (pods, verb) = (ResourceName::of::<Pod>(), Verb::Create(eviction));
+        writer
+            .request(pods, &key.namespace, Some(&key.name), verb)
+            .on("eviction")
+    }
+}
 
 /// The controller of PodDisruptionBudgets.
 #[derive(Debug, Default)]

@@ -2,15 +2,13 @@
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use kagero_resource::cache::controller_of;
-use kagero_resource::cache::nodes::{takes_visitors, with_runtime};
+use kagero_resource::cache::nodes::{selects_node, takes_visitors, with_runtime};
 use kagero_resource::cache::pods::node_name;
 use kagero_resource::cache::storage::{
     bound_volume, claims_of, class_of, follows_pods, is_usable_on,
 };
 use kagero_resource::cache::taints::{taints, tolerates};
 use kagero_resource::{Cache, ObjectKey};
-
-use crate::daemon_set::selects_node;
 
 /// The pod's volumes that only its node can use. A claim that is being deleted does not count, and neither does one that
 /// is made anew for the pod's replacement.

@@ -1,15 +1,27 @@
-//! A termination notice announces that a machine will soon be stopped. This module computes how long each pod on the
-//! machine may keep running, and which grace period the pod gets.
+//! The pods' part of a machine's departure: one rule that says what happens to a pod now, and when to look again.
 //!
-//! This module writes nothing. `replica_set.rs` replaces pods before they are deleted, and `node_lifecycle/notice.rs`
-//! ensures that every pod is deleted in time.
+//! A termination notice announces that a machine will soon be stopped. Before a [shutdown](kagero_resource::cache::shutdown),
+//! only the pods that can move leave, and no deadline shortens their grace periods. The node stops the others itself.
 //!
-//! Before a [shutdown](kagero_resource::cache::shutdown), only some pods leave. The node stops the others itself.
+//! | pod | goes as soon as its budget allows | goes whatever its budget says |
+//! |---|---|---|
+//! | with a volume that moves | yes | at half of the notice |
+//! | of a ReplicaSet | once its replacement is ready | at the last moment; in a shutdown only if it is replaced |
+//! | of a Job or a DaemonSet | no: it works on | at the last moment |
+//! | any other, such as a StatefulSet's | if it has a budget, so that its pods take turns; always in a shutdown | at the last moment |
+//!
+//! The *last moment* leaves the pod its grace period, but is never before half of the notice. In a shutdown it is that half.
+//!
+//! This module writes nothing. `replica_set.rs` starts replacements and removes the replaced pods, and
+//! `node_lifecycle/notice.rs` removes all others.
+
+use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use kagero_csi::report::Report;
 use kagero_csi::volumes::{DriverVolume, registries_of};
+use kagero_resource::cache::budgets::Consent;
 use kagero_resource::cache::controller_of;
 use kagero_resource::cache::nodes::{TerminationNotice, termination_notice_of};
 use kagero_resource::cache::pods::node_name;
@@ -17,6 +29,7 @@ use kagero_resource::cache::shutdown::shuts_down;
 use kagero_resource::cache::storage::{claims_of, class_of, follows_pods, volume_name};
 use kagero_resource::{Cache, ObjectKey};
 
+use crate::disruption::{BUDGET_CHECK_INTERVAL, Removal};
 use crate::mobility::can_move;
 
 /// Pods must end this long before the notice's deadline, because their last statuses must reach the leader, and the
@@ -27,57 +40,164 @@ const GRACE_SECONDS_MIN: i64 = 1;
 /// Kubernetes' default for `terminationGracePeriodSeconds`. It is only a fallback: every stored pod has this field.
 const GRACE_SECONDS_DEFAULT: i64 = 30;
 
-/// How a pod leaves a machine with a notice.
-pub(crate) struct Departure<'a> {
-    pod: &'a Pod,
+/// What happens to a pod now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// It stays through the shutdown, and its node may stop it.
+    Stays,
+    /// It runs on. Look again after this time, or else when an object changes.
+    Waits(Option<Duration>),
+    /// It is removed.
+    Goes(Removal),
+}
+
+/// What becomes of a pod's work when the pod ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    /// Its replacement starts beside it.
+    Replica,
+    /// It may finish in time.
+    Job,
+    /// It serves the other pods of its machine.
+    Daemon,
+    /// Any replacement starts only after its end.
+    Other,
+}
+
+/// All that decides the [`Fate`] of a pod on a machine with a notice.
+#[derive(Clone, Debug)]
+pub(crate) struct NoticedPod {
     notice: TerminationNotice,
-    is_shutdown: bool,
+    /// `None` unless it is a shutdown.
+    shutdown: Option<InShutdown>,
+    role: Role,
+    grace_period: SignedDuration,
     has_moving_volume: bool,
     /// It is a storage driver, and the machine has volumes to unmount.
     must_unmount: bool,
 }
 
-impl<'a> Departure<'a> {
-    /// `None` if the pod stays.
-    pub(crate) fn of(cache: &Cache, pod: &'a Pod) -> Option<Self> {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum InShutdown {
+    Leaves,
+    Stays,
+}
+
+impl NoticedPod {
+    /// `None` if the pod's machine has no notice.
+    pub(crate) fn of(cache: &Cache, pod: &Pod) -> Option<Self> {
         let node = cache.get::<Node>(&ObjectKey::new("", node_name(pod)?))?;
         let notice = termination_notice_of(node)?;
-        let is_shutdown = shuts_down(node);
+        let role = match controller_of(&pod.metadata).map(|owner| owner.kind.as_str()) {
+            Some("ReplicaSet" | "ReplicationController") => Role::Replica,
+            Some("Job") => Role::Job,
+            Some("DaemonSet") => Role::Daemon,
+            _ => Role::Other,
+        };
         let has_moving_volume = has_moving_volume(cache, pod);
-        // A Job's pod may finish meanwhile. If not, its node sees to it that the stop does not count as a success.
-        let works_on = is_managed_by(pod, "Job") && !has_moving_volume;
-        let stays = is_shutdown && (works_on || !can_move(cache, pod));
-        (!stays).then_some(Self {
-            pod,
+        // If a Job's pod does not finish meanwhile, its node sees to it that the stop does not count as a success.
+        let works_on = role == Role::Job && !has_moving_volume;
+        let shutdown = shuts_down(node).then(|| {
+            if works_on || !can_move(cache, pod) {
+                InShutdown::Stays
+            } else {
+                InShutdown::Leaves
+            }
+        });
+        let spec = pod.spec.as_ref();
+        let seconds = spec.and_then(|spec| spec.termination_grace_period_seconds);
+        Some(Self {
             notice,
-            is_shutdown,
+            shutdown,
+            role,
+            grace_period: SignedDuration::from_secs(
+                seconds.unwrap_or(GRACE_SECONDS_DEFAULT).max(0),
+            ),
             has_moving_volume,
             must_unmount: registries_of(pod).next().is_some()
                 && Report::of(node).is_some_and(|it| !it.in_use.is_empty()),
         })
     }
 
-    /// When the pod is deleted at the latest; `None` if it waits for a ready replacement, or until the volumes are unmounted.
-    pub(crate) fn deadline(&self) -> Option<Timestamp> {
-        let awaits_replacement =
-            self.is_shutdown && is_managed_by(self.pod, "ReplicaSet") && !self.has_moving_volume;
-        (!awaits_replacement && !self.must_unmount)
-            .then(|| deletion_deadline(self.pod, &self.notice, self.has_moving_volume))
+    /// Whether the pod is deleted sooner or later, and so needs a replacement.
+    pub(crate) fn leaves(&self) -> bool {
+        self.shutdown != Some(InShutdown::Stays)
     }
 
-    /// The grace period of a deletion at `now`.
-    pub(crate) fn grace_seconds(&self, now: Timestamp) -> i64 {
-        if self.is_shutdown {
-            return configured_grace_period(self.pod)
-                .as_secs()
-                .max(GRACE_SECONDS_MIN);
+    /// `consent` is that of the pod's budget. The pod `is_replaced` if a ready pod has taken its place.
+    pub(crate) fn fate(&self, consent: Consent, is_replaced: bool, now: Timestamp) -> Fate {
+        let time_until =
+            |time: Timestamp| Duration::try_from(time.duration_since(now)).unwrap_or_default();
+        if !self.leaves() {
+            // The stop of a pod disrupts as much as its eviction. As in a drain, a DaemonSet's budget does not count.
+            let wait = time_until(self.half());
+            let is_held = consent == Consent::Refused && self.role != Role::Daemon;
+            return if is_held && !wait.is_zero() {
+                Fate::Waits(Some(wait.min(BUDGET_CHECK_INTERVAL)))
+            } else {
+                Fate::Stays
+            };
         }
-        grace_seconds(self.pod, &self.notice, now, self.has_moving_volume)
+        let is_due = is_replaced
+            || self.has_moving_volume
+            || self.role == Role::Other
+                && (self.shutdown.is_some() || consent != Consent::NotNeeded);
+        if self.must_unmount || self.shutdown.is_some() && !is_due {
+            return Fate::Waits(None);
+        }
+        let goes = |is_within_budget| {
+            Fate::Goes(Removal {
+                grace_seconds: Some(self.grace_seconds(now)),
+                is_eviction: is_within_budget,
+            })
+        };
+        let wait = time_until(self.last_moment());
+        match consent {
+            _ if wait.is_zero() => goes(false),
+            _ if !is_due => Fate::Waits(Some(wait)),
+            Consent::Refused => Fate::Waits(Some(wait.min(BUDGET_CHECK_INTERVAL))),
+            Consent::Given => goes(true),
+            Consent::NotNeeded => goes(false),
+        }
     }
-}
 
-fn is_managed_by(pod: &Pod, kind: &str) -> bool {
-    controller_of(&pod.metadata).is_some_and(|owner| owner.kind == kind)
+    /// When all pods must have ended.
+    fn end(&self) -> Timestamp {
+        self.notice.deadline - DEADLINE_MARGIN
+    }
+
+    /// Until then, budgets hold.
+    fn half(&self) -> Timestamp {
+        let TerminationNotice {
+            since, deadline, ..
+        } = self.notice;
+        (since + deadline.duration_since(since) / 2).min(self.end())
+    }
+
+    fn last_moment(&self) -> Timestamp {
+        if self.has_moving_volume || self.shutdown.is_some() {
+            return self.half();
+        }
+        self.end()
+            - self
+                .grace_period
+                .min(self.end().duration_since(self.half()))
+    }
+
+    /// The pod's own grace period, but at most the time left before a deadline. A pod with a moving volume gets at most a
+    /// third of that time; the rest is for uploading the volume.
+    fn grace_seconds(&self, now: Timestamp) -> i64 {
+        let time_left = self.end().duration_since(now);
+        let limit = match self.shutdown {
+            Some(_) => self.grace_period,
+            None if self.has_moving_volume => time_left / 3,
+            None => time_left,
+        };
+        self.grace_period
+            .min(limit)
+            .as_secs()
+            .max(GRACE_SECONDS_MIN)
+    }
 }
 
 /// Whether the pod has a volume that moves with the pod to another node. The node uploads such a volume to an object
@@ -100,101 +220,130 @@ fn has_moving_volume(cache: &Cache, pod: &Pod) -> bool {
         })
 }
 
-/// The latest time at which a pod is deleted. The "notice period" is the time from the notice until pods must end.
-///
-/// - A pod with a moving volume is deleted at once.
-/// - A ReplicaSet's pod may run for at least half of the notice period, even if that shortens its grace period.
-/// - Any other pod is deleted early enough to get its whole grace period, if the notice period is long enough.
-fn deletion_deadline(pod: &Pod, notice: &TerminationNotice, has_moving_volume: bool) -> Timestamp {
-    if has_moving_volume {
-        return notice.since;
-    }
-    let end = notice.deadline - DEADLINE_MARGIN;
-    let notice_period = end.duration_since(notice.since).max(SignedDuration::ZERO);
-    let grace_max = if is_managed_by(pod, "ReplicaSet") {
-        notice_period / 2
-    } else {
-        notice_period
-    };
-    end - configured_grace_period(pod).min(grace_max)
-}
-
-/// The grace period in seconds for a pod that is deleted now: the pod's own grace period, but at most the time left
-/// before the deadline. A pod with a moving volume gets at most a third of that time; the rest is for uploading the
-/// volume.
-fn grace_seconds(
-    pod: &Pod,
-    notice: &TerminationNotice,
-    now: Timestamp,
-    has_moving_volume: bool,
-) -> i64 {
-    let mut time_left = (notice.deadline - DEADLINE_MARGIN).duration_since(now);
-    if has_moving_volume {
-        time_left /= 3;
-    }
-    configured_grace_period(pod)
-        .min(time_left)
-        .as_secs()
-        .max(GRACE_SECONDS_MIN)
-}
-
-fn configured_grace_period(pod: &Pod) -> SignedDuration {
-    let spec = pod.spec.as_ref();
-    let seconds = spec.and_then(|spec| spec.termination_grace_period_seconds);
-    SignedDuration::from_secs(seconds.unwrap_or(GRACE_SECONDS_DEFAULT).max(0))
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use Consent::{Given, NotNeeded, Refused};
+    use Role::{Daemon, Job, Other, Replica};
 
     use super::*;
 
-    fn timestamp(seconds: i64) -> Timestamp {
-        Timestamp::from_second(seconds).unwrap()
+    fn at(seconds: i64) -> Timestamp {
+        Timestamp::from_second(100 + seconds).unwrap()
     }
 
-    fn pod(grace: i64, owner: &Value) -> Pod {
-        let meta = json!({"name": "p", "ownerReferences": owner});
-        let spec = json!({"containers": [], "terminationGracePeriodSeconds": grace});
-        serde_json::from_value(json!({"metadata": meta, "spec": spec})).unwrap()
+    fn pod(role: Role, notice_seconds: i64, grace_seconds: i64) -> NoticedPod {
+        let notice = TerminationNotice {
+            incarnation: String::new(),
+            since: at(0),
+            deadline: at(notice_seconds),
+        };
+        NoticedPod {
+            notice,
+            shutdown: None,
+            role,
+            grace_period: SignedDuration::from_secs(grace_seconds),
+            has_moving_volume: false,
+            must_unmount: false,
+        }
+    }
+
+    /// Looks again whenever the rule asks for it. Returns the seconds until the last fate, and that fate.
+    fn play(pod: &NoticedPod, consent: Consent, is_replaced: bool) -> (i64, Fate) {
+        let mut now = at(0);
+        loop {
+            match pod.fate(consent, is_replaced, now) {
+                Fate::Waits(Some(wait)) => {
+                    assert!(!wait.is_zero(), "{pod:?} would be looked at for ever");
+                    now += wait;
+                }
+                fate => return (now.duration_since(at(0)).as_secs(), fate),
+            }
+        }
+    }
+
+    fn deleted(grace_seconds: i64) -> Fate {
+        Fate::Goes(Removal {
+            grace_seconds: Some(grace_seconds),
+            is_eviction: false,
+        })
+    }
+
+    fn evicted(grace_seconds: i64) -> Fate {
+        Fate::Goes(Removal {
+            grace_seconds: Some(grace_seconds),
+            is_eviction: true,
+        })
     }
 
     #[test]
-    fn the_grace_period_ends_two_seconds_before_the_machine_is_terminated() {
-        let notice_with = |period: i64| TerminationNotice {
-            incarnation: String::new(),
-            since: timestamp(100),
-            deadline: timestamp(100 + period),
-        };
-        let replica_set_owner = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "s", "uid": "u", "controller": true}]);
-        let no_owner = json!([]);
-        // Inputs: notice period, the pod's own grace period, its owner, and whether it has a moving volume.
-        // Expected: seconds from the notice to the deletion, and the grace period of that deletion.
-        for (period, own_grace_seconds, owner, has_moving_volume, deleted_after, grace) in [
-            (30, 30, &replica_set_owner, false, 14, 14),
-            (30, 5, &replica_set_owner, false, 23, 5),
-            (120, 30, &replica_set_owner, false, 88, 30),
-            (30, 30, &no_owner, false, 0, 28),
-            (30, 10, &no_owner, false, 18, 10),
-            (0, 30, &replica_set_owner, false, -2, 1),
-            (30, 0, &replica_set_owner, false, 28, 1),
-            (30, 30, &no_owner, true, 0, 9),
-            (30, 5, &replica_set_owner, true, 0, 5),
-            (120, 30, &no_owner, true, 0, 30),
-            (0, 30, &no_owner, true, 0, 1),
+    fn no_grace_period_takes_the_first_half_of_a_notice() {
+        for (notice, grace, expected) in [
+            (30, 30, (15, deleted(13))),
+            (30, 1_800, (15, deleted(13))),
+            (30, i64::MAX, (15, deleted(13))),
+            (30, 5, (23, deleted(5))),
+            (30, 0, (28, deleted(1))),
+            (120, 30, (88, deleted(30))),
+            (120, 1_800, (60, deleted(58))),
+            (0, 30, (0, deleted(1))),
+            (-60, 30, (0, deleted(1))),
         ] {
-            let (pod, notice) = (pod(own_grace_seconds, owner), notice_with(period));
-            let deletion_deadline = deletion_deadline(&pod, &notice, has_moving_volume);
-            let deleted_at = deletion_deadline.max(timestamp(100));
-            let actual = (
-                deletion_deadline.as_second() - 100,
-                grace_seconds(&pod, &notice, deleted_at, has_moving_volume),
-            );
+            for role in [Replica, Job, Daemon, Other] {
+                for consent in [NotNeeded, Refused] {
+                    let pod = pod(role, notice, grace);
+                    assert_eq!(play(&pod, consent, false), expected, "{pod:?}, {consent:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_pod_that_gains_nothing_by_staying_goes_when_its_budget_allows() {
+        let with_volume = |role| NoticedPod {
+            has_moving_volume: true,
+            ..pod(role, 30, 30)
+        };
+        for (pod, consent, is_replaced, expected) in [
+            (pod(Other, 30, 30), Given, false, (0, evicted(28))),
+            (pod(Job, 30, 30), Given, false, (15, deleted(13))),
+            (pod(Daemon, 30, 30), Given, false, (15, deleted(13))),
+            (pod(Replica, 30, 30), Given, false, (15, deleted(13))),
+            (pod(Replica, 30, 30), Given, true, (0, evicted(28))),
+            (pod(Replica, 30, 30), NotNeeded, true, (0, deleted(28))),
+            (pod(Replica, 30, 30), Refused, true, (15, deleted(13))),
+            (with_volume(Replica), NotNeeded, false, (0, deleted(9))),
+            (with_volume(Job), Given, false, (0, evicted(9))),
+            (with_volume(Other), Refused, false, (15, deleted(4))),
+        ] {
             assert_eq!(
-                actual,
-                (deleted_after, grace),
-                "{period} s, own grace {own_grace_seconds} s, {owner}, {has_moving_volume}"
+                play(&pod, consent, is_replaced),
+                expected,
+                "{pod:?}, {consent:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn budgets_hold_for_half_of_a_shutdown_which_shortens_no_grace_period() {
+        use InShutdown::{Leaves, Stays};
+        for (role, part, consent, is_replaced, expected) in [
+            (Other, Leaves, NotNeeded, false, (0, deleted(90))),
+            (Other, Leaves, Given, false, (0, evicted(90))),
+            (Other, Leaves, Refused, false, (30, deleted(90))),
+            (Replica, Leaves, Given, false, (0, Fate::Waits(None))),
+            (Replica, Leaves, Refused, true, (30, deleted(90))),
+            (Other, Stays, Given, false, (0, Fate::Stays)),
+            (Other, Stays, Refused, false, (30, Fate::Stays)),
+            (Daemon, Stays, Refused, false, (0, Fate::Stays)),
+        ] {
+            let pod = NoticedPod {
+                shutdown: Some(part),
+                ..pod(role, 60, 90)
+            };
+            assert_eq!(
+                play(&pod, consent, is_replaced),
+                expected,
+                "{pod:?}, {consent:?}"
             );
         }
     }

@@ -13,6 +13,7 @@ use kagero_resource::{Cache, Deletion, ObjectKey, Request, ResourceName, Writer}
 use rand::RngCore;
 use serde_json::{Value, json};
 
+use super::disruption::Removal;
 use super::patches::controller_reference;
 use super::{EventSource, Level, Outcome, event};
 
@@ -161,6 +162,19 @@ impl<'a> PodControl<'a> {
             .writer
             .delete_with_options::<Pod>(key, &pod.metadata, deletion);
         self.write(delete, "SuccessfulDelete", &message, outcome);
+    }
+
+    /// Takes a pod off its machine, with an Event.
+    pub(crate) fn remove(
+        &mut self,
+        key: &ObjectKey,
+        pod: &Pod,
+        removal: Removal,
+        outcome: &mut Outcome,
+    ) {
+        let request = removal.request(self.workload.writer, key, pod);
+        let message = format!("Deleted pod: {}", key.name);
+        self.write(request, "SuccessfulDelete", &message, outcome);
     }
 
     /// Adds a write of a pod. Only the first [`POD_EVENTS_MAX`] writes get an Event.

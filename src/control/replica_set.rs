@@ -1,10 +1,13 @@
 //! [`ReplicaSets`] keeps the desired number of pods of one template. It adopts pods that match the selector, and
 //! releases pods that no longer match. If a pod's machine will soon be stopped (it has a termination notice), the pod
-//! keeps running until a replacement is ready. [`ReplicationControllers`] manages the older kind ReplicationController
+//! keeps running until a replacement is ready. So does a pod that is moved to spread the replicas (`moving.rs`).
+//! [`ReplicationControllers`] manages the older kind ReplicationController
 //! in the same way. In this file, a "set" is an object of either kind.
 //!
 //! Unlike Kubernetes' controller, this controller need not remember which pods it has just created: a set is reconciled
 //! again only after the cache shows the previous writes.
+
+mod moving;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +18,7 @@ use jiff::Timestamp;
 use k8s_openapi::Resource;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec, ReplicationController};
+use kagero_resource::cache::budgets::Budgets;
 use kagero_resource::cache::nodes::termination_notice_of;
 use kagero_resource::cache::pods::{
     is_active, is_ready, is_terminated, is_terminating, node_name, phase,
@@ -25,8 +29,9 @@ use kagero_resource::{Cache, Deletion, ObjectKey, Request, Status, Verb, Writer}
 use rand::RngCore;
 use serde_json::{Value, json};
 
+use self::moving::Attempt;
 use super::claim::{ControllerRefManager, HasSelector, adopters, controlling_owners, may_adopt};
-use super::notice::Departure;
+use super::notice::{Fate, NoticedPod};
 use super::patches::omit_zero;
 use super::pod_control::{
     BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating, workloads_on_node,
@@ -100,10 +105,12 @@ trait ReplicatedKind: HasSelector {
     const WORKLOAD: Workload;
     fn desired(&self) -> Option<DesiredPods<'_>>;
     fn counts(&self) -> Option<StatusCounts>;
+    /// Only a ReplicaSet's pods are spread again.
+    fn as_replica_set(&self) -> Option<&ReplicaSet>;
 }
 
 macro_rules! impl_replicated_kind {
-    ($kind:ident, $controller:ident, $workload:expr, $terminating:expr) => {
+    ($kind:ident, $controller:ident, $workload:expr, $terminating:expr, $as_replica_set:expr) => {
         impl ReplicatedKind for $kind {
             const WORKLOAD: Workload = $workload;
 
@@ -115,6 +122,10 @@ macro_rules! impl_replicated_kind {
                     min_ready: Duration::from_secs(seconds.unwrap_or_default()),
                     template: spec.template.as_ref(),
                 })
+            }
+
+            fn as_replica_set(&self) -> Option<&ReplicaSet> {
+                $as_replica_set(self)
             }
 
             fn counts(&self) -> Option<StatusCounts> {
@@ -179,7 +190,13 @@ macro_rules! impl_replicated_kind {
     };
 }
 
-impl_replicated_kind!(ReplicaSet, ReplicaSets, WORKLOAD, terminating_replicas);
+impl_replicated_kind!(
+    ReplicaSet,
+    ReplicaSets,
+    WORKLOAD,
+    terminating_replicas,
+    Some
+);
 impl_replicated_kind!(
     ReplicationController,
     ReplicationControllers,
@@ -191,6 +208,7 @@ impl_replicated_kind!(
         api_version: "v1",
         kind: "ReplicationController",
     },
+    |_| None,
     |_| None
 );
 
@@ -218,6 +236,9 @@ fn reconcile<T: ReplicatedKind>(
         return Ok(outcome);
     }
     let failed = failed_pods(&pods);
+    let attempt = set
+        .as_replica_set()
+        .and_then(|set| Attempt::find(set, &pods));
     // A deleted pod that still exists after its grace period is held by a finalizer.
     let is_past_grace = |pod: &Pod| {
         pod.metadata
@@ -248,15 +269,21 @@ fn reconcile<T: ReplicatedKind>(
             throttle.burst = 0;
         }
         let mut control = PodControl::new(T::WORKLOAD, key, set.meta(), now, entropy);
-        deleted = scale(
-            cache,
-            &desired,
-            &pods,
-            &throttle,
-            now,
-            &mut control,
-            &mut outcome,
-        );
+        deleted = match attempt {
+            // A move ends as soon as there is anything to scale.
+            Some(attempt) => {
+                attempt.advance(cache, &desired, &pods, now, &mut control, &mut outcome)
+            }
+            None => scale(
+                cache,
+                &desired,
+                &pods,
+                &throttle,
+                now,
+                &mut control,
+                &mut outcome,
+            ),
+        };
     }
     update_status(
         key,
@@ -312,7 +339,7 @@ impl Throttle {
 }
 
 /// Creates or deletes pods to reach the desired number. Pods that leave a machine with a notice do not count. Such a
-/// pod is deleted when a replacement is ready. Returns the keys of the deleted pods.
+/// pod is removed when a replacement is ready, and its [`Fate`] says so. Returns the keys of the deleted pods.
 fn scale<'a>(
     cache: &Cache,
     desired_pods: &DesiredPods<'_>,
@@ -323,7 +350,7 @@ fn scale<'a>(
     outcome: &mut Outcome,
 ) -> BTreeSet<&'a ObjectKey> {
     let desired = usize::try_from(desired_pods.replicas).unwrap_or_default();
-    let has_notice = |pod: &Pod| Departure::of(cache, pod).is_some();
+    let has_notice = |pod: &Pod| NoticedPod::of(cache, pod).is_some_and(|it| it.leaves());
     let (pods_with_notice, pods_without_notice): (Vec<_>, Vec<_>) =
         pods.iter().copied().partition(|(_, pod)| has_notice(pod));
     let missing_count = desired.saturating_sub(pods_without_notice.len());
@@ -347,20 +374,23 @@ fn scale<'a>(
         .count();
     // The pods with a notice that are no longer needed, because enough other pods are ready.
     let replaced_count = (ready_count + pods_with_notice.len()).saturating_sub(desired);
-    let surplus_count = pods_without_notice
-        .len()
-        .saturating_sub(desired)
-        .min(BURST_PODS_MAX);
-    let to_delete = pods_to_delete(&pods_with_notice, replaced_count).into_iter();
-    let to_delete = to_delete.chain(pods_to_delete(&pods_without_notice, surplus_count));
-    let mut deleted = BTreeSet::new();
-    for (pod_key, pod) in to_delete.take(BURST_PODS_MAX) {
-        let departure = Departure::of(cache, pod);
-        let deletion = Deletion {
-            grace_period_seconds: departure.map(|departure| departure.grace_seconds(now)),
-            ..Deletion::default()
-        };
-        control.delete(pod_key, pod, deletion, outcome);
+    let surplus_count = pods_without_notice.len().saturating_sub(desired);
+    let (mut deleted, mut budgets) = (BTreeSet::new(), Budgets::of(cache));
+    for (pod_key, pod) in pods_to_delete(&pods_with_notice, replaced_count.min(BURST_PODS_MAX)) {
+        let is_replaced = true;
+        match NoticedPod::of(cache, pod).map(|it| it.fate(budgets.ask(pod), is_replaced, now)) {
+            Some(Fate::Goes(removal)) => {
+                budgets.charge(pod);
+                control.remove(pod_key, pod, removal, outcome);
+                deleted.insert(pod_key);
+            }
+            Some(Fate::Waits(Some(wait))) => outcome.requeue_within(wait),
+            Some(Fate::Waits(None) | Fate::Stays) | None => {}
+        }
+    }
+    let surplus_count = surplus_count.min(BURST_PODS_MAX - deleted.len());
+    for (pod_key, pod) in pods_to_delete(&pods_without_notice, surplus_count) {
+        control.delete(pod_key, pod, Deletion::default(), outcome);
         deleted.insert(pod_key);
     }
     deleted

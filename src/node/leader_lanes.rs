@@ -124,11 +124,13 @@ impl Control {
             ControllerHost::new(controllers, submit.clone(), clock.clone(), entropy.clone())
                 .with_metrics(wiring.cluster_metrics.usage(), outside_metrics)
                 .with_admission(admission.with_submit(submit), cluster_view);
+        let scheduler = Scheduler::new(self.store.recipient(), clock, entropy)
+            .with_machines(self.machines.clone().recipient());
         // The dispatcher is first, so that its mailbox has each pod before a controller can try to delete that pod.
         let readers = vec![
             CacheReader::of(&relay),
             CacheReader::of(&controllers.start()),
-            CacheReader::of(&Scheduler::new(self.store.recipient(), clock, entropy).start()),
+            CacheReader::of(&scheduler.start()),
             CacheReader::of(&Relay::to_machine_keeper(&self.machines).start()),
             CacheReader::of(&metrics_reader.start()),
         ];

@@ -14,6 +14,7 @@ mod scaling;
 mod services;
 mod settings;
 mod sites;
+mod spreading;
 mod tenants;
 mod workloads;
 
@@ -33,6 +34,7 @@ pub(crate) fn run(findings: &mut Findings<'_>, outages: &Outages) -> (Vec<Site>,
     let volumes = claims::check(findings);
     let census = pods::Census::take(findings);
     workloads::check(findings, &census);
+    spreading::check(findings, &census);
     jobs::check(findings, &census);
     guards::check(findings);
     tenants::check(findings);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use kagero_records::backup_tasks::ClaimData;
-use kagero_records::machines::{Machine, MachineOptions};
+use kagero_records::machines::{Machine, MachineOptions, Power};
 use kagero_records::vitals::Vitals;
 use kagero_resource::Cache;
 use kagero_resource::PodSecurity;
@@ -104,6 +104,21 @@ pub struct Fleet {
     pub machines: Option<Vec<Machine>>,
     /// Why the cloud has given no newer list.
     pub failure: Option<String>,
+}
+
+impl Fleet {
+    /// The ids of the running machines whose pool is above its minimum. Each is stopped when it is idle.
+    pub fn surplus_machines(&self) -> BTreeSet<String> {
+        let mut ids = BTreeSet::new();
+        for (pool, size) in &self.options.pools {
+            let machines = self.machines.iter().flatten();
+            let running = machines.filter(|it| it.pool == *pool && it.power == Power::On);
+            if running.clone().count() > size.min {
+                ids.extend(running.map(|it| it.id.clone()));
+            }
+        }
+        ids
+    }
 }
 
 impl Facts {

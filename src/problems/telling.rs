@@ -74,6 +74,10 @@ impl Told {
             ids: problem
                 .with_effects()
                 .skip(usize::from(is_about_effects && !problem.effects.is_empty()))
+                // Replicas may stay together long after their machines are back.
+                .filter(|it| {
+                    it.id == problem.id || it.reason != Reason::ReplicasOnOneMachine.name()
+                })
                 .take(IDS_MAX)
                 .map(|it| it.id.clone())
                 .collect(),
@@ -91,9 +95,13 @@ impl Told {
 }
 
 fn may_heal(root: &Problem) -> bool {
-    [Reason::NodeEvicted, Reason::PoolShort]
-        .map(Reason::name)
-        .contains(&&*root.reason)
+    [
+        Reason::NodeEvicted,
+        Reason::PoolShort,
+        Reason::ReplicasOnOneMachine,
+    ]
+    .map(Reason::name)
+    .contains(&&*root.reason)
 }
 
 fn is_dead_site(problem: &Problem) -> bool {

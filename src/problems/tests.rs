@@ -6,6 +6,7 @@ mod drivers;
 pub(crate) mod machines;
 mod settings;
 pub(crate) mod sites;
+mod spreading;
 mod volumes;
 mod workloads;
 
@@ -91,6 +92,8 @@ impl Lab {
             json!({"selector": {"matchLabels": labels}, "template": template(&labels, "web:1")});
         if let Some(replicas) = replicas {
             spec["replicas"] = replicas.into();
+            // Tests put all pods on one node, which is no problem only if they ask for it.
+            spec["template"]["spec"]["affinity"] = json!({"podAffinity": {}});
         }
         self.create(kind, name, spec);
     }

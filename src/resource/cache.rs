@@ -9,6 +9,7 @@
 
 pub mod addresses;
 pub mod attachments;
+pub mod budgets;
 pub mod crossings;
 mod custom;
 mod entry;
@@ -29,6 +30,7 @@ pub mod reads;
 mod release;
 mod revisions;
 pub mod shutdown;
+pub mod spreading;
 pub mod storage;
 mod table;
 pub mod taints;

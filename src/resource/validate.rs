@@ -47,6 +47,7 @@ use std::fmt;
 use serde_json::{Value, json};
 
 use super::cache::pods::MAY_RUN_TWICE;
+use super::cache::spreading::SPREAD;
 use super::limits::{CAUSE_BYTES_MAX, FINALIZERS_MAX, ITEMS_MAX, OWNERS_MAX, without_middle};
 use super::request::names;
 
@@ -388,7 +389,7 @@ pub(super) fn check_name(
     }
 }
 
-/// Checks the annotations under `path`: their keys, their total size, and the value of [`MAY_RUN_TWICE`].
+/// Checks the annotations under `path`: their keys, their total size, and the values of [`MAY_RUN_TWICE`] and [`SPREAD`].
 pub(super) fn check_annotations(annotations: &Value, path: &str, causes: &mut Causes) {
     let mut bytes = 0;
     for (key, value) in annotations.as_object().into_iter().flatten() {
@@ -400,12 +401,13 @@ pub(super) fn check_annotations(annotations: &Value, path: &str, causes: &mut Ca
     if bytes > ANNOTATIONS_BYTES_MAX {
         causes.too_long(path, ANNOTATIONS_BYTES_MAX);
     }
-    if let Some(value) = annotations.get(MAY_RUN_TWICE)
-        && value != "true"
-        && value != "false"
-    {
-        let path = format!("{path}[{MAY_RUN_TWICE}]");
-        causes.not_supported(path, value, &["true", "false"]);
+    for switch in [MAY_RUN_TWICE, SPREAD] {
+        if let Some(value) = annotations.get(switch)
+            && value != "true"
+            && value != "false"
+        {
+            causes.not_supported(format!("{path}[{switch}]"), value, &["true", "false"]);
+        }
     }
 }
 

@@ -22,6 +22,7 @@ mod queue;
 mod reason;
 mod requests;
 mod scores;
+mod spreading;
 mod storage;
 mod tally;
 #[cfg(test)]
@@ -35,6 +36,7 @@ pub use plan::plan;
 pub use preemption::Preemption;
 pub use queue::{PODS_PER_PLAN_MAX, PendingPods, needs_scheduling};
 pub use requests::{bind, evict, mark_unschedulable};
+pub use spreading::{Proposal, Spreading, Surroundings};
 pub use storage::{AwaitedClaims, select_node};
 #[expect(deprecated, reason = "a released name")]
 pub use work::estimate_node_checks;

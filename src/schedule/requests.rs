@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::outcome::Binding;
 
-const WRITER: Writer = Writer {
+pub(super) const WRITER: Writer = Writer {
     user: "system:kagero:scheduler",
 };
 

@@ -5,6 +5,7 @@
 
 mod bindings;
 mod events;
+mod spreading;
 #[cfg(test)]
 mod tests;
 
@@ -25,12 +26,13 @@ use kagero_resource::cache::storage::claims_of;
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::{Cache, ObjectKey, Reply, Request, Status};
 use kagero_schedule::{
-    AwaitedClaims, Cluster, PendingPods, Plan, Preemption, Retry, bind, evict, has_pod_rules,
-    mark_unschedulable, needs_scheduling, plan, select_node,
+    AwaitedClaims, Cluster, PendingPods, Plan, Preemption, Retry, Spreading, bind, evict,
+    has_pod_rules, mark_unschedulable, needs_scheduling, plan, select_node,
 };
 use kagero_store::Revision;
 
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
+use super::machines::DescribeFleet;
 use super::session::SILENCE_NOT_READY_MS;
 
 /// No plan starts while this many [`Submit`] messages await their replies. More would only queue up.
@@ -59,7 +61,7 @@ struct Submitted {
 /// Describes one request of a plan, so that its reply can be handled.
 struct Attempt {
     pod: ObjectKey,
-    /// True if the request binds the pod. False if the request only records why the pod is unschedulable.
+    /// True if the request binds the pod. False if it records why the pod is unschedulable, or begins its move.
     is_binding: bool,
     /// The Event to write once the request has succeeded.
     event: Request,
@@ -77,6 +79,8 @@ pub struct Scheduler {
     loading: Option<LeaderState>,
     leading: Option<LeaderState>,
     timer: Option<SpawnHandle>,
+    /// Knows which machines their pools may stop.
+    machines: Option<Recipient<DescribeFleet>>,
 }
 
 /// The state that exists only while this node leads.
@@ -93,11 +97,14 @@ struct LeaderState {
     /// UIDs of pods that are not scheduled before [`RECOVERY_WAIT_MS`] have passed.
     deferred_uids: BTreeSet<String>,
     submits_in_flight: usize,
+    spreading: Spreading,
+    /// Whether a look of `spreading` awaits the list of machines.
+    is_about_to_look: bool,
 }
 
 impl LeaderState {
     /// Creates an empty state. `deferred_uids` are the UIDs of the pods that must not be scheduled yet.
-    fn new(deferred_uids: BTreeSet<String>) -> Self {
+    fn new(deferred_uids: BTreeSet<String>, now: Duration) -> Self {
         Self {
             cache: Cache::default(),
             cluster: Cluster::default(),
@@ -106,6 +113,8 @@ impl LeaderState {
             bound_by_revision: BTreeMap::new(),
             deferred_uids,
             submits_in_flight: 0,
+            spreading: Spreading::new(now),
+            is_about_to_look: false,
         }
     }
 
@@ -119,7 +128,9 @@ impl LeaderState {
         self.cache = cache;
         let mut retry = Retry::None;
         for change in changes {
-            retry = retry.max(self.cluster.apply_change(change, &self.cache));
+            let effect = self.cluster.apply_change(change, &self.cache);
+            self.spreading.on_change(change, effect, now);
+            retry = retry.max(effect);
             if change.kind_prefix == Pod::KIND_PREFIX {
                 self.update_queue(&change.key, now);
             } else if change.kind_prefix == PersistentVolumeClaim::KIND_PREFIX {
@@ -176,7 +187,15 @@ impl Scheduler {
             loading: None,
             leading: None,
             timer: None,
+            machines: None,
         }
+    }
+
+    /// Lets the scheduler ask which machines are about to be stopped as unneeded, so that it moves no replica there.
+    #[must_use]
+    pub fn with_machines(self, machines: Recipient<DescribeFleet>) -> Self {
+        let machines = Some(machines);
+        Self { machines, ..self }
     }
 
     /// Has no effect.
@@ -195,6 +214,7 @@ impl Scheduler {
                 self.place(&pods, now, ctx);
             }
         }
+        self.spread_if_due(now, ctx);
         self.set_timer(now, ctx);
     }
 
@@ -347,7 +367,8 @@ impl Scheduler {
         let leading = self.leading.as_ref().filter(|leading| leading.may_plan());
         let due = leading.and_then(|leading| {
             let wake_time = leading.claims.has_pods_to_wake().then_some(now);
-            wake_time.or(leading.pending.next_due())
+            let next_plan = wake_time.or(leading.pending.next_due());
+            next_plan.into_iter().chain(leading.next_look()).min()
         });
         if let Some(due) = due {
             let wait = due.saturating_sub(now).max(TIMER_DELAY_MIN);
@@ -402,10 +423,11 @@ impl Handler<CacheGrew> for Scheduler {
 
     fn handle(&mut self, message: CacheGrew, _: &mut Context<Self>) {
         let unbound_at_start = || InitialState::of(&message.view).unbound_pod_uids();
+        let now = self.clock.now();
         let leading = self
             .loading
-            .get_or_insert_with(|| LeaderState::new(unbound_at_start()));
-        leading.apply_changes(message.cache, &message.changes, self.clock.now());
+            .get_or_insert_with(|| LeaderState::new(unbound_at_start(), now));
+        leading.apply_changes(message.cache, &message.changes, now);
     }
 }
 

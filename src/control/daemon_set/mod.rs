@@ -16,9 +16,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Toleration};
-use kagero_resource::cache::nodes::{termination_notice_of, with_runtime};
+use kagero_resource::cache::nodes::{selects_node, termination_notice_of, with_runtime};
 use kagero_resource::cache::pods::{is_terminated, is_terminating, node_name};
-use kagero_resource::cache::storage::selects;
 use kagero_resource::cache::taints::{taints, tolerates};
 use kagero_resource::cache::{Cached, CachedRevision, Change};
 use kagero_resource::schema::json::ensure_object;
@@ -364,22 +363,6 @@ fn with_tolerations(mut spec: PodSpec) -> PodSpec {
         }
     }
     spec
-}
-
-/// Whether the node has the labels that the pod asks for. The scheduler has the same rule.
-pub(crate) fn selects_node(spec: &PodSpec, node: &Node) -> bool {
-    let labels = node.metadata.labels.as_ref();
-    let mut node_selector = spec.node_selector.iter().flatten();
-    let affinity = spec
-        .affinity
-        .as_ref()
-        .and_then(|a| a.node_affinity.as_ref());
-    let required = affinity.and_then(|affinity| {
-        let required = &affinity.required_during_scheduling_ignored_during_execution;
-        required.as_ref()
-    });
-    node_selector.all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
-        && required.is_none_or(|selector| selects(selector, node))
 }
 
 /// Whether a node's labels and taints allow it to get the pod.

@@ -6,19 +6,20 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
+use kagero_resource::cache::budgets::Budgets;
 use kagero_resource::cache::nodes::{
     TERMINATION_NOTICE, TerminationNotice, announced_termination_of, termination_notice_of,
 };
 use kagero_resource::cache::pods::is_active;
 use kagero_resource::cache::shutdown::{DRAINED, is_drained, shuts_down};
-use kagero_resource::{Cache, Deletion, ObjectKey};
+use kagero_resource::{Cache, ObjectKey};
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::{Level, Outcome, WRITER, event};
 use crate::EventSource;
-use crate::notice::Departure;
+use crate::notice::{Fate, NoticedPod};
 use crate::patches::version_precondition;
 
 const COMPONENT: &str = "node-eviction-controller";
@@ -117,7 +118,7 @@ fn bring_into_force(key: &ObjectKey, node: &Node, now: Timestamp, outcome: &mut 
     true
 }
 
-/// Deletes each pod that leaves the node, when its [`Departure`] says so. Tells a node that shuts down when none is left.
+/// Deletes each pod that leaves the node, when its [`Fate`] says so. Tells a node that shuts down when none is left.
 pub(super) fn evict(
     cache: &Cache,
     key: &ObjectKey,
@@ -129,33 +130,33 @@ pub(super) fn evict(
     let Some(notice) = termination_notice_of(node) else {
         return;
     };
-    let mut all_stay = true;
+    let (mut all_stay, mut budgets) = (true, Budgets::of(cache));
     for (pod_key, pod) in cache.pods_on(&key.name).filter(|(_, pod)| is_active(pod)) {
         if outcome.is_full() {
             return;
         }
-        let Some(departure) = Departure::of(cache, pod) else {
+        let Some(noticed) = NoticedPod::of(cache, pod) else {
             continue;
         };
-        all_stay = false;
-        let Some(deadline) = departure.deadline() else {
-            continue;
-        };
-        if let Ok(wait) = Duration::try_from(deadline.duration_since(now))
-            && !wait.is_zero()
-        {
-            outcome.requeue_within(wait);
+        let is_replaced = false; // Only the ReplicaSet controller knows better.
+        let fate = noticed.fate(budgets.ask(pod), is_replaced, now);
+        all_stay &= fate == Fate::Stays;
+        if let Fate::Waits(wait) = fate {
+            if let Some(wait) = wait {
+                outcome.requeue_within(wait);
+            }
             continue;
         }
-        let grace = departure.grace_seconds(now);
-        let deletion = Deletion {
-            grace_period_seconds: Some(grace),
-            ..Deletion::default()
-        };
-        let delete = WRITER.delete_with_options::<Pod>(pod_key, &pod.metadata, deletion);
+        budgets.charge(pod);
+        let Fate::Goes(removal) = fate else { continue };
+        let delete = removal.request(WRITER, pod_key, pod);
+        let time = removal
+            .grace_seconds
+            .map(|grace| format!("; the pod has {grace} s to end"));
         let message = format!(
-            "The machine of node {} will be terminated; the pod has {grace} s to end",
-            key.name
+            "The machine of node {} will be terminated{}",
+            key.name,
+            time.unwrap_or_default()
         );
         let source = EventSource::core(COMPONENT, "Pod", &pod.metadata);
         let event = event(source, Level::Normal, "Evicted", &message, now, entropy);

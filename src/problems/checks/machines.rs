@@ -21,7 +21,7 @@ use crate::finding::{Finding, Findings, minutes, object_of, time_of};
 use crate::words::{bytes, count, kubectl, span};
 
 /// A cloud may have no Spot capacity for half an hour.
-const EVICTED_PATIENCE: SignedDuration = minutes(60);
+pub(super) const EVICTED_PATIENCE: SignedDuration = minutes(60);
 /// As long as pods that cannot move wait for a machine that reboots.
 const REBOOT_PATIENCE: SignedDuration = minutes(15);
 /// How long a machine that the cloud has started may take to answer.

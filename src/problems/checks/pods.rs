@@ -31,6 +31,10 @@ pub(super) struct Tally<'a> {
     /// Those that have not ended, and are not being deleted.
     pub active: usize,
     pub ready: usize,
+    /// The first ready one, and its machine.
+    pub first_ready: Option<(&'a ObjectKey, &'a str)>,
+    /// Whether another machine has a ready one too.
+    pub is_spread: bool,
     /// The active ones on machines that are away.
     pub stranded: usize,
     /// The finding about one such machine.
@@ -111,6 +115,9 @@ impl<'a> Census<'a> {
                 continue;
             }
             tally.ready += usize::from(pod.is_ready());
+            if let Some(node) = pod.node_name().filter(|_| pod.is_ready()) {
+                tally.is_spread |= tally.first_ready.get_or_insert((key, node)).1 != node;
+            }
             let is_troubled = !pod.is_ready() || keeps_crashing(pod, now);
             if is_troubled && tally.troubled.len() < SAMPLES_MAX {
                 tally.troubled.push(key);

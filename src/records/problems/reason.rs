@@ -40,6 +40,7 @@ reasons! {
     "pods": PodsCrashing, ImageNotPulled, PodsCannotStart, DevicePluginMissing, StorageDriverMissing, PodsUnschedulable,
         PodsNotReady, PodsMissing, PodFailed, RolloutStuck;
     "placement": PodsMisplaced;
+    "spread": ReplicasOnOneMachine;
     "result": JobFailed, JobOverdue, CronJobFailed;
     "schedule": CronJobMissed;
     "scaling": AutoscalerStuck, AutoscalerAtMaximum;

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, PodSpec};
 use serde::{Deserialize, Serialize};
 
+use super::storage::selects;
 use super::{Cache, ObjectKey};
 use crate::ip_range::Range;
 
@@ -139,6 +140,22 @@ pub fn is_cloud_id(machine_id: &str) -> bool {
 /// Whether new clients should be sent to the node: it is ready, and no termination notice is in force.
 pub fn takes_visitors(node: &Node) -> bool {
     is_ready(node) && termination_notice_of(node).is_none()
+}
+
+/// Whether the node has the labels that the pod asks for. The scheduler has the same rule.
+pub fn selects_node(spec: &PodSpec, node: &Node) -> bool {
+    let labels = node.metadata.labels.as_ref();
+    let mut node_selector = spec.node_selector.iter().flatten();
+    let affinity = spec
+        .affinity
+        .as_ref()
+        .and_then(|a| a.node_affinity.as_ref());
+    let required = affinity.and_then(|affinity| {
+        let required = &affinity.required_during_scheduling_ignored_during_execution;
+        required.as_ref()
+    });
+    node_selector.all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
+        && required.is_none_or(|selector| selects(selector, node))
 }
 
 /// The node's first address of this type, e.g. `InternalIP`.

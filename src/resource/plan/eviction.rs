@@ -1,10 +1,12 @@
 //! Evictions, as sent by `kubectl drain`. An eviction deletes a pod if the pod's PodDisruptionBudget allows a
 //! disruption.
 
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kagero_store::{Compare, Operation};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::super::cache::budgets::{Ruling, is_exempt, rule};
 use super::super::kinds::registry;
 use super::super::request::time;
 use super::super::request::{Deletion, Plan, PlanInputs, Status};
@@ -45,11 +47,8 @@ fn take_from_budget(
     pod: &Value,
     inputs: &PlanInputs<'_>,
 ) -> Result<Option<(Compare, Operation)>, Status> {
-    let is_not_running = matches!(
-        pod["status"]["phase"].as_str(),
-        Some("Succeeded" | "Failed" | "Pending")
-    );
-    if is_not_running || !pod["metadata"]["deletionTimestamp"].is_null() {
+    let phase = pod["status"]["phase"].as_str().unwrap_or_default();
+    if is_exempt(phase, !pod["metadata"]["deletionTimestamp"].is_null()) {
         return Ok(None);
     }
     let mut budgets = budgets_selecting(ctx, pod)?;
@@ -61,34 +60,26 @@ fn take_from_budget(
         return Err(Status::internal(why));
     }
     let pod_name = pod["metadata"]["name"].as_str().unwrap_or_default();
-    let (object, mut status) = (&budget.object, budget.object["status"].clone());
-    let number = |value: &Value| value.as_i64().unwrap_or(0);
-    let (healthy, desired) = (
-        number(&status["currentHealthy"]),
-        number(&status["desiredHealthy"]),
-    );
-    // A pod that is not ready is evicted without using the budget, if the budget always allows that, or if enough pods
-    // are healthy.
-    if !is_ready(pod) {
-        let always_allows = object["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
-        if always_allows || desired > 0 && healthy >= desired {
-            return Ok(None);
+    let typed = PodDisruptionBudget::deserialize(&budget.object)
+        .map_err(|error| Status::internal(format!("{} is unreadable: {error}", budget.key)))?;
+    let mut status = budget.object["status"].clone();
+    let number = |field: &str| status[field].as_i64().unwrap_or(0);
+    let refusal = |why: &str| {
+        let name = typed.metadata.name.as_deref().unwrap_or_default();
+        let why = format!("{REFUSAL_MESSAGE} The disruption budget {name} {why}");
+        Err(Status::too_many_requests(why, RETRY_AFTER_SECONDS))
+    };
+    let allowed_disruptions = match rule(&typed, is_ready(pod), 0) {
+        Ruling::Free => return Ok(None),
+        Ruling::Unprocessed => return refusal("is still being processed by the server."),
+        Ruling::Exhausted => {
+            let (desired, healthy) = (number("desiredHealthy"), number("currentHealthy"));
+            return refusal(&format!(
+                "needs {desired} healthy pods and has {healthy} currently"
+            ));
         }
-    }
-    let budget_name = object["metadata"]["name"].as_str().unwrap_or_default();
-    if number(&status["observedGeneration"]) < number(&object["metadata"]["generation"]) {
-        let why = format!(
-            "{REFUSAL_MESSAGE} The disruption budget {budget_name} is still being processed by the server."
-        );
-        return Err(Status::too_many_requests(why, RETRY_AFTER_SECONDS));
-    }
-    let allowed_disruptions = number(&status["disruptionsAllowed"]);
-    if allowed_disruptions <= 0 {
-        let why = format!(
-            "{REFUSAL_MESSAGE} The disruption budget {budget_name} needs {desired} healthy pods and has {healthy} currently"
-        );
-        return Err(Status::too_many_requests(why, RETRY_AFTER_SECONDS));
-    }
+        Ruling::Charged => number("disruptionsAllowed"),
+    };
     status["disruptionsAllowed"] = json!(allowed_disruptions - 1);
     status["disruptedPods"][pod_name] = time::text(inputs.now).into();
     budget.object["status"] = status;

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kagero_control::{EventSource, Level, event};
 use kagero_env::entropy::Entropy;
 use kagero_resource::{ObjectKey, Request};
-use kagero_schedule::Binding;
+use kagero_schedule::{Binding, Proposal};
 
 /// The Event for a pod that was bound to a node.
 pub(super) fn scheduled(
@@ -64,6 +64,26 @@ pub(super) fn preempted(
         source(victim),
         Level::Normal,
         "Preempted",
+        &message,
+        now,
+        entropy,
+    )
+}
+
+/// The Event for a pod whose move begins. Kubernetes has none.
+pub(super) fn spreading(
+    proposal: &Proposal,
+    now: jiff::Timestamp,
+    entropy: &mut Entropy,
+) -> Request {
+    let message = format!(
+        "The pod shares its machine with other replicas, and goes once a replacement is ready on {}",
+        proposal.target
+    );
+    event(
+        source(&proposal.pod),
+        Level::Normal,
+        "Spreading",
         &message,
         now,
         entropy,

@@ -12,9 +12,9 @@ use kagero_resource::cache::shutdown::{DRAINED, SHUTDOWN};
 use serde_json::{Value, json};
 
 use crate::world::{Reconcile, World, template};
-use crate::{Controller, NodeLifecycle, ReplicaSets};
+use crate::{Controller, DisruptionBudgets, NodeLifecycle, ReplicaSets};
 
-const CONTROLLERS: [&dyn Controller; 2] = [&NodeLifecycle, &ReplicaSets];
+const CONTROLLERS: [&dyn Controller; 3] = [&DisruptionBudgets, &NodeLifecycle, &ReplicaSets];
 
 /// A world with two ready nodes, and a ReplicaSet whose `replicas` pods run on the first node.
 fn world(replicas: i32) -> World {
@@ -217,15 +217,15 @@ fn pods_are_deleted_in_time_even_without_ready_replacements() {
         let outcome = NodeLifecycle.reconcile(&world.cache, &node, world.now, &mut world.entropy);
         outcome.unwrap().requeue_after
     };
-    // Pods must end within 28 s. The ReplicaSet's pod is deleted after half of that time. The pod `alone` is deleted
+    // Pods must end within 28 s. The ReplicaSet's pod is deleted after half of the notice. The pod `alone` is deleted
     // after 18 s, because its grace period is 10 s.
-    assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(14)));
-    world.advance_clock(Duration::from_secs(14));
+    assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(15)));
+    world.advance_clock(Duration::from_secs(15));
     world.settle(&CONTROLLERS);
-    assert_eq!(deletion_grace_period(&world, &old_pods[0]), Some(14));
+    assert_eq!(deletion_grace_period(&world, &old_pods[0]), Some(13));
     assert_eq!(deletion_grace_period(&world, "alone"), None);
-    assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(4)));
-    world.advance_clock(Duration::from_secs(4));
+    assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(3)));
+    world.advance_clock(Duration::from_secs(3));
     world.settle(&CONTROLLERS);
     assert_eq!(deletion_grace_period(&world, "alone"), Some(10));
 }
@@ -295,4 +295,110 @@ fn a_clouds_notice_during_a_shutdown_shortens_the_grace_period() {
     shut_down(&mut world);
     add_notice(&mut world, 2);
     assert_eq!(deletion_grace_period(&world, &old), Some(1));
+}
+
+/// Runs a pod with a long grace period, as a database has.
+fn run_database(world: &mut World, name: &str, node: &str, role: &str) {
+    let meta = json!({"name": name, "namespace": "default", "labels": {"role": role}});
+    let spec = json!({"containers": [{"name": "c", "image": "i"}], "terminationGracePeriodSeconds": 1_800});
+    world.create("pods", json!({"metadata": meta, "spec": spec}));
+    world.run_pod(name, node);
+}
+
+fn add_budget(world: &mut World, name: &str, labels: Value, min_available: i32) {
+    let spec = json!({"minAvailable": min_available, "selector": {"matchLabels": labels}});
+    let budget = json!({"metadata": {"name": name, "namespace": "default"}, "spec": spec});
+    world.create("poddisruptionbudgets.policy", budget);
+    world.settle(&CONTROLLERS);
+}
+
+fn pass(world: &mut World, seconds: u64) {
+    world.advance_clock(Duration::from_secs(seconds));
+    world.settle(&CONTROLLERS);
+}
+
+#[test]
+fn two_pods_of_one_budget_take_turns() {
+    let mut world = world(0);
+    for (name, node) in [("a", "n1"), ("b", "n1"), ("c", "n2")] {
+        run_database(&mut world, name, node, "member");
+    }
+    add_budget(&mut world, "members", json!({"role": "member"}), 2);
+    add_notice(&mut world, 120);
+    let graces = |world: &World| ["a", "b"].map(|pod| deletion_grace_period(world, pod));
+    assert_eq!(graces(&world), [Some(118), None]);
+    pass(&mut world, 10);
+    assert_eq!(graces(&world), [Some(118), None]);
+    run_database(&mut world, "d", "n2", "member");
+    pass(&mut world, 0);
+    assert_eq!(graces(&world), [Some(118), Some(108)]);
+}
+
+#[test]
+fn a_budget_holds_for_half_of_the_newest_notice_and_a_withdrawal_spares_the_pod() {
+    let mut world = world(0);
+    run_database(&mut world, "db", "n1", "primary");
+    add_budget(&mut world, "primary", json!({"role": "primary"}), 1);
+    add_notice(&mut world, 120);
+    pass(&mut world, 59);
+    withdraw_notice(&mut world);
+    pass(&mut world, 600);
+    add_notice(&mut world, 120);
+    add_notice(&mut world, 40);
+    pass(&mut world, 19);
+    assert_eq!(deletion_grace_period(&world, "db"), None);
+    pass(&mut world, 1);
+    assert_eq!(deletion_grace_period(&world, "db"), Some(18));
+}
+
+#[test]
+fn a_pod_with_two_budgets_is_held_as_the_eviction_api_holds_it() {
+    let mut world = world(0);
+    run_database(&mut world, "db", "n1", "primary");
+    for name in ["one", "two"] {
+        add_budget(&mut world, name, json!({"role": "primary"}), 0);
+    }
+    add_notice(&mut world, 30);
+    assert_eq!(deletion_grace_period(&world, "db"), None);
+    pass(&mut world, 15);
+    assert_eq!(deletion_grace_period(&world, "db"), Some(13));
+}
+
+#[test]
+fn a_replaced_pod_waits_for_its_budget() {
+    let mut world = world(1);
+    let old = world.names::<Pod>().remove(0);
+    let label = |role| json!({"metadata": {"labels": {"role": role}}});
+    world.patch(&format!("pods/default/{old}"), label("primary"));
+    add_budget(&mut world, "primary", json!({"role": "primary"}), 1);
+    add_notice(&mut world, 120);
+    let new = world
+        .names::<Pod>()
+        .into_iter()
+        .find(|name| *name != old)
+        .unwrap();
+    world.run_pod(&new, "n2");
+    pass(&mut world, 8);
+    assert_eq!(deletion_grace_period(&world, &old), None);
+    world.patch(&format!("pods/default/{new}"), label("primary"));
+    pass(&mut world, 0);
+    assert_eq!(deletion_grace_period(&world, &old), Some(30));
+}
+
+#[test]
+fn a_budget_delays_the_stop_of_a_pod_that_stays_through_a_shutdown() {
+    let mut world = world(0);
+    run_database(&mut world, "db", "n1", "primary");
+    add_budget(&mut world, "primary", json!({"role": "primary"}), 1);
+    let annotations = json!({SHUTDOWN: world.now + Duration::from_secs(16)});
+    world.patch(
+        "nodes//n1",
+        json!({"metadata": {"annotations": annotations}}),
+    );
+    add_notice(&mut world, 16);
+    pass(&mut world, 7);
+    assert!(!is_drained(&world));
+    pass(&mut world, 1);
+    assert!(is_drained(&world));
+    assert_eq!(deletion_grace_period(&world, "db"), None);
 }

@@ -244,3 +244,17 @@ fn may_run_twice_is_refused_if_mistyped_and_warned_of_if_it_has_no_effect() {
         assert!(answer.contains(expected), "{answer}");
     }
 }
+
+#[test]
+fn a_mistyped_choice_about_spreading_is_refused() {
+    for place in ["/metadata", "/spec/template/metadata"] {
+        let create = |value: &str| {
+            let mut object = deployment("a");
+            object.pointer_mut(place).unwrap()["annotations"] = json!({"kagero.dev/spread": value});
+            Cluster::new().send(&post("deployments", object))
+        };
+        assert!(create("false").is_ok());
+        let refusal = create("no").unwrap_err().message;
+        assert!(refusal.contains("supported values"), "{refusal}");
+    }
+}
