@@ -139,11 +139,14 @@ drain_and_cut() {
   power_off "$1"
 }
 
-# bring_back N: after a power cut.
+# bring_back N…: after a power cut.
 bring_back() {
-  boot "$1"
-  await_readyz "$1"
-  await "machine $1 takes pods" takes_pods "$1"
-  await "machine $1 votes" votes "$1"
+  local n
+  boot "$@"
+  await_readyz "$@"
+  for n; do
+    await "machine $n takes pods" takes_pods "$n"
+    await "machine $n votes" votes "$n"
+  done
   await "three nodes are ready" has_ready_nodes 3
 }
