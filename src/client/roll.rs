@@ -19,6 +19,7 @@ use evictions::Evictions;
 use futures::future::LocalBoxFuture;
 use interruptions::Interruptions;
 use kagero_io::clock::{Clock, SystemClock};
+use kagero_protocol::departure::Step;
 use kagero_protocol::gate::{Budget, Refusal, Stop};
 use kagero_resource::cache::nodes::{TERMINATION_NOTICE, TerminationNotice};
 use tokio::process::Command;
@@ -365,7 +366,7 @@ async fn wait_until_drained(cluster: &Cluster, name: &str) -> anyhow::Result<()>
     ));
     let wait = Wait::new(cluster.deadline.at_most(DRAIN_TIMEOUT));
     let drain = wait.every(POLL_INTERVAL).quietly().until(async || {
-        if cluster.is_drained(name).await? {
+        if cluster.departure_step(name).await? > Step::MovePods {
             return Ok(());
         }
         let budgets = gate::budgets(&cluster.client, name).await?;

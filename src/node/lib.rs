@@ -43,15 +43,14 @@ use kagero_machine::worker::agent::NodeAgent;
 use kagero_machine::worker::agent::storage::ReportDrivers;
 use kagero_machine::worker::device_amounts;
 use kagero_machine::worker::node_warnings::NodeWarnings;
-use kagero_machine::worker::session::assigning::IsDrained;
-use kagero_machine::worker::session::{LeaderSession, TerminationNotice};
+use kagero_machine::worker::session::LeaderSession;
 use kagero_protocol::messages::Watch;
 use kagero_raft::{self as raft, PeerId, Role};
 use kagero_resource::PodSecurity;
 use kagero_store::HistoryBounds;
 use rand::RngCore;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 mod addresses;
 mod any_node;
@@ -60,6 +59,7 @@ mod background;
 mod backups;
 mod cluster_lane;
 mod contact;
+mod departure;
 mod leader_lanes;
 mod membership;
 mod node_lane;
@@ -69,7 +69,6 @@ mod registry;
 mod retired;
 mod status;
 mod stop;
-mod stop_pods;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -210,30 +209,6 @@ impl Node {
     /// What `/readyz` says on a node with a replica: whether it serves requests, and has replaced its earlier process.
     pub fn readiness(&self) -> Result<(), String> {
         (self.readiness)()
-    }
-
-    /// Announces that this machine is shutting down. Then waits until its pods and visitors are gone, and until their movable
-    /// volumes are saved to the archive. Waits for at most `time_limit`.
-    pub async fn drain(&self, time_limit: Duration) {
-        const POLL_INTERVAL: Duration = Duration::from_millis(200);
-        let deadline = Instant::now() + time_limit;
-        self.leader_session
-            .do_send(TerminationNotice(Some(deadline)));
-        self.set_leaving
-            .do_send(SetLeaving(Leaving::TerminationAnnounced));
-        let wait_until_drained = async {
-            while self.ingress.has_visitors()
-                || matches!(self.leader_session.send(IsDrained).await, Ok(false))
-                || (self.has_unsaved_volumes)()
-            {
-                sleep(POLL_INTERVAL).await;
-            }
-        };
-        if timeout(time_limit, wait_until_drained).await.is_err() {
-            tracing::warn!(
-                "visitors, pods or unsaved volumes are left on this machine, which is shutting down"
-            );
-        }
     }
 
     /// Transfers leadership before the process ends, and waits for at most `time_limit` until another voter leads.

@@ -1,4 +1,5 @@
-//! The clean stop of a node: it passes on its leadership and its vote, leaves Raft, and saves what it has.
+//! The clean stop of a node, which is also the last step of a departure: it passes on its leadership and its vote,
+//! leaves Raft, and saves what it has.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -233,6 +233,12 @@ impl Facts {
         processes.find_map(|member| self.absence(member))
     }
 
+    /// Whether this member could have a vote that counts, now and after all announced losses.
+    pub(crate) fn can_count_on(&self, member: &MemberStatus) -> bool {
+        let process = self.nodes.get(&member.name);
+        process.is_some_and(|it| it.may_vote) && self.absence(member).is_none()
+    }
+
     /// Why the cluster cannot count on this member, if so.
     fn absence(&self, member: &MemberStatus) -> Option<Absence> {
         let process = self.nodes.get(&member.name);

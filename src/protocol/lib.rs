@@ -3,6 +3,7 @@
 
 pub mod commit;
 pub mod current_leader;
+pub mod departure;
 pub mod dial;
 pub mod errors;
 pub mod former_names;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use k8s_openapi::api::core::v1::Node;
+use kagero_protocol::departure::{Step, step_of_members};
+use kagero_protocol::gate::Stop;
 use kagero_protocol::messages::ClusterStatus;
 use kagero_protocol::registration::{SHUTDOWN_QUERY, read_registration};
 use kagero_resource::cache::nodes::{
@@ -81,14 +83,17 @@ impl Cluster {
         NodeState::of(&node).with_context(|| format!("{name} has no process"))
     }
 
-    /// Whether a node has only pods that stay, and does not lead while another voter could. A drained node may still be
-    /// a voter, because there may be no other node that could take over the vote.
-    pub(super) async fn is_drained(&self, name: &str) -> anyhow::Result<bool> {
-        let status = self.status().await?;
-        let has_other_voter = status.members.iter().any(|member| member.role == "voter");
-        if status.leader == name && has_other_voter {
-            return Ok(false);
-        }
+    /// The first step of a node's departure that the cluster has not taken. The node takes those after [`Step::MovePods`].
+    pub(super) async fn departure_step(&self, name: &str) -> anyhow::Result<Step> {
+        let facts = gate::facts(&self.client, name, Stop::Process).await?;
+        Ok(match step_of_members(&facts, name) {
+            Some(step) => step,
+            None if self.have_pods_moved(name).await? => Step::StopPods,
+            None => Step::MovePods,
+        })
+    }
+
+    async fn have_pods_moved(&self, name: &str) -> anyhow::Result<bool> {
         let node: Node = serde_json::from_value(self.get(&format!("/api/v1/nodes/{name}")).await?)?;
         let path = format!("/api/v1/pods?fieldSelector=spec.nodeName={name}");
         let pods = self.get(&path).await?;

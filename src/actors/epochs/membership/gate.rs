@@ -4,6 +4,7 @@ use actix::Recipient;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kagero_env::worker_threads::WorkerThreads;
+use kagero_protocol::departure::{Step, step_of_members};
 use kagero_protocol::errors::stopping;
 use kagero_protocol::gate::{self, Budget, Facts, Farewell, Process, Stop};
 use kagero_protocol::messages::{Consistency, DescribeCluster, GetView};
@@ -29,6 +30,12 @@ impl Gate {
     /// Succeeds if the cluster can spare the node `name` now.
     pub async fn ask(&self, name: &str, stop: Stop) -> Result<(), Status> {
         gate::ask(name, async || self.facts(name.to_owned(), stop).await).await
+    }
+
+    /// The first step that the members still owe the departure of the node `name`.
+    pub async fn step_of_members(&self, name: &str) -> Result<Option<Step>, Status> {
+        let facts = self.facts(name.to_owned(), Stop::Process).await?;
+        Ok(step_of_members(&facts, name))
     }
 
     async fn facts(&self, name: String, stop: Stop) -> Result<Facts, Status> {

@@ -1,10 +1,11 @@
 //! A voter whose process is about to end gives its vote away if the others would have no majority without it: one of
-//! two, the second of three, or the only voter beside a standby.
+//! two, the second of three, or the only voter beside a standby. After a termination notice the leader has seen to that
+//! (`voters/departures.rs`), but a process that only restarts gives none.
 //!
 //! Several nodes may stop at once. Each says that it is stopping *before* it asks the others whether they stay. So of two
 //! that stop together, at least one knows of the other, and no two count on each other.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
@@ -12,6 +13,7 @@ use futures::future::join_all;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::replica::StoreHandle;
 use kagero_cluster::rpc::RpcClient;
+use kagero_protocol::departure::voters_that_stay;
 use kagero_protocol::standing::HandOver;
 use kagero_protocol::wire::{Call, Contact, Identity};
 use kagero_raft::{Configuration, PeerId};
@@ -98,21 +100,16 @@ fn next_step(
     if is_left_out || configuration.is_quorum(stays) {
         return Step::Leave;
     }
-    let staying: BTreeSet<PeerId> = configuration.members().filter(|id| stays(*id)).collect();
-    if staying.is_empty() || !configuration.is_quorum(|id| id == own || answers.contains_key(&id)) {
+    let can_change = configuration.is_quorum(|id| id == own || answers.contains_key(&id));
+    let Some(voters) = voters_that_stay(configuration, stays).filter(|_| can_change) else {
         return Step::GiveUp;
-    }
+    };
     let Some(leader) = leader.filter(|_| !configuration.is_joint()) else {
         return Step::Wait;
     };
     if leader.standing.is_none() {
         // A leader of a release that does not know the call.
         return Step::GiveUp;
-    }
-    // A standby may lag, so it is chosen only if no voter stays.
-    let mut voters = &staying & &configuration.voters;
-    if voters.is_empty() {
-        voters.extend(staying.first());
     }
     let stopping = answers.values().filter(|identity| is_stopping(identity));
     let stopping = stopping.map(|identity| identity.id).chain([own]).collect();

@@ -2,7 +2,8 @@
 //! replaces dead voters, and transfers leadership when this node goes away.
 //!
 //! `plan_membership` in `kagero_raft` chooses the voters. This file provides its inputs: the Node objects and the
-//! peers' progress. `admission.rs` decides which process may have a node's name.
+//! peers' progress. `voters/departures.rs` adds what termination notices need. `admission.rs` decides which process
+//! may have a node's name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use departed::remove_departed;
+use departures::Departures;
 use founders::Founders;
 use futures::future::{LocalBoxFuture, OptionFuture};
 use k8s_openapi::api::core::v1::Node;
@@ -20,14 +22,11 @@ use kagero_cluster::rpc::RpcClient;
 use kagero_env::cloud::Cloud;
 use kagero_env::timers;
 use kagero_protocol::errors::{not_leader, stopping};
-use kagero_protocol::machine::is_same_machine;
 use kagero_protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
 use kagero_protocol::registration::{read_registration, register};
 use kagero_protocol::standing::HandOver;
 use kagero_protocol::wire::Contact;
-use kagero_raft::{
-    self as raft, Change, ClusterId, MemberCandidate, MembershipLimits, PeerId, plan_membership,
-};
+use kagero_raft::{self as raft, Change, ClusterId, MemberCandidate, PeerId};
 use kagero_resource::Status;
 use kagero_resource::cache::nodes::is_ready;
 use kagero_store::{Revision, View};
@@ -38,6 +37,7 @@ use tokio::time::Instant;
 
 use super::admission::{Admit, Holder};
 use super::cloud::InstanceStatuses;
+use super::death::proof_of_death;
 use super::formation::ask_identity;
 use super::last_contact::{LastContact, NodeContact};
 use super::leadership_transfer::{Leaving, SetLeaving, ShutdownTransfer, choose_successor};
@@ -47,6 +47,7 @@ use super::workers::{
 };
 
 mod departed;
+mod departures;
 mod founders;
 mod known_nodes;
 mod token_limit;
@@ -97,6 +98,7 @@ pub struct Membership {
     /// Tracks a shutdown that was reported with [`SetLeaving`]. A termination notice in this node's Node object is
     /// checked separately.
     shutdown: ShutdownTransfer,
+    departures: Departures,
     instances: InstanceStatuses,
     last_contact: LastContact,
     /// The processes that have said that they are about to end.
@@ -132,6 +134,7 @@ impl Membership {
             timer: None,
             fast_checks_until: Instant::now(),
             shutdown: ShutdownTransfer::default(),
+            departures: Departures::default(),
             instances: InstanceStatuses::new(cloud),
             last_contact: LastContact::default(),
             stopping: BTreeSet::new(),
@@ -141,10 +144,8 @@ impl Membership {
 
     /// Returns all nodes that could be members, by incarnation.
     ///
-    /// A node is proven dead if the cloud reports its machine as gone, or if a later process has registered with the
-    /// same node name and the same machine id. The machine id alone is no proof, because a machine may run several
-    /// nodes, and cloned machines share their ids. A worker (a node that joined with a token) is not trusted, so its
-    /// machine id proves nothing.
+    /// A node is proven dead if the cloud reports its machine as gone, or if its successor has registered. A worker (a node
+    /// that joined with a token) is not trusted, so its registration proves nothing.
     fn candidates(&self, status: &raft::Status) -> BTreeMap<PeerId, MemberCandidate> {
         let mut candidates = BTreeMap::new();
         for (id, bytes) in &status.configuration.contacts {
@@ -154,9 +155,11 @@ impl Membership {
             let node = self.nodes.named(&contact.name);
             let is_superseded = node.is_some_and(|name_holder| {
                 let is_worker = name_holder.contact.token.is_some();
+                let [member, process] =
+                    [&contact, &name_holder.contact].map(|it| it.clone().into());
                 !is_worker
                     && name_holder.id != *id
-                    && is_same_machine(&name_holder.contact, &contact)
+                    && proof_of_death(&member, &process, None).is_some()
             });
             let current_node = node.filter(|node| node.id == *id);
             candidates.insert(
@@ -401,8 +404,12 @@ impl Handler<RaftStatusReceived> for Membership {
         for registration in self.founders.register_silent(&status, &self.nodes) {
             self.submit.do_send(Submit(vec![registration]));
         }
-        let wanted = self.voters_wanted;
-        let plan = plan_membership(&status, &candidates, wanted, &MembershipLimits::default());
+        let notices = self.nodes.iter();
+        let notices = notices.filter_map(|node| Some((node.id, node.notice.as_ref()?)));
+        let (wanted, now) = (self.voters_wanted, Instant::now());
+        let plan = self
+            .departures
+            .plan(&status, &candidates, &notices.collect(), wanted, now);
         let may_return = |name: &str| {
             self.founders.awaits(name)
                 || self.nodes.named(name).is_some_and(|it| it.contact.may_vote)

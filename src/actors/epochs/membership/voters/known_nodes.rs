@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use kagero_protocol::registration;
 use kagero_protocol::wire::Contact;
 use kagero_raft::{MemberCandidate, PeerId};
-use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
+use kagero_resource::cache::nodes::{TerminationNotice, is_ready, termination_notice_of};
 use kagero_store::{Event, Record, View};
 
 use super::healthy_candidate;
@@ -22,6 +22,7 @@ pub(super) struct KnownNode {
     /// The node as a candidate for Raft membership. `candidate.silent` (how long the node has not answered) is always
     /// zero here; the membership check fills in the real value.
     pub(super) candidate: MemberCandidate,
+    pub(super) notice: Option<TerminationNotice>,
     pub(super) ready: bool,
 }
 
@@ -70,13 +71,15 @@ impl KnownNodes {
 
 fn decode_node(record: &Record) -> Option<KnownNode> {
     let (node, id, contact) = registration::decode_registered_node(&record.value)?;
+    let notice = termination_notice_of(&node);
     Some(KnownNode {
         id,
         candidate: MemberCandidate {
-            has_notice: termination_notice_of(&node).is_some(),
+            has_notice: notice.is_some(),
             ..healthy_candidate(&contact)
         },
         contact,
+        notice,
         ready: is_ready(&node),
     })
 }
