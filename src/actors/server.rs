@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::LocalBoxFuture;
+use kagero_cluster::raft::peer::receiving::Receiving;
 use kagero_cluster::raft::peer::{EnvelopesReceived, PeerIntroduced, RaftPeer};
 use kagero_env::connection_limiter::ConnectionLimiter;
 use kagero_env::fair_tasks::{FairTasks, TaskFlow};
@@ -29,17 +30,20 @@ use kagero_machine::worker::session::{
 };
 use kagero_protocol::dial::{Accepted, AcceptedConnection, Reads, receive_any_hello};
 use kagero_protocol::inquiry::{self, Inquiry};
+use kagero_protocol::node_messages::POLL_MS;
 use kagero_protocol::retired;
 use kagero_protocol::roles::Role;
 use kagero_protocol::streams::ToPod;
 use kagero_protocol::wire::{
     Answer, Answered, Call, FromDialler, FromListener, ToCaller, ToLeader, ToNode,
 };
+use kagero_raft::PeerId;
 use kagero_resource::Status;
 use kagero_volumes::backup::remote::{DepotServer, Lender};
 pub use pod_streams::PodStreams;
 pub use router::PeerRouter;
 use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::time::Instant;
 
 use super::mailbox_window::MailboxWindow;
 
@@ -208,13 +212,15 @@ async fn accept(
                             if !is_member {
                                 inbox.limit_frame_size(UNTRUSTED_FRAME_BYTES_MAX);
                             }
-                            let peer = port.peer.clone();
+                            // Only Raft's connections begin with an introduction.
+                            let from = from.filter(|_| is_member);
+                            let (peer, sender) = (port.peer.clone(), from.as_ref().map(|it| it.id));
                             let conversation = Box::pin(async move {
                                 let _slot = slot;
-                                converse(outbox, inbox, port, (address, &peer_role), reads).await;
+                                let remote = (address, &peer_role);
+                                converse(outbox, inbox, port, remote, reads, sender).await;
                             });
-                            // Only Raft's connections begin with an introduction.
-                            let Some(introduction) = from.filter(|_| is_member) else {
+                            let Some(introduction) = from else {
                                 return conversation.await;
                             };
                             peer.do_send(PeerIntroduced(introduction));
@@ -251,6 +257,7 @@ async fn converse(
     port: Rc<PeerPort>,
     (address, peer_role): (SocketAddr, &PeerRole),
     reads: Reads,
+    raft_sender: Option<PeerId>,
 ) {
     let role = port.workers.role(peer_role);
     let conversation = async {
@@ -263,6 +270,7 @@ async fn converse(
             port.clone(),
             (address, peer_role, role),
             reads,
+            raft_sender,
         )
         .await;
     };
@@ -313,6 +321,7 @@ async fn serve_connection(
     port: Rc<PeerPort>,
     (address, peer_role, role): (SocketAddr, &PeerRole, Role),
     reads: Reads,
+    raft_sender: Option<PeerId>,
 ) {
     let outbox = Rc::new(outbox);
     let call_permits = Arc::new(Semaphore::new(CALLS_MAX));
@@ -320,11 +329,27 @@ async fn serve_connection(
     let (mut window, mut slowdown) = (MailboxWindow::default(), 1);
     let (agent, streams) = (port.agent.clone(), port.pod_streams.clone());
     let (leader_session, mut session_id) = (port.leader_session.clone(), None);
+    let mut polled_at = Instant::now();
     loop {
+        // The leader's heartbeats and polls wait behind what is arriving, so this node answers without them.
+        let on_progress = || {
+            if let Some(sender) = raft_sender {
+                port.peer.do_send(Receiving(sender));
+            }
+            if let Some(session_id) = session_id
+                && polled_at.elapsed() >= Duration::from_millis(POLL_MS)
+            {
+                polled_at = Instant::now();
+                leader_session.do_send(ReceivedFromLeader {
+                    session_id,
+                    message: ToNode::Poll,
+                });
+            }
+        };
         let frame = tokio::select! {
             biased;
             () = closed.notified() => break,
-            frame = inbox.next() => frame,
+            frame = inbox.next_with_progress(on_progress) => frame,
         };
         match frame {
             Some(Ok(frame)) if role < frame.required_role() => {

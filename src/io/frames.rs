@@ -47,6 +47,10 @@ pub const HEARTBEAT_MS: u64 = 1_000;
 /// A peer that sends nothing for this long counts as dead. That is the time of four heartbeats.
 pub const SILENCE_MS_MAX: u64 = 4_000;
 
+/// How long a write may be blocked while the peer is heard. A socket takes more only when up to 200 KB have left it, which
+/// needs a minute at 27 kbit/s.
+const WRITE_BLOCKED_MAX: Duration = Duration::from_secs(60);
+
 /// The size of a frame's header in bytes.
 const HEADER_BYTES: usize = size_of::<u32>();
 

@@ -11,16 +11,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use kagero_trust::{ADMINS, ClusterSecret};
-use tokio::io::{DuplexStream, duplex};
-use tokio::sync::mpsc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+use tokio::sync::{Mutex, mpsc};
 
 use crate::network::{BoxStream, Certificate, Listener, Network, PeerRole, Remote};
 
 /// The size of a stream's buffer in each direction, in bytes.
 const STREAM_BUFFER_BYTES: usize = 64 << 10;
+/// A slow link delivers this much at once, like a record of TLS.
+const RECORD_BYTES: usize = 16 << 10;
 
 /// An in-memory network. All clones refer to the same network.
 #[derive(Clone, Default)]
@@ -28,6 +31,33 @@ pub struct TestNet {
     listeners: Rc<RefCell<Listeners>>,
     /// The addresses of nodes that are cut off. Such a node can connect only to itself. Open connections stay open.
     pub cut_off: Rc<RefCell<BTreeSet<String>>>,
+    /// The bits per second that reach an address. The connections take turns at the lock.
+    slow_links: Rc<RefCell<BTreeMap<String, Rc<Mutex<u32>>>>>,
+}
+
+/// Returns a stream whose writes reach `far` over a slow link.
+fn behind_slow_link(far: DuplexStream, link: Rc<Mutex<u32>>) -> DuplexStream {
+    let (near, relayed) = duplex(STREAM_BUFFER_BYTES);
+    let (mut from_near, mut to_near) = tokio::io::split(relayed);
+    let (mut from_far, mut to_far) = tokio::io::split(far);
+    let forth = async move {
+        let mut record = vec![0; RECORD_BYTES];
+        while let Ok(bytes @ 1..) = from_near.read(&mut record).await {
+            let bits_per_second = link.lock().await;
+            tokio::time::sleep(Duration::from_secs(8 * bytes as u64) / *bits_per_second).await;
+            drop(bits_per_second);
+            if to_far.write_all(&record[..bytes]).await.is_err() {
+                return;
+            }
+        }
+    };
+    crate::task::spawn(async move {
+        tokio::select! {
+            () = forth => {}
+            _ = tokio::io::copy(&mut from_far, &mut to_near) => {}
+        }
+    });
+    near
 }
 
 /// The listeners by address. Each value has two parts: a channel that delivers new connections together with the
@@ -55,6 +85,12 @@ impl TestNet {
         })
     }
 
+    /// Makes the later connections to `address` share a link of this speed.
+    pub fn slow_down(&self, address: String, bits_per_second: u32) {
+        let link = Rc::new(Mutex::new(bits_per_second));
+        self.slow_links.borrow_mut().insert(address, link);
+    }
+
     /// Connects as a node with the role `peer_role`. Returns the stream and the role of the listening node.
     fn open_stream(&self, address: &str, peer_role: PeerRole) -> io::Result<(BoxStream, PeerRole)> {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
@@ -63,6 +99,10 @@ impl TestNet {
         let (listener, listener_role) = listener.ok_or_else(refused)?;
         let sent = listener.send((server_end, peer_role));
         sent.map_err(|_| refused())?;
+        let client_end = match self.slow_links.borrow().get(address) {
+            Some(link) => behind_slow_link(client_end, link.clone()),
+            None => client_end,
+        };
         Ok((Box::new(client_end), listener_role))
     }
 

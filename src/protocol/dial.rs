@@ -14,7 +14,7 @@ use kagero_io::network::{BoxStream, Network, PeerRole};
 use kagero_raft::PeerId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::inquiry::Inquiry;
 use super::wire::{FromDialler, FromListener, ToCaller};
@@ -24,6 +24,9 @@ pub const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The timeout for connecting to a node. Within one continent, connecting takes about 50 ms.
 const DIAL_TIMEOUT_MS: u64 = 1_000;
+/// The connections by which a member counts as alive wait for this many timeouts. Their handshakes may be queued behind
+/// the state, on a slow link.
+const VITAL_DIAL_TIMEOUTS: u32 = 5;
 /// The maximum number of values (numbers, strings, lists and so on) to decode from one message of a worker. A worker
 /// with 1,000 pods, each with three containers, sends about 25,000 values.
 const WORKER_VALUES_MAX: usize = 1 << 16;
@@ -129,7 +132,7 @@ pub async fn dial_to_follow(network: &dyn Network, address: &str) -> Result<Conn
         unpacks: true,
         ..Hello::new()
     };
-    match connect(network, address, hello).await? {
+    match connect(network, address, hello, 1).await? {
         (stream, PeerRole::Member) => Ok(frames::open(stream)),
         _ => Err(io_error(NO_MEMBER)),
     }
@@ -145,7 +148,7 @@ pub async fn dial_for_backups(
         backups_of: Some(node.to_owned()),
         ..Hello::new()
     };
-    match connect(network, address, hello).await? {
+    match connect(network, address, hello, 1).await? {
         (stream, PeerRole::Member) => Ok(stream),
         _ => Err(io_error(NO_MEMBER)),
     }
@@ -166,6 +169,19 @@ pub async fn dial_node(
     expect_node(&peer_role, node, token).map(|()| (connection, peer_role))
 }
 
+/// Like [`dial_node`], for the leader's session.
+pub async fn dial_for_session(
+    network: &dyn Network,
+    address: &str,
+    node: &str,
+    token: Option<&str>,
+) -> Result<(Connection, PeerRole), DialError> {
+    // Thousands of workers may be unreachable at once.
+    let timeouts = token.map_or(VITAL_DIAL_TIMEOUTS, |_| 1);
+    let (connection, peer_role) = open_any_role(network, address, Hello::new(), timeouts).await?;
+    expect_node(&peer_role, node, token).map(|()| (connection, peer_role))
+}
+
 /// Like [`dial_node`], for one question.
 pub(crate) async fn dial_for_inquiry(
     network: &dyn Network,
@@ -178,7 +194,7 @@ pub(crate) async fn dial_for_inquiry(
         inquiry: Some(inquiry),
         ..Hello::new()
     };
-    let (stream, peer_role) = connect(network, address, hello).await?;
+    let (stream, peer_role) = connect(network, address, hello, 1).await?;
     expect_node(&peer_role, node, token).map(|()| stream)
 }
 
@@ -203,11 +219,12 @@ pub async fn dial_any_role(
     address: &str,
     from: Option<PeerIntroduction>,
 ) -> Result<(Connection, PeerRole), DialError> {
+    let timeouts = from.as_ref().map_or(1, |_| VITAL_DIAL_TIMEOUTS);
     let hello = Hello {
         from,
         ..Hello::new()
     };
-    open_any_role(network, address, hello).await
+    open_any_role(network, address, hello, timeouts).await
 }
 
 /// The two halves of a connection that carries only calls.
@@ -222,15 +239,16 @@ pub async fn dial_for_calls(
         reads_warnings: true,
         ..Hello::new()
     };
-    open_any_role(network, address, hello).await
+    open_any_role(network, address, hello, 1).await
 }
 
 async fn open_any_role<R: DeserializeOwned>(
     network: &dyn Network,
     address: &str,
     hello: Hello,
+    timeouts: u32,
 ) -> Result<((Outbox<FromDialler>, Inbox<R>), PeerRole), DialError> {
-    let (stream, peer_role) = connect(network, address, hello).await?;
+    let (stream, peer_role) = connect(network, address, hello, timeouts).await?;
     let (outbox, mut inbox) = frames::open(stream);
     if peer_role != PeerRole::Member {
         inbox.limit_values(WORKER_VALUES_MAX);
@@ -238,13 +256,15 @@ async fn open_any_role<R: DeserializeOwned>(
     Ok(((outbox, inbox), peer_role))
 }
 
-/// Opens a stream, and sends the hello.
+/// Opens a stream, and sends the hello. The first attempt has `timeouts` times [`DIAL_TIMEOUT_MS`]. It may be lost instead of
+/// slow, so after each of these a new attempt runs beside it.
 async fn connect(
     network: &dyn Network,
     address: &str,
     hello: Hello,
+    timeouts: u32,
 ) -> Result<(BoxStream, PeerRole), DialError> {
-    let connecting = async {
+    let attempt = || async {
         let (mut stream, peer_role) = network
             .connect_to_any(address)
             .await
@@ -252,8 +272,21 @@ async fn connect(
         write_hello(&mut stream, &hello).await?;
         Ok::<_, ConnectionError>((stream, peer_role))
     };
-    let connected = timeout(Duration::from_millis(DIAL_TIMEOUT_MS), connecting).await;
-    let connected = connected.map_err(|_| DialError::TimedOut)?;
+    let later_attempts = async {
+        let limit = Duration::from_millis(DIAL_TIMEOUT_MS);
+        sleep(limit).await;
+        for _ in 1..timeouts {
+            if let Ok(connected) = timeout(limit, Box::pin(attempt())).await {
+                return Ok(connected);
+            }
+        }
+        Err(DialError::TimedOut)
+    };
+    let connected = tokio::select! {
+        biased;
+        connected = attempt() => connected,
+        connected = later_attempts => connected?,
+    };
     if matches!(connected, Err(ConnectionError::Gone(kind)) if kind != ErrorKind::ConnectionRefused)
         && let Some(incompatibility) = probe_first_version(network, address).await
     {

@@ -48,7 +48,7 @@ pub enum UserNamespaces {
 /// Values of `--sync-writes`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum SyncChoice {
-    /// With fewer than three voters
+    /// With fewer than three living voters
     #[default]
     Auto,
     /// For machines that may lose their power together

@@ -84,8 +84,8 @@ settings! {
         /// Keep an encrypted copy of the cluster's state in --data-dir, so that the cluster comes back after all machines were
         /// off. Changes are appended as --sync-writes says, or else within a minute; nothing is written while idle
         local_snapshots: bool, Node, Both = one("BOOL", BoolValueParser::new(), "true").not_for_tenants();
-        /// When the voters have a change on their disks before the client gets its answer. Leases, Events and status never wait
-        /// for a disk
+        /// When the voters have a change on their disks before the client gets its answer. Leases, Events and the status of
+        /// built-in kinds never wait for a disk
         sync_writes: SyncChoice, Cluster, Members = one("WHEN", EnumValueParser::new(), "auto");
         /// Memory limit for the cluster state on this node, e.g. 2Gi; at least 16Mi. Every member holds the whole state, so the
         /// smallest quota applies: writes beyond it are rejected (507), deletions are not. The leader briefly needs up to eight

@@ -247,7 +247,13 @@ impl Checks {
         self.leaders.observe(cluster_view)?;
         if world.plan().has_disks {
             self.forks.observe(node, cluster_view)?;
-            world.stops().observe(world.plan(), cluster_view);
+            if cluster_view.soft_state.is_leading {
+                let (running, now) = (
+                    world.incarnations().into_values().collect(),
+                    world.elapsed(),
+                );
+                (world.stops()).observe(world.plan(), cluster_view, &running, now);
+            }
         }
         self.exits.observe(cluster_view);
         self.revisions.observe(node, cluster_view)?;

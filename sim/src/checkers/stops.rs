@@ -1,14 +1,16 @@
 //! A clean stop or a crash loses no acknowledged write, and a power cut loses only those of the last minute or so. A
 //! write that has survived one restore is on a disk, so no later power cut may lose it. Neither may it lose a change
-//! that a leader has had while its cluster had to sync; a Lease is no such change.
+//! that a leader has had while its cluster had to sync; a Lease is no such change. For that, a voter whose process has
+//! ended some seconds ago does not count.
 //!
 //! The checker compares the revisions of the acknowledged writes with the revision from which each epoch continued.
 //! `initial_states.rs` checks that an epoch really began with the state at that revision.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_raft::{PeerId, Term};
 use kagero_store::Revision;
 
 use crate::history::epochs::epoch_of;
@@ -16,6 +18,8 @@ use crate::world::Plan;
 
 /// How old a write may be that a power cut loses. Members save their state once a minute; the rest is for the saving.
 pub const LOSS_WINDOW: Duration = Duration::from_secs(65);
+/// After this time, a leader must know that a voter is dead.
+pub const DEATH_KNOWN_AFTER: Duration = Duration::from_secs(4);
 
 /// The acknowledged writes that must still exist.
 #[derive(Debug, Default)]
@@ -23,6 +27,9 @@ pub struct StopChecker {
     writes: Vec<Write>,
     /// For each epoch, the revision up to which its changes must be on disks.
     synced: BTreeMap<u64, Revision>,
+    /// For each epoch and term whose leader has too few living voters: since when, and its revision when it last
+    /// did not have to know that.
+    shortages: BTreeMap<(u64, Term), (Duration, Revision)>,
 }
 
 /// All voters have lost their power.
@@ -70,11 +77,36 @@ pub struct LostWrite {
 
 impl StopChecker {
     /// Notes what a leader's cluster must have synced. A drop of the voters counts once its joint configuration has ended.
-    pub fn observe(&mut self, plan: &Plan, ClusterView { view, soft_state }: &ClusterView) {
-        let configuration = &soft_state.configuration;
-        let voter_count = configuration.voters.len().max(configuration.outgoing.len());
-        if soft_state.is_leading && plan.promises_sync(voter_count) {
-            self.on_synced(view.revision());
+    /// `running` has the processes that have not ended.
+    pub fn observe(
+        &mut self,
+        plan: &Plan,
+        ClusterView { view, soft_state }: &ClusterView,
+        running: &BTreeSet<PeerId>,
+        now: Duration,
+    ) {
+        let (configuration, revision) = (&soft_state.configuration, view.revision());
+        let sets = [&configuration.voters, &configuration.outgoing];
+        let is_promised = |count: &dyn Fn(&BTreeSet<PeerId>) -> usize| {
+            plan.promises_sync(count(sets[0]).max(count(sets[1])))
+        };
+        let leadership = (soft_state.cluster.epoch, soft_state.term);
+        if is_promised(&BTreeSet::len) {
+            self.on_synced(revision);
+        } else if is_promised(&|voters| voters.intersection(running).count()) {
+            self.on_shortage(leadership, revision, now);
+        } else {
+            self.shortages.remove(&leadership);
+        }
+    }
+
+    /// Disks may stall, so only a commit after the death is known shows that the earlier changes are synced too.
+    fn on_shortage(&mut self, leadership: (u64, Term), revision: Revision, now: Duration) {
+        let (since, unsynced) = self.shortages.entry(leadership).or_insert((now, revision));
+        if now < *since + DEATH_KNOWN_AFTER {
+            *unsynced = revision;
+        } else if revision > *unsynced {
+            self.on_synced(revision);
         }
     }
 
@@ -182,6 +214,17 @@ mod tests {
         assert_eq!(check(6, cut), Ok(1));
         assert_eq!(check(6, None), Err(7));
         assert_eq!(check(5, cut), Err(6));
+    }
+
+    #[test]
+    fn a_commit_after_a_known_death_must_be_synced_with_all_before_it() {
+        let mut checker = checker();
+        checker.on_shortage((0, 1), 5, at(80));
+        checker.on_shortage((0, 1), 5, at(89));
+        assert!(!checker.is_synced(5));
+        checker.on_shortage((0, 1), 6, at(90));
+        let lost = checker.check_epoch(5, 100, Some(PowerCut::new(at(100))));
+        assert_eq!(lost.unwrap_err().revision, 6);
     }
 
     #[test]

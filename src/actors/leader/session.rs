@@ -21,7 +21,7 @@ use kagero_env::entropy::Entropy;
 use kagero_env::frames::{Backoff, Outbox};
 use kagero_env::network::{Network, PeerRole};
 use kagero_epochs::membership::last_contact::NodeContact;
-use kagero_protocol::dial::{Connection, DialError, dial_node};
+use kagero_protocol::dial::{Connection, DialError, dial_for_session};
 use kagero_protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use kagero_protocol::node_messages::{HeldPod, NodeDescription, PodReport, WireMap, WirePod};
 use kagero_protocol::registration::{patch_pod_status, patch_status, remove_pod};
@@ -295,7 +295,8 @@ impl NodeSession {
         self.dial_count += 1;
         let (network, address) = (self.deps.network.clone(), self.target.address.clone());
         let (node, token) = (self.target.name.clone(), self.target.token.clone());
-        let dialling = async move { dial_node(&*network, &address, &node, token.as_deref()).await };
+        let dialling =
+            async move { dial_for_session(&*network, &address, &node, token.as_deref()).await };
         // A connection belongs to this thread and cannot be sent in a message, so the future calls a method instead.
         ctx.spawn(turn.spend_on(Box::pin(dialling)).into_actor(self).map(
             |(result, turn), session, ctx| {

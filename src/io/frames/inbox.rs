@@ -1,6 +1,6 @@
 //! [`Inbox`]: the receiving half of a connection. It reads only when polled, so a busy caller slows the peer down
 //! instead of filling a queue. If the caller stops polling, the sockets' buffers fill up and the peer's writes block.
-//! When a write has blocked for [`super::Timeouts::silence`], the peer closes the connection.
+//! When a write has blocked for [`super::WRITE_BLOCKED_MAX`], the peer closes the connection.
 //!
 //! An idle inbox holds no buffer, because a node may have thousands of idle connections.
 
@@ -11,6 +11,7 @@ use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use futures::{Stream, StreamExt};
@@ -30,6 +31,9 @@ use super::{
 /// The maximum number of bytes that are read at once.
 const READ_BYTES: usize = 16 << 10;
 
+/// The shortest time between two reports of progress. A fast link delivers a whole frame in less.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The receiving half of a connection, as a `Stream` of messages. The stream ends after the peer's farewell (its
 /// closing frame), after an error, or when the [`Outbox`](super::Outbox) is dropped. Dropping the inbox closes the
 /// connection.
@@ -47,6 +51,8 @@ pub struct Inbox<R> {
     /// new data before it fires a timer. So a caller that was busy for longer than the timeout still receives the data
     /// that arrived meanwhile.
     silence_timer: Option<Pin<Box<Sleep>>>,
+    /// Since when bytes have arrived without a report of progress, and without the buffer running empty.
+    arriving_since: Option<Instant>,
     /// The state that the inbox shares with the outbox and its writing task.
     shared: Rc<SharedState>,
     message: PhantomData<fn() -> R>,
@@ -65,6 +71,7 @@ impl<R> Inbox<R> {
             values_max: None,
             memory_usage,
             silence_timer: None,
+            arriving_since: None,
             shared,
             message: PhantomData,
         }
@@ -79,6 +86,16 @@ impl<R> Inbox<R> {
     /// This limits CPU time, because decoding one value can take a microsecond.
     pub fn limit_values(&mut self, values_max: usize) {
         self.values_max = Some(values_max);
+    }
+
+    /// Whether a report of progress is due. It counts as made.
+    fn take_progress(&mut self) -> bool {
+        let heard_at = self.shared.heard_at.get();
+        let since = self.arriving_since.unwrap_or(heard_at);
+        let is_due = heard_at - since >= PROGRESS_INTERVAL;
+        let since = if is_due { heard_at } else { since };
+        self.arriving_since = Some(since).filter(|_| !self.buffer.is_empty());
+        is_due
     }
 
     fn end(&mut self, phase: Phase) {
@@ -96,6 +113,23 @@ impl<R: DeserializeOwned> Inbox<R> {
     /// The next message. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<R, ConnectionError>> {
         StreamExt::next(self).await
+    }
+
+    /// Like [`Self::next`], and calls `on_progress` again and again while messages arrive slowly. The peer's questions
+    /// wait behind them, so the caller must say unasked that it lives.
+    #[doc(hidden)]
+    pub async fn next_with_progress(
+        &mut self,
+        mut on_progress: impl FnMut(),
+    ) -> Option<Result<R, ConnectionError>> {
+        std::future::poll_fn(|cx| {
+            let polled = self.poll_next_unpin(cx);
+            if self.take_progress() {
+                on_progress();
+            }
+            polled
+        })
+        .await
     }
 
     /// Returns the next message, or `None` after a farewell.
@@ -167,7 +201,9 @@ impl<R: DeserializeOwned> Inbox<R> {
             if !self.memory_usage.set_usage(self.buffer.len()) {
                 return Poll::Ready(Err(ConnectionError::OverBudget));
             }
-            let deadline = Instant::now() + self.shared.timeouts().silence;
+            let now = Instant::now();
+            self.shared.heard_at.set(now);
+            let deadline = now + self.shared.timeouts().silence;
             if let Some(sleep) = &mut self.silence_timer {
                 sleep.as_mut().reset(deadline);
             }

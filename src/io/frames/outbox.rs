@@ -16,11 +16,11 @@ use bytes::{Buf, BufMut, BytesMut};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
     BoxStream, ConnectionError, FAREWELL_HEADER, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT_HEADER,
-    SLOWDOWN_MAX, Timeouts,
+    SLOWDOWN_MAX, Timeouts, WRITE_BLOCKED_MAX,
 };
 use crate::timers;
 
@@ -103,6 +103,12 @@ impl<S> Outbox<S> {
         self.shared.slowdown.get().unwrap_or(1)
     }
 
+    /// For how long the stream has not taken all that was queued; `None` while it keeps up.
+    #[doc(hidden)]
+    pub fn backlog_age(&self) -> Option<Duration> {
+        Some(self.shared.writing_since.get()?.elapsed())
+    }
+
     /// Whether the connection has ended, so that nothing can be sent.
     pub fn is_closed(&self) -> bool {
         self.shared.phase.get() != Phase::Open
@@ -174,6 +180,10 @@ pub(super) struct SharedState {
     /// `None` until the connection is relaxed.
     slowdown: Cell<Option<u32>>,
     peer_reads_slowdown: Cell<bool>,
+    /// When the inbox last read some bytes.
+    pub(super) heard_at: Cell<Instant>,
+    /// Since when the writing task has had frames to write.
+    writing_since: Cell<Option<Instant>>,
     write_error: RefCell<Option<ConnectionError>>,
     inbox_waker: RefCell<Option<Waker>>,
     released_read_half: RefCell<Option<ReadHalf<BoxStream>>>,
@@ -188,6 +198,8 @@ impl SharedState {
             phase: Cell::new(Phase::Open),
             slowdown: Cell::new(None),
             peer_reads_slowdown: Cell::new(false),
+            heard_at: Cell::new(Instant::now()),
+            writing_since: Cell::new(None),
             write_error: RefCell::default(),
             inbox_waker: RefCell::default(),
             released_read_half: RefCell::default(),
@@ -360,18 +372,18 @@ async fn write_frames(
     shared: &SharedState,
 ) -> Result<(), ConnectionError> {
     loop {
-        let timeouts = shared.timeouts();
-        match timeout_at(timers::deadline(timeouts.heartbeat), shared.next_write()).await {
-            Ok(NextWrite::Frames(frames)) => write_all(stream, frames, shared, timeouts).await?,
-            Err(_idle) => write_header(stream, HEARTBEAT_HEADER, timeouts).await?,
+        let heartbeat_at = timers::deadline(shared.timeouts().heartbeat);
+        match timeout_at(heartbeat_at, shared.next_write()).await {
+            Ok(NextWrite::Frames(frames)) => write_all(stream, frames, shared).await?,
+            Err(_idle) => write_header(stream, HEARTBEAT_HEADER, shared).await?,
             Ok(NextWrite::Farewell) => {
-                write_header(stream, FAREWELL_HEADER, timeouts).await?;
+                write_header(stream, FAREWELL_HEADER, shared).await?;
                 break;
             }
             Ok(NextWrite::Nothing) => break,
         }
     }
-    with_timeout(shared.timeouts().silence, stream.shutdown()).await
+    with_timeout(shared, stream.shutdown()).await
 }
 
 /// Writes all frames. The timeout restarts after each partial write, so a slow connection does not count as dead.
@@ -379,10 +391,11 @@ async fn write_all(
     stream: &mut WriteHalf<BoxStream>,
     mut frames: BytesMut,
     shared: &SharedState,
-    timeouts: Timeouts,
 ) -> Result<(), ConnectionError> {
+    let since = shared.writing_since.get().unwrap_or_else(Instant::now);
+    shared.writing_since.set(Some(since));
     while frames.has_remaining() {
-        let written = with_timeout(timeouts.silence, stream.write(&frames)).await?;
+        let written = with_timeout(shared, stream.write(&frames)).await?;
         if written == 0 {
             return Err(ConnectionError::Gone(io::ErrorKind::WriteZero));
         }
@@ -390,29 +403,43 @@ async fn write_all(
         shared.queue.borrow_mut().bytes_in_flight = frames.len();
         shared.write_progress.notify_waiters();
     }
-    with_timeout(timeouts.silence, stream.flush()).await
+    with_timeout(shared, stream.flush()).await?;
+    if shared.queue.borrow().frames.is_empty() {
+        shared.writing_since.set(None);
+    }
+    Ok(())
 }
 
 async fn write_header(
     stream: &mut WriteHalf<BoxStream>,
     header: u32,
-    timeouts: Timeouts,
+    shared: &SharedState,
 ) -> Result<(), ConnectionError> {
     let write = async {
         stream.write_all(&header.to_be_bytes()).await?;
         stream.flush().await
     };
-    with_timeout(timeouts.silence, write).await
+    with_timeout(shared, write).await
 }
 
+/// Waits for a write until the peer is silent, and at most for [`WRITE_BLOCKED_MAX`].
 async fn with_timeout<T>(
-    silence: Duration,
+    shared: &SharedState,
     io: impl Future<Output = io::Result<T>>,
 ) -> Result<T, ConnectionError> {
-    match timeout(silence, io).await {
-        Ok(done) => Ok(done?),
-        Err(_) => Err(ConnectionError::Silent(silence)),
+    let mut io = std::pin::pin!(io);
+    let mut blocked = Duration::ZERO;
+    while blocked < WRITE_BLOCKED_MAX {
+        let silence = shared.timeouts().silence;
+        if let Ok(done) = timeout(silence, &mut io).await {
+            return Ok(done?);
+        }
+        if shared.heard_at.get().elapsed() >= silence {
+            return Err(ConnectionError::Silent(silence));
+        }
+        blocked += silence;
     }
+    Err(ConnectionError::Silent(blocked))
 }
 
 /// Reads and discards incoming data until the peer also closes the connection. [`LINGER_MS_MAX`] explains why.

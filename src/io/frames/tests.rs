@@ -195,7 +195,10 @@ async fn a_slowly_arriving_frame_does_not_count_as_silence() {
             }
             sleep(SILENCE_TIMEOUT / 2).await;
         });
-        assert_eq!(inbox.next().await, Some(Ok(message)));
+        let mut reports = 0;
+        let received = inbox.next_with_progress(|| reports += 1).await;
+        assert_eq!(reports, frame(&message).len() - 1);
+        assert_eq!(received, Some(Ok(message)));
     })
     .await;
 }
@@ -275,9 +278,33 @@ async fn a_peer_that_does_not_read_fills_the_outbox_and_then_counts_as_silent() 
         });
         assert_eq!(
             inbox.next().await,
-            Some(Err(ConnectionError::Silent(SILENCE_TIMEOUT)))
+            Some(Err(ConnectionError::Silent(WRITE_BLOCKED_MAX)))
         );
         assert_eq!(outbox.send(&megabyte), Err(SendError::Closed));
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_waits_for_a_slow_link_while_the_peer_is_heard() {
+    in_local_set(async {
+        let ((outbox, mut inbox), mut peer) = connection_with_raw_peer();
+        outbox.send(&"x".repeat(4 * PIPE_BYTES)).unwrap();
+        let reading = async {
+            for _ in 0..4 {
+                for _ in 0..3 * SILENCE_MS_MAX / HEARTBEAT_MS {
+                    peer.write_u32(HEARTBEAT_HEADER).await.unwrap();
+                    sleep(HEARTBEAT_INTERVAL).await;
+                }
+                assert!(outbox.backlog_age().is_some());
+                peer.read_exact(&mut vec![0; PIPE_BYTES]).await.unwrap();
+            }
+            sleep(HEARTBEAT_INTERVAL).await;
+        };
+        tokio::select! {
+            () = reading => assert_eq!(outbox.backlog_age(), None),
+            ended = inbox.next() => panic!("{ended:?}"),
+        }
     })
     .await;
 }

@@ -25,6 +25,8 @@ use crate::tests::host::{Host, options};
 mod crashes;
 mod epochs;
 mod machines;
+mod namesakes;
+mod slow_links;
 mod stores;
 mod synced;
 mod warnings;

@@ -41,8 +41,10 @@ use crate::metrics::RaftMetrics;
 
 pub mod archive;
 mod batch;
+mod dead_voters;
 pub mod keeping;
 mod propose;
+pub mod receiving;
 pub mod recovery;
 pub mod removed;
 pub mod snapshot;
@@ -211,6 +213,9 @@ pub struct RaftPeer {
     extra_contacts: BTreeMap<PeerId, Bytes>,
     /// `None` if the node keeps its entries only in this process.
     keeping: Option<keeping::Keeping>,
+    /// Set while a change of the list of dead voters may be under way.
+    listing: Option<dead_voters::Listing>,
+    receivers: receiving::Receivers,
     warnings: Option<Arc<crate::disk_link::DiskLink>>,
     /// Whether the process has saved its last state. It then enters no epoch.
     has_retired: bool,
@@ -246,6 +251,8 @@ impl RaftPeer {
             timer_due: Duration::ZERO,
             extra_contacts: BTreeMap::new(),
             keeping: None,
+            listing: None,
+            receivers: receiving::Receivers::default(),
             warnings: None,
             has_retired: false,
         }
@@ -297,6 +304,7 @@ impl RaftPeer {
         self.timer = Some(ctx.run_later(wait, |peer, ctx| {
             if !peer.elections_stopped {
                 peer.step(Input::Tick, ctx);
+                peer.list_dead_voters(ctx);
             }
             peer.set_timer(ctx);
         }));
@@ -373,6 +381,7 @@ impl Handler<PeerGone> for RaftPeer {
 
     fn handle(&mut self, PeerGone(peer): PeerGone, ctx: &mut Self::Context) {
         self.step(Input::Unreachable(peer), ctx);
+        self.list_dead_voters(ctx);
         // The core may now want to stand for election much sooner.
         self.set_timer(ctx);
     }
@@ -436,12 +445,8 @@ impl Handler<GetStatus> for RaftPeer {
     type Result = MessageResult<GetStatus>;
 
     fn handle(&mut self, _: GetStatus, _: &mut Self::Context) -> Self::Result {
-        let now = self.clock.now();
-        MessageResult(
-            self.member
-                .as_ref()
-                .map(|member| (member.cluster, member.raft.status(now))),
-        )
+        let member = self.member.as_ref();
+        MessageResult(member.map(|member| (member.cluster, self.status(member))))
     }
 }
 

@@ -27,7 +27,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::cache_lag::CacheLag;
-use crate::disk_link::is_bookkeeping;
+use crate::disk_link::{has_derived_status, is_bookkeeping};
 
 mod allowances;
 mod pressure;
@@ -232,7 +232,7 @@ impl StateQuota {
         let is_critical = |usage: &mut MemoryUsage| {
             usage.is_above(CRITICAL_MEMORY_PERCENT)
                 && origin == WriteOrigin::Client
-                && !only_tidies(view, operations.iter(), &[])
+                && !only_tidies(view, operations.iter(), |_| false)
         };
         if let Some(usage) = pressure.take_if(is_critical)
             && !self.allowances.spend(operations, usage)
@@ -304,7 +304,7 @@ fn priority(view: &View, operation: &Operation) -> Priority {
 }
 
 /// Checks a client's transaction while the disk of the leader `node` is full. The reserved room is for deleting; Leases, Events
-/// and status need none.
+/// and the status of built-in kinds need none.
 pub(super) fn admit_to_full_disk(
     view: &View,
     transaction: &Transaction,
@@ -317,7 +317,7 @@ pub(super) fn admit_to_full_disk(
     if only_tidies(
         view,
         transaction.operations.iter().filter(needs_disk),
-        &["status"],
+        has_derived_status,
     ) {
         return Ok(());
     }
@@ -329,12 +329,12 @@ pub(super) fn admit_to_full_disk(
     })
 }
 
-/// Whether operations only delete, or change [`HARMLESS_FIELDS`] and the top-level fields `free`. They are accepted even
+/// Whether operations only delete, or change [`HARMLESS_FIELDS`] and a status that is free for their key. They are accepted even
 /// though the leader's memory or disk is almost full.
 fn only_tidies<'a>(
     view: &View,
     operations: impl Iterator<Item = &'a Operation>,
-    free: &[&str],
+    is_status_free: fn(&str) -> bool,
 ) -> bool {
     let (deletions, others): (Vec<_>, Vec<_>) =
         operations.partition(|operation| deletes_or_revokes(view, operation));
@@ -346,22 +346,22 @@ fn only_tidies<'a>(
             .split_once('/')
             .is_some_and(|(kind, _)| COUNTER_KINDS.contains(&kind));
         (is_counter && !deletions.is_empty())
-            || view
-                .get(key)
-                .is_some_and(|old| changes_only_harmless_fields(&old.value, value, free))
+            || view.get(key).is_some_and(|old| {
+                changes_only_harmless_fields(&old.value, value, is_status_free(key))
+            })
     })
 }
 
-/// Whether two versions of an object differ only in [`HARMLESS_FIELDS`] and `free`. False for large objects, because decoding them
+/// Whether two versions of an object differ only in [`HARMLESS_FIELDS`] and a free status. False for large objects, because decoding them
 /// would delay Raft.
-fn changes_only_harmless_fields(old: &[u8], new: &[u8], free: &[&str]) -> bool {
+fn changes_only_harmless_fields(old: &[u8], new: &[u8], is_status_free: bool) -> bool {
     let other_fields = |json: &[u8]| {
         let small_json = Some(json).filter(|json| json.len() < LONG_BYTES_MIN)?;
         let mut object: Value = serde_json::from_slice(small_json).ok()?;
         kagero_resource::schema::always::undo_for_store(&mut object);
-        object
-            .as_object_mut()?
-            .retain(|name, _| !free.contains(&name.as_str()));
+        if is_status_free {
+            object.as_object_mut()?.remove("status");
+        }
         for (parent, names) in HARMLESS_FIELDS {
             if let Some(Value::Object(fields)) = object.get_mut(parent) {
                 fields.retain(|name, _| !names.contains(&name.as_str()));

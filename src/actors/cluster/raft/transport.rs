@@ -6,6 +6,7 @@
 //! reported, because the remote process may still be running.
 
 mod commit_notices;
+mod repeats;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -19,13 +20,17 @@ use kagero_env::frames::{Backoff, Inbox, Outbox, SendError};
 use kagero_env::network::Network;
 use kagero_protocol::dial::{Connection, DialError, PeerIntroduction, dial};
 use kagero_protocol::wire::{Contact, FromDialler, FromListener};
-use kagero_raft::{Envelope, PeerId};
+use kagero_raft::{Envelope, Message as RaftMessage, Payload, PeerId};
+use repeats::Repeats;
 
 use super::peer::{PeerGone, SendEnvelopes};
 
 /// The longest delay between two attempts to dial. It is short, so that a leader reaches its peers soon after a network
 /// partition ends.
 const DIAL_DELAY_MS_MAX: u64 = 400;
+/// Envelopes share a frame up to this many bytes of entries and chunks. A peer can use nothing of a frame until all has
+/// arrived.
+const FRAME_PAYLOAD_BYTES_MAX: usize = 256 << 10;
 
 /// The link to one peer: its address, and the current connection, if there is one.
 struct Link {
@@ -41,11 +46,16 @@ enum LinkState {
     Connecting {
         latest_batch: Vec<Envelope>,
     },
-    Open(Outbox<FromDialler>),
+    Open(OpenLink),
     /// Pausing before the next attempt to dial.
     BackingOff,
     /// Not connected. The actor dials when it has the next envelope to send.
     Idle,
+}
+
+struct OpenLink {
+    outbox: Outbox<FromDialler>,
+    repeats: Repeats,
 }
 
 /// The actor that owns the connections to other peers.
@@ -119,12 +129,11 @@ impl RaftTransport {
         match result {
             Ok((outbox, inbox)) => {
                 link.backoff = Backoff::default();
-                let previous = std::mem::replace(&mut link.state, LinkState::Open(outbox));
-                if let (LinkState::Connecting { latest_batch }, LinkState::Open(outbox)) =
-                    (previous, &link.state)
-                {
-                    transmit(peer, outbox, latest_batch);
+                let mut open = OpenLink::new(outbox);
+                if let LinkState::Connecting { latest_batch } = &mut link.state {
+                    open.transmit(peer, std::mem::take(latest_batch));
                 }
+                link.state = LinkState::Open(open);
                 ctx.spawn(
                     wait_for_disconnect(inbox, peer, link_id, ctx.address()).into_actor(self),
                 );
@@ -167,8 +176,9 @@ impl RaftTransport {
     fn send_notices(&mut self) {
         self.is_notice_timer_set = false;
         for (peer, notice) in self.notices.take() {
-            if let Some(LinkState::Open(outbox)) = self.links.get(&peer).map(|link| &link.state) {
-                transmit(peer, outbox, vec![notice]);
+            let state = self.links.get_mut(&peer).map(|link| &mut link.state);
+            if let Some(LinkState::Open(open)) = state {
+                open.transmit(peer, vec![notice]);
             }
         }
     }
@@ -207,7 +217,7 @@ impl RaftTransport {
             Err(error) => return tracing::warn!(%peer, %error, "a member's contact cannot be read"),
         };
         match &mut link.state {
-            LinkState::Open(outbox) => transmit(peer, outbox, envelopes),
+            LinkState::Open(open) => open.transmit(peer, envelopes),
             LinkState::Connecting { latest_batch } => *latest_batch = envelopes,
             LinkState::BackingOff => {}
             LinkState::Idle => {
@@ -266,21 +276,46 @@ impl Handler<SendEnvelopes> for RaftTransport {
     }
 }
 
-/// Sends envelopes in one frame, or in separate frames if they do not fit into one. Without this splitting, an
-/// oversized batch would be dropped at every retry.
-fn transmit(peer: PeerId, outbox: &Outbox<FromDialler>, envelopes: Vec<Envelope>) {
-    let frame = FromDialler::Raft(envelopes);
-    match (outbox.send(&frame), frame) {
-        (Err(SendError::TooLarge { .. }), FromDialler::Raft(envelopes)) if envelopes.len() > 1 => {
-            for envelope in envelopes {
-                transmit(peer, outbox, vec![envelope]);
+impl OpenLink {
+    fn new(outbox: Outbox<FromDialler>) -> Self {
+        Self {
+            outbox,
+            repeats: Repeats::default(),
+        }
+    }
+
+    /// Sends what is not on its way already.
+    fn transmit(&mut self, peer: PeerId, mut envelopes: Vec<Envelope>) {
+        let backlog_age = self.outbox.backlog_age();
+        envelopes.retain_mut(|envelope| self.repeats.admit(envelope, backlog_age));
+        while !envelopes.is_empty() {
+            let mut bytes = 0;
+            let fitting = envelopes.iter().take_while(|envelope| {
+                bytes += payload_bytes(envelope);
+                bytes <= FRAME_PAYLOAD_BYTES_MAX
+            });
+            let count = fitting.count().max(1);
+            let rest = envelopes.split_off(count);
+            let frame = FromDialler::Raft(std::mem::replace(&mut envelopes, rest));
+            // A full or closed buffer may drop envelopes, because Raft resends them.
+            if let Err(error @ SendError::TooLarge { .. }) = self.outbox.send(&frame) {
+                tracing::error!(%peer, %error, "an entry is too large to be replicated");
             }
         }
-        (Err(error @ SendError::TooLarge { .. }), _) => {
-            tracing::error!(%peer, %error, "an entry is too large to be replicated");
+    }
+}
+
+fn payload_bytes(envelope: &Envelope) -> usize {
+    match &envelope.message {
+        RaftMessage::Chunk(chunk) => chunk.data.len(),
+        RaftMessage::Append { entries, .. } => {
+            let sizes = entries.iter().map(|entry| match &entry.payload {
+                Payload::Command(bytes) => bytes.len(),
+                Payload::Empty | Payload::Configuration(_) => 0,
+            });
+            sizes.sum()
         }
-        // The envelopes were sent, or the buffer is full or closed. Dropping envelopes is safe, because Raft resends them.
-        _ => {}
+        _ => 0,
     }
 }
 
@@ -332,7 +367,7 @@ mod tests {
     use kagero_env::testing::network::TestNet;
     use kagero_protocol::dial::receive_hello;
     use kagero_protocol::testing::contact;
-    use kagero_raft::{ClusterId, Entry, Message, Payload};
+    use kagero_raft::{ClusterId, Entry, Message};
 
     use super::*;
 
@@ -371,7 +406,8 @@ mod tests {
         let (stream, _) = listener.accept().await.unwrap();
         let (_receiver_outbox, mut inbox) = frames::open::<FromListener, FromDialler>(stream);
         let sent = [envelope(LARGE_BYTES), envelope(LARGE_BYTES), envelope(1)];
-        transmit(PeerId(2), &outbox, sent.to_vec());
+        let mut link = OpenLink::new(outbox);
+        link.transmit(PeerId(2), sent.to_vec());
         let mut received = Vec::new();
         while received.len() < sent.len() {
             match inbox.next().await {

@@ -1,6 +1,6 @@
 //! Decides how urgently a change of the state must reach the disk.
 
-use kagero_cluster::disk_link::is_bookkeeping;
+use kagero_cluster::disk_link::{has_derived_status, is_bookkeeping};
 use kagero_store::{Event, Record, View};
 use serde_json::Value;
 
@@ -9,7 +9,7 @@ const VOLUMES: &str = "persistentvolumes/";
 /// How soon a write is needed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
-    /// Nothing has changed, apart from status and bookkeeping.
+    /// Nothing has changed, apart from derived status and bookkeeping.
     #[default]
     None,
     /// With the next periodic write.
@@ -29,7 +29,7 @@ pub(super) async fn urgency(mut known: Urgency, earlier: &View, view: &View) -> 
             _ => Urgency::Later,
         };
         if at_most > known {
-            if !is_same_but_for_status(earlier.get(key), record) {
+            if !is_same_but_for_status(key, earlier.get(key), record) {
                 known = at_most;
             }
             // All pods' status may have changed.
@@ -42,10 +42,15 @@ pub(super) async fn urgency(mut known: Urgency, earlier: &View, view: &View) -> 
 /// Whether a change must reach the disk at all.
 pub(super) fn counts(change: &Event) -> bool {
     !is_bookkeeping(&change.key)
-        && !is_same_but_for_status(change.previous.as_ref(), change.current.as_ref())
+        && !is_same_but_for_status(
+            &change.key,
+            change.previous.as_ref(),
+            change.current.as_ref(),
+        )
 }
 
-fn is_same_but_for_status(earlier: Option<&Record>, current: Option<&Record>) -> bool {
+/// Whether two versions of an object differ at most in a status that the cluster can work out again.
+fn is_same_but_for_status(key: &str, earlier: Option<&Record>, current: Option<&Record>) -> bool {
     let without_status = |record: Option<&Record>| {
         let mut object: Value = serde_json::from_slice(&record?.value).ok()?;
         object.as_object_mut()?.remove("status");
@@ -54,5 +59,6 @@ fn is_same_but_for_status(earlier: Option<&Record>, current: Option<&Record>) ->
         metadata.remove("resourceVersion");
         Some(object)
     };
-    without_status(earlier).is_some_and(|earlier| Some(earlier) == without_status(current))
+    has_derived_status(key)
+        && without_status(earlier).is_some_and(|earlier| Some(earlier) == without_status(current))
 }

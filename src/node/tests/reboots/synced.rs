@@ -73,6 +73,84 @@ async fn three_voters_wait_for_no_disk_until_they_become_fewer() {
 }
 
 #[actix::test]
+async fn two_living_voters_of_three_sync_until_the_third_is_back() {
+    let mut machines = cluster(3).await;
+    for (round, is_leader_lost) in [("a", false), ("b", true)] {
+        let mut order = [1, 2, 3];
+        order.sort_by_key(|number| (*number == machines.leader()) != is_leader_lost);
+        let (lost, living) = order.split_at(1);
+        machines.cut_power(lost).await;
+        for disk in living {
+            let name = format!("{round}{disk}");
+            assert!(machines.waits_for(&[*disk], machines.write(&name)).await);
+        }
+        assert!(!machines.waits_for(living, machines.lock(round)).await);
+        machines.boot(lost).await;
+        machines.await_ready().await;
+        assert!(!machines.waits_for(&order, machines.write(round)).await);
+    }
+}
+
+#[actix::test]
+async fn a_voters_death_syncs_the_earlier_changes_on_both_other_disks() {
+    let mut machines = cluster(3).await;
+    sleep(Duration::from_secs(5)).await;
+    machines.write("early").await;
+    let leader = machines.leader();
+    let followers: Vec<u16> = (1..=3).filter(|number| *number != leader).collect();
+    machines.cut_power(&followers[..1]).await;
+    sleep(Duration::from_secs(3)).await;
+    machines.cut_power(&[1, 2, 3]).await;
+    machines.boot(&followers).await;
+    assert!(machines.has("early").await);
+}
+
+#[actix::test]
+async fn a_dead_voter_makes_nothing_wait_if_writes_are_never_synced() {
+    let machines = Machines {
+        sync_writes: SyncChoice::Never,
+        ..Machines::default()
+    };
+    let mut machines = machines.cluster(3).await;
+    machines.cut_power(&[3]).await;
+    assert!(!machines.waits_for(&[1, 2], machines.write("a")).await);
+}
+
+#[actix::test]
+async fn the_status_of_a_custom_resource_is_a_change_and_that_of_a_built_in_kind_is_none() {
+    let mut machines = cluster(1).await;
+    let client = machines.client();
+    let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    let definition = json!({"metadata": {"name": "pairs.example.com"}, "spec": {
+        "group": "example.com", "scope": "Cluster", "names": {"kind": "Pair", "plural": "pairs"},
+        "versions": [{"name": "v1", "served": true, "storage": true,
+            "subresources": {"status": {}}, "schema": {"openAPIV3Schema": schema}}],
+    }});
+    let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    client.post(definitions, &definition).await.unwrap();
+    let pair = json!({"apiVersion": "example.com/v1", "kind": "Pair", "metadata": {"name": "db"}});
+    retry_until_ok("a pair", || {
+        client.post("/apis/example.com/v1/pairs", &pair)
+    })
+    .await;
+    let status = json!({"status": {"conditions": [{"type": "Elected", "status": "True"}]}});
+    let set_status = async |path: &str| {
+        client.patch(path, Patch::Merge, &status).await.unwrap();
+    };
+    let (built_in, custom) = (
+        "/api/v1/namespaces/default/status",
+        "/apis/example.com/v1/pairs/db/status",
+    );
+    assert!(!machines.waits_for(&[1], set_status(built_in)).await);
+    assert!(machines.waits_for(&[1], set_status(custom)).await);
+    machines.cut_power(&[1]).await;
+    machines.boot(&[1]).await;
+    let client = machines.client();
+    let pair = retry_until_ok("the pair", || client.get(custom)).await;
+    assert_eq!(pair["status"], status["status"]);
+}
+
+#[actix::test]
 async fn three_voters_on_one_power_strip_lose_nothing() {
     let sync_writes = SyncChoice::Always;
     let mut machines = Machines {

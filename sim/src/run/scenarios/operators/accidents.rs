@@ -9,12 +9,13 @@ use tokio::time::sleep;
 use super::actions::{FAULT_TOLERANT_SIZE, announce};
 use super::losses::SYNCED_KEPT;
 use super::{Operator, wait_for};
-use crate::checkers::stops::PowerCut;
+use crate::checkers::stops::{DEATH_KNOWN_AFTER, PowerCut};
 use crate::run::scenarios::steps::{leader, nodes_in_role};
 use crate::world::DriverAction;
 use crate::world::machine::Stop;
 
 pub(super) const CHANGE_INTERRUPTED: &str = "stops: power cut in a change of the voters";
+pub(super) const TWO_LIVING_SYNCED: &str = "stops: a change of two living voters met a power cut";
 pub(super) const WRITE_DID_NOT_WAIT: &str = "disk: a change did not wait for a stall";
 pub(super) const WRITE_WAITED: &str = "disk: a change waited for a stall";
 
@@ -149,6 +150,32 @@ impl Operator {
             return self.fail_one_of_two(self.choose(&machines)).await;
         }
         self.cut_all_power(&machines).await;
+        Ok(())
+    }
+
+    /// One of three machines is off, and keeps its vote. The other two acknowledge a change, and lose their power.
+    pub(super) async fn fail_one_then_all(
+        &mut self,
+        name: &str,
+        machines: &[String],
+    ) -> Result<(), String> {
+        self.wait_for_voters().await?;
+        if self.one_in(3) {
+            self.shut_down(name).await?;
+        } else {
+            self.cut_power(name).await;
+        }
+        self.wait_for_leader().await?;
+        sleep(DEATH_KNOWN_AFTER).await;
+        self.world.sleep_random(0..=10_000).await;
+        let revision = self.write_change().await;
+        let mut living = machines.to_vec();
+        living.retain(|other| other != name);
+        self.power_cut = Some(PowerCut::new(self.world.elapsed()));
+        self.inject(DriverAction::LoseMachine, &living).await;
+        let is_synced = revision.is_some_and(|revision| self.world.stops().is_synced(revision));
+        self.world.count(TWO_LIVING_SYNCED, u64::from(is_synced));
+        self.switch_on_later(machines).await;
         Ok(())
     }
 

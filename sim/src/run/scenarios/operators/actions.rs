@@ -35,6 +35,7 @@ pub(super) enum Action {
     KillProcesses,
     OneOfTwoFails,
     ThreeBecomeTwo,
+    OneFailsThenAll,
     CutWhileVotesMove,
     StallDisks,
     FillDisk,
@@ -59,6 +60,7 @@ impl Action {
                 | Self::Evict
                 | Self::Destroy
                 | Self::ThreeBecomeTwo
+                | Self::OneFailsThenAll
                 | Self::Shrink
         )
     }
@@ -89,6 +91,12 @@ impl Operator {
             (Action::KillProcesses, "kill processes", 5, true),
             (Action::OneOfTwoFails, "one of two fails", 6, size == 2),
             (Action::ThreeBecomeTwo, "three become two", 4, size == 3),
+            (
+                Action::OneFailsThenAll,
+                "one of three fails, then all",
+                5,
+                size == 3,
+            ),
             (
                 Action::CutWhileVotesMove,
                 "power cut while votes move",
@@ -190,6 +198,7 @@ impl Operator {
             Action::KillProcesses => self.kill_processes(&name, &machines).await?,
             Action::OneOfTwoFails => self.fail_one_of_two(name).await?,
             Action::ThreeBecomeTwo => self.become_two(&name).await?,
+            Action::OneFailsThenAll => self.fail_one_then_all(&name, &machines).await?,
             Action::CutWhileVotesMove => self.cut_power_while_votes_move(&machines).await?,
             Action::StallDisks => self.stall_disks(&machines).await?,
             Action::FillDisk => self.fill_disk(&name, &machines).await?,

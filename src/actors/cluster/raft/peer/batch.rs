@@ -35,6 +35,7 @@ pub(super) struct Proposals {
 impl RaftPeer {
     /// Passes the waiting inputs and then `input` to the core, and handles the core's output.
     pub(super) fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
+        self.note_contact(&input);
         self.move_proposals_to_inputs();
         self.inputs.push(input);
         self.step_inputs(ctx);
@@ -42,6 +43,7 @@ impl RaftPeer {
 
     /// Queues `input` for the next [`Flush`].
     pub(super) fn step_soon(&mut self, input: Input, ctx: &mut Context<Self>) {
+        self.note_contact(&input);
         self.move_proposals_to_inputs();
         self.flush_soon(ctx);
         self.inputs.push(input);
@@ -92,7 +94,7 @@ impl RaftPeer {
             keeping.prepare(member);
         }
         let mut combined = Ready::default();
-        for input in inputs {
+        for input in self.vouch(now).into_iter().chain(inputs) {
             let Some(member) = &mut self.member else {
                 return;
             };

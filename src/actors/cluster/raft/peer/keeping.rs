@@ -13,8 +13,8 @@ use kagero_env::state_files::JournalFolder;
 use kagero_raft::{ClusterId, Entry, Envelope, Index, Input, Message as RaftMessage, Ready, Term};
 
 use super::super::member::Member;
-use super::RaftPeer;
 use super::state_copy::StateCopy;
+use super::{RaftPeer, dead_voters};
 use crate::disk_link::{DiskLink, SyncWrites, VotingNodes};
 use crate::journal::writer::Journal;
 
@@ -67,6 +67,7 @@ pub struct Receipt {
     cluster: ClusterId,
     last: (Index, Term),
     voters: VotingNodes,
+    is_synced: bool,
 }
 
 /// What a peer knows about one epoch's log.
@@ -79,6 +80,8 @@ struct Word {
     voters: VotingNodes,
     /// Those on the disk, and the log's last term when they were written.
     recorded: (VotingNodes, Term),
+    /// Whether the disk may say that all changes are synced. Until it says otherwise, they must be.
+    is_synced: bool,
     /// The newest acknowledgement that could not be given in full.
     held: Option<Envelope>,
 }
@@ -138,11 +141,18 @@ pub(super) struct Keeping {
 }
 
 impl Keeping {
+    pub(super) fn setting(&self) -> Option<SyncWrites> {
+        self.options.sync_writes
+    }
+
     /// No commit waits for a standby. It syncs all the same, since its disk may be the only other one.
     fn is_synced(&self, member: &Member) -> bool {
-        let (configuration, setting) = (&member.configuration, self.options.sync_writes);
+        let configuration = &member.configuration;
         configuration.is_member(member.raft.id())
-            && setting.is_some_and(|setting| setting.applies(configuration))
+            && self.setting().is_some_and(|setting| {
+                let dead = dead_voters::listed(&member.store.view());
+                dead_voters::is_synced(setting, configuration, &dead)
+            })
     }
 
     /// This node's name, if its disk should take each change and has no room for that.
@@ -205,10 +215,16 @@ impl Keeping {
         let must_record = self.options.sync_writes.is_some()
             && member.configuration.is_voter(member.raft.id())
             && self.word.has_new_voters(member);
-        if !must_record && !self.is_synced(member) {
+        let is_synced = self.is_synced(member);
+        // The disk learns of both turns at once. At the first, it takes all earlier changes.
+        let has_turned = is_synced != self.word.is_synced;
+        // The disk of a removed member is not written.
+        self.word.is_synced &= member.configuration.is_member(member.raft.id());
+        self.word.is_synced |= is_synced;
+        if !must_record && !self.word.is_synced {
             self.word.kept = (log.last(), log.last_term());
         }
-        if self.word.is_waiting(member) {
+        if has_turned || self.word.is_waiting(member) {
             self.options.link.awaited.notify_one();
         }
         let has_receipt = std::mem::take(&mut self.has_receipt);
@@ -290,17 +306,20 @@ impl Handler<GetWholeLog> for RaftPeer {
         let keeping = self.keeping.as_ref();
         MessageResult(member.map(|member| {
             let word = keeping.map(|keeping| &keeping.word);
-            let waiting = word.filter(|word| word.is_waiting(member));
+            let is_synced = keeping.is_some_and(|keeping| keeping.is_synced(member));
+            let waiting =
+                word.filter(|word| word.is_waiting(member) || word.is_synced != is_synced);
             let (term, index) = member.raft.log_end();
             WholeLog {
                 committed: StateCopy::of(member),
                 uncommitted: member.raft.uncommitted(),
-                is_synced: keeping.is_some_and(|keeping| keeping.is_synced(member)),
+                is_synced,
                 has_new_voters: waiting.is_some_and(|word| word.has_new_voters(member)),
                 receipt: waiting.map(|word| Receipt {
                     cluster: member.cluster,
                     last: (index, term),
                     voters: word.voters.clone(),
+                    is_synced,
                 }),
             }
         }))
@@ -325,6 +344,7 @@ impl Handler<Receipt> for RaftPeer {
         };
         keeping.has_receipt = true;
         keeping.word.kept = receipt.last;
+        keeping.word.is_synced = receipt.is_synced;
         keeping.word.recorded = (receipt.voters, receipt.last.1);
         self.keep_and_handle(Ready::default(), false, ctx);
     }

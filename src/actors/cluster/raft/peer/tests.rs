@@ -1,5 +1,5 @@
 //! Tests of a leader with one other member: when it becomes idle (sends fewer heartbeats), and when it refuses large
-//! writes.
+//! writes, and how it judges a member that receives slowly.
 
 use std::time::Duration;
 
@@ -113,5 +113,32 @@ async fn large_writes_wait_for_a_slow_member_but_not_for_a_silent_one() {
         assert_eq!(count_accepted_writes(&peer, 1 << 10).await, 20);
     }
     sleep(Duration::from_secs(1)).await;
+    assert_eq!(count_accepted_writes(&peer, 1 << 20).await, 20);
+}
+
+#[actix::test]
+async fn the_log_is_kept_for_a_receiving_member_whose_silence_is_still_measured() {
+    tokio::time::pause();
+    let (peer, _) = recorded_peer();
+    start_cluster(&peer, contact(2)).await;
+    acknowledge_log(&peer, 1).await;
+    let status = async || peer.send(GetStatus).await.unwrap().unwrap().1;
+    let receiving = Envelope {
+        cluster: CLUSTER,
+        from: MEMBER,
+        to: LEADER,
+        term: status().await.term,
+        message: Message::ChunkReceived {
+            index: 0,
+            offset: 0,
+        },
+    };
+    peer.send(EnvelopesReceived(vec![receiving])).await.unwrap();
+    sleep(Duration::from_secs(3)).await;
+    // Only a log that has kept these for the member makes the next write wait.
+    assert_eq!(count_accepted_writes(&peer, 1 << 20).await, 12);
+    assert_eq!(status().await.progress[&MEMBER].silent.as_secs(), 3);
+    sleep(Duration::from_secs(8)).await;
+    assert_eq!(status().await.progress[&MEMBER].silent.as_secs(), 11);
     assert_eq!(count_accepted_writes(&peer, 1 << 20).await, 20);
 }

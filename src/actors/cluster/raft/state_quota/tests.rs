@@ -359,7 +359,22 @@ fn only_harmless_updates_and_the_counters_of_a_deletion_cannot_fill_memory() {
         (vec![put(quota_key, other.clone())], false),
         (vec![put(quota_key, other), delete()], true),
     ] {
-        let is_accepted = only_tidies(&cluster.store.view(), operations.iter(), &[]);
+        let is_accepted = only_tidies(&cluster.store.view(), operations.iter(), |_| false);
         assert_eq!(is_accepted, expected, "{operations:?}");
+    }
+}
+
+#[test]
+fn a_full_disk_takes_the_status_of_a_built_in_kind_but_not_of_a_custom_resource() {
+    let mut cluster = cluster();
+    let with_status = |status| json!({"metadata": {}, "status": {"primary": status}}).to_string();
+    for (key, expected) in [("pods/a/db", true), ("pairs.example.com/a/db", false)] {
+        cluster.write(put(key, with_status("old"))).unwrap();
+        let transaction = Transaction {
+            operations: vec![put(key, with_status("new"))],
+            ..Transaction::default()
+        };
+        let verdict = admit_to_full_disk(&cluster.store.view(), &transaction, "n1");
+        assert_eq!(verdict.is_ok(), expected, "{key}");
     }
 }
