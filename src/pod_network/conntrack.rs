@@ -60,11 +60,15 @@ pub struct Conntrack {
 /// A tracked flow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flow {
+    /// The address and port of the client.
+    pub source: (IpAddr, u16),
     /// The destination address and port of the first packet, before translation.
     pub original_destination: (IpAddr, u16),
     /// The destination after translation.
     pub translated_destination: (IpAddr, u16),
-    /// The attributes that identify the flow to the kernel.
+    /// The addresses and ports of the first packet, by which the kernel finds the flow.
+    tuple: Attributes,
+    /// The same with the flow's id, so that a new flow between the same endpoints is not deleted by mistake.
     key: Attributes,
 }
 
@@ -125,7 +129,7 @@ impl Conntrack {
         is_silent: impl Fn(IpAddr) -> bool,
     ) -> Result<(), NetlinkError> {
         let mask = DESTINATION_TRANSLATED | SEEN_REPLY;
-        let flows = self.flows(family, TCP, Some((DESTINATION_TRANSLATED, mask)))?;
+        let flows = self.flows(family, TCP, None, Some((DESTINATION_TRANSLATED, mask)))?;
         self.delete(
             flows
                 .iter()
@@ -133,29 +137,51 @@ impl Conntrack {
         )
     }
 
-    /// All UDP flows of a family.
-    fn udp_flows(&mut self, family: IpFamily) -> Result<Vec<Flow>, Errno> {
-        self.flows(family, UDP, None)
+    /// The TCP flows to an address and port of a Service that an endpoint has answered.
+    pub(crate) fn answered_tcp_flows(&mut self, to: (IpAddr, u16)) -> Result<Vec<Flow>, Errno> {
+        let status = DESTINATION_TRANSLATED | SEEN_REPLY;
+        let mut flows = self.flows(IpFamily::of(to.0), TCP, Some(to.1), Some((status, status)))?;
+        flows.retain(|flow| flow.original_destination == to);
+        Ok(flows)
     }
 
-    /// The flows of a protocol. `status` is the value that their status must have under a mask, and that mask.
+    /// Deletes whichever flow now has the addresses and ports of `flow`, in either direction.
+    pub(crate) fn delete_tuple(&mut self, flow: &Flow) -> Result<(), NetlinkError> {
+        self.delete_by(IpFamily::of(flow.source.0), &flow.tuple)
+    }
+
+    /// All UDP flows of a family.
+    fn udp_flows(&mut self, family: IpFamily) -> Result<Vec<Flow>, Errno> {
+        self.flows(family, UDP, None, None)
+    }
+
+    /// The flows of a protocol. `port` is their destination port before translation. `status` is the value that their
+    /// status must have under a mask, and that mask.
     fn flows(
         &mut self,
         family: IpFamily,
         protocol: u8,
+        port: Option<u16>,
         status: Option<(u32, u32)>,
     ) -> Result<Vec<Flow>, Errno> {
         const PROTOCOL_NUMBER: u16 = 1;
         const ORIGINAL_FLAGS: u16 = 1;
         const REPLY_FLAGS: u16 = 2;
         const FILTER_BY_PROTOCOL: u32 = 1 << 3;
-        let protocol = Attributes::new().bytes(PROTOCOL_NUMBER, &[protocol]);
+        const DESTINATION_PORT: u16 = 3;
+        const FILTER_BY_DESTINATION_PORT: u32 = 1 << 5;
+        let mut protocol = Attributes::new().bytes(PROTOCOL_NUMBER, &[protocol]);
+        let mut flags = FILTER_BY_PROTOCOL;
+        if let Some(port) = port {
+            protocol = protocol.bytes(DESTINATION_PORT, &port.to_be_bytes());
+            flags |= FILTER_BY_DESTINATION_PORT;
+        }
         let tuple = Attributes::new().nested(TUPLE_PROTOCOL, &protocol);
         let filter = Attributes::new()
-            .number(ORIGINAL_FLAGS, 0)
-            .number(REPLY_FLAGS, FILTER_BY_PROTOCOL);
+            .number(ORIGINAL_FLAGS, flags)
+            .number(REPLY_FLAGS, 0);
         let mut attributes = Attributes::new()
-            .nested(REPLY, &tuple)
+            .nested(ORIGINAL, &tuple)
             .nested(FILTER, &filter);
         if let Some((value, mask)) = status {
             attributes = attributes
@@ -185,17 +211,18 @@ impl Conntrack {
         &mut self,
         flows: impl IntoIterator<Item = &'a Flow>,
     ) -> Result<(), NetlinkError> {
-        for flow in flows {
-            let family = IpFamily::of(flow.original_destination.0);
-            match self
-                .socket
-                .perform(&[message(family, DELETE, flags::ACK, &flow.key)])
-            {
-                Err(error) if error.errno != Errno::NOENT => return Err(error),
-                _ => {}
-            }
+        let mut flows = flows.into_iter();
+        flows.try_for_each(|flow| self.delete_by(IpFamily::of(flow.source.0), &flow.key))
+    }
+
+    fn delete_by(&mut self, family: IpFamily, key: &Attributes) -> Result<(), NetlinkError> {
+        match self
+            .socket
+            .perform(&[message(family, DELETE, flags::ACK, key)])
+        {
+            Err(error) if error.errno != Errno::NOENT => Err(error),
+            _ => Ok(()),
         }
-        Ok(())
     }
 }
 
@@ -220,11 +247,11 @@ fn read_flow(family: IpFamily, attributes: ReceivedAttributes) -> Option<Flow> {
         let port = <[u8; 2]>::try_from(tuple.inner(TUPLE_PROTOCOL).get(side + 1)?).ok()?;
         Some((address, u16::from_be_bytes(port)))
     };
-    // Include the id, so that a new flow between the same endpoints is not deleted by mistake.
-    let key = Attributes::new()
-        .nested_bytes(ORIGINAL, attributes.get(ORIGINAL)?)
-        .bytes(ID, attributes.get(ID)?);
+    let tuple = Attributes::new().nested_bytes(ORIGINAL, attributes.get(ORIGINAL)?);
+    let key = tuple.clone().bytes(ID, attributes.get(ID)?);
     Some(Flow {
+        source: endpoint(ORIGINAL, SOURCE)?,
+        tuple,
         original_destination: endpoint(ORIGINAL, DESTINATION)?,
         translated_destination: endpoint(REPLY, SOURCE)?,
         key,

@@ -81,6 +81,7 @@ pub use network::PodNetwork;
 pub use node_routes::{NodeRoutes, PeerRanges, RouteOptions, Transport};
 pub use overlay::Overlay;
 pub use policies::{AllowRule, Peers, PodPolicy, Policies, PortRange};
+pub use services::api_connections::ApiMembers;
 pub use services::sources::{Restrictions, Sources};
 pub use services::{Backends, Services};
 pub use slots::Endpoint;

@@ -21,14 +21,17 @@
 //!
 //! IPv6 has the same table in the family `ip6`.
 
+pub mod api_connections;
 pub mod chains;
 pub mod sources;
+mod tickle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::os::fd::AsFd;
 
+use self::api_connections::ApiConnections;
 use self::chains::{AddressKind, LAST_CHAIN, base_table, chain_name};
 use self::sources::{Restrictions, Sources};
 use crate::address::{IpFamily, Range, read_address};
@@ -111,6 +114,7 @@ pub struct Services {
     range: Range,
     port_states: BTreeMap<Binding, PortState>,
     avoided: Vec<RangeInclusive<IpAddr>>,
+    api_connections: ApiConnections,
     /// The nftables generation (the kernel's counter of rule changes) when the table was last checked. `None` until the
     /// first [`replace`](Self::replace).
     generation: Option<u32>,
@@ -145,6 +149,7 @@ impl Services {
             range,
             port_states: BTreeMap::new(),
             avoided: Vec::new(),
+            api_connections: ApiConnections::default(),
             generation: None,
             is_incomplete: false,
         })

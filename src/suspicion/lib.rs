@@ -39,7 +39,7 @@ pub struct Suspects(Arc<Shared>);
 struct Shared {
     /// By the first of some addresses: the last of them, and their machine.
     by_address: RwLock<BTreeMap<IpAddr, (IpAddr, Arc<State>)>>,
-    /// Notified when a machine gets `is_used`.
+    /// Notified when a machine gets `is_used` or `is_connected`.
     used: Notify,
     /// Changes with each `is_suspect`.
     changes: watch::Sender<()>,
@@ -50,6 +50,8 @@ struct State {
     machine: Machine,
     /// Set by each use, and cleared by the task that probes.
     is_used: AtomicBool,
+    /// The same for connections that are only kept open.
+    is_connected: AtomicBool,
     has_answered: AtomicBool,
     is_suspect: AtomicBool,
 }
@@ -68,6 +70,7 @@ impl Suspects {
                 Arc::new(State {
                     machine,
                     is_used: AtomicBool::new(false),
+                    is_connected: AtomicBool::new(false),
                     has_answered: AtomicBool::new(false),
                     is_suspect: AtomicBool::new(false),
                 })
@@ -80,13 +83,35 @@ impl Suspects {
 
     /// Whether the machine with this address is silent. Asking counts as a use, so the machine is probed from now on.
     pub fn is_suspect(&self, address: IpAddr) -> bool {
+        self.mark(address, |state| Some(&state.is_used))
+    }
+
+    /// Has the machine with this address probed, though less often than one in use.
+    /// Repeat it every 2 s while a connection to it is open.
+    pub fn note_connection(&self, address: IpAddr) {
+        self.mark(address, |state| Some(&state.is_connected));
+    }
+
+    /// Has the machine with this address probed unless it has answered before. It can then be suspected even if it dies
+    /// right after its first use.
+    pub fn greet(&self, address: IpAddr) {
+        self.mark(address, |state| {
+            (!state.has_answered.load(Ordering::Relaxed)).then_some(&state.is_connected)
+        });
+    }
+
+    /// Sets a flag of the machine with this address. Returns whether it is suspect.
+    fn mark(&self, address: IpAddr, flag: impl Fn(&State) -> Option<&AtomicBool>) -> bool {
         let by_address = self.by_address();
         let found = by_address.range(..=address).next_back();
         let Some((_, (_, state))) = found.filter(|(_, (last, _))| address <= *last) else {
             return false;
         };
         // Most calls only read, so that threads do not fight for the cache line.
-        if !state.is_used.load(Ordering::Relaxed) && !state.is_used.swap(true, Ordering::Relaxed) {
+        if let Some(flag) = flag(state)
+            && !flag.load(Ordering::Relaxed)
+            && !flag.swap(true, Ordering::Relaxed)
+        {
             self.0.used.notify_one();
         }
         state.is_suspect.load(Ordering::Relaxed)
@@ -117,7 +142,9 @@ impl Suspects {
         let mut seen = BTreeSet::new();
         let states = by_address.values().map(|(_, state)| state);
         states
-            .filter(|state| state.is_used.load(Ordering::Relaxed))
+            .filter(|state| {
+                state.is_used.load(Ordering::Relaxed) || state.is_connected.load(Ordering::Relaxed)
+            })
             .filter(|it| !watched.contains(&it.machine.probed) && seen.insert(it.machine.probed))
             .take(count)
             .cloned()

@@ -15,6 +15,8 @@ use crate::{State, Suspects};
 
 /// The time between two probes of a machine that answers.
 const INTERVAL: Duration = Duration::from_millis(200);
+/// The same for a machine that only has open connections. All nodes of a cluster may have some to one member.
+const CONNECTED_INTERVAL: Duration = Duration::from_secs(1);
 /// A probe gets three of the last round trips, within these bounds.
 const PATIENCE_MIN: Duration = Duration::from_millis(100);
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
@@ -22,6 +24,8 @@ const PATIENCE_MAX: Duration = Duration::from_secs(1);
 const MISSES_MIN: u32 = 4;
 /// A machine is probed for so long after its last use.
 const USE_MEMORY: Duration = Duration::from_secs(60);
+/// The same after the last note of an open connection.
+const CONNECTION_MEMORY: Duration = Duration::from_secs(5);
 /// So many machines are probed at a time. Among more, a silent one gets few of the requests.
 const WATCHED_MAX: usize = 32;
 /// The port of the service `discard`, where hardly anything listens.
@@ -72,18 +76,29 @@ impl Suspects {
     async fn watch_one(&self, state: Arc<State>, probe: &impl AsyncFn(IpAddr) -> Echo) -> IpAddr {
         let address = state.machine.probed;
         let (mut patience, mut misses) = (PATIENCE_MAX, 0_u32);
-        let mut check_at = Instant::now();
+        let (mut check_at, mut was_used) = (Instant::now(), false);
         // Without another owner, the machine has left the cluster or has changed.
         while Arc::strong_count(&state) > 1 {
             let began = Instant::now();
             if began >= check_at {
-                if !state.is_used.swap(false, Ordering::Relaxed) {
+                was_used = state.is_used.swap(false, Ordering::Relaxed);
+                if !state.is_connected.swap(false, Ordering::Relaxed) && !was_used {
                     break;
                 }
-                check_at = began + USE_MEMORY;
+                check_at = began
+                    + if was_used {
+                        USE_MEMORY
+                    } else {
+                        CONNECTION_MEMORY
+                    };
             }
             let echo = timeout(patience, probe(address)).await;
-            let mut pause = INTERVAL;
+            let is_used = was_used || state.is_used.load(Ordering::Relaxed);
+            let mut pause = if is_used {
+                INTERVAL
+            } else {
+                CONNECTED_INTERVAL
+            };
             match echo.unwrap_or(Echo::Silence) {
                 Echo::Answer => {
                     (patience, misses) =

@@ -115,3 +115,32 @@ async fn the_suspicion_of_a_machine_that_leaves_ends() {
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_machine_with_an_open_connection_is_probed_once_a_second() {
+    Lab::run(async |lab| {
+        for _ in 0..100 {
+            lab.suspects.note_connection(address(1, 7));
+            sleep(Duration::from_secs(2)).await;
+        }
+        assert!((200..=201).contains(&lab.probes.get()));
+        lab.losses.set(u32::MAX);
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(lab.suspects.addresses(), machine(1).addresses);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_greeted_machine_is_probed_briefly_and_is_suspect_if_it_dies_before_its_first_use() {
+    Lab::run(async |lab| {
+        for _ in 0..100 {
+            lab.suspects.greet(address(1, 7));
+            sleep(Duration::from_secs(2)).await;
+        }
+        assert_eq!(lab.probes.get(), 5);
+        lab.losses.set(u32::MAX);
+        assert!(lab.is_suspect_after(5_000).await);
+    })
+    .await;
+}

@@ -588,7 +588,8 @@ impl Writer {
                 if services.repair().map_err(|error| error.to_string())? {
                     warn!("another program removed the rules of Services; they are loaded again");
                 }
-                steer(services, &self.suspects).map_err(|error| error.to_string())?;
+                steer(services, &self.suspects, self.options.services)
+                    .map_err(|error| error.to_string())?;
                 if !freed.is_empty() {
                     services
                         .update_restricted(&freed, &self.restrictions)

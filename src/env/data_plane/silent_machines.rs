@@ -3,10 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use kagero_pod_network::{KernelError, Services, gateway};
+use kagero_pod_network::{KernelError, Ranges, Services, gateway};
 use kagero_suspicion::{Machine, Suspects};
+use tokio::time::Instant;
 
 use super::MachineRoutes;
+
+/// The port of the Service `kubernetes`, which has the first address of the first range.
+const API_PORT: u16 = 443;
 
 /// A probe goes to a machine's address in its pods' range. So it takes the same way as the packets for those pods, and
 /// passes the firewalls that they pass.
@@ -22,11 +26,23 @@ pub fn machines_of(routes: &MachineRoutes) -> Vec<Machine> {
     machines.into_values().collect()
 }
 
-/// Has the machines probed that connections to Services use, and avoids the suspect ones.
-pub(super) fn steer(services: &mut Services, suspects: &Suspects) -> Result<(), KernelError> {
+/// Has the machines probed that connections to Services use, and avoids the suspect ones. `ranges` has the ClusterIPs.
+pub(super) fn steer(
+    services: &mut Services,
+    suspects: &Suspects,
+    ranges: Ranges,
+) -> Result<(), KernelError> {
     services.avoid(suspects.addresses())?;
     for address in services.addresses_in_use()? {
         suspects.is_suspect(address);
+    }
+    let api = (ranges.first().at(1), API_PORT);
+    let members = services.reset_lost_api_connections(api, Instant::now().into_std())?;
+    for address in members.serving {
+        suspects.greet(address);
+    }
+    for address in members.connected {
+        suspects.note_connection(address);
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 //!
 //! The tests need root. They also need the programs `ip`, `nft` and `iptables`, to check the results independently.
 
+mod api_connections;
 mod dns;
 mod figures;
 mod host_firewall;
