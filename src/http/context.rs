@@ -25,6 +25,7 @@ use crate::limits::gate::{Gate, Heavy, Pass, Seat};
 use crate::limits::memory::MemoryBudget;
 use crate::objects::continuation::ViewCache;
 use crate::objects::selectable::SelectableCache;
+use crate::objects::watch::isolation::Isolation;
 use crate::operations::metrics::{Metrics, register_flow_rejections};
 use crate::operations::node_reports::LocalNode;
 use crate::response::failure;
@@ -60,6 +61,8 @@ pub(crate) struct Server {
     pub(crate) tokens: RefCell<TokenCache>,
     /// What the selectors of watches read of the latest changes.
     pub(crate) selectables: SelectableCache,
+    /// Ends the watches while this node has no leader.
+    pub(crate) isolation: Isolation,
     /// The clients that are reading containers' logs.
     pub(crate) log_readers: Connections,
     /// The OpenAPI documents that were requested so far.
@@ -114,6 +117,7 @@ impl Context {
             tokens: RefCell::default(),
             last_binding: RefCell::default(),
             selectables: SelectableCache::default(),
+            isolation: Isolation::default(),
             log_readers: Connections::new(LOG_READERS_MAX, memory.clone()),
             openapi_documents: Documents::default(),
             custom_discovery: CustomDiscoveryCache::default(),

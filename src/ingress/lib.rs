@@ -59,7 +59,7 @@ pub use cors::Cors;
 pub use forward::is_redirect_target;
 #[doc(hidden)]
 pub use http1::comparison::compare_with_hyper;
-pub use http2::MemoryCheck;
+pub use http2::{Http2Body, Http2Responder, Http2Server, MemoryCheck, PREFACE, read_preface};
 pub use kagero_outbound::{
     ClientIdentity, connect_tls_unverified, has_only_host_characters, unverified_tls_config,
 };

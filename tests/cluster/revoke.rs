@@ -1,6 +1,8 @@
 //! Tests which names `kagero revoke` accepts, and that it ends only when the name is refused.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 
 use kagero::env::test_ports::reserve_addresses;
 
@@ -21,7 +23,7 @@ fn a_name_without_a_trace_is_revoked_only_by_force() {
         fs::write(file, machines.kagero(&[&flags, user].concat()).1).unwrap();
     }
     let kubectl = |file: &str, line: &str| {
-        let mut command = std::process::Command::new("kubectl");
+        let mut command = Command::new("kubectl");
         command.env("KUBECONFIG", file).args(line.split(' '));
         let output = command.output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -47,9 +49,21 @@ fn a_name_without_a_trace_is_revoked_only_by_force() {
     assert!(kubectl(&admin, list).unwrap_err().contains("NotFound"));
 
     kubectl(&alice, "get pods").unwrap();
+    // With this variable, Go logs the frames of HTTP/2.
+    let mut watch = Command::new("kubectl")
+        .envs([("KUBECONFIG", &*alice), ("GODEBUG", "http2debug=2")])
+        .args(["get", "--raw", "/api/v1/namespaces/default/pods?watch=1"])
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut log = BufReader::new(watch.stderr.take().unwrap()).lines();
+    let mut logs = |text: &str| log.any(|line| line.unwrap().contains(text));
+    assert!(logs(r#"":status" = "200""#), "kubectl watches by HTTP/2");
     let (code, output, errors) = revoke(&["user/alice"]);
     assert_eq!((code, output.as_str()), (0, "revoked alice\n"), "{errors}");
     kubectl(&alice, "get pods").unwrap_err();
+    assert!(logs("END_STREAM"), "her watch ends");
+    watch.wait().unwrap();
 
     let (code, _, errors) = revoke(&["token/spot", "--force", "--timeout", "1s"]);
     assert_eq!(code, 1, "{errors}");

@@ -5,12 +5,14 @@
 //! its subscription ends, and the client reconnects with the last revision that it saw.
 
 mod by_websocket;
+pub(crate) mod isolation;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::error::ErrorInternalServerError;
+use actix_web::http::header::CONNECTION;
 use actix_web::{HttpResponse, web};
 use bytes::Bytes;
 use futures::{TryStreamExt, future, stream};
@@ -149,8 +151,13 @@ pub(crate) async fn watch(call: Call) -> Result<HttpResponse, Status> {
         let deadline = now + timeout + END_GRACE_PERIOD;
         return Ok(by_websocket::accept(&call, &upgrade, pieces, deadline));
     }
+    let mut response = HttpResponse::Ok();
+    if call.context.isolation.is_isolated() {
+        // The client's next connection may lead to another member.
+        response.insert_header((CONNECTION, "close"));
+    }
     // An error aborts the response. The client then lists the objects again and opens a new watch.
-    Ok(HttpResponse::Ok()
+    Ok(response
         .content_type("application/json")
         .streaming(pieces.map_err(ErrorInternalServerError)))
 }
@@ -362,12 +369,14 @@ impl Watcher {
     /// Waits for a change, the time of the next bookmark, or the end of the watch.
     async fn wait(&mut self, out: &mut Text) -> Result<(), Status> {
         self.backlog_reservation = None;
+        let context = self.context.clone();
         tokio::select! {
             biased;
             () = sleep_until(self.ends_at) => {
                 self.has_ended = true;
                 return self.flush_and_bookmark(out).await;
             }
+            () = context.isolation.ending() => self.end_after_queued_changes(),
             () = &mut self.definition_change => self.end_after_queued_changes(),
             () = sleep_until(self.next_bookmark_at), if self.bookmarks != Bookmarks::Disabled => return self.flush_and_bookmark(out).await,
             batch = self.events.recv() => match batch {

@@ -20,7 +20,7 @@ use actix_web::http::{Method, Uri, Version};
 use actix_web::{HttpMessage, HttpResponse};
 use bytes::Bytes;
 use futures::Stream;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::body::{Body, Frame, SizeHint};
 use hyper::{Request, Response, StatusCode, header};
 use kagero_env::network::Remote;
 use kagero_resource::Status;
@@ -41,15 +41,24 @@ impl<S> Application for S where
 {
 }
 
+/// The body of a request, by either version of HTTP.
+pub(crate) trait RequestBody:
+    Body<Data = Bytes, Error: Error + Send + Sync> + Unpin + 'static
+{
+}
+
+impl<B: Body<Data = Bytes, Error: Error + Send + Sync> + Unpin + 'static> RequestBody for B {}
+
 /// Passes a request to the application. The guard `in_progress` marks the connection as busy. It is dropped once the
 /// whole response has been passed to the connection.
 pub(crate) async fn answer(
     application: &impl Application,
-    request: Request<Incoming>,
+    request: Request<impl RequestBody>,
     peer: &Remote,
     in_progress: InProgress,
 ) -> Response<ResponseBody> {
     let has_unread_body = Rc::new(Cell::new(false));
+    let is_http1 = request.version() < hyper::Version::HTTP_2;
     let answer = match to_actix_request(request, &has_unread_body) {
         Ok(mut request) => {
             request.head_mut().peer_addr = Some(peer.address);
@@ -65,7 +74,7 @@ pub(crate) async fn answer(
         Err(status) => answer::failure(&status),
     };
     let mut response = to_hyper_response(answer, in_progress);
-    if has_unread_body.get() {
+    if is_http1 && has_unread_body.get() {
         // hyper closes the connection if the request was not read to its end. Tell the client, so that it does not send
         // another request on this connection.
         let close = header::HeaderValue::from_static("close");
@@ -76,7 +85,7 @@ pub(crate) async fn answer(
 
 /// Converts a request. The flag `has_unread_body` is set as long as a part of the body has not been read.
 fn to_actix_request(
-    request: Request<Incoming>,
+    request: Request<impl RequestBody>,
     has_unread_body: &Rc<Cell<bool>>,
 ) -> Result<actix_http::Request, Status> {
     let (head, body) = request.into_parts();
@@ -114,9 +123,17 @@ fn to_actix_request(
     (actix_head.uri, actix_head.method) = (uri, method);
     actix_head.version = match head.version {
         hyper::Version::HTTP_10 => Version::HTTP_10,
+        hyper::Version::HTTP_2 => Version::HTTP_2,
         _ => Version::HTTP_11,
     };
     Ok(request)
+}
+
+/// The response to a request that is refused before it is read.
+pub(super) fn empty_response(code: StatusCode, in_progress: InProgress) -> Response<ResponseBody> {
+    let mut response = to_hyper_response(HttpResponse::Ok().finish(), in_progress);
+    *response.status_mut() = code;
+    response
 }
 
 fn to_hyper_response(answer: HttpResponse, in_progress: InProgress) -> Response<ResponseBody> {
@@ -138,12 +155,12 @@ fn to_hyper_response(answer: HttpResponse, in_progress: InProgress) -> Response<
 }
 
 /// A request's body in the form that actix-web reads.
-struct RequestBodyStream {
-    body: Incoming,
+struct RequestBodyStream<B> {
+    body: B,
     has_unread_body: Rc<Cell<bool>>,
 }
 
-impl Stream for RequestBodyStream {
+impl<B: RequestBody> Stream for RequestBodyStream<B> {
     type Item = Result<Bytes, PayloadError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -177,7 +194,7 @@ pub(crate) struct ResponseBody {
 
 impl Body for ResponseBody {
     type Data = Bytes;
-    type Error = Box<dyn Error + Send + Sync>;
+    type Error = io::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
@@ -187,7 +204,9 @@ impl Body for ResponseBody {
             match ready!(Pin::new(&mut self.body).poll_next(cx)) {
                 Some(Ok(chunk)) => self.unsent = chunk,
                 // hyper requires errors that are `Send`. actix-web's errors are not, so only their text is kept.
-                Some(Err(error)) => return Poll::Ready(Some(Err(error.to_string().into()))),
+                Some(Err(error)) => {
+                    return Poll::Ready(Some(Err(io::Error::other(error.to_string()))));
+                }
                 None => return Poll::Ready(None),
             }
         }

@@ -1,4 +1,4 @@
-//! [`Connection`]: a client's connection, with limits on the memory that the client can make a node hold.
+//! [`Connection`]: a client's HTTP/1 connection, with limits on the memory that the client can make a node hold.
 //!
 //! The connection is closed if its client stops reading, because a response stays in memory until it is read. A client
 //! that reads a container's log is an exception, and may pause for hours. The connection is also closed if the client
@@ -35,7 +35,7 @@ const READ_AHEAD_BYTES_MAX: usize = 1 << 10;
 
 /// How long a closing connection still reads and discards the client's data. Closing a socket with unread data resets
 /// the connection, and the client might then not receive the last response.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The write timeout for a client that does not read. Shared by a connection and its handlers.
 #[derive(Clone, Default)]
@@ -84,6 +84,46 @@ impl Drop for WriteTimeoutGuard {
     }
 }
 
+/// Times out a response that waits for its reader: on a connection of HTTP/1, or on a stream of HTTP/2.
+#[derive(Default)]
+pub(super) struct WriteTimer {
+    /// When the pending write times out with [`WriteTimeout::Standard`].
+    standard_deadline: Option<Instant>,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl WriteTimer {
+    /// Called when the client has read something.
+    pub(super) fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Called while a write is pending. Marks the request as stalled, and is ready when its time is up.
+    pub(super) fn poll_stalled(&mut self, activity: &Activity, cx: &mut Context<'_>) -> Poll<()> {
+        // A log stream has no timeout and does not count as stalled, because it keeps no old cluster state in memory.
+        activity.set_stalled(activity.controls.write_timeout.0.get() != WriteTimeout::Unlimited);
+        self.poll_expired(activity, cx)
+    }
+
+    /// Like [`Self::poll_stalled`], for a response that keeps hardly any memory.
+    pub(super) fn poll_expired(&mut self, activity: &Activity, cx: &mut Context<'_>) -> Poll<()> {
+        let default_deadline = || Instant::now() + STALL_TIMEOUT;
+        let until = match activity.controls.write_timeout.0.get() {
+            WriteTimeout::Standard => *self.standard_deadline.get_or_insert_with(default_deadline),
+            WriteTimeout::Until(until) => until,
+            WriteTimeout::Unlimited => {
+                self.clear();
+                return Poll::Pending;
+            }
+        };
+        self.timer.take_if(|timer| timer.deadline() != until);
+        let timer = self
+            .timer
+            .get_or_insert_with(|| Box::pin(sleep_until(until)));
+        timer.as_mut().poll(cx)
+    }
+}
+
 /// A client's connection.
 pub(crate) struct Connection {
     stream: Take<BoxStream>,
@@ -99,10 +139,7 @@ pub(crate) struct Connection {
     has_just_looked: bool,
     /// Fires when `read_ahead` has been full for too long.
     read_ahead_full_timer: Option<Pin<Box<Sleep>>>,
-    /// When the pending write times out with [`WriteTimeout::Standard`].
-    standard_deadline: Option<Instant>,
-    /// Fires when the pending write times out.
-    write_timer: Option<Pin<Box<Sleep>>>,
+    write_timer: WriteTimer,
     /// Fires when a closed connection has been read for long enough.
     linger_timer: Option<Pin<Box<Sleep>>>,
 }
@@ -118,10 +155,14 @@ impl Connection {
             is_hyper_waiting: false,
             has_just_looked: false,
             read_ahead_full_timer: None,
-            standard_deadline: None,
-            write_timer: None,
+            write_timer: WriteTimer::default(),
             linger_timer: None,
         }
+    }
+
+    /// Puts back the first bytes, which were read to tell the version of HTTP.
+    pub(super) fn beginning_with(self, read_ahead: Vec<u8>) -> Self {
+        Self { read_ahead, ..self }
     }
 
     /// Returns the underlying stream, for another protocol. `buffered` holds the bytes that hyper has already read from
@@ -142,26 +183,11 @@ impl Connection {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
         self.finish_head();
-        let write_timeout = self.activity.controls.write_timeout.0.get();
-        if written.is_pending() {
-            // A log stream has no timeout and does not count as stalled, because it keeps no old cluster state in memory.
-            self.activity
-                .set_stalled(write_timeout != WriteTimeout::Unlimited);
-        }
-        if written.is_ready() || write_timeout == WriteTimeout::Unlimited {
-            (self.write_timer, self.standard_deadline) = (None, None);
+        if written.is_ready() {
+            self.write_timer.clear();
             return written;
         }
-        let default_deadline = || Instant::now() + STALL_TIMEOUT;
-        let until = match write_timeout {
-            WriteTimeout::Until(until) => until,
-            _ => *self.standard_deadline.get_or_insert_with(default_deadline),
-        };
-        let write_timer = self.write_timer.take();
-        let write_timer = write_timer.filter(|write_timer| write_timer.deadline() == until);
-        let mut write_timer = write_timer.unwrap_or_else(|| Box::pin(sleep_until(until)));
-        let expired = write_timer.as_mut().poll(cx);
-        self.write_timer = Some(write_timer);
+        let expired = self.write_timer.poll_stalled(&self.activity, cx);
         expired.map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 

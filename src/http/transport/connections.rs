@@ -3,6 +3,8 @@
 //! A client that opens many connections must not shut out others. So a new connection is always accepted; if there are
 //! too many, the least needed one is closed. Its client can connect again, and continue a watch from the last change
 //! that it saw.
+//!
+//! Each stream of an HTTP/2 connection counts as one more connection, so that every rule here holds for both versions.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -70,8 +72,9 @@ pub(crate) struct ConnectionSlot {
 
 /// What a connection is doing.
 pub(crate) struct Activity {
-    has_request_in_progress: Cell<bool>,
-    /// When the request in progress began, or when the last one ended.
+    /// More than one only on an HTTP/2 connection.
+    requests_in_progress: Cell<usize>,
+    /// When a request last began or ended.
     since: Cell<Instant>,
     /// Whether a request has begun since the last call of [`Activity::take_new_request_flag`].
     new_request_flag: Cell<bool>,
@@ -133,7 +136,7 @@ impl Connections {
         table.make_room(1);
         let (abort_handle, registration) = AbortHandle::new_pair();
         let activity = Rc::new(Activity {
-            has_request_in_progress: Cell::new(false),
+            requests_in_progress: Cell::new(0),
             since: Cell::new(Instant::now()),
             new_request_flag: Cell::new(false),
             may_begin_request: Cell::new(true),
@@ -235,14 +238,11 @@ impl ConnectionTable {
     fn close_one(&mut self) {
         let entries = self.entries.iter();
         let victim = entries.min_by_key(|(_, entry)| {
-            let Activity {
-                has_request_in_progress,
-                since,
-                ..
-            } = &*entry.activity;
+            let (activity, since) = (&entry.activity, &entry.activity.since);
             let of_user = Arc::strong_count(&entry.activity.user.borrow());
             let busiest_first = Reverse((of_user, entry.of_address.weak_count()));
-            let is_busy = has_request_in_progress.get() || since.get().elapsed() < IDLE_THRESHOLD;
+            let is_busy =
+                activity.has_request_in_progress() || since.get().elapsed() < IDLE_THRESHOLD;
             let is_read = entry.activity.waits_for_reader.borrow().is_none();
             (busiest_first, is_busy, is_read, since.get())
         });
@@ -295,7 +295,7 @@ impl Activity {
 
     /// Called when a request begins.
     pub(crate) fn begin(self: &Rc<Self>) -> InProgress {
-        self.has_request_in_progress.set(true);
+        self.requests_in_progress.update(|count| count + 1);
         self.new_request_flag.set(true);
         self.since.set(Instant::now());
         InProgress(self.clone())
@@ -303,7 +303,7 @@ impl Activity {
 
     /// Whether a request is in progress.
     pub(crate) fn has_request_in_progress(&self) -> bool {
-        self.has_request_in_progress.get()
+        self.requests_in_progress.get() > 0
     }
 
     /// Returns whether a request has begun since the last call of this method.
@@ -344,7 +344,7 @@ impl Activity {
 
 impl Drop for InProgress {
     fn drop(&mut self) {
-        self.0.has_request_in_progress.set(false);
+        self.0.requests_in_progress.update(|count| count - 1);
         self.0.since.set(Instant::now());
     }
 }

@@ -1,44 +1,36 @@
 //! [`serve`]: accepts connections and passes their requests to the actix-web application.
 //!
-//! hyper handles HTTP/1.1 on the caller's thread. Each connection is a task in its user's flow. Dropping the future of [`serve`]
+//! Each connection, and each stream of HTTP/2, is a task in its user's flow on the caller's thread. Dropping the future of [`serve`]
 //! ends all tasks. A panic ends only the connection in which it happens.
 
-use std::cell::Cell;
-use std::convert::Infallible;
-use std::future::poll_fn;
-use std::pin::pin;
+use std::io;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use actix_service::{ServiceFactory, map_config};
 use actix_web::dev::AppConfig;
 use actix_web::web;
-use futures::future::Abortable;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Response, header};
-use hyper_util::rt::TokioIo;
-use kagero_env::connection_limiter::{ConnectionGuard, ConnectionLimiter};
+use kagero_env::connection_limiter::ConnectionLimiter;
 use kagero_env::fair_tasks::{FairTasks, TaskFlow};
 use kagero_env::memory::{Class, Reservation};
-use kagero_env::network::{BoxStream, Listener, Remote};
+use kagero_env::network::{BoxStream, Listener};
 use kagero_env::timers;
-use kagero_env::worker_threads::catch_panic_async;
+use kagero_ingress::{PREFACE, read_preface};
 use kagero_protocol::messages::Consistency;
-use kagero_resource::limits::HEAD_BYTES_MAX;
 use kagero_resource::request::INTERNAL_USER_PREFIX;
-use tokio::io::AsyncWriteExt;
 
-use super::adapter::{self, Application};
+use super::adapter::Application;
 use super::connection::Connection;
 use super::connections::{ConnectionSlot, Connections};
+use super::session::{Session, run_until_closed};
+use super::{http1, http2};
 use crate::app::app_with_context;
 use crate::context::Context;
 use crate::operations::node_reports::LocalNode;
 use crate::state::State;
 
 /// The maximum number of open connections. [`connections_max`] returns a lower limit if the process may open only a few
-/// files. Each watch needs a connection, and the design allows for 1,000 watches. A connection takes about 20 KB.
+/// files. Each watch needs a connection or a stream, and the design allows for 1,000 watches. A connection takes about 20 KB.
 const CONNECTIONS_MAX: usize = 4_096;
 /// The maximum number of unauthenticated connections. A connection is unauthenticated if its client has shown no
 /// certificate of this cluster and has made no successful request yet. Such a connection can take 120 KB, if the client
@@ -102,6 +94,9 @@ pub async fn serve_with_extras(
     loop {
         timers::sleep(CLEANUP_INTERVAL).await;
         context.selectables.clear();
+        context
+            .isolation
+            .update((context.state.readiness)().is_ok());
         connections.close_idle(KEEP_ALIVE_TIMEOUT);
         if context.policy_cache.has_view()
             || !context.list_views.is_empty()
@@ -127,6 +122,12 @@ async fn accept(
     tasks: Weak<FairTasks>,
 ) {
     let unauthenticated_limiter = ConnectionLimiter::new(UNAUTHENTICATED_MAX);
+    let memory = &context.state.memory_shortage;
+    let streams = Rc::new(http2::Streams::new(
+        connections.clone(),
+        tasks.clone(),
+        memory,
+    ));
     let factory = map_config(app_with_context(context.clone()), |()| AppConfig::default());
     let Ok(application) = factory.new_service(()).await.map(Rc::new) else {
         unreachable!("the application has no part that can fail to start");
@@ -158,108 +159,33 @@ async fn accept(
             .for_flow(user)
             .empty_reservation(Class::Bodies);
         let flow = slot.activity().flow.clone();
-        let serving = Box::pin(serve_requests(
-            application.clone(),
+        let session = Session::new(application.clone(), peer, unauthenticated_slot);
+        let serving = Box::pin(serve_connection(
             stream,
-            peer,
+            session,
             slot,
-            unauthenticated_slot,
             head,
+            streams.clone(),
         ));
-        tasks.spawn(flow, async move {
-            if Abortable::new(serving, registration).await.is_err() {
-                // `connections.rs` has already logged why the connection was aborted.
-                tracing::debug!(%address, "this node closed the connection");
-            }
-        });
+        tasks.spawn(flow, run_until_closed(serving, registration, address));
     }
 }
 
-/// Whether a response proves that the client is authenticated. An unauthenticated client gets either an error or, for a
-/// public path, a response with `Connection: close` (see `access_control.rs`).
-fn proves_authentication<B>(response: &Response<B>) -> bool {
-    let connection = response.headers().get(header::CONNECTION);
-    response.status().as_u16() < 300 && connection.is_none_or(|connection| connection != "close")
-}
-
-/// Answers the requests of one connection, one after the other.
+/// Answers the requests of one connection, in the version of HTTP that its first bytes show.
 ///
-/// `slot` counts the connection as open. `unauthenticated_slot` counts it as unauthenticated until a request succeeds.
-/// `head` counts the memory of a request's head while it arrives.
-async fn serve_requests(
-    application: Rc<impl Application>,
-    stream: BoxStream,
-    peer: Remote,
+/// `slot` counts the connection as open. `head` counts the memory of an HTTP/1 request's head while it arrives.
+async fn serve_connection(
+    mut stream: BoxStream,
+    session: Session<impl Application + 'static>,
     slot: ConnectionSlot,
-    unauthenticated_slot: Option<ConnectionGuard>,
     head: Reservation,
-) {
-    let (activity, address) = (slot.activity(), peer.address);
-    let stream = Connection::new(stream, activity.clone(), head);
-    let unauthenticated_slot = Cell::new(unauthenticated_slot);
-    let service = service_fn(|request| {
-        let in_progress = activity.begin();
-        slot.close_excess_connections();
-        let (application, activity, peer, unauthenticated_slot) =
-            (&application, &activity, &peer, &unauthenticated_slot);
-        async move {
-            activity.yield_between_requests().await;
-            let answer = adapter::answer(&**application, request, peer, in_progress).await;
-            if proves_authentication(&answer) {
-                unauthenticated_slot.set(None);
-            }
-            Ok::<_, Infallible>(answer)
-        }
-    });
-    let connection = http1::Builder::new()
-        .header_read_timeout(None)
-        .max_header_size(HEAD_BYTES_MAX)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .serve_connection(TokioIo::new(stream), service);
-    let mut connection = pin!(async {
-        let parts = connection.without_shutdown().await?;
-        let mut stream = parts.io.into_inner();
-        match activity.upgrade.take() {
-            Some(on_upgrade) => {
-                let _in_progress = activity.begin();
-                on_upgrade(stream.into_inner(parts.read_buf)).await;
-            }
-            // An error means that the client has gone already.
-            None => drop(stream.shutdown().await),
-        }
-        Ok::<_, hyper::Error>(())
-    });
-    let tracked_connection = poll_fn(|cx| activity.poll(|| connection.as_mut().poll(cx)));
-    match catch_panic_async(tracked_connection).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::debug!(%address, %error, "connection ended"),
-        Err(panicked) => tracing::error!(%address, error = %panicked, "connection ended"),
+    streams: Rc<http2::Streams>,
+) -> io::Result<()> {
+    let first_bytes = read_preface(&mut stream).await?;
+    if first_bytes == PREFACE {
+        return Box::pin(streams.serve(stream, session, slot)).await;
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_successful_response_proves_authentication() {
-        let is_proof = |code: u16, connection_header: &str| {
-            let answer = Response::builder().status(code);
-            proves_authentication(
-                &answer
-                    .header(header::CONNECTION, connection_header)
-                    .body(())
-                    .unwrap(),
-            )
-        };
-        assert!(is_proof(200, "keep-alive") && is_proof(101, "Upgrade"));
-        assert!(
-            !is_proof(200, "close"),
-            "a public path such as /healthz proves nothing"
-        );
-        assert!(
-            !is_proof(400, "keep-alive"),
-            "an error response proves nothing"
-        );
-    }
+    let stream = Connection::new(stream, slot.activity(), head).beginning_with(first_bytes);
+    let serving = Box::pin(http1::serve(stream, session, slot));
+    serving.await.map_err(io::Error::other)
 }

@@ -37,6 +37,8 @@ pub(super) struct HeaderTable {
     /// The frames of the current block of headers.
     block: Vec<u8>,
     entry_count: u64,
+    /// Whether the client has set the table's size to 0, so that it keeps nothing.
+    is_off: bool,
     /// Bit `n` tells whether the `n`th newest entry is a pseudo-header.
     pseudo_headers: u128,
     /// The buffers that may be kept: the number of each one's newest entry, and its bytes.
@@ -53,6 +55,7 @@ impl HeaderTable {
             frame: Vec::new(),
             block: Vec::new(),
             entry_count: 0,
+            is_off: false,
             pseudo_headers: 0,
             buffers: VecDeque::new(),
             bytes_since_buffer: NEIGHBOUR_BYTES,
@@ -79,7 +82,7 @@ impl HeaderTable {
             let missing = HEAD_BYTES + kept - self.frame.len();
             if missing > 0 {
                 if bytes.is_empty() {
-                    return true;
+                    return self.count();
                 }
                 let (now, later) = bytes.split_at(missing.min(bytes.len()));
                 self.frame.extend_from_slice(now);
@@ -115,7 +118,7 @@ impl HeaderTable {
         let block = std::mem::take(&mut self.block);
         let (mut rest, mut newest) = (&block[..], None);
         while let Some(entry) = self.next_field(&mut rest) {
-            if let Some(is_pseudo_header) = entry {
+            if let Some(is_pseudo_header) = entry.filter(|_| !self.is_off) {
                 self.entry_count += 1;
                 self.pseudo_headers = self.pseudo_headers << 1 | u128::from(is_pseudo_header);
                 newest = is_pseudo_header.then_some(self.entry_count).or(newest);
@@ -134,19 +137,31 @@ impl HeaderTable {
         }
         self.buffers
             .retain(|(entry, _)| entry + ENTRIES_MAX > self.entry_count);
+        self.count()
+    }
+
+    /// Counts the kept buffers, and the unfinished block, of which `h2` has a copy. Returns whether the budget has them.
+    fn count(&mut self) -> bool {
         let kept: usize = self.buffers.iter().map(|(_, bytes)| bytes).sum();
-        let counted = kept.saturating_sub(FREE_BYTES);
+        let unfinished = 2 * (self.block.len() + self.frame.len());
+        let counted = kept.saturating_sub(FREE_BYTES) + unfinished.saturating_sub(BUFFER_BYTES);
         counted == self.share.bytes() || self.share.resize(counted)
     }
 
     /// Reads one field. If it becomes an entry, tells whether it is a pseudo-header. `None` at the end of the block, and
     /// where it is damaged: `h2` then ends the connection.
     #[expect(clippy::option_option, reason = "the outer one is for `?`")]
-    fn next_field(&self, rest: &mut &[u8]) -> Option<Option<bool>> {
+    fn next_field(&mut self, rest: &mut &[u8]) -> Option<Option<bool>> {
         let (prefix_bits, is_entry) = match rest.first()? {
             0x80.. => return integer(rest, 7).map(|_| None),
             0x40.. => (6, true),
-            0x20.. => return integer(rest, 5).map(|_| None),
+            0x20.. => {
+                self.is_off = integer(rest, 5)? == 0;
+                if self.is_off {
+                    self.buffers.clear();
+                }
+                return Some(None);
+            }
             _ => (4, false),
         };
         let is_pseudo_header = match integer(rest, prefix_bits)? {
@@ -229,7 +244,7 @@ mod tests {
             whole(b"\x44\x01/"),
             whole(b"\x40\x05:path\x01/"),
             whole(b"\x40\x84\xb9\x58\xd3\x3f\x01/"),
-            whole(b"\x20\x82\x7e\x01a"),
+            whole(b"\x3f\x01\x82\x7e\x01a"),
             frame(
                 HEADERS,
                 END_HEADERS | PADDED | PRIORITY,
@@ -249,6 +264,28 @@ mod tests {
             200,
             "old entries leave the table"
         );
+    }
+
+    #[test]
+    fn a_table_of_no_size_needs_none_until_it_grows() {
+        for (block, count) in [(&b"\x20\x44\x01/"[..], 200), (b"\x3f\x01\x44\x01/", 2)] {
+            let mut table = HeaderTable::new(0, Budget::new(0).share());
+            assert!(table.admits(&frame(HEADERS, END_HEADERS, b"\x20")));
+            let bytes = [frame(HEADERS, END_HEADERS, block), frame(0, 0, &[0; 5_000])].concat();
+            assert_eq!((0..200).take_while(|_| table.admits(&bytes)).count(), count);
+        }
+    }
+
+    #[test]
+    fn a_long_unfinished_block_needs_the_budget() {
+        for (budget_bytes, is_admitted) in [(0, false), (BUFFER_BYTES, true)] {
+            let mut table = HeaderTable::new(0, Budget::new(budget_bytes).share());
+            assert!(table.admits(&frame(HEADERS, 0, &[0x82; 16_000])));
+            assert_eq!(
+                table.admits(&frame(CONTINUATION, 0, &[0x82; 16_000])),
+                is_admitted
+            );
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::spawner::{OwnedTask, Spawner};
 const CHUNK_BYTES_MAX: usize = 16 << 10;
 
 /// The body of a request or of a response. The flow-control window limits its unread bytes.
-pub(super) struct Http2Body {
+pub struct Http2Body {
     received: SharedReceived,
     flow_control: FlowControl,
     _copier: Option<OwnedTask>,

@@ -155,7 +155,8 @@ impl Keys {
             .with_client_cert_verifier(Arc::new(AnyClientVerifier(provider)))
             .with_single_cert(chain(&api_certificate), key(&api_certificate))
             .map_err(io::Error::other)?;
-        api_server.alpn_protocols = vec![b"http/1.1".to_vec()];
+        // Go's clients notice a dead machine by HTTP/2's pings. For an upgrade, as of `exec`, they offer only HTTP/1.1.
+        api_server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(Self {
             secret,
             fingerprint,

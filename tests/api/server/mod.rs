@@ -1,5 +1,6 @@
 //! Tests the API's server over in-memory streams: how it reads requests, and when it closes connections.
 
+mod http2;
 mod logs;
 mod watches;
 
