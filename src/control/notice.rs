@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | with a volume that moves | yes | at half of the notice |
 //! | of a ReplicaSet | once its replacement is ready | at the last moment; in a shutdown only if it is replaced |
-//! | of a Job or a DaemonSet | no: it works on | at the last moment |
+//! | of a Job or a DaemonSet, or with a volume that stays | no: it works on | at the last moment |
 //! | any other, such as a StatefulSet's | if it has a budget, so that its pods take turns; always in a shutdown | at the last moment |
 //!
 //! The *last moment* leaves the pod its grace period, but is never before half of the notice. In a shutdown it is that half.
@@ -30,7 +30,7 @@ use kagero_resource::cache::storage::{claims_of, class_of, follows_pods, volume_
 use kagero_resource::{Cache, ObjectKey};
 
 use crate::disruption::{BUDGET_CHECK_INTERVAL, Removal};
-use crate::mobility::can_move;
+use crate::mobility::{can_move, holding_volumes};
 
 /// Pods must end this long before the notice's deadline, because their last statuses must reach the leader, and the
 /// cloud's clock may differ from the leader's clock.
@@ -60,6 +60,8 @@ enum Role {
     Job,
     /// It serves the other pods of its machine.
     Daemon,
+    /// A replacement could only wait for its volume.
+    Tied,
     /// Any replacement starts only after its end.
     Other,
 }
@@ -88,13 +90,14 @@ impl NoticedPod {
     pub(crate) fn of(cache: &Cache, pod: &Pod) -> Option<Self> {
         let node = cache.get::<Node>(&ObjectKey::new("", node_name(pod)?))?;
         let notice = termination_notice_of(node)?;
+        let has_moving_volume = has_moving_volume(cache, pod);
         let role = match controller_of(&pod.metadata).map(|owner| owner.kind.as_str()) {
             Some("ReplicaSet" | "ReplicationController") => Role::Replica,
             Some("Job") => Role::Job,
             Some("DaemonSet") => Role::Daemon,
+            _ if holding_volumes(cache, pod).next().is_some() => Role::Tied,
             _ => Role::Other,
         };
-        let has_moving_volume = has_moving_volume(cache, pod);
         // If a Job's pod does not finish meanwhile, its node sees to it that the stop does not count as a success.
         let works_on = role == Role::Job && !has_moving_volume;
         let shutdown = shuts_down(node).then(|| {
@@ -223,7 +226,7 @@ fn has_moving_volume(cache: &Cache, pod: &Pod) -> bool {
 #[cfg(test)]
 mod tests {
     use Consent::{Given, NotNeeded, Refused};
-    use Role::{Daemon, Job, Other, Replica};
+    use Role::{Daemon, Job, Other, Replica, Tied};
 
     use super::*;
 
@@ -288,7 +291,7 @@ mod tests {
             (0, 30, (0, deleted(1))),
             (-60, 30, (0, deleted(1))),
         ] {
-            for role in [Replica, Job, Daemon, Other] {
+            for role in [Replica, Job, Daemon, Tied, Other] {
                 for consent in [NotNeeded, Refused] {
                     let pod = pod(role, notice, grace);
                     assert_eq!(play(&pod, consent, false), expected, "{pod:?}, {consent:?}");
@@ -306,6 +309,7 @@ mod tests {
         for (pod, consent, is_replaced, expected) in [
             (pod(Other, 30, 30), Given, false, (0, evicted(28))),
             (pod(Job, 30, 30), Given, false, (15, deleted(13))),
+            (pod(Tied, 30, 30), Given, false, (15, deleted(13))),
             (pod(Daemon, 30, 30), Given, false, (15, deleted(13))),
             (pod(Replica, 30, 30), Given, false, (15, deleted(13))),
             (pod(Replica, 30, 30), Given, true, (0, evicted(28))),
