@@ -5,19 +5,23 @@ use std::fmt::Write;
 use std::path::Path;
 use std::{env, fs};
 
+const JOINER: &str = "kagero_epochs::membership::joiner";
+const JOINER_FOLDER: &str = "../../src/actors/epochs/membership/joiner";
+
 /// Each copied module: its parent, its name and its folder. `product` calls the others.
-const MODULES: [(&str, &str, &str); 4] = [
+const MODULES: [(&str, &str, &str); 9] = [
     ("kagero_cluster", "disk_link", "../../src/actors/cluster"),
     (
         "kagero_epochs::recovery",
         "continuation",
         "../../src/actors/epochs/recovery",
     ),
-    (
-        "kagero_epochs::membership::joiner",
-        "reunion",
-        "../../src/actors/epochs/membership/joiner",
-    ),
+    ("kagero_epochs", "death", "../../src/actors/epochs"),
+    (JOINER, "founding", JOINER_FOLDER),
+    (JOINER, "next_action", JOINER_FOLDER),
+    (JOINER, "phases", JOINER_FOLDER),
+    (JOINER, "reunion", JOINER_FOLDER),
+    (JOINER, "waiting", JOINER_FOLDER),
     ("crate", "product", "src"),
 ];
 
@@ -32,7 +36,79 @@ struct Mutant {
     bounds: &'static str,
 }
 
-const MUTANTS: [Mutant; 8] = [
+const MUTANTS: [Mutant; 17] = [
+    Mutant {
+        name: "a restore trusts an epoch whose state no disk has",
+        module: "reunion",
+        right: "newest_state.epoch < members.position.epoch",
+        wrong: "false",
+        breaks: "POWER_CUTS",
+        bounds: "voters=1 standbys=1 newcomers=1 faults=3 writes=1 admissions=1 attempts=2",
+    },
+    Mutant {
+        name: "a name or an address proves a death",
+        module: "death",
+        right: "is_same_node(node, process)",
+        wrong: "process.name == node.name || process.address == node.address",
+        breaks: "NO_FORK",
+        bounds: "voters=1 standbys=1 newcomers=1 shares=name faults=1 attempts=1",
+    },
+    Mutant {
+        name: "an address proves a death",
+        module: "death",
+        right: "is_same_node(node, process)",
+        wrong: "process.address == node.address",
+        breaks: "NO_FORK",
+        bounds: "voters=1 standbys=1 newcomers=1 shares=address faults=1 attempts=1",
+    },
+    Mutant {
+        name: "a name and an address prove a death",
+        module: "death",
+        right: "is_same_node(node, process)",
+        wrong: "process.name == node.name && process.address == node.address",
+        breaks: "NO_FORK",
+        bounds: "voters=1 standbys=1 newcomers=1 shares=name,address faults=1 attempts=1",
+    },
+    Mutant {
+        name: "a name and a machine prove a death",
+        module: "death",
+        right: "is_same_node(node, process)",
+        wrong: "process.name == node.name && is_same_machine(node, process)",
+        breaks: "NO_FORK",
+        bounds: "voters=1 standbys=1 newcomers=1 shares=name,machine faults=1 attempts=1",
+    },
+    Mutant {
+        name: "an address and a machine prove a death",
+        module: "death",
+        right: "is_same_node(node, process)",
+        wrong: "is_same_place(node, process)",
+        breaks: "NO_FORK",
+        bounds: "voters=1 standbys=1 newcomers=1 shares=address,machine faults=1 attempts=1",
+    },
+    Mutant {
+        name: "a namesake's own disk passes for a moved one",
+        module: "death",
+        right: "is_same_place(other, process) && !is_same_node(other, node)",
+        wrong: "false",
+        breaks: "NO_FORK",
+        bounds: "voters=1 standbys=1 newcomers=1 shares=name faults=1 attempts=1 admissions=1",
+    },
+    Mutant {
+        name: "a moved disk proves nothing",
+        module: "death",
+        right: "Some(Proof::MovedDisk)",
+        wrong: "None",
+        breaks: "GOES_ON",
+        bounds: "voters=1 faults=1 moves=1 moved=address,machine attempts=1",
+    },
+    Mutant {
+        name: "a founder never claims its epoch",
+        module: "founding",
+        right: "reunion.founder.0 == self.config.id",
+        wrong: "false",
+        breaks: "GOES_ON",
+        bounds: "voters=1 faults=1 attempts=1",
+    },
     Mutant {
         name: "a rebooted successor is a witness",
         module: "continuation",
@@ -104,8 +180,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     for (_, module, folder) in MODULES {
         let path = format!("{folder}/{module}.rs");
         println!("cargo::rerun-if-changed={path}");
-        let mut text =
-            fs::read_to_string(path)?.replace("super::super::", "kagero_epochs::membership::");
+        let mut text = fs::read_to_string(path)?
+            .replace("super::super::", "kagero_epochs::membership::")
+            .replace("crate::death", "kagero_epochs::death");
         for (parent, name, _) in MODULES {
             text = text.replace(&format!("{parent}::{name}"), &format!("super::{name}"));
         }

@@ -46,6 +46,9 @@ impl Attempt {
 
 impl World {
     pub fn decision(&self, answering: Processes, rules: &Rules) -> Option<Decision> {
+        if !rules.can_all_answer(answering) {
+            return None;
+        }
         let mut answers = Answers::default();
         for id in answering.iter() {
             answers[id.machine()] = Some(self[id].answer());

@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use crate::log::MACHINES_MAX;
 use crate::machine::Fault;
+use crate::nodes::Marks;
 
 /// `--sync-writes`, the same on all machines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub struct Budget {
     pub faults: u8,
     /// Among the faults.
     pub lost_disks: u8,
+    /// Among the faults.
+    pub moves: u8,
     pub writes: u8,
     pub admissions: u8,
     pub changes: u8,
@@ -38,6 +41,10 @@ pub struct Bounds {
     pub newcomers: usize,
     /// These have hit the last machines when a run begins.
     pub first_faults: Vec<Fault>,
+    /// What the last machine has in common with the first.
+    pub shared: Marks,
+    /// What a move changes.
+    pub moved: Marks,
     pub setting: Setting,
     pub budget: Budget,
 }
@@ -52,17 +59,30 @@ impl FromStr for Bounds {
                 .set(word)
                 .ok_or_else(|| format!("`{word}` is no bound: see sim/model/README.md"))?;
         }
-        let machines = bounds.voters + bounds.standbys + bounds.newcomers;
+        let machines = bounds.machines();
         if bounds.voters == 0 || machines > MACHINES_MAX || bounds.first_faults.len() > machines {
             return Err(format!(
                 "give at least one voter and at most {MACHINES_MAX} machines, of which each may be `crashed` or `cut`"
             ));
+        }
+        if bounds.shared != Marks::default() && bounds.newcomers == 0 {
+            return Err("`shares` needs a newcomer".to_owned());
+        }
+        if bounds.shared.address && bounds.budget.admissions > 0 {
+            return Err("a leader cannot admit two nodes at one address".to_owned());
+        }
+        if (bounds.moved == Marks::default()) != (bounds.budget.moves == 0) {
+            return Err("give `moves` together with `moved`".to_owned());
         }
         Ok(bounds)
     }
 }
 
 impl Bounds {
+    pub fn machines(&self) -> usize {
+        self.voters + self.standbys + self.newcomers
+    }
+
     fn set(&mut self, word: &str) -> Option<()> {
         let (name, value) = word.split_once('=')?;
         // Each write has a bit of a byte.
@@ -80,6 +100,9 @@ impl Bounds {
                 .extend(vec![Fault::PowerCut; count?.into()]),
             ("faults", _) => self.budget.faults = count?,
             ("lost-disks", _) => self.budget.lost_disks = count?,
+            ("moves", _) => self.budget.moves = count?,
+            ("moved", _) => self.moved = value.parse().ok()?,
+            ("shares", _) => self.shared = value.parse().ok()?,
             ("writes", _) => self.budget.writes = count?,
             ("admissions", _) => self.budget.admissions = count?,
             ("changes", _) => self.budget.changes = count?,

@@ -48,7 +48,7 @@ pub struct Findings {
 }
 
 pub fn check(bounds: &Bounds, product: Product, until: HasDiscoveries) -> Findings {
-    let rules = Rules::new(product, bounds.setting);
+    let rules = Rules::new(product, bounds);
     let first = World::new(bounds, &rules);
     let checker = Cluster { rules, first }
         .checker()

@@ -85,7 +85,7 @@ impl Ledger {
     }
 
     pub fn on_fault(&mut self, machine: &Machine, fault: Fault) {
-        self.has_lost_power |= matches!(fault, Fault::PowerCut | Fault::LostDisk);
+        self.has_lost_power |= !matches!(fault, Fault::Crash | Fault::CleanStop);
         if fault == Fault::LostDisk {
             let backed = machine
                 .disk

@@ -6,44 +6,62 @@ use std::fmt;
 pub const MACHINES_MAX: usize = 3;
 /// The most processes that one machine runs, one after the other. Each has a bit in [`Processes`].
 const LIVES_MAX: u8 = 8;
+/// As many again may follow after its disk has moved.
+const IDS_PER_MACHINE: u8 = 2 * LIVES_MAX;
 
-/// A process. It is shown as its machine's letter and the number of its predecessors.
+/// A process. It is shown as its machine's letter, a capital after a move, and the number of its predecessors there.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Id(pub u8);
 
 impl Id {
     pub fn first_on(machine: usize) -> Self {
-        Self(machine as u8 * LIVES_MAX)
+        Self(machine as u8 * IDS_PER_MACHINE)
     }
 
+    /// A machine of the model follows its disk, also to another server.
     pub fn machine(self) -> usize {
-        usize::from(self.0 / LIVES_MAX)
+        usize::from(self.0 / IDS_PER_MACHINE)
     }
 
-    pub fn name(self) -> &'static str {
-        ["a", "b", "c"][self.machine()]
+    pub fn letter(self) -> &'static str {
+        let letters = [["a", "A"], ["b", "B"], ["c", "C"]];
+        letters[self.machine()][usize::from(self.has_moved())]
+    }
+
+    pub fn has_moved(self) -> bool {
+        self.0 % IDS_PER_MACHINE >= LIVES_MAX
+    }
+
+    /// The first process with its name, address and machine id.
+    pub fn node(self) -> Self {
+        Self(self.0 - self.0 % LIVES_MAX)
     }
 
     pub fn successor(self) -> Self {
         let next = Self(self.0 + 1);
         assert_eq!(
-            next.machine(),
-            self.machine(),
+            next.node(),
+            self.node(),
             "the bounds allow too many restarts"
         );
         next
+    }
+
+    pub fn after_move(self) -> Self {
+        assert!(!self.has_moved(), "a disk moves only once");
+        Self(self.node().0 + LIVES_MAX)
     }
 }
 
 impl fmt::Debug for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.name(), self.0 % LIVES_MAX)
+        write!(f, "{}{}", self.letter(), self.0 % LIVES_MAX)
     }
 }
 
 /// A set of processes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Processes(u32);
+pub struct Processes(u64);
 
 impl Processes {
     pub fn of(id: Id) -> Self {
@@ -94,6 +112,11 @@ impl Processes {
     pub fn machines(self) -> Self {
         self.iter().map(|id| Id::first_on(id.machine())).collect()
     }
+
+    /// Their nodes, each under the id of its first process.
+    pub fn nodes(self) -> Self {
+        self.iter().map(Id::node).collect()
+    }
 }
 
 impl FromIterator<Id> for Processes {
@@ -136,11 +159,11 @@ impl Config {
             .all(|set| 2 * set.among(agreed).len() > set.len())
     }
 
-    pub fn machines(self) -> Self {
+    pub fn nodes(self) -> Self {
         Self {
-            voters: self.voters.machines(),
-            outgoing: self.outgoing.machines(),
-            learners: self.learners.machines(),
+            voters: self.voters.nodes(),
+            outgoing: self.outgoing.nodes(),
+            learners: self.learners.nodes(),
         }
     }
 }

@@ -13,6 +13,8 @@ pub enum Fault {
     CleanStop,
     PowerCut,
     LostDisk,
+    /// A power cut, after which the disk starts with other marks.
+    Move,
 }
 
 /// Which of the writes that nothing has waited for have reached the disk.
@@ -31,7 +33,7 @@ pub struct Grant {
     pub to: Id,
 }
 
-/// The record of the members, by machines.
+/// The record of the members, by nodes.
 pub type Record = (End, Config);
 
 /// How much a state has of what its process has acknowledged.
@@ -128,8 +130,7 @@ impl Machine {
     pub fn take(&mut self, log: Log, rules: &Rules) {
         self.enter(log.end.epoch);
         self.journal = Some(log);
-        self.remembered
-            .get_or_insert((log.end, log.config.machines()));
+        self.remembered.get_or_insert((log.end, log.config.nodes()));
         let peer = self.peer_mut();
         (peer.log, peer.term, peer.acknowledged) = (log, log.end.term, None);
         let (must_sync, must_record) = self.duties(rules);
@@ -178,7 +179,7 @@ impl Machine {
             let peer = self.peer_mut();
             let voters = Config {
                 learners: Processes::default(),
-                ..peer.log.config.machines()
+                ..peer.log.config.nodes()
             };
             peer.recorded = (voters, peer.log.end.term);
         }
@@ -222,11 +223,11 @@ impl Machine {
         }
         let is_known = self.remembered.is_some_and(|(known, members)| {
             known.epoch == end.epoch
-                && members == config.machines()
+                && members == config.nodes()
                 && (known.term == end.term || !rules.duties(config, members).is_changing)
         });
         if !is_known {
-            self.remembered = Some((end, config.machines()));
+            self.remembered = Some((end, config.nodes()));
         }
         let promised = self
             .peer
@@ -252,16 +253,20 @@ impl Machine {
                 }
                 self.write_members(rules);
             }
-            Fault::PowerCut => self.journal = None,
+            Fault::PowerCut | Fault::Move => self.journal = None,
             Fault::LostDisk => (self.journal, self.disk) = (None, Disk::default()),
         }
-        (self.id, self.peer, self.attempt) = (self.id.successor(), None, None);
+        let id = match fault {
+            Fault::Move => self.id.after_move(),
+            _ => self.id.successor(),
+        };
+        (self.id, self.peer, self.attempt) = (id, None, None);
         let Disk { state, record, .. } = self.disk;
         let journal = self
             .journal
             .filter(|log| Some(log.end) >= state.map(|(log, _)| log.end));
         self.inherited = journal.map(|log| (log, Source::Whole)).or(state);
-        self.remembered = record.max(journal.map(|log| (log.end, log.config.machines())));
+        self.remembered = record.max(journal.map(|log| (log.end, log.config.nodes())));
         if let Some(log) = journal.filter(|log| !self.has_recorded(log.end.epoch)) {
             (self.disk.state, self.disk.record) = (Some((log, Source::Periodic)), self.remembered);
         }

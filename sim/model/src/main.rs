@@ -8,6 +8,7 @@ mod log;
 mod machine;
 mod messages;
 mod mutants;
+mod nodes;
 mod product;
 mod properties;
 mod raft;

@@ -14,6 +14,10 @@ use crate::check::check;
     reason = "the originals are linted"
 )]
 mod copies {
+    use kagero_epochs::membership::joiner::{
+        BootstrapRefused, JoinState, JoinerConfig, precautions,
+    };
+
     include!(concat!(env!("OUT_DIR"), "/mutants.rs"));
 }
 

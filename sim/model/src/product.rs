@@ -1,19 +1,27 @@
-//! Calls the product's deciding functions, as `joiner.rs`, `restore_plan.rs` and `unaided.rs` do.
+//! Calls the product's deciding functions, as the actor in `joiner.rs`, `restore_plan.rs` and `unaided.rs` do.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use kagero_cluster::disk_link::{SyncWrites, VotingNodes};
 use kagero_cluster::raft::peer::recovery::promise_conflict;
-use kagero_epochs::membership::joiner::reunion;
+use kagero_epochs::death::proof_of_death;
+use kagero_epochs::membership::joiner::JoinerConfig;
+use kagero_epochs::membership::joiner::founding::Loaded;
+use kagero_epochs::membership::joiner::phases::{
+    self, Effect, Facts, Identities, Input, JoinerCore, Outcome, Setup, Stores,
+};
+use kagero_epochs::membership::joiner::reunion::{self, Reunion};
 use kagero_epochs::recovery::continuation::{self, Testimony, Verdict};
 use kagero_protocol::recovery::Promise;
 use kagero_protocol::standing::Remembered;
 use kagero_raft::{PeerId, Position, plan_recovery};
 
 use crate::bounds::Setting;
-use crate::log::{Config, End, Id, Processes};
+use crate::log::{Config, End, Id, MACHINES_MAX, Processes};
 use crate::machine::Grant;
-use crate::messages::{self, peer};
+use crate::messages::peer;
+use crate::nodes::Nodes;
 use crate::rules::{Answer, Answers, Decision, Duties, Plan, Product};
 
 pub const PRODUCT: Product = Product {
@@ -23,28 +31,84 @@ pub const PRODUCT: Product = Product {
     may_promise,
 };
 
-fn decide(answers: &Answers) -> Option<Decision> {
-    let answers: Vec<Answer> = answers.iter().flatten().copied().collect();
-    let replicas = those(&answers, |answer| answer.memory.is_none());
-    if replicas.is_empty() {
-        restore(&answers)
-    } else {
-        go_on(&answers, replicas)
+/// The time between two rounds of a joiner. It outlasts each delay, so no timer is trusted.
+const ROUND_PAUSE: Duration = Duration::from_secs(45);
+/// One round begins the delay, one loads the copy, and one leads to the survey.
+const ROUNDS_MAX: u32 = 3;
+
+/// What a joiner has loaded. `attempts.rs` takes the state from the founder's disk when the epoch begins.
+struct OwnCopy;
+
+impl Loaded for OwnCopy {
+    fn is_empty(&self) -> bool {
+        false
+    }
+
+    fn is_for(&self, _: Option<&Reunion>) -> bool {
+        true
     }
 }
 
-fn restore(answers: &[Answer]) -> Option<Decision> {
-    if answers.iter().any(|answer| answer.is_founding) {
-        return None;
+fn decide(nodes: &Nodes, answers: &Answers) -> Option<Decision> {
+    let answers: Vec<Answer> = answers.iter().flatten().copied().collect();
+    let replicas = those(&answers, |answer| answer.memory.is_none());
+    if replicas.is_empty() {
+        restore(nodes, &answers)
+    } else {
+        go_on(nodes, &answers, replicas)
     }
+}
+
+/// Steps the joiner of this process while it keeps getting these answers. Returns the restore that it claims an epoch for.
+fn run_joiner(nodes: &Nodes, own: &Answer, identities: &Identities) -> Option<Reunion> {
+    let config = JoinerConfig {
+        id: peer(own.id),
+        contact: nodes.contact(own.id).clone(),
+        seeds: Vec::new(),
+        init: false,
+        voters_wanted: MACHINES_MAX,
+    };
+    let setup = Setup {
+        stores: Some(Stores::default()),
+        ..Setup::default()
+    };
+    let mut joiner = JoinerCore::new(config, setup);
+    let memory = own.memory.map(|it| nodes.memory(it));
+    for round in 0..ROUNDS_MAX {
+        let facts = Facts {
+            now: ROUND_PAUSE * round,
+            memory: memory.as_ref(),
+            has_commits: false,
+        };
+        let mut input = Input::Tick;
+        while let Some(effect) = joiner.step(input, facts, &mut || 0).pop() {
+            input = Input::Ended(match effect {
+                Effect::Ask => Outcome::Asked(phases::Answers {
+                    identities: identities.clone(),
+                    ..phases::Answers::default()
+                }),
+                Effect::Load(_) => Outcome::Loaded(Ok(OwnCopy)),
+                Effect::Survey(copy) => Outcome::Surveyed(copy, Ok(identities.clone())),
+                Effect::Claim(_, _, reunion) => return reunion,
+                // Admissions are steps of `raft.rs`, and an empty cluster is outside the model.
+                _ => return None,
+            });
+        }
+    }
+    None
+}
+
+fn restore(nodes: &Nodes, answers: &[Answer]) -> Option<Decision> {
     let identities = answers
         .iter()
-        .map(|it| (it.id.name().to_owned(), messages::identity(it)))
+        .map(|it| (nodes.contact(it.id).address.clone(), nodes.identity(it)))
         .collect();
-    let judge = |own| reunion::judge(&identities, &[], own, false)?.ok();
     let backers = those(answers, |answer| answer.summary.is_none());
-    let (founder, _) = judge(peer(backers.iter().next()?))?.founder;
-    let reunion = judge(founder)?;
+    let mut idle = answers
+        .iter()
+        .filter(|it| backers.has(it.id) && !it.is_founding);
+    let reunion = idle.find_map(|own| run_joiner(nodes, own, &identities))?;
+    let (founder, _) = reunion.founder;
     let end = end(reunion.newest_copy.unwrap_or_default());
     Some(Decision::Begin(Plan {
         coordinator: id(founder),
@@ -68,12 +132,12 @@ fn restore(answers: &[Answer]) -> Option<Decision> {
     })
 }
 
-fn go_on(answers: &[Answer], replicas: Processes) -> Option<Decision> {
+fn go_on(nodes: &Nodes, answers: &[Answer], replicas: Processes) -> Option<Decision> {
     let testimony = |answer: &Answer| Testimony {
         id: peer(answer.id),
-        node: messages::node(answer.id),
-        summary: answer.summary.map(messages::summary),
-        memory: answer.memory.map(messages::memory),
+        node: nodes.node(answer.id),
+        summary: answer.summary.map(|it| nodes.summary(it)),
+        memory: answer.memory.map(|it| nodes.memory(it)),
         is_busy: answer.is_founding,
     };
     let testimonies: Vec<Testimony> = answers.iter().map(testimony).collect();
@@ -87,16 +151,18 @@ fn go_on(answers: &[Answer], replicas: Processes) -> Option<Decision> {
     };
     let reports = answers
         .iter()
-        .map(|it| (it.id.name().to_owned(), messages::report(it)))
+        .map(|it| (nodes.contact(it.id).address.clone(), nodes.report(it)))
         .collect();
     let summaries = answers.iter().filter_map(|answer| answer.summary);
     let members: Processes = summaries
         .flat_map(|it| it.config.members().iter())
         .collect();
-    let processes = members.iter().map(|id| (peer(id), messages::process(id)));
-    let silent = members
-        .iter()
-        .filter(|id| answers.iter().all(|it| it.id.machine() != id.machine()));
+    let processes = members.iter().map(|id| (peer(id), nodes.process(id)));
+    let silent = members.iter().filter(|id| {
+        let node = nodes.node(*id);
+        let mut processes = testimonies.iter();
+        processes.all(|it| proof_of_death(&node, &it.node, None).is_none())
+    });
     let mut plan = plan_recovery(
         coordinator,
         &reports,
@@ -121,27 +187,27 @@ fn go_on(answers: &[Answer], replicas: Processes) -> Option<Decision> {
     }))
 }
 
-fn duties(setting: Setting, config: Config, recorded: Config) -> Duties {
+fn duties(nodes: &Nodes, setting: Setting, config: Config, recorded: Config) -> Duties {
     let setting = match setting {
         Setting::Auto => SyncWrites::Auto,
         Setting::Always => SyncWrites::Always,
         Setting::Never => SyncWrites::Never,
     };
-    let configuration = messages::configuration(config);
+    let configuration = nodes.configuration(config);
     let voters = VotingNodes::of(&configuration);
     Duties {
         is_synced: setting.applies(&configuration),
-        has_other_voters: voters != VotingNodes::of(&messages::configuration(recorded)),
+        has_other_voters: voters != VotingNodes::of(&nodes.configuration(recorded)),
         is_changing: voters.is_changing(),
     }
 }
 
-fn may_back(given: Option<Grant>, seen: Option<Grant>) -> bool {
+fn may_back(nodes: &Nodes, given: Option<Grant>, seen: Option<Grant>) -> bool {
     let remembered = Remembered {
-        backing: given.map(messages::backing),
+        backing: given.map(|it| nodes.backing(it)),
         ..Remembered::default()
     };
-    reunion::may_back(&remembered, seen.map(messages::backing).as_ref())
+    reunion::may_back(&remembered, seen.map(|it| nodes.backing(it)).as_ref())
 }
 
 fn may_promise(epoch: u8, given: Option<Grant>, asked: Grant) -> bool {

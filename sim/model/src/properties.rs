@@ -6,7 +6,7 @@ use crate::attempts::AttemptStep;
 use crate::check::Cluster;
 use crate::ledger::Ignorance;
 use crate::log::MACHINES_MAX;
-use crate::machine::{Machine, Source};
+use crate::machine::{Machine, Record, Source};
 use crate::rules::{Decision, Rules};
 use crate::world::World;
 
@@ -46,6 +46,10 @@ pub fn all() -> Vec<Property<Cluster>> {
         }),
         sometimes("a synced write outlives a power cut", |_, it| {
             it.ledger.has_lost_power && it.ledger.synced & it.ledger.last.writes != 0
+        }),
+        sometimes("a moved disk restores its write", |_, it| {
+            let has_founded = |it: &Machine| it.id.has_moved() && it.has_replica();
+            keeps_a_write(it) && it.machines().any(has_founded)
         }),
         sometimes("a write that was not synced is lost", |_, it| {
             it.ledger.lost != 0
@@ -103,7 +107,18 @@ fn must_go_on(world: &World) -> bool {
     }
     let were_off = world.machines().all(|it| it.peer.is_none())
         && world.machines().any(|it| it.inherited.is_some());
+    if world.machines().any(|it| it.id.has_moved()) {
+        return were_off && have_moved_disks_kept_up(world);
+    }
     !world.ledger.has_lost_power || were_off || has_witnesses(world)
+}
+
+/// Whether each disk that has moved knows the newest members. Another one cannot be told from an old clone.
+fn have_moved_disks_kept_up(world: &World) -> bool {
+    let members = |record: Option<Record>| record.map(|(end, config)| (end.epoch, config));
+    let newest = world.machines().filter_map(|it| it.remembered).max();
+    let mut moved = world.machines().filter(|it| it.id.has_moved());
+    moved.all(|it| members(it.remembered) == members(newest))
 }
 
 fn has_witnesses(world: &World) -> bool {
@@ -116,13 +131,13 @@ fn has_witnesses(world: &World) -> bool {
     });
     let records = world.machines().filter_map(|it| {
         it.log()
-            .map(|log| (log.end, log.config.machines()))
+            .map(|log| (log.end, log.config.nodes()))
             .or(it.remembered)
     });
     records.max().is_some_and(|(_, config)| {
         config
             .voter_sets()
-            .all(|set| 2 * set.among(witnesses.machines()).len() >= set.len())
+            .all(|set| 2 * set.among(witnesses.nodes()).len() >= set.len())
     })
 }
 
@@ -130,7 +145,11 @@ fn has_witnesses(world: &World) -> bool {
 fn goes_on(mut world: World, rules: &Rules) -> bool {
     world.left.attempts = 1;
     for _ in 0..=MACHINES_MAX {
-        let all = world.those(|_| true);
+        let mut all = world.those(|_| true);
+        // The address leads to the member, and not to the newcomer that has it too.
+        if !rules.can_all_answer(all) {
+            all = all.iter().take(all.len() as usize - 1).collect();
+        }
         match world.decision(all, rules) {
             None => break,
             Some(Decision::StepAside(ids)) => {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use crate::bounds::Setting;
+use crate::bounds::{Bounds, Setting};
 use crate::log::{Config, End, Id, MACHINES_MAX, Processes};
 use crate::machine::{Grant, Record};
+use crate::nodes::Nodes;
 
 /// What a process says when it is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,25 +71,27 @@ pub struct Duties {
 /// The deciding functions of the product, or of its mutants.
 #[derive(Clone, Copy)]
 pub struct Product {
-    pub decide: fn(&Answers) -> Option<Decision>,
-    pub duties: fn(Setting, Config, Config) -> Duties,
-    pub may_back: fn(Option<Grant>, Option<Grant>) -> bool,
+    pub decide: fn(&Nodes, &Answers) -> Option<Decision>,
+    pub duties: fn(&Nodes, Setting, Config, Config) -> Duties,
+    pub may_back: fn(&Nodes, Option<Grant>, Option<Grant>) -> bool,
     pub may_promise: fn(u8, Option<Grant>, Grant) -> bool,
 }
 
-/// A [`Product`] with a setting of `--sync-writes`.
+/// A [`Product`] with the nodes' marks and a setting of `--sync-writes`.
 pub struct Rules {
     pub setting: Setting,
     pub product: Product,
+    pub nodes: Nodes,
     decisions: Memo<Answers, Option<Decision>>,
     duties: Memo<(Config, Config), Duties>,
     backings: Memo<[Option<Grant>; 2], bool>,
 }
 
 impl Rules {
-    pub fn new(product: Product, setting: Setting) -> Self {
+    pub fn new(product: Product, bounds: &Bounds) -> Self {
         Self {
-            setting,
+            setting: bounds.setting,
+            nodes: Nodes::new(bounds),
             product,
             decisions: Memo::default(),
             duties: Memo::default(),
@@ -107,22 +110,31 @@ impl Rules {
         for_each_end(&mut answers, &mut |end| {
             (end.term, end.index) = (0, ends.partition_point(|it| it < end) as u8);
         });
-        let mut decision = once(&self.decisions, answers, || (self.product.decide)(&answers));
+        let mut decision = once(&self.decisions, answers, || {
+            (self.product.decide)(&self.nodes, &answers)
+        });
         if let Some(Decision::Begin(plan)) = &mut decision {
             plan.end = ends[usize::from(plan.end.index)];
         }
         decision
     }
 
+    /// Of two processes with one address, a node reaches only one.
+    pub fn can_all_answer(&self, ids: Processes) -> bool {
+        let address = |id| &self.nodes.contact(id).address;
+        let is_alone = |id| ids.iter().all(|it| it == id || address(it) != address(id));
+        ids.iter().all(is_alone)
+    }
+
     pub fn duties(&self, config: Config, recorded: Config) -> Duties {
         once(&self.duties, (config, recorded), || {
-            (self.product.duties)(self.setting, config, recorded)
+            (self.product.duties)(&self.nodes, self.setting, config, recorded)
         })
     }
 
     pub fn may_back(&self, given: Option<Grant>, seen: Option<Grant>) -> bool {
         once(&self.backings, [given, seen], || {
-            (self.product.may_back)(given, seen)
+            (self.product.may_back)(&self.nodes, given, seen)
         })
     }
 }

@@ -55,7 +55,7 @@ impl World {
                 id: Id::first_on(machine),
                 ..Machine::default()
             }),
-            count: bounds.voters + bounds.standbys + bounds.newcomers,
+            count: bounds.machines(),
             left: bounds.budget,
             ledger: Ledger::default(),
         };
@@ -132,6 +132,10 @@ impl World {
         if self.left.lost_disks > 0 {
             offer(Step::End(Fault::LostDisk, Flushed::Nothing));
         }
+        if self.left.moves > 0 && !machine.id.has_moved() {
+            offer(Step::End(Fault::Move, Flushed::Nothing));
+            offer(Step::End(Fault::Move, Flushed::Both));
+        }
         let mut flushed = *machine;
         flushed.flush(Flushed::Both, rules);
         if flushed.disk != machine.disk {
@@ -156,6 +160,7 @@ impl World {
             Step::End(fault, flushed) => {
                 self.left.faults -= 1;
                 self.left.lost_disks -= u8::from(fault == Fault::LostDisk);
+                self.left.moves -= u8::from(fault == Fault::Move);
                 self[id].flush(flushed, rules);
                 self.restart(id, fault, rules);
             }

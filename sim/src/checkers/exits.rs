@@ -28,7 +28,7 @@ pub struct ExitChecker {
 /// Why a process exited by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExitReason {
-    /// The first voters of the process's cluster died before there was a leader (`joiner/bootstrap.rs`).
+    /// The first voters of the process's cluster died before there was a leader (`joiner/founding.rs`).
     NeverHadLeader,
     /// The process promised to join a certain later epoch, but that epoch did not begin. Either a different epoch
     /// began, or the old epoch continues (`joiner.rs`).

@@ -8,7 +8,7 @@
 //! so a full disk or a power cut leaves the last good file. `keeper.rs` decides when to write. After a crash, the journal
 //! stands in for these files (`reading.rs`).
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -326,6 +326,11 @@ impl Disk {
     /// What the disk holds.
     pub fn memory(&self) -> Memory {
         self.memory.borrow().clone()
+    }
+
+    /// The same without a copy. Do not hold it while the disk is used.
+    pub(crate) fn borrow_memory(&self) -> Ref<'_, Memory> {
+        self.memory.borrow()
     }
 
     /// Whether the state outlives a boot.

@@ -6,8 +6,11 @@
 //! | in a member's journal | `kagero_cluster::journal` | [`recovery`] or [`membership::joiner`], after crashes |
 //! | on a member's disk | [`disk`] | [`membership::joiner`], after all were off |
 //! | in an object store | [`archive`] | [`membership::joiner`], after the loss of all machines |
+//!
+//! Each way back needs to know that the earlier processes have ended, and asks [`death`].
 
 pub mod archive;
+pub mod death;
 pub mod disk;
 pub mod membership;
 pub mod recovery;

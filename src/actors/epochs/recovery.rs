@@ -30,7 +30,6 @@ use kagero_env::cloud::Cloud;
 use kagero_env::entropy::Entropy;
 use kagero_protocol::current_leader::GetCurrentLeader;
 use kagero_protocol::errors::stopping;
-use kagero_protocol::machine::is_same_machine;
 use kagero_protocol::messages::{Recover, Recovery, RecoveryRecord};
 use kagero_protocol::recovery::{BeginEpoch, MakePromise, Promise, PromiseRefused};
 use kagero_protocol::registration::registered_nodes;
@@ -51,6 +50,7 @@ use self::automatic::{AutoRecovery, Inquiry};
 use super::archive::lineage::Start;
 use super::archive::ownership::{ArchiveOwner, OwnershipError};
 use super::archive::{Claim, ListedNode, Purpose};
+use super::death::{proof_of_death, reporting_node};
 use super::membership::cloud;
 use super::membership::joiner::standing::BackItself;
 use super::membership::joiner::{EnterEpoch, Joiner};
@@ -206,25 +206,14 @@ impl RecoveryAnswers {
         silent.map(|(id, contact)| (*id, contact.clone().into()))
     }
 
-    /// The process that has answered at the address of `node`, if it has the same name and is on the same machine.
+    /// The successor of `node`, if one has answered at its address.
     fn process_in_place_of(&self, node: &ListedNode) -> Option<&ProcessInfo> {
-        let RecoveryReport {
-            process, contact, ..
-        } = self.reports.get(&node.address)?;
-        // Only the name in `process` was checked against a worker's certificate. An unknown boot matches no other.
-        let found = ListedNode {
-            name: process.name.clone(),
-            address: process.address.clone(),
-            machine_id: process.machine.clone(),
-            boot_id: Contact::decode(contact)
-                .map(|contact| contact.boot_id)
-                .unwrap_or_default(),
-        };
-        let is_same_node = found.name == node.name && found.address == node.address;
-        (is_same_node && is_same_machine(&found, node)).then_some(process)
+        let report = self.reports.get(&node.address)?;
+        proof_of_death(node, &reporting_node(report), None).map(|_| &report.process)
     }
 
-    /// The members' processes, each with the id that its machine has at present: the plan compares only ids.
+    /// The members' processes, each replaced by its successor if it has one. The plan takes a report that equals it as
+    /// the proof.
     fn processes(&self) -> BTreeMap<PeerId, ProcessInfo> {
         let processes = self.contacts.iter().map(|(id, contact)| {
             let present = self.process_in_place_of(&contact.clone().into()).cloned();

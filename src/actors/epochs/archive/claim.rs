@@ -13,7 +13,7 @@
 //! or never begins it. Voters that have their own state need no claim to begin: `lineage.rs` decides whether they get one.
 //!
 //! A node that starts later sees the claim. It queries the claim's seeds and the *claimant*, the node that made the
-//! claim. The claimant keeps answering such queries while it can still begin the epoch (`joiner/restore.rs`). A claim
+//! claim. The claimant keeps answering such queries while it can still begin the epoch (`joiner/founding.rs`). A claim
 //! whose epoch never began blocks all other nodes until the claim is declared *void*. [`Claim::epoch_never_began`]
 //! decides whether a claim is void, and a second object next to the claim records the decision.
 //!
@@ -22,7 +22,7 @@
 //!
 //! 1. That process answers and belongs to another epoch. It stays in that cluster for ever, so it has not begun the
 //!    claimed epoch and never will. This is certain.
-//! 2. That process is dead. The proof is that a new process answers on the same machine and at the same address. The
+//! 2. That process is dead. Its successor proves that (`death.rs`). The
 //!    dead process may have begun the epoch before it died, and nodes that had joined by then could continue the epoch.
 //!    Two checks make that unlikely. First, neither the new process nor any of the claim's seeds belongs to the epoch,
 //!    although the epoch's leader would contact them all within seconds. Second, the archive holds no data of the
@@ -35,7 +35,9 @@ use bytes::Bytes;
 use kagero_raft::{ClusterId, PeerId, RecoveryReport};
 use serde::{Deserialize, Serialize};
 
+use super::ListedNode;
 use super::lineage::TAKE_STORE;
+use crate::death::{proof_of_death, reporting_node};
 
 /// Folder of the claims.
 pub(super) const FOLDER: &str = "generations/";
@@ -269,10 +271,14 @@ impl Claim {
         let is_bootstrap = self.purpose == Purpose::Bootstrap;
         let claimant_gave_up =
             is_bootstrap && summaries().any(|(report, _)| report.id == self.claimant);
+        let claimant = ListedNode {
+            name: self.node.clone(),
+            address: self.address.clone(),
+            machine_id: self.machine.clone(),
+            boot_id: String::new(),
+        };
         let has_replaced_claimant = |report: &RecoveryReport| {
-            let process = &report.process;
-            let is_same_machine = process.name == self.node && process.machine == self.machine;
-            is_same_machine && process.address == self.address && report.id != self.claimant
+            proof_of_death(&claimant, &reporting_node(report), None).is_some()
         };
         let is_claimant_alive = reports.values().any(|report| report.id == self.claimant);
         let is_claimant_dead = !is_claimant_alive

@@ -78,6 +78,10 @@ impl NodeListWriter {
 
     /// If a write is needed, starts it now, or when the pause since the last write is over.
     fn schedule_write(&mut self, ctx: &mut Context<Self>) {
+        assert!(
+            self.is_leader || self.timer.is_none(),
+            "only a leader waits for a write"
+        );
         if !self.is_leader || !self.has_changes || self.is_writing || self.timer.is_some() {
             return;
         }

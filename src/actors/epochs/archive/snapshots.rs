@@ -224,6 +224,18 @@ impl Snapshots {
         }
     }
 
+    fn assert_invariant(&self) {
+        if self.leader_term.is_some() {
+            assert_ne!(
+                self.timer.is_some(),
+                self.is_saving,
+                "a leader must either save or wait for the next save"
+            );
+        } else {
+            assert!(self.timer.is_none(), "only a leader waits for a save");
+        }
+    }
+
     fn set_timer(&mut self, delay: Duration, ctx: &mut Context<Self>) {
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
@@ -481,6 +493,7 @@ impl Handler<BecameLeader> for Snapshots {
             };
             self.set_timer(first_delay.min(self.deps.interval), ctx);
         }
+        self.assert_invariant();
     }
 }
 
@@ -489,6 +502,7 @@ impl Handler<Applied> for Snapshots {
 
     /// Only volumes and last words matter here. [`SaveJob::save`] detects all other changes by comparing revisions.
     fn handle(&mut self, applied: Applied, ctx: &mut Self::Context) {
+        self.assert_invariant();
         self.words_only.on_applied(&applied.events);
         if self.has_unsaved_volume || !applied.events.iter().any(changes_volume) {
             return;

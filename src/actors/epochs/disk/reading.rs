@@ -23,7 +23,7 @@ pub(crate) enum Source {
     FinalCopy,
     /// All: it is from the journal.
     Journal,
-    /// All but Leases, Events and status.
+    /// All but Leases, Events and the status of built-in kinds.
     SyncedChanges,
     /// All but the last minute.
     Periodic,

@@ -27,7 +27,7 @@ const QUERY_TIMEOUT_MS: u64 = 2_000;
 /// that one lost packet does not cause a request.
 const SILENCE_MS_MIN: u64 = 1_000;
 /// The pause between two questions about a member that has been silent for long.
-pub(super) const STEADY_PAUSE_MS: u64 = 15_000;
+pub const STEADY_PAUSE_MS: u64 = 15_000;
 /// The pauses before that. They are short, because the cloud may need some seconds to report a machine that has stopped.
 const FIRST_PAUSES_MS: [u64; 7] = [2_000, 2_000, 2_000, 3_000, 5_000, 7_000, 10_000];
 /// Only members ask, and a cluster has at most five voters and two standbys. One of them is the silent one.

@@ -1,7 +1,7 @@
 //! The requests that seeds (the nodes in `--seeds`) send each other before a cluster exists, and the first
 //! configuration of a new cluster.
 //!
-//! `joiner.rs` decides when to send the requests.
+//! `joiner/phases.rs` decides when to send the requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,17 +23,17 @@ pub const BOOTSTRAP_DELAY_MS: u64 = 3_000;
 
 /// Delays a bootstrap until the node has been ready for it for a while, without interruption.
 #[derive(Debug, Default)]
-pub(super) struct BootstrapDelay {
-    ready_since: Option<Instant>,
+pub struct BootstrapDelay {
+    ready_since: Option<Duration>,
 }
 
 impl BootstrapDelay {
     /// Whether the node must still wait. `delay` is `None` if the node is not ready to bootstrap a cluster. Then this
     /// returns false, and the delay starts from the beginning next time.
-    pub(super) fn must_wait(&mut self, delay: Option<Duration>) -> bool {
-        let ready_since = self.ready_since.take().unwrap_or_else(Instant::now);
+    pub fn must_wait(&mut self, delay: Option<Duration>, now: Duration) -> bool {
+        let ready_since = self.ready_since.take().unwrap_or(now);
         self.ready_since = delay.map(|_| ready_since);
-        delay.is_some_and(|delay| ready_since.elapsed() < delay)
+        delay.is_some_and(|delay| now < ready_since + delay)
     }
 }
 
@@ -84,11 +84,11 @@ pub(super) async fn call(
 
 /// The seeds' replies to the request to form a new cluster.
 #[derive(Debug, Default)]
-pub(super) struct BootstrapReplies {
+pub struct BootstrapReplies {
     /// The seeds that have agreed to join the new cluster.
-    pub(super) accepted: Vec<PeerId>,
+    pub accepted: Vec<PeerId>,
     /// Whether a seed refused because it knows of a running cluster.
-    pub(super) vetoed: bool,
+    pub vetoed: bool,
 }
 
 /// Status code with which a seed refuses a new cluster because one exists already.
@@ -122,7 +122,7 @@ pub(super) async fn ask_to_join_new_cluster(
 
 /// Builds a configuration with all seeds. In order of name, the first `voters_wanted` seeds that may vote become
 /// voters. The other seeds become learners.
-pub(super) fn first_configuration(
+pub fn first_configuration(
     seeds: BTreeMap<PeerId, Contact>,
     voters_wanted: usize,
 ) -> Configuration {
@@ -141,7 +141,7 @@ pub(super) fn first_configuration(
 }
 
 /// Whether all seeds have answered. `identities` holds the answers, by seed address.
-pub(super) fn all_have_answered(seeds: &[String], identities: &BTreeMap<String, Identity>) -> bool {
+pub fn all_have_answered(seeds: &[String], identities: &BTreeMap<String, Identity>) -> bool {
     silent_seeds(seeds, identities).next().is_none()
 }
 
@@ -155,7 +155,7 @@ pub fn silent_seeds<'a>(
 }
 
 /// Returns an error text if the seed addresses do not belong to distinct nodes.
-pub(super) fn seed_conflict(identities: &BTreeMap<String, Identity>) -> Option<String> {
+pub fn seed_conflict(identities: &BTreeMap<String, Identity>) -> Option<String> {
     duplicate_name(identities).or_else(|| duplicate_process(identities))
 }
 
@@ -190,6 +190,6 @@ fn duplicate_name(identities: &BTreeMap<String, Identity>) -> Option<String> {
 }
 
 /// The number of voters that is needed to elect a leader.
-pub(super) fn majority(configuration: &Configuration) -> usize {
+pub fn majority(configuration: &Configuration) -> usize {
     configuration.voters.len() / 2 + 1
 }

@@ -1,5 +1,7 @@
 //! Cluster membership: bootstrap, join, admission, voters, leadership transfer.
 
+pub use cloud::STEADY_PAUSE_MS;
+
 pub mod admission;
 pub(crate) mod backing;
 pub mod certificate;

@@ -8,11 +8,12 @@
 use std::collections::BTreeMap;
 
 use kagero_protocol::gate::TOLERANT_VOTERS_MIN;
-use kagero_protocol::machine::is_same_machine;
 use kagero_protocol::standing::{Backing, ListedNode, Members, Memory};
 use kagero_raft::{
     MemberReport, MemberState, PeerId, Position, RaftSummary, RecoveryPlan, RecoveryReport,
 };
+
+use crate::death::{describe_lookalike, proof_of_death};
 
 /// What a process that may vote says about itself.
 #[derive(Clone, Debug)]
@@ -54,6 +55,9 @@ pub enum Obstacle {
     /// This node must answer.
     #[error("{0} does not answer. Start it; if it is gone for good, run `kagero recover`")]
     Silent(String),
+    /// The same, and a process that looks like it answers.
+    #[error("{0} does not answer. Start it; if it is gone for good, run `kagero recover`. {1}")]
+    Lookalike(String, String),
     /// The witnesses do not meet every quorum.
     #[error(
         "a majority of the voters has lost its memory, and may have acknowledged writes that no node has. To go on without \
@@ -69,9 +73,7 @@ impl Testimony {
     }
 
     fn is_in_place_of(&self, node: &ListedNode) -> bool {
-        self.node.name == node.name
-            && self.node.address == node.address
-            && is_same_machine(&self.node, node)
+        proof_of_death(node, &self.node, None).is_some()
     }
 
     /// Its log, if that names it. Such a log also has what the machine's earlier processes have helped to commit.
@@ -237,7 +239,13 @@ fn ensure_no_hidden_epoch(answers: &[Testimony], members: &Members) -> Result<()
 
 fn answer_of<'a>(answers: &'a [Testimony], node: &ListedNode) -> Result<&'a Testimony, Obstacle> {
     let answer = answers.iter().find(|answer| answer.is_in_place_of(node));
-    answer.ok_or_else(|| Obstacle::Silent(node.name.clone()))
+    answer.ok_or_else(|| {
+        let mut others = answers.iter();
+        match others.find_map(|other| describe_lookalike(node, &other.node)) {
+            Some(lookalike) => Obstacle::Lookalike(node.name.clone(), lookalike),
+            None => Obstacle::Silent(node.name.clone()),
+        }
+    })
 }
 
 /// The position from which on a log has all that `members` have committed and kept, and whether they have kept all.

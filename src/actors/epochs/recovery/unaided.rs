@@ -59,7 +59,8 @@ pub fn start(mut deps: Dependencies) {
 impl Dependencies {
     /// One attempt. `addresses` collects those of the members that only successors remember.
     async fn go_on(&mut self, addresses: &mut BTreeSet<String>) -> Result<(), Status> {
-        let cluster = self.cluster_view.read(|view| view.soft_state.cluster.id);
+        let asked_in = self.cluster_view.read(|view| view.soft_state.cluster);
+        let cluster = asked_in.map(|cluster| cluster.id);
         let answers = self.collect_reports(addresses.iter().cloned()).await?;
         let questions = answers
             .reports
@@ -71,6 +72,12 @@ impl Dependencies {
             let remembered = &memory.remembered;
             addresses.extend(remembered.addresses.iter().cloned());
             addresses.extend(remembered.backing.iter().map(|it| it.node.address.clone()));
+        }
+        // A silent node delays the answers by seconds, and the cluster may have gone on meanwhile.
+        let is_unchanged =
+            |view: &ClusterView| is_leaderless(view) && Some(view.soft_state.cluster) == asked_in;
+        if !self.cluster_view.is(is_unchanged) {
+            return Ok(());
         }
         match decide(&testimonies) {
             Ok(Verdict::Recover {
@@ -175,7 +182,7 @@ impl Dependencies {
                 .clone_into(&mut record.may_be_lost);
         } else {
             record.may_be_lost = format!(
-                "only what neither {} nor the voters' disks had. If those were intact and synced: the last Leases, Events and status",
+                "only what neither {} nor the voters' disks had. If those were intact and synced: the last Leases, Events and status of built-in kinds",
                 record.winner
             );
         }

@@ -32,7 +32,7 @@ impl Handler<FindApiAddresses> for Joiner {
     fn handle(&mut self, _: FindApiAddresses, _: &mut Self::Context) -> Self::Result {
         // Skip this node's own API address. By default, all machines report the same API address, and a request to
         // that address would reach this node again.
-        let own_api = self.config.contact.api.clone();
+        let own_api = self.core.config.contact.api.clone();
         let lookup = self.find_addresses(Box::new(move |mut identity| {
             identity.api_addresses.retain(|api| *api != own_api);
             identity.api_addresses
@@ -55,10 +55,12 @@ impl Joiner {
         &self,
         pick: Box<dyn Fn(Identity) -> Vec<String>>,
     ) -> impl Future<Output = Vec<String>> + use<> {
-        let (rpc_client, own_id) = (self.rpc_client.clone(), self.config.id);
+        let (rpc_client, own_id) = (self.rpc_client.clone(), self.core.config.id);
         let last_leader = self.last_leader.iter().filter(|leader| !leader.is_empty());
-        let mut first_addresses: BTreeSet<String> =
-            last_leader.chain(&self.config.seeds).cloned().collect();
+        let mut first_addresses: BTreeSet<String> = last_leader
+            .chain(&self.core.config.seeds)
+            .cloned()
+            .collect();
         first_addresses.extend(self.round().remembered.addresses);
         async move {
             let query = |address: String| {

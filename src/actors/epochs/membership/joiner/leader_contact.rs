@@ -2,9 +2,9 @@
 //! cluster.
 
 use actix::prelude::*;
-use tokio::time::Instant;
 
 use super::Joiner;
+use super::phases::Input;
 
 /// A leader's session (connection) with this node has opened or closed. The value is the leader's peer address ("" if
 /// unknown) if the session has opened, and `None` if it has closed.
@@ -23,25 +23,19 @@ pub struct FoundByLeader {
 impl Handler<SessionChanged> for Joiner {
     type Result = ();
 
-    fn handle(&mut self, SessionChanged(leader): SessionChanged, _: &mut Self::Context) {
-        // Once a leader has connected, the bootstrap is finished.
-        if leader.is_some() {
-            self.new_cluster = None;
+    fn handle(&mut self, SessionChanged(leader): SessionChanged, ctx: &mut Self::Context) {
+        if leader.is_none() {
+            return self.step(Input::SessionClosed, ctx);
         }
-        self.disconnected_at = leader.is_none().then(Instant::now);
-        self.last_leader = leader.or(self.last_leader.take());
+        self.last_leader = leader;
+        self.step(Input::SessionOpened, ctx);
     }
 }
 
 impl Handler<FoundByLeader> for Joiner {
     type Result = ();
 
-    fn handle(&mut self, FoundByLeader { leader }: FoundByLeader, _: &mut Self::Context) {
-        if self.cluster().is_none() {
-            if self.contacting_leader() != Some(leader.as_str()) {
-                tracing::info!(leader, "a leader has called, so its cluster is alive");
-            }
-            self.leader_contact = Some((leader, Instant::now()));
-        }
+    fn handle(&mut self, FoundByLeader { leader }: FoundByLeader, ctx: &mut Self::Context) {
+        self.step(Input::LeaderCalled(leader), ctx);
     }
 }

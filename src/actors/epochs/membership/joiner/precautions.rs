@@ -2,13 +2,9 @@
 //!
 //! Such a node still joins a running cluster, and restores one from a disk or an object store.
 
-use std::collections::BTreeMap;
-
 use kagero_protocol::standing::Memory;
-use kagero_protocol::wire::Identity;
 
 use super::Joiner;
-use super::reunion::memory_of;
 
 /// What follows from the machine's past. The default is a machine without one.
 #[derive(Clone, Debug, Default)]
@@ -23,11 +19,9 @@ impl Joiner {
     /// Sets what keeps this node from founding a cluster.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_precautions(self, precautions: Precautions) -> Self {
-        Self {
-            precautions,
-            ..self
-        }
+    pub fn with_precautions(mut self, precautions: Precautions) -> Self {
+        self.core.setup.precautions = precautions;
+        self
     }
 
     /// What the disk holds, for other nodes. A copy that is missing counts as one that cannot be read.
@@ -36,20 +30,9 @@ impl Joiner {
         let remembered = &memory.remembered;
         let never_had_replica = remembered.members.is_none() && !remembered.addresses.is_empty();
         if memory.copy.is_none() && memory.unreadable.is_empty() && !never_had_replica {
-            memory.unreadable.extend(self.precautions.objection.clone());
+            let objection = &self.core.setup.precautions.objection;
+            memory.unreadable.extend(objection.clone());
         }
         Some(memory)
-    }
-
-    /// Notes whether a node that has answered misses its copy.
-    pub(super) fn note_objections(&mut self, identities: &BTreeMap<String, Identity>) {
-        let mut memories = identities.values().filter_map(memory_of);
-        self.heard_objection = memories.find_map(|memory| memory.unreadable.first().cloned());
-    }
-
-    /// Why this node must not found an empty cluster. `--init` overrules the other nodes.
-    pub(super) fn objection(&self) -> Option<&String> {
-        let heard = self.heard_objection.as_ref().filter(|_| !self.config.init);
-        self.precautions.objection.as_ref().or(heard)
     }
 }

@@ -30,6 +30,7 @@ use super::super::backing::{self, Backer, NotBacked};
 use super::super::cloud::gone_members;
 use super::super::formation::first_configuration;
 use super::JoinerConfig;
+use super::founding::{Failure, Loaded, NewEpoch};
 use super::reunion::{Reunion, memory_of, waiting_for};
 use super::survivors::find_survivor;
 use crate::archive::lineage::Start;
@@ -40,15 +41,6 @@ use crate::archive::{
 use crate::disk::reading::Source;
 use crate::disk::{Disk, position_of};
 
-/// The epoch that this node starts after a successful claim.
-#[derive(Debug)]
-pub(super) enum NewEpoch {
-    /// Epoch 0, because the archive is empty.
-    First(ClusterId),
-    /// A later epoch. This node begins it alone, and the other seeds join afterwards.
-    Later(Box<StartEpoch>),
-}
-
 /// Why no cluster can be started from the archive.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RestorePlanError {
@@ -58,13 +50,6 @@ pub(super) enum RestorePlanError {
     ClaimRefused(#[from] ClaimRefused),
     #[error("no cluster is formed: none of its seeds may vote")]
     NoVoter,
-    #[error(
-        "no cluster is formed: no seed has a copy of the state, and --require-init forbids an empty one. Bring back the \
-         disks or --snapshots; to begin anew, start one node with --init"
-    )]
-    InitRequired,
-    #[error("no cluster is formed: {0}")]
-    HadCluster(String),
     #[error("no cluster is formed yet: the archive has changed meanwhile, so it is read again")]
     ArchiveChanged,
     #[error(
@@ -129,6 +114,17 @@ pub(super) enum RestorePlanError {
     },
 }
 
+impl From<RestorePlanError> for Failure {
+    fn from(error: RestorePlanError) -> Self {
+        let message = error.to_string();
+        match error {
+            RestorePlanError::ArchiveChanged => Self::ArchiveChanged(message),
+            RestorePlanError::ClaimLost { .. } => Self::ClaimLost(message),
+            _ => Self::Other(message),
+        }
+    }
+}
+
 /// What the archive and the disk contained before this node claimed anything.
 #[derive(Debug, Default)]
 pub(super) struct LoadedArchive {
@@ -161,18 +157,18 @@ fn dead_epoch(reunion: &Reunion) -> ClusterId {
     }
 }
 
-impl LoadedArchive {
-    /// Whether there is no state to restore.
-    pub(super) fn is_empty(&self) -> bool {
+impl Loaded for LoadedArchive {
+    fn is_empty(&self) -> bool {
         self.snapshot.is_none()
     }
 
-    /// Whether this was loaded, and checked, for the same restore.
-    pub(super) fn is_for(&self, reunion: Option<&Reunion>) -> bool {
+    fn is_for(&self, reunion: Option<&Reunion>) -> bool {
         self.remembered == reunion.map(dead_epoch)
             && (!self.has_majority || reunion.is_some_and(|it| it.has_majority))
     }
+}
 
+impl LoadedArchive {
     /// Passes over a failure of the archive, if the restore can do without it. The leader then claims the epoch later.
     fn tolerate(&self, result: Result<(), RestorePlanError>) -> Result<(), RestorePlanError> {
         match result {
@@ -268,7 +264,7 @@ impl RestorePlanner {
         let mut claim = self.next_claim(&loaded, seeds);
         if let Some(reunion) = reunion {
             claim.epoch = claim.epoch.max(reunion.latest.epoch.saturating_add(1));
-            self.ensure_gone(&reunion.unproven).await?;
+            self.ensure_gone(&reunion.unproven, seeds).await?;
             self.collect_backing(claim.epoch, seeds).await?;
         }
         if let Some(archive) = self.archive_for(&loaded) {
@@ -283,7 +279,11 @@ impl RestorePlanner {
         })
     }
 
-    async fn ensure_gone(&self, voters: &[ListedNode]) -> Result<(), RestorePlanError> {
+    async fn ensure_gone(
+        &self,
+        voters: &[ListedNode],
+        answers: &BTreeMap<String, Identity>,
+    ) -> Result<(), RestorePlanError> {
         let by_name = voters
             .iter()
             .map(|voter| (voter.name.clone(), voter.clone()));
@@ -298,7 +298,9 @@ impl RestorePlanner {
         if silent.is_empty() {
             return Ok(());
         }
-        Err(RestorePlanError::VotersSilent(waiting_for(silent)))
+        Err(RestorePlanError::VotersSilent(waiting_for(
+            &silent, answers,
+        )))
     }
 
     /// Gets the backing of every node that has reported its memory, this one included.
@@ -399,6 +401,12 @@ impl RestorePlanner {
         }: LoadedArchive,
         reunion: Option<&Reunion>,
     ) -> StartEpoch {
+        let from = snapshot.as_ref().map(|found| found.header.epoch);
+        // Only a forged epoch is too high to have a next one.
+        assert!(
+            from < Some(claim.epoch) || claim.epoch == u64::MAX,
+            "a restored epoch must follow that of its state"
+        );
         let now = self.clock.wall_time();
         let mut record = restore_record::describe(claim, snapshot.as_ref(), &url, now);
         if let Some(reunion) = reunion {
@@ -418,7 +426,7 @@ impl RestorePlanner {
                 }
                 _ if reunion.is_lossless => Some("nothing: the nodes had stopped cleanly"),
                 Some(Source::SyncedChanges) if reunion.is_intact => Some(
-                    "only Leases, Events and status: all other changes were synced, unless their client was warned",
+                    "only Leases, Events and status of built-in kinds: all other changes were synced, unless their client was warned",
                 ),
                 _ => None,
             };

@@ -8,11 +8,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kagero_protocol::standing::{Backing, ListedNode, Memory, Remembered};
+use kagero_protocol::standing::{Backing, ListedNode, Members, Memory, Remembered};
 use kagero_protocol::wire::Identity;
 use kagero_raft::{ClusterId, PeerId, Position};
 
 use super::super::formation::{BOOTSTRAP_DELAY_MS, silent_seeds};
+use crate::death::{Proof, describe_lookalike, is_same_node, proof_of_death};
 
 /// How long a majority waits for the other members and seeds. After a power cut, one of them may have a newer copy.
 const STRAGGLERS_WAIT: Duration = Duration::from_secs(30);
@@ -66,9 +67,52 @@ pub fn may_back(remembered: &Remembered, seen: Option<&Backing>) -> bool {
     remembered.backing.as_ref() == seen
 }
 
-/// Whether a process has taken the place of a node: it has the node's name or its address.
-fn is_in_place_of(node: &ListedNode, address: &str, identity: &Identity) -> bool {
-    identity.contact.name == node.name || address == node.address
+/// A process that is in no cluster, and so may prove an earlier one dead.
+struct Newcomer<'a> {
+    node: ListedNode,
+    memory: Option<&'a Memory>,
+    /// Its disk's record, if that is recent enough to stand for a node that has moved.
+    record: Option<&'a Remembered>,
+}
+
+impl<'a> Newcomer<'a> {
+    fn among(answers: &'a BTreeMap<String, Identity>, newest: &Members) -> Vec<Self> {
+        // A worker can report any address, so it must have answered there.
+        let answers = answers.iter().filter(
+            |(
+                address,
+                Identity {
+                    contact, cluster, ..
+                },
+            )| {
+                cluster.is_none() && (contact.may_vote || contact.address == **address)
+            },
+        );
+        let newcomers = answers.map(|(_, identity)| {
+            let memory = memory_of(identity);
+            let record = memory.map(|memory| &memory.remembered);
+            Self {
+                node: identity.contact.clone().into(),
+                memory,
+                record: record.filter(|record| knows_voters(record, newest)),
+            }
+        });
+        newcomers.collect()
+    }
+
+    fn proof(&self, node: &ListedNode) -> Option<Proof> {
+        proof_of_death(node, &self.node, self.record)
+    }
+}
+
+/// Whether a record has the voters of `newest`. One that has missed them may be an old copy of a disk that still runs.
+fn knows_voters(record: &Remembered, newest: &Members) -> bool {
+    record.members.as_ref().is_some_and(|own| {
+        let is_known = |voter| own.voters.iter().any(|it| is_same_node(it, voter));
+        let mut sets = newest.voter_sets();
+        own.position.epoch == newest.position.epoch
+            && sets.any(|voters| voters.len() == own.voters.len() && voters.iter().all(is_known))
+    })
 }
 
 /// What the answers allow. No process among them may have a replica or a leader. Returns `None` if no node remembers a
@@ -90,20 +134,24 @@ pub fn judge(
             memory.remembered.members.as_ref()?,
         ))
     });
-    let (cluster, members) = configurations.max_by_key(|(_, members)| members.position)?;
+    let (cluster, members) = configurations
+        .clone()
+        .max_by_key(|(_, members)| members.position)?;
     if let Some(conflict) = several_clusters(answers) {
         return Some(Err(conflict));
     }
-    let has_answered = |node: &ListedNode| {
-        let mut answers = answers
-            .iter()
-            .filter(|(_, identity)| identity.cluster.is_none());
-        answers.any(|(address, identity)| is_in_place_of(node, address, identity))
+    let newcomers = Newcomer::among(answers, members);
+    let is_dead = |node: &ListedNode| newcomers.iter().any(|it| it.proof(node).is_some());
+    // A disk that has stayed in its place goes before one that may be a copy of it.
+    let disk_of = |node: &ListedNode| {
+        let with = |proof| {
+            let heirs = newcomers.iter().filter(|it| it.proof(node) == Some(proof));
+            let disks = heirs.filter_map(|it| it.memory.filter(|memory| memory.copy.is_some()));
+            disks.max_by_key(|memory| memory.copy.map(|copy| copy.position))
+        };
+        with(Proof::Successor).or_else(|| with(Proof::MovedDisk))
     };
-    let copy_of = |node: &ListedNode| {
-        let (_, memory) = memories().find(|(identity, _)| identity.contact.name == node.name)?;
-        memory.copy
-    };
+    let copy_of = |node: &ListedNode| disk_of(node)?.copy;
     // An epoch may have begun on a backed node alone, unknown to all others.
     let backings = memories().filter_map(|(_, memory)| memory.remembered.backing.as_ref());
     let backings: Vec<_> = backings
@@ -114,28 +162,39 @@ pub fn judge(
     if !has_copies {
         unproven.extend(members.all_voters());
     }
+    // A standby may record an epoch before any disk has its state. The last writes are then with the voters before it.
+    let states = memories().map(|(_, it)| it.copy.map(|copy| copy.position).max(it.archived));
+    let newest_state = states.max().flatten().unwrap_or_default();
+    let earlier = configurations.map(|(_, members)| members);
+    let earlier = earlier.filter(|it| it.position.epoch <= newest_state.epoch);
+    if newest_state.epoch < members.position.epoch
+        && let Some(earlier) = earlier.max_by_key(|it| it.position)
+        && !earlier.is_quorum(|voter| copy_of(voter).is_some())
+    {
+        unproven.extend(earlier.all_voters());
+    }
     let is_forced = memories().any(|(_, memory)| memory.is_forced);
-    unproven.retain(|node| !is_forced && !has_answered(node));
+    unproven.retain(|node| !is_forced && !is_dead(node));
     let silent_seeds: Vec<&str> = silent_seeds(seeds, answers).collect();
     // An object store has a recent state, and orders restores. With it, machines that the cloud has taken need not answer.
     let may_ask_cloud = has_archive && silent_seeds.is_empty();
     if !unproven.is_empty() && !may_ask_cloud {
-        return Some(Err(waiting_for(unproven)));
+        return Some(Err(waiting_for(&unproven, answers)));
     }
     let (founder, _) = memories().max_by_key(|(identity, memory)| {
         let copy = memory.copy.map(|copy| copy.position);
+        let node = identity.contact.clone().into();
         (
             copy.max(memory.archived),
             copy,
             Reverse(&identity.contact.name),
+            // The original goes before its clone.
+            members.all().any(|member| is_same_node(member, &node)),
             identity.id,
         )
     })?;
-    let is_heard = |node: &ListedNode| {
-        answers
-            .iter()
-            .any(|(address, identity)| is_in_place_of(node, address, identity))
-    };
+    // This proves nothing. But it is of no use to wait at an address that answers.
+    let is_heard = |node: &ListedNode| answers.contains_key(&node.address) || is_dead(node);
     let silent_members = members.all().filter(|node| !is_heard(node));
     let silent_members = silent_members.map(|node| node.address.as_str());
     let stragglers: BTreeSet<String> = silent_members
@@ -165,13 +224,8 @@ pub fn judge(
     // A later epoch may have run on a disk that is lost.
     let may_miss_epoch =
         epoch > members.position.epoch && memories().any(|(_, memory)| memory.copy.is_none());
-    let has_intact_disk = |voter: &ListedNode| {
-        memories().any(|(identity, memory)| {
-            identity.contact.name == voter.name
-                && memory.copy.is_some()
-                && memory.unreadable.is_empty()
-        })
-    };
+    let has_intact_disk =
+        |voter: &ListedNode| disk_of(voter).is_some_and(|memory| memory.unreadable.is_empty());
     Some(Ok(Reunion {
         latest: ClusterId { id: cluster, epoch },
         dead_epoch: members.position.epoch,
@@ -198,17 +252,25 @@ pub fn judge(
     }))
 }
 
-/// Says which nodes a restore needs, and how to go on without them.
-pub(super) fn waiting_for<'a>(nodes: impl IntoIterator<Item = &'a ListedNode>) -> String {
+/// Says which nodes a restore needs, which answers do not count for them, and how to go on without them.
+pub(super) fn waiting_for(nodes: &[&ListedNode], answers: &BTreeMap<String, Identity>) -> String {
+    let lookalikes = answers.values().flat_map(|identity| {
+        let process = identity.contact.clone().into();
+        let nodes = nodes.iter();
+        nodes.filter_map(move |node| describe_lookalike(node, &process))
+    });
+    let lookalikes: BTreeSet<String> = lookalikes.collect();
     let nodes: BTreeSet<String> = nodes
-        .into_iter()
+        .iter()
         .map(|node| format!("{} at {}", node.name, node.address))
         .collect();
-    format!(
+    let reason = format!(
         "waiting for {}, where the cluster may still run, or have a newer state. Start that; if it is gone for good, \
          restart one of the nodes that answer with --init added, which gives up what only it had",
         Vec::from_iter(nodes).join(" and ")
-    )
+    );
+    let sentences: Vec<String> = [reason].into_iter().chain(lookalikes).collect();
+    sentences.join(". ")
 }
 
 /// An error text if the nodes have the states of different clusters.

@@ -1,25 +1,20 @@
 //! One round of questions to the seeds, and to the members that this node or those who answer remember.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use actix::Addr;
 use futures::future::join_all;
-use kagero_cluster::rpc::{RpcClient, RpcError};
+use kagero_cluster::rpc::RpcClient;
 use kagero_protocol::standing::Remembered;
 use kagero_protocol::wire::Identity;
 
 use super::super::formation::try_ask_identity;
+use super::Joiner;
+use super::phases::Answers;
 use super::reunion::memory_of;
 
 /// How often the answers may name further nodes. Each step follows one node that knows a later configuration.
 const STEPS_MAX: usize = 8;
-
-/// The result of a round, by the address that was asked.
-#[derive(Debug, Default)]
-pub(super) struct Answers {
-    pub(super) identities: BTreeMap<String, Identity>,
-    pub(super) errors: BTreeMap<String, RpcError>,
-}
 
 /// Whom a node asks.
 #[derive(Clone)]
@@ -31,6 +26,36 @@ pub(super) struct Round {
     pub(super) remembered: Remembered,
     /// What it would answer itself. Its own disk counts even if it cannot reach its own address.
     pub(super) own: Identity,
+}
+
+impl Joiner {
+    /// Prepares the questions of one round.
+    pub(super) fn round(&self) -> Round {
+        let (config, caller) = (&self.core.config, self.core.contacting_leader(self.now()));
+        let leader = caller.filter(|leader| !leader.is_empty());
+        let seeds = config.seeds.iter().map(String::as_str).chain(leader);
+        Round {
+            rpc_client: self.rpc_client.clone(),
+            seeds: seeds.map(str::to_owned).collect(),
+            remembered: self
+                .disk
+                .as_ref()
+                .map(|disk| disk.memory().remembered)
+                .unwrap_or_default(),
+            own: Identity {
+                id: config.id,
+                contact: config.contact.clone(),
+                cluster: self.core.cluster,
+                leader: None,
+                members: Vec::new(),
+                contacted_by_leader: caller.is_some(),
+                is_bootstrapping: false,
+                api_addresses: Vec::new(),
+                peer_addresses: Vec::new(),
+                standing: Some(Box::new(self.standing())),
+            },
+        }
+    }
 }
 
 impl Round {

@@ -4,11 +4,8 @@ use actix::prelude::*;
 use kagero_protocol::standing::{AskBacking, Backing, Standing};
 use kagero_resource::Status;
 
-use super::super::formation::silent_seeds;
-use super::restore::RestoreState;
-use super::reunion::Reunion;
-use super::round::Answers;
-use super::{Action, Joiner, request_exit};
+use super::phases::Input;
+use super::{Joiner, request_exit};
 
 /// Asks for this process's [`Standing`].
 #[derive(Message)]
@@ -37,77 +34,16 @@ pub(crate) struct BackItself(pub(crate) u64);
 
 impl Joiner {
     pub(super) fn standing(&self) -> Standing {
-        let has_no_cluster = self.cluster().is_none();
+        let state = self.core.join_state(self.now());
         Standing {
-            is_stopping: self.is_stopping,
-            waits_for: if has_no_cluster {
-                self.waits_for.clone()
-            } else {
-                String::new()
+            is_stopping: self.core.is_stopping,
+            waits_for: match state.cluster {
+                Some(_) => String::new(),
+                None => self.core.waits_for.clone(),
             },
-            is_called: has_no_cluster && self.contacting_leader().is_some(),
+            is_called: state.contacted_by_leader,
             memory: self.reported_memory(),
             ..Standing::default()
-        }
-    }
-
-    /// Why this node is still in no cluster while it takes the action `next`.
-    pub(super) fn describe_wait(&self, next: &Action, answers: &Answers) -> String {
-        let identities = &answers.identities;
-        let mut others = identities
-            .values()
-            .filter(|other| other.id != self.config.id);
-        let silent = silent_seeds(&self.config.seeds, identities).map(|seed| {
-            let error = answers.errors.get(seed);
-            error.map_or(seed.to_owned(), |error| format!("{seed} ({error})"))
-        });
-        let silent = silent.collect::<Vec<_>>().join(", ");
-        let failure = self.restore_state.as_ref().and_then(RestoreState::failure);
-        let founders: Vec<_> = self.other_bootstrappers(identities).collect();
-        match next {
-            Action::Refuse(reason) => reason.clone(),
-            Action::Join(address) => {
-                let problem = self.join_problem.as_deref().unwrap_or("no answer yet");
-                format!("it asks {address} for admission: {problem}")
-            }
-            Action::Restore(Reunion {
-                founder: (id, name),
-                ..
-            }) if *id != self.config.id => {
-                let standing = others
-                    .find(|other| other.id == *id)
-                    .and_then(|founder| founder.standing.as_ref());
-                let state = standing.map_or("", |standing| &standing.waits_for);
-                format!("{name} has the newest copy of the state, and says: {state}")
-            }
-            Action::Wait | Action::Yield => {
-                if !founders.is_empty() {
-                    format!("{} is forming the cluster", founders.join(", "))
-                } else if self.is_leader_calling(identities) {
-                    "a leader has called lately, so the cluster may still run on other nodes"
-                        .to_owned()
-                } else if silent.is_empty() && self.requires_init {
-                    "no seed has a copy of the state; with --require-init, it waits for a restore or a node with --init".to_owned()
-                } else if silent.is_empty() {
-                    "the seed with the lowest address forms the cluster; if this lasts, ask that node".to_owned()
-                } else {
-                    format!(
-                        "waiting for the seeds {silent}. Start them; if they are gone for good, correct --seeds, or add \
-                         --init to one node"
-                    )
-                }
-            }
-            _ if failure.is_some() => failure.unwrap_or_default().to_owned(),
-            Action::Restore(Reunion {
-                stragglers, delay, ..
-            }) if !stragglers.is_empty() => {
-                let stragglers: Vec<&str> = stragglers.iter().map(String::as_str).collect();
-                let (stragglers, seconds) = (stragglers.join(", "), delay.as_secs());
-                format!(
-                    "it waits up to {seconds} s for {stragglers}, and then restores the cluster"
-                )
-            }
-            _ => "it is forming the cluster".to_owned(),
         }
     }
 }
@@ -123,8 +59,8 @@ impl Handler<GetStanding> for Joiner {
 impl Handler<BeginStop> for Joiner {
     type Result = ();
 
-    fn handle(&mut self, _: BeginStop, _: &mut Self::Context) {
-        self.is_stopping = true;
+    fn handle(&mut self, _: BeginStop, ctx: &mut Self::Context) {
+        self.step(Input::Stopping, ctx);
     }
 }
 
@@ -156,11 +92,11 @@ impl Handler<BackItself> for Joiner {
     fn handle(&mut self, BackItself(epoch): BackItself, _: &mut Self::Context) -> Self::Result {
         let backing = Backing {
             epoch,
-            founder: self.config.id,
-            node: self.config.contact.clone().into(),
+            founder: self.core.config.id,
+            node: self.core.config.contact.clone().into(),
         };
         // The request may be late, or meant for an earlier process.
-        let may_begin = self.cluster().is_some_and(|own| own.epoch < epoch);
+        let may_begin = self.core.cluster.is_some_and(|own| own.epoch < epoch);
         let recorded = self.disk.as_ref().filter(|_| may_begin).and_then(|disk| {
             let earlier = disk.memory().remembered.backing;
             disk.back(earlier.as_ref().filter(|it| it.epoch < epoch), backing)
@@ -177,16 +113,11 @@ impl Handler<AskBacking> for Joiner {
     type Result = ResponseFuture<Result<(), Status>>;
 
     fn handle(&mut self, request: AskBacking, _: &mut Self::Context) -> Self::Result {
-        // A leader that asks for backing has lost its majority since it called.
-        let is_taken = self.cluster().is_some()
-            || self
-                .contacting_leader()
-                .is_some_and(|leader| leader != request.backing.node.address)
-            || self.is_bootstrapping();
+        let is_free = self.core.is_free_to_back(&request.backing, self.now());
         let disk = self
             .disk
             .as_ref()
-            .filter(|_| !is_taken && request.to == self.config.id);
+            .filter(|_| is_free && request.to == self.core.config.id);
         let recorded = disk.and_then(|disk| disk.back(request.replaces.as_ref(), request.backing));
         Box::pin(async move {
             let refusal = || {

@@ -2,6 +2,8 @@
 //! bootstraps a new one.
 
 mod next_action;
+mod phases;
+mod successors;
 
 use std::collections::BTreeMap;
 
@@ -11,10 +13,15 @@ use kagero_cluster::testing::seed::serve_identity;
 use kagero_env::testing::network::TestNet;
 use kagero_protocol::recovery::{MakePromise, Promise};
 use kagero_protocol::testing::contact;
+use kagero_protocol::wire::Identity;
 
 use super::apis::FindApiAddresses;
+use super::next_action::{Action, INIT_RIVAL_WAIT, INIT_TIMEOUT};
+use super::phases::{LEADER_CONTACT_TTL, Phase};
 use super::*;
-use crate::membership::formation::first_configuration;
+use crate::membership::formation::{
+    BOOTSTRAP_DELAY_MS, BootstrapDelay, BootstrapReplies, first_configuration,
+};
 
 const OUR_CLUSTER: u64 = 1;
 const OTHER_CLUSTER: u64 = 2;
@@ -39,6 +46,21 @@ fn joiner_on(net: &TestNet, node_number: u16) -> Joiner {
     let rpc_client = RpcClient::new(net.network()).start();
     let entropy = Entropy::from_seed(1);
     Joiner::new(config, rpc_client, silent_peer().recipient(), entropy)
+}
+
+impl Joiner {
+    fn next_action(&self, identities: &BTreeMap<String, Identity>) -> Action {
+        let facts = Facts {
+            now: self.now(),
+            ..Facts::default()
+        };
+        self.core.next_action(identities, facts)
+    }
+
+    fn set_cluster(&mut self, cluster: ClusterId) {
+        self.core.cluster = Some(cluster);
+        self.cluster.send_replace(Some(cluster));
+    }
 }
 
 /// Builds the seeds' answers. Each tuple is (seed number, process id, cluster id, whether the seed knows a leader).
@@ -82,10 +104,8 @@ fn join_at(seed: u16) -> Action {
 #[actix::test]
 async fn a_node_enters_a_later_epoch_but_not_an_earlier_one() {
     let cluster_at = |id, epoch| ClusterId { id, epoch };
-    let joiner = joiner(1);
-    joiner
-        .cluster
-        .send_replace(Some(cluster_at(OUR_CLUSTER, 1)));
+    let mut joiner = joiner(1);
+    joiner.set_cluster(cluster_at(OUR_CLUSTER, 1));
     let current_cluster = joiner.subscribe();
     let joiner = joiner.start();
     let cases = [
@@ -187,7 +207,7 @@ async fn every_seed_is_asked_in_turn() {
     ]);
     let mut asked = Vec::new();
     for join_attempts in 0..3 {
-        joiner.join_attempts = join_attempts;
+        joiner.core.admission.attempts = join_attempts;
         asked.push(joiner.next_action(&identities));
     }
     assert_eq!(asked, [join_at(2), join_at(3), join_at(2)]);
@@ -197,10 +217,10 @@ async fn every_seed_is_asked_in_turn() {
 async fn init_waits_a_while_for_silent_seeds() {
     tokio::time::pause();
     let mut joiner = joiner(1);
-    joiner.config.init = true;
+    joiner.core.config.init = true;
     let only_own_answer = answers(&[(1, 1, None, false)]);
     assert_eq!(joiner.next_action(&only_own_answer), Action::Wait);
-    tokio::time::advance(Duration::from_millis(INIT_TIMEOUT_MS)).await;
+    tokio::time::advance(INIT_TIMEOUT).await;
     assert_eq!(joiner.next_action(&only_own_answer), Action::BootstrapAlone);
     let with_cluster = answers(&[(1, 1, None, false), (2, 2, Some(OTHER_CLUSTER), true)]);
     assert_eq!(joiner.next_action(&with_cluster), join_at(2));
@@ -224,7 +244,7 @@ fn surplus_seeds_and_seeds_that_may_not_vote_are_learners() {
 #[actix::test]
 async fn a_bootstrapping_seed_accepts_no_other_new_cluster() {
     let mut bootstrapper = joiner(1);
-    bootstrapper.new_cluster = Some(bootstrap_attempt());
+    bootstrapper.core.new_cluster = Some(bootstrap_attempt());
     let bootstrapper = bootstrapper.start();
     let (_, configuration) = bootstrap_attempt();
     let bootstrap = |id| Bootstrap {
@@ -261,15 +281,15 @@ async fn no_node_bootstraps_after_a_leader_has_contacted_it() {
     let mut joiner = joiner(1);
     assert_eq!(joiner.next_action(&none_has_cluster), Action::Bootstrap);
     tokio::time::pause();
-    joiner.leader_contact = Some((contact(4).address, Instant::now()));
+    joiner.core.leader_contact = Some((contact(4).address, joiner.now()));
     assert_eq!(joiner.next_action(&none_has_cluster), Action::Wait);
-    joiner.config.init = true;
+    joiner.core.config.init = true;
     assert_eq!(
         joiner.next_action(&none_has_cluster),
         Action::Wait,
         "a node with --init should wait too"
     );
-    joiner.config.init = false;
+    joiner.core.config.init = false;
     let with_leader = answers(&[
         no_cluster(1),
         no_cluster(2),
@@ -278,7 +298,7 @@ async fn no_node_bootstraps_after_a_leader_has_contacted_it() {
     ]);
     assert_eq!(joiner.next_action(&with_leader), join_at(4));
     // The leader stops contacting this node, so the old cluster counts as dead after the TTL.
-    tokio::time::advance(Duration::from_millis(LEADER_CONTACT_TTL_MS)).await;
+    tokio::time::advance(LEADER_CONTACT_TTL).await;
     assert_eq!(joiner.next_action(&none_has_cluster), Action::Bootstrap);
 }
 
@@ -294,21 +314,21 @@ async fn no_node_bootstraps_while_another_node_prepares_a_bootstrap() {
         .is_bootstrapping = true;
     let mut joiner = joiner(1);
     assert_eq!(joiner.next_action(&identities), Action::Wait);
-    joiner.config.init = true;
-    tokio::time::advance(Duration::from_millis(INIT_TIMEOUT_MS)).await;
+    joiner.core.config.init = true;
+    tokio::time::advance(INIT_TIMEOUT).await;
     assert_eq!(
         joiner.next_action(&identities),
         Action::Wait,
         "a node with --init should wait too"
     );
-    tokio::time::advance(Duration::from_millis(INIT_RIVAL_WAIT_MS)).await;
+    tokio::time::advance(INIT_RIVAL_WAIT).await;
     assert_eq!(
         joiner.next_action(&identities),
         Action::BootstrapAlone,
         "a node with --init should wait only for a limited time"
     );
-    joiner.config.init = false;
-    joiner.new_cluster = Some(bootstrap_attempt());
+    joiner.core.config.init = false;
+    joiner.core.new_cluster = Some(bootstrap_attempt());
     assert_eq!(
         joiner.next_action(&identities),
         Action::Bootstrap,
@@ -352,7 +372,7 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
         .contacted_by_leader = true;
     let mut bootstrapper = joiner(1);
     assert_eq!(bootstrapper.next_action(&identities), Action::Wait);
-    bootstrapper.new_cluster = Some(bootstrap_attempt());
+    bootstrapper.core.new_cluster = Some(bootstrap_attempt());
     assert_eq!(
         bootstrapper.next_action(&identities),
         Action::Wait,
@@ -371,61 +391,12 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
     };
     assert!(seed_2.send(GetJoinState).await.unwrap().contacted_by_leader);
     assert!(seed_2.send(bootstrap()).await.unwrap().is_err());
-    tokio::time::sleep(Duration::from_millis(LEADER_CONTACT_TTL_MS)).await;
+    tokio::time::sleep(LEADER_CONTACT_TTL).await;
     assert!(
         !seed_2.send(GetJoinState).await.unwrap().contacted_by_leader,
         "the contact from the leader should have expired"
     );
     assert!(seed_2.send(bootstrap()).await.unwrap().is_ok());
-}
-
-/// Seed 3 accepts the new cluster, while a leader contacts seed 2. Seeds 1 and 3 are a majority, but they must not
-/// start, because a cluster already exists.
-#[actix::test]
-async fn a_bootstrap_is_abandoned_when_a_seed_knows_a_living_cluster() {
-    tokio::time::pause();
-    let bootstrapper = joiner(1);
-    let current_cluster = bootstrapper.subscribe();
-    let bootstrapper = bootstrapper.start();
-    let (cluster, configuration) = bootstrap_attempt();
-    let outcome = |vetoed| bootstrap::BootstrapEnded {
-        cluster,
-        configuration: configuration.clone(),
-        accepted: [PeerId(1), PeerId(3)].into(),
-        vetoed,
-    };
-    bootstrapper.send(outcome(true)).await.unwrap();
-    let bootstrap = Bootstrap {
-        cluster,
-        configuration: configuration.clone(),
-    };
-    let refused = bootstrapper.send(bootstrap).await.unwrap();
-    assert!(matches!(refused, Err(BootstrapRefused::ClusterExists(_))));
-    assert_eq!(*current_cluster.borrow(), None);
-    bootstrapper.send(outcome(false)).await.unwrap();
-    assert_eq!(*current_cluster.borrow(), Some(cluster));
-}
-
-/// The member must exit instead of waiting, because only a new process can join another cluster.
-#[actix::test]
-async fn a_member_exits_if_its_new_cluster_can_never_elect_a_leader() {
-    let exits = |identities: &[(u16, u64, Option<u64>, bool)]| {
-        let mut joiner = joiner(1);
-        let exit_reason = joiner.exit_reason();
-        joiner.cluster.send_replace(Some(cluster(OUR_CLUSTER)));
-        joiner.new_cluster = Some(bootstrap_attempt());
-        joiner.exit_if_no_leader_is_possible(&answers(identities), &bootstrap_attempt().1);
-        exit_reason.borrow().is_some()
-    };
-    let own = (1, 1, Some(OUR_CLUSTER), false);
-    let (alive, restarted) = ((2, 2, Some(OUR_CLUSTER), false), (2, 22, None, false));
-    let in_other_cluster = (3, 3, Some(OTHER_CLUSTER), true);
-    assert!(
-        !exits(&[own, alive, in_other_cluster]),
-        "two voters can elect a leader"
-    );
-    assert!(!exits(&[own, restarted]), "the silent seed may still vote");
-    assert!(exits(&[own, restarted, in_other_cluster]));
 }
 
 /// The node has promised to join epoch 3 (an epoch is a generation of the cluster), and then learns that epoch 2 has
@@ -450,7 +421,7 @@ async fn node_that_promised_a_later_epoch_exits() {
     promised.unwrap().unwrap();
     let mut joiner = joiner(1);
     joiner.peer = peer.recipient();
-    joiner.cluster.send_replace(Some(first_epoch));
+    joiner.set_cluster(first_epoch);
     let mut exit_reason = joiner.exit_reason();
     let joiner = joiner.start();
     let epoch = |epoch| ClusterId {
@@ -465,20 +436,19 @@ async fn node_that_promised_a_later_epoch_exits() {
     assert!(exit.await.is_ok());
 }
 
-#[actix::test]
-async fn a_node_delays_its_bootstrap_so_that_a_leader_can_connect() {
-    tokio::time::pause();
+#[test]
+fn a_node_delays_its_bootstrap_so_that_a_leader_can_connect() {
     let mut delay = BootstrapDelay::default();
     let ready = Some(Duration::from_millis(BOOTSTRAP_DELAY_MS));
-    assert!(!delay.must_wait(None));
-    assert!(delay.must_wait(ready));
-    tokio::time::advance(Duration::from_secs(2)).await;
-    assert!(delay.must_wait(ready));
+    let mut must_wait = |wanted, seconds| delay.must_wait(wanted, Duration::from_secs(seconds));
+    assert!(!must_wait(None, 0));
+    assert!(must_wait(ready, 0));
+    assert!(must_wait(ready, 2));
     assert!(
-        !delay.must_wait(None),
+        !must_wait(None, 2),
         "a node that is not ready should not wait"
     );
-    assert!(delay.must_wait(ready), "the delay should start again");
-    tokio::time::advance(Duration::from_secs(3)).await;
-    assert!(!delay.must_wait(ready));
+    assert!(must_wait(ready, 2), "the delay should start again");
+    assert!(must_wait(ready, 4));
+    assert!(!must_wait(ready, 5));
 }

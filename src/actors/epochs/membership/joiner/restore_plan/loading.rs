@@ -6,7 +6,7 @@
 use kagero_raft::Position;
 use rand::RngCore;
 
-use super::{LoadedArchive, RestorePlanError, RestorePlanner, Reunion, dead_epoch};
+use super::{Loaded, LoadedArchive, RestorePlanError, RestorePlanner, Reunion, dead_epoch};
 use crate::archive::lineage::{Kin, Lineage};
 use crate::archive::ownership::{Contender, OwnershipError, is_by};
 use crate::archive::{Archive, ArchiveError, Claim, FoundSnapshot, SnapshotName};

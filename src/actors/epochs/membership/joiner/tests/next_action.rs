@@ -1,4 +1,4 @@
-//! Tests of `Joiner::next_action`, which decides what a node does after the seeds (the nodes in `--seeds`) have
+//! Tests of `JoinerCore::next_action`, which decides what a node does after the seeds (the nodes in `--seeds`) have
 //! answered.
 //!
 //! Each answer is a tuple: (seed number, process id, cluster id, whether the seed knows a leader).
@@ -97,7 +97,7 @@ async fn a_seed_that_has_begun_an_attempt_chooses_its_action_from_the_seeds_answ
     ];
     for (name, identities, expected) in cases {
         let mut joiner = joiner(1);
-        joiner.new_cluster = Some(bootstrap_attempt());
+        joiner.core.new_cluster = Some(bootstrap_attempt());
         assert_eq!(joiner.next_action(&identities), expected, "{name}");
     }
 }
@@ -123,12 +123,12 @@ async fn seeds_with_the_same_name_log_an_error_and_do_not_bootstrap() {
         }
     }
     let mut joiner = joiner(1);
-    joiner.new_cluster = Some(bootstrap_attempt());
+    joiner.core.new_cluster = Some(bootstrap_attempt());
     expect_refusal(&joiner);
     // Now one process answers at two addresses.
     let identity_1 = identities[&address_1].clone();
     identities.insert(address_3, identity_1);
-    joiner.new_cluster = None;
+    joiner.core.new_cluster = None;
     let action = joiner.next_action(&identities);
     assert!(
         matches!(&action, Action::Refuse(why) if why.contains("answers at both")),
@@ -138,8 +138,8 @@ async fn seeds_with_the_same_name_log_an_error_and_do_not_bootstrap() {
 
 #[actix::test]
 async fn a_member_asks_only_its_own_cluster_for_admission() {
-    let joiner = joiner(1);
-    joiner.cluster.send_replace(Some(cluster(OUR_CLUSTER)));
+    let mut joiner = joiner(1);
+    joiner.set_cluster(cluster(OUR_CLUSTER));
     let only_other_cluster = answers(&[(2, 2, Some(OTHER_CLUSTER), true), (3, 3, None, false)]);
     assert_eq!(
         joiner.next_action(&only_other_cluster),
@@ -155,7 +155,7 @@ async fn a_member_asks_only_its_own_cluster_for_admission() {
 
 #[actix::test]
 async fn the_latest_epoch_is_joined_even_if_an_earlier_one_has_a_leader() {
-    let joiner = joiner(1);
+    let mut joiner = joiner(1);
     let mut identities = answers(&[
         (2, 2, Some(OUR_CLUSTER), true),
         (3, 3, Some(OUR_CLUSTER), false),
@@ -170,7 +170,7 @@ async fn the_latest_epoch_is_joined_even_if_an_earlier_one_has_a_leader() {
         join_at(3),
         "a node without a cluster should join the latest epoch"
     );
-    joiner.cluster.send_replace(Some(cluster(OUR_CLUSTER)));
+    joiner.set_cluster(cluster(OUR_CLUSTER));
     assert_eq!(
         joiner.next_action(&identities),
         join_at(3),
