@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::Pod;
 use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_resource::cache::pods::{is_active, node_name};
+use kagero_resource::cache::spreading::CREATED_FOR_MOVE;
+use kagero_resource::cache::storage::annotation;
 use kagero_store::View;
 use serde_json::Value;
 
@@ -36,7 +40,7 @@ pub fn check(
         pod: stop.pod.name.clone(),
         why,
     };
-    if !has_reason_to_stop {
+    if !has_reason_to_stop && !views.values().any(|it| has_counterpart(&it.view, stop)) {
         return Err(unjustified("although that machine had no fault"));
     }
     if is_wanted_by_leader(stop, views) {
@@ -55,6 +59,28 @@ pub fn is_wanted_by_leader(stop: &ContainerStop, views: &BTreeMap<String, Cluste
     let leader = leaders.find(|view| Some(epoch_and_term(view)) == newest_term);
     let leader_store = leader.map(|leader| &leader.view);
     leader_store.is_some_and(|store| is_wanted(store, stop))
+}
+
+/// Whether the container's pod takes part in a move that spreads replicas, and the other pod of that move is there: an
+/// old pod has its replacement on another machine, or a replacement that is given up has its old pod.
+fn has_counterpart(store: &View, stop: &ContainerStop) -> bool {
+    let prefix = format!("pods/{}/", stop.pod.namespace);
+    let records = store.range(&prefix);
+    let pods: Vec<Pod> = records
+        .filter_map(|(_, record)| serde_json::from_slice(&record.value).ok())
+        .collect();
+    let is_stopped = |pod: &&Pod| pod.metadata.uid.as_ref() == Some(&stop.pod.uid);
+    let Some(stopped) = pods.iter().find(is_stopped) else {
+        return false;
+    };
+    let replaces = |new: &Pod, old: &Pod| {
+        let id = annotation(&new.metadata, CREATED_FOR_MOVE).and_then(|id| id.split_once('/'));
+        id.is_some_and(|(uid, _)| old.metadata.uid.as_deref() == Some(uid))
+    };
+    pods.iter().filter(|pod| is_active(pod)).any(|other| {
+        let is_elsewhere = node_name(other).is_some_and(|it| Some(it) != node_name(stopped));
+        replaces(stopped, other) || (replaces(other, stopped) && is_elsewhere)
+    })
 }
 
 /// Whether the container's pod still exists, is not being deleted, and has not ended.

@@ -36,6 +36,8 @@ pub mod volume_data;
 pub mod volume_writers;
 pub mod watches;
 
+use std::time::Duration;
+
 use kagero_cluster::raft::cluster_view::ClusterView;
 
 use self::bounded::Bounds;
@@ -55,6 +57,8 @@ const STEPS_PER_MEMORY_CHECK: u64 = 100;
 #[derive(Default)]
 pub struct Checks {
     steps: u64,
+    /// The newest epoch that has had a leader, and since when.
+    newest_epoch: (u64, Duration),
     clusters: clusters::ClusterIdChecker,
     leaders: leaders::LeaderChecker,
     revisions: revisions::RevisionChecker,
@@ -225,7 +229,10 @@ impl Checks {
             }) {
                 continue;
             }
-            let has_reason_to_stop = world.may_stop(&machine, stop.started_at);
+            // An epoch that has lost writes may not know a pod, or count others that were deleted.
+            let may_be_forgotten =
+                !world.plan().spares_majority && stop.started_at < self.newest_epoch.1;
+            let has_reason_to_stop = may_be_forgotten || world.may_stop(&machine, stop.started_at);
             containers::check(&machine, &stop, has_reason_to_stop, &views)?;
         }
         if should_compare_replicas {
@@ -254,6 +261,10 @@ impl Checks {
                 );
                 (world.stops()).observe(world.plan(), cluster_view, &running, now);
             }
+        }
+        let soft_state = &cluster_view.soft_state;
+        if soft_state.is_leading && soft_state.cluster.epoch > self.newest_epoch.0 {
+            self.newest_epoch = (soft_state.cluster.epoch, world.elapsed());
         }
         self.exits.observe(cluster_view);
         self.revisions.observe(node, cluster_view)?;

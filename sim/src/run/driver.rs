@@ -429,6 +429,7 @@ impl FaultDriver {
             DriverAction::AnnounceTermination(name, notice_period) => {
                 world.cloud().announce(name, now + *notice_period);
             }
+            DriverAction::WithdrawTermination(name) => world.cloud().mark_running(name),
             DriverAction::ReturnMachine(name) => {
                 links.lost.remove(name);
                 links.sync(sim, world);

@@ -74,7 +74,8 @@ pub fn play_job(job: &Job<'_>) -> RunResult {
     play_plan(job.scenario, &plan, records_trace)
 }
 
-fn play_plan(scenario: &Scenario, plan: &Plan, records_trace: bool) -> RunResult {
+/// Runs a scenario with this plan.
+pub fn play_plan(scenario: &Scenario, plan: &Plan, records_trace: bool) -> RunResult {
     let started_at = wall_clock_now();
     install_panic_hook();
     REPEAT_COMMAND.set(repeat_command(scenario, plan.seed));

@@ -64,6 +64,8 @@ pub struct Plan {
     pub clients_begin_late: bool,
     /// The fault schedule, for scenarios that use one.
     pub schedule: Schedule,
+    /// Whether a fault of the schedule waits, and is then skipped, if it would take the majority of the voters.
+    pub spares_majority: bool,
     /// How often the cluster's state is saved to the object store; `None` for never.
     pub snapshot_interval: Option<Duration>,
     /// Manifests that every node applies once the cluster has formed.
@@ -106,6 +108,7 @@ impl Plan {
             client_pause_factor: 1,
             clients_begin_late: false,
             schedule: Schedule::default(),
+            spares_majority: true,
             snapshot_interval: None,
             manifests: Vec::new(),
             cloud_reports_state: false,

@@ -41,7 +41,9 @@ fn classify_action(fault: &DriverAction) -> (Vec<&str>, Option<(&'static str, bo
         DriverAction::AnnounceTermination(name, _) | DriverAction::LoseMachine(name) => {
             (from_ref(name), ("loss", true))
         }
-        DriverAction::ReturnMachine(name) => (from_ref(name), ("loss", false)),
+        DriverAction::ReturnMachine(name) | DriverAction::WithdrawTermination(name) => {
+            (from_ref(name), ("loss", false))
+        }
         DriverAction::RestartProcess(name)
         | DriverAction::StartNextProcess(name)
         | DriverAction::EndProcess(name) => {
@@ -82,7 +84,7 @@ impl QuietPeriod {
             DriverAction::AnnounceTermination(name, _) => {
                 self.notice_times.insert(name.clone(), now);
             }
-            DriverAction::ReturnMachine(name) => {
+            DriverAction::ReturnMachine(name) | DriverAction::WithdrawTermination(name) => {
                 let notice_time = self.notice_times.remove(name);
                 self.finished_terminations
                     .extend(notice_time.map(|announced_at| (announced_at, now)));

@@ -3,8 +3,9 @@
 //!
 //! A *standby* is a member that has a replica of the state but does not vote. A *worker* has no replica. *Seed nodes* are the nodes through which others join the cluster; they have nothing to do with random seeds.
 
-use sim::run::play::{play_with, repeat_command};
+use sim::run::play::play_plan;
 use sim::run::scenarios::find;
+use sim::world::Plan;
 use sim::world::faults::{Fault, Schedule};
 
 /// Kinds of faults that were added to the simulation after the older seeds in this file had failed.
@@ -19,17 +20,29 @@ fn assert_passes(scenario_name: &str, seed: u64) {
 /// the list is empty.
 fn assert_passes_without(omitted_faults: &[Fault], scenario_name: &str, seed: u64) {
     let scenario = find(scenario_name).expect("the scenario should exist");
-    let full_schedule = scenario.plan(seed).schedule;
-    let faults = full_schedule.faults().iter().copied();
-    let old_schedule = Schedule::new(
+    let mut plan = scenario.plan(seed);
+    if !plan.spares_majority {
+        // These seeds are of storms without disks, in which a majority survives.
+        plan = Plan {
+            spares_majority: true,
+            has_disks: false,
+            auto_recover: false,
+            snapshot_interval: None,
+            ..plan
+        };
+    }
+    let faults = plan.schedule.faults().iter().copied();
+    plan.schedule = Schedule::new(
         faults
             .filter(|planned| !omitted_faults.contains(&planned.fault))
             .collect(),
     );
     let records_trace = true;
-    if let Some(failure) = play_with(scenario, seed, Some(&old_schedule), records_trace).failure {
-        let command = repeat_command(scenario, seed);
-        panic!("{scenario_name} {seed}: {failure}\n{command} --schedule '{old_schedule}'");
+    let result = play_plan(scenario, &plan, records_trace);
+    if let Some(failure) = result.failure {
+        let trace = std::env::temp_dir().join(format!("{scenario_name}-{seed}.trace"));
+        std::fs::write(&trace, result.lines.join("\n")).expect("the trace should be written");
+        panic!("{scenario_name} {seed}: {failure}\nsee {}", trace.display());
     }
 }
 

@@ -165,6 +165,14 @@ fn a_leader_with_a_termination_notice_is_replaced_in_time() {
 }
 
 #[test]
+fn announced_losses_never_stop_the_cluster() {
+    // Three machines, and five voters.
+    for seed in [1, 7] {
+        play_passing_seed("notices", seed);
+    }
+}
+
+#[test]
 fn the_cluster_survives_a_storm_with_termination_notices() {
     let lines = play_passing_seed("noticed_storm", SEED);
     assert_trace_contains(&lines, "is taken away as");

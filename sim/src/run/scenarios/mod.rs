@@ -24,6 +24,7 @@ mod majority_lost;
 mod minority_lost;
 mod moving_addresses;
 mod noticed_eviction;
+mod notices;
 mod operators;
 mod out_of_memory;
 mod partition;
@@ -327,7 +328,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "spot_storm",
-        description: "a minute of random faults on 5 to 10 machines; they never disable a majority of the voters",
+        description: "a minute of random faults on 5 to 10 machines, which may take the majority of the voters",
         plan: spot_storm::plan,
         required_coverage: spot_storm::REQUIRED_COVERAGE,
         play: |world| Box::pin(spot_storm::play(world)),
@@ -378,6 +379,13 @@ pub const ALL: &[Scenario] = &[
         plan: spot_storm::plan_with_notices,
         required_coverage: spot_storm::NOTICES_REQUIRED_COVERAGE,
         play: |world| Box::pin(spot_storm::play(world)),
+    },
+    Scenario {
+        name: "notices",
+        description: "three to five machines get notices in any order and overlap; while one stays, there is a leader and no new epoch",
+        plan: notices::plan,
+        required_coverage: notices::REQUIRED_COVERAGE,
+        play: |world| Box::pin(notices::play(world)),
     },
     Scenario {
         name: "disks",

@@ -1,8 +1,9 @@
 //! A storm: one minute of the typical faults of Spot machines, in a cluster of five to ten machines. Machines vanish,
 //! return, restart, are cut off in one or both directions, are slow, are paused or get a wrong clock. The faults hit
-//! single machines and groups. The faults never disable a majority of the current voters.
+//! single machines and groups. They may take the majority of the voters, and the cluster must then come back by
+//! itself. In half of the seeds the machines have disks. In the others, an operator restarts all nodes if no member is left.
 //!
-//! The scenario has no checks of its own; all checks are in `checkers` and `settle.rs`.
+//! The scenario only checks what new epochs have lost; all other checks are in `checkers` and `settle.rs`.
 
 use std::time::Duration;
 
@@ -11,11 +12,16 @@ use kagero_store::HistoryBounds;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use super::everything_lost::newest_snapshot;
 use super::services::{create_service, isolate_pods};
 use super::steps::{all_running, deploy, leader, wait_for_cluster};
 use super::wait_until;
+use crate::checkers::initial_states;
+use crate::checkers::stops::PowerCut;
+use crate::history::epochs::Origin;
 use crate::world::faults::draw::{ScheduleShape, draw};
-use crate::world::{Plan, StormPhase, World};
+use crate::world::faults::injector::MAJORITY_TAKEN;
+use crate::world::{DriverAction, Plan, StormPhase, World};
 
 const POD_COUNT: usize = 6;
 /// Minimum and maximum number of machines.
@@ -23,6 +29,8 @@ const MACHINES: (u64, u64) = (5, 10);
 /// Time limit of a run. Forming the cluster takes at most 20 s. Faults are injected for a minute, and the last one ends
 /// at most 30 s later. Then the cluster has a minute to regain all members, and the pods have another minute to start.
 const TIME_LIMIT: Duration = Duration::from_secs(300);
+/// `auto-recover` needs an object store, and so does a cluster without disks that loses all members.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(60);
 /// An arbitrary number that is mixed into the seed, so that [`maybe_shrink_limits`] gets its own random numbers.
 const LIMITS_SEED_SALT: u64 = 0xb0d5_5a11;
 /// The limit on uncommitted bytes in runs with small limits. It is many times larger than the writes that clients and
@@ -41,6 +49,8 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "fault: skew",
     "fault: split",
     "fault: link",
+    MAJORITY_TAKEN,
+    super::EPOCH_BEGUN,
     "split: with the leader in the minority",
     "split: with the leader in the majority",
     "link: of the leader",
@@ -121,11 +131,16 @@ pub(super) fn plan_with_notices(seed: u64) -> Plan {
 
 fn storm_plan(seed: u64, shape: fn(u8) -> ScheduleShape, time_limit: Duration) -> Plan {
     // Consecutive seeds get different numbers of machines, so that even a small batch has clusters of all sizes.
-    let machines = MACHINES.0 + seed % (MACHINES.1 - MACHINES.0 + 1);
+    let sizes = MACHINES.1 - MACHINES.0 + 1;
+    let machines = MACHINES.0 + seed % sizes;
     let shape = shape(u8::try_from(machines).expect("the count is at most ten"));
     Plan {
         time_limit,
         schedule: draw(seed, &shape),
+        spares_majority: false,
+        auto_recover: true,
+        snapshot_interval: Some(SNAPSHOT_INTERVAL),
+        has_disks: (seed / sizes) % 2 == 1,
         ..Plan::new(
             seed,
             usize::try_from(machines).expect("the count is at most ten"),
@@ -168,15 +183,53 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         isolate_pods(&world, &api).await?;
     }
     deploy(&world, &api, POD_COUNT).await?;
+    let began = world.elapsed();
+    if !world.plan().spares_majority {
+        let deployed = world.cluster_views()[&first_leader].view.revision();
+        wait_until(&world, "a snapshot with the application", async || {
+            (newest_snapshot(&world)?.1.revision >= deployed).then_some(())
+        })
+        .await;
+    }
     world.start_faults();
     wait_until(&world, "the storm's end", async || {
         (world.storm_phase() == StormPhase::Over).then_some(())
     })
     .await;
+    if !world.plan().has_disks && world.cluster_views().is_empty() {
+        // Only the object store has the state. It is restored once no process is in the cluster, so the operator acts.
+        world.count("storm: all members lost without disks", 1);
+        for name in world.machines() {
+            world.ask_driver(DriverAction::RestartProcess(name.to_owned()));
+        }
+    }
     wait_until(&world, "all pods running again", async || {
         let leader = leader(&world)?;
         all_running(&world, &world.client(&leader), POD_COUNT).await
     })
     .await;
+    judge_new_epochs(&world, began)
+}
+
+/// A new epoch may lose writes only if its record says so, and with disks only what a power cut may lose.
+fn judge_new_epochs(world: &World, storm_began: Duration) -> turmoil::Result {
+    let history = world.applied_history();
+    for (start, base) in initial_states::bases_after(&history, 0)? {
+        let admitted = match &history.epoch_starts()[&start].origins[0] {
+            Origin::Restore(record) => &record.may_be_lost,
+            Origin::Recovery(record) => &record.may_be_lost,
+        };
+        if world.plan().has_disks {
+            let power_cut = PowerCut {
+                at: storm_began,
+                follows_crash: true,
+            };
+            world.stops().check_epoch(base, start, Some(power_cut))?;
+        }
+        if !admitted.starts_with("nothing") {
+            let lost_count = world.acknowledged().allow_loss_between(base, start);
+            world.count("storm: writes lost with a majority", lost_count as u64);
+        }
+    }
     Ok(())
 }

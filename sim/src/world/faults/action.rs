@@ -14,6 +14,8 @@ pub enum DriverAction {
     /// The cloud announces that it will terminate the machine after this time. This action is only the announcement;
     /// a later `LoseMachine` removes the machine.
     AnnounceTermination(String, Duration),
+    /// The cloud takes that announcement back.
+    WithdrawTermination(String),
     /// The machine vanishes: its peers see silence, its containers are gone. Only its disk keeps its content.
     LoseMachine(String),
     /// The machine comes back with nothing but its disk, and its process starts.
@@ -80,6 +82,7 @@ impl DriverAction {
             Self::Skew(..) => "fault: skew",
             Self::Slow(_, latency_ms) if *latency_ms > 0 => "fault: slow",
             Self::Slow(..)
+            | Self::WithdrawTermination(_)
             | Self::ReturnMachine(_)
             | Self::StartNextProcess(_)
             | Self::Heal(_)

@@ -1,8 +1,8 @@
 //! [`Injector`]: injects the faults of a schedule at their times, if that is safe.
 //!
-//! A fault is safe if a majority of the voters still works (`quorum.rs`). An unsafe fault waits for some seconds and is
-//! then skipped. Because safety is checked only at run time, a schedule stays valid when `run/minimise.rs` removes some
-//! of its faults.
+//! Any fault is safe, unless the plan asks that a majority of the voters still works (`quorum.rs`). A fault that is
+//! unsafe, or finds its machine down already, waits for some seconds and is then skipped. Because that is checked only
+//! at run time, a schedule stays valid when `run/minimise.rs` removes some of its faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +17,9 @@ use super::rolling::{RollingUpgrade, Turn};
 use super::{Fault, PlannedFault, Schedule};
 use crate::run::scenarios::steps::leader;
 use crate::world::World;
+
+/// Coverage counter: after a fault, no majority of the voters worked.
+pub const MAJORITY_TAKEN: &str = "storm: majority taken";
 
 /// A fault that is still unsafe, or whose target matches no machine, is skipped after this time.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(8);
@@ -242,8 +245,12 @@ impl Injector {
         impaired.any(|name| name == machine)
     }
 
-    /// Whether the voters keep their majority if `machines` fail in addition to the impaired machines.
+    /// Whether the plan lets `machines` fail in addition to the impaired machines.
     fn is_safe(&self, machines: &[String], world: &World) -> bool {
+        !world.plan().spares_majority || self.keeps_majority(machines, world)
+    }
+
+    fn keeps_majority(&self, machines: &[String], world: &World) -> bool {
         majority_survives(world, machines, |name| self.is_impaired(name))
     }
 
@@ -310,6 +317,8 @@ impl Injector {
             }
         }
         count_coverage(fault, &victims, world);
+        let takes_majority = !self.keeps_majority(&victims.impaired, world);
+        world.count(MAJORITY_TAKEN, u64::from(takes_majority));
         let action = start_action(fault, &victims);
         if fault != Fault::Restart {
             self.active.push(ActiveFault {

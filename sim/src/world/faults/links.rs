@@ -89,6 +89,7 @@ impl Links {
             | DriverAction::StartNextProcess(_)
             | DriverAction::EndProcess(_)
             | DriverAction::AnnounceTermination(..)
+            | DriverAction::WithdrawTermination(_)
             | DriverAction::Pause(_)
             | DriverAction::Resume(_)
             | DriverAction::Stall(..)

@@ -37,7 +37,6 @@ use tokio::time::Instant;
 
 use super::admission::{Admit, Holder};
 use super::cloud::InstanceStatuses;
-use super::death::proof_of_death;
 use super::formation::ask_identity;
 use super::last_contact::{LastContact, NodeContact};
 use super::leadership_transfer::{Leaving, SetLeaving, ShutdownTransfer, choose_successor};
@@ -45,6 +44,7 @@ use super::workers::{
     check_name_not_in_configuration, check_name_not_of_trusted_node, check_unique_id,
     check_unique_wireguard_key,
 };
+use crate::death::proof_of_death;
 
 mod departed;
 mod departures;
