@@ -33,6 +33,8 @@ struct Course {
     since: Timestamp,
     reason: Reason,
     reason_since: Timestamp,
+    /// The longest patience of its reasons so far. A moment with another reason does not shorten that.
+    patience_max: SignedDuration,
     /// Once it is a problem, it stays one until it ends.
     is_due: bool,
     is_background: bool,
@@ -125,13 +127,16 @@ impl Judge {
             let since = finding.since.map_or(since, |own| own.min(since));
             let same_reason = known.filter(|known| known.reason == finding.reason);
             let reason_since = same_reason.map_or(now, |known| known.reason_since);
+            let patience_max = known
+                .map_or(CHANGING_PATIENCE, |known| known.patience_max)
+                .max(finding.patience);
             let has_lasted = |since, patience| now.duration_since(since) >= patience;
             // In a rollout, one pod after the other is late for a moment.
             let is_late = match finding.severity {
                 Severity::Critical => has_lasted(since, finding.patience),
                 Severity::Warning => {
                     has_lasted(finding.since.unwrap_or(reason_since), finding.patience)
-                        || has_lasted(since, finding.patience.max(CHANGING_PATIENCE))
+                        || has_lasted(since, patience_max)
                 }
             };
             let was_due = known.map_or(is_first && facts.told.contains(id), |known| known.is_due);
@@ -139,6 +144,7 @@ impl Judge {
                 since,
                 reason: finding.reason,
                 reason_since,
+                patience_max,
                 is_due: was_due || is_late,
                 is_background: finding.is_background,
             };

@@ -280,3 +280,20 @@ fn what_only_a_node_knows() {
     );
     lab.expect_well();
 }
+
+#[test]
+fn one_failed_call_to_the_cloud_does_not_make_a_short_pool_a_problem() {
+    let mut lab = Lab::new();
+    let fleet = &mut lab.facts.fleet;
+    fleet
+        .options
+        .pools
+        .insert("main".into(), PoolSize { min: 1, max: 1 });
+    fleet.machines = Some(Vec::new());
+    lab.expect_pending(35);
+    lab.facts.fleet.failure = Some("503".into());
+    lab.expect_pending(0);
+    lab.facts.fleet.failure = None;
+    lab.expect_pending(20);
+    lab.expect(5, &["PoolShort"]);
+}
