@@ -28,12 +28,11 @@ impl Node {
         let (began, mut departure) = (Instant::now(), Departure::default());
         while departure.step() != Step::Stop {
             let step = departure.step();
+            let leader = self.leader_session.send(GetCurrentLeader).await;
+            let has_leader = matches!(leader, Ok(Some(_)));
             let seen = Observation {
-                progress: self.progress(step).await,
-                has_leader: matches!(
-                    self.leader_session.send(GetCurrentLeader).await,
-                    Ok(Some(_))
-                ),
+                progress: self.progress(step, has_leader).await,
+                has_leader,
                 deadline: self.cloud_deadline().await.map(|deadline| deadline - began),
                 now: began.elapsed(),
             };
@@ -55,7 +54,7 @@ impl Node {
             .do_send(SetLeaving(Leaving::TerminationAnnounced));
         let steps = async {
             for step in [Step::MovePods, Step::SaveVolumes] {
-                while self.progress(step).await != Progress::Done {
+                while self.progress(step, true).await != Progress::Done {
                     sleep(POLL_INTERVAL).await;
                 }
             }
@@ -91,10 +90,12 @@ impl Node {
     }
 
     // Here and below, an actor fails to answer only if the node has already ended.
-    async fn progress(&self, step: Step) -> Progress {
+    async fn progress(&self, step: Step, has_leader: bool) -> Progress {
         let is_done = match step {
             Step::Cordon | Step::Stop => true,
-            Step::HandOverLeadership | Step::SettleVotes => self.have_members_taken(step).await,
+            Step::HandOverLeadership | Step::SettleVotes => {
+                !self.is_voter() || has_leader && self.have_members_taken(step).await
+            }
             Step::MovePods => {
                 !self.ingress.has_visitors()
                     && (self.is_marked_drained() || self.has_no_pods().await)
@@ -117,13 +118,12 @@ impl Node {
         }
     }
 
+    fn is_voter(&self) -> bool {
+        self.cluster_view
+            .is(|view| view.soft_state.configuration.is_voter(self.id))
+    }
+
     async fn have_members_taken(&self, step: Step) -> bool {
-        let is_voter = self
-            .cluster_view
-            .is(|view| view.soft_state.configuration.is_voter(self.id));
-        if !is_voter {
-            return true;
-        }
         let question = self.gate.step_of_members(&self.warnings.node);
         let answer = timeout(QUESTION_TIMEOUT, question).await;
         matches!(answer, Ok(Ok(owed)) if owed.is_none_or(|owed| owed > step))

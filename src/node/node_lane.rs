@@ -309,6 +309,7 @@ impl Duties {
             options.voters,
             env.cloud.clone(),
         )
+        .with_clock(env.clock.clone())
         .start();
         let mut listeners = vec![
             LeaderListener::of(&membership),

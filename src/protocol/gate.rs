@@ -142,6 +142,14 @@ impl Facts {
     }
 
     fn check_voters(&self, name: &str) -> Result<(), Refusal> {
+        // The voters may have shrunk for this node's own notice. That must not turn a no into a yes.
+        let has_notice = |it: &Process| it.may_vote && it.has_notice;
+        if self.nodes.get(name).is_some_and(has_notice)
+            && self.voters().count() < self.status.voters_wanted.min(TOLERANT_VOTERS_MIN)
+            && self.voters().all(|voter| voter.name != name)
+        {
+            self.count_present(name)?;
+        }
         if self.status.members.iter().all(|it| it.name != name) {
             return Ok(());
         }
@@ -188,8 +196,8 @@ impl Facts {
         }
     }
 
-    /// The others are no majority, so the voter `name` must give them its vote, or take the state through its restart.
-    fn check_needed_voter(&self, name: &str) -> Result<(), Refusal> {
+    /// How many nodes could vote, `name` included. Refuses if they are few because others are away.
+    fn count_present(&self, name: &str) -> Result<usize, Refusal> {
         let (mut present, mut away) = (0, Vec::new());
         for (other, _) in self.nodes.iter().filter(|(_, it)| it.may_vote) {
             match self.absence_of_node(other) {
@@ -202,6 +210,12 @@ impl Facts {
             away.truncate(TOLERANT_VOTERS_MIN);
             return Err(Refusal::Away(away));
         }
+        Ok(present)
+    }
+
+    /// The others are no majority, so the voter `name` must give them its vote, or take the state through its restart.
+    fn check_needed_voter(&self, name: &str) -> Result<(), Refusal> {
+        let present = self.count_present(name)?;
         if present.min(self.status.voters_wanted) >= TOLERANT_VOTERS_MIN {
             return Err(Refusal::VotersChange);
         }

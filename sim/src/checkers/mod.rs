@@ -43,7 +43,7 @@ use kagero_cluster::raft::cluster_view::ClusterView;
 use self::bounded::Bounds;
 use crate::history::History;
 use crate::history::applied::AppliedHistory;
-use crate::history::epochs::AppliedProgress;
+use crate::history::epochs::{AppliedProgress, EpochStart};
 use crate::world::machine::Stop;
 use crate::world::{Process, World};
 
@@ -230,8 +230,13 @@ impl Checks {
                 continue;
             }
             // An epoch that has lost writes may not know a pod, or count others that were deleted.
-            let may_be_forgotten =
-                !world.plan().spares_majority && stop.started_at < self.newest_epoch.1;
+            let may_be_forgotten = !world.plan().spares_majority
+                && stop.started_at < self.newest_epoch.1
+                && world
+                    .applied_history()
+                    .epoch_starts()
+                    .values()
+                    .any(EpochStart::admits_loss);
             let has_reason_to_stop = may_be_forgotten || world.may_stop(&machine, stop.started_at);
             containers::check(&machine, &stop, has_reason_to_stop, &views)?;
         }

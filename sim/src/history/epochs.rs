@@ -86,6 +86,19 @@ pub struct EpochStart {
 }
 
 impl EpochStart {
+    /// Whether its record says that writes may be lost.
+    pub fn admits_loss(&self) -> bool {
+        self.origins.iter().any(|origin| {
+            let admitted = match origin {
+                Origin::Restore(record) => &record.may_be_lost,
+                Origin::Recovery(record) => &record.may_be_lost,
+            };
+            !admitted.starts_with("nothing")
+        })
+    }
+}
+
+impl EpochStart {
     /// Reads the state from a replica that is at the epoch's first revision.
     pub fn of(view: &View, epoch: u64) -> Self {
         let restore = read_origin_record(view, "restore", epoch).map(Origin::Restore);

@@ -164,6 +164,15 @@ fn a_leader_with_a_termination_notice_is_replaced_in_time() {
     assert_trace_contains(&lines, "replaced all pods in");
 }
 
+/// With these seeds the cluster never came back: a standby that had not learned of its admission counted as silent, and
+/// one that had dropped its log for a new epoch held up the restore.
+#[test]
+fn the_cluster_comes_back_from_storms_that_take_its_majority() {
+    for seed in [28, 46] {
+        play_passing_seed("spot_storm", seed);
+    }
+}
+
 #[test]
 fn announced_losses_never_stop_the_cluster() {
     // Three machines, and five voters.

@@ -206,6 +206,30 @@ impl RecoveryAnswers {
         silent.map(|(id, contact)| (*id, contact.clone().into()))
     }
 
+    /// The standbys that answer, but have not learned of their admission. They have no state, and can commit nothing.
+    fn empty_standbys(&self) -> impl Iterator<Item = PeerId> {
+        let summaries = || self.reports.values().filter_map(|it| it.summary.as_ref());
+        let empty = self.reports.values().filter(move |report| {
+            let contact = self.contacts.get(&report.id);
+            report.summary.is_none()
+                && contact.is_some_and(|contact| contact.name == report.process.name)
+                && summaries().all(|it| !it.configuration.is_voter(report.id))
+        });
+        empty.map(|report| report.id)
+    }
+
+    /// The record of a plan that was made from these answers.
+    fn describe(&self, plan: &RecoveryPlan, coordinator: &str) -> RecoveryRecord {
+        let mut record = recovery_record::describe(plan, coordinator);
+        let empty: Vec<String> = self.empty_standbys().map(|id| id.to_string()).collect();
+        for member in &mut record.members {
+            if empty.contains(&member.incarnation) {
+                "a standby without any state".clone_into(&mut member.dead_reason);
+            }
+        }
+        record
+    }
+
     /// The successor of `node`, if one has answered at its address.
     fn process_in_place_of(&self, node: &ListedNode) -> Option<&ProcessInfo> {
         let report = self.reports.get(&node.address)?;
@@ -256,7 +280,7 @@ impl Dependencies {
         let plan_token = plan.token();
         let Some(confirmed_token) = request.confirm else {
             return Ok(Recovery {
-                record: recovery_record::describe(&plan, &self.contact.name),
+                record: answers.describe(&plan, &self.contact.name),
                 confirm: plan_token,
                 revision: None,
             });
@@ -268,7 +292,7 @@ impl Dependencies {
         }
         plan.position = self.collect_promises(&plan).await?;
         self.claim_epoch(&plan).await?;
-        let mut record = recovery_record::describe(&plan, &self.contact.name);
+        let mut record = answers.describe(&plan, &self.contact.name);
         let revision = Some(
             self.begin_epoch(&plan, &mut record, Some(plan.position.term))
                 .await?,
@@ -290,7 +314,10 @@ impl Dependencies {
             self.id,
             &answers.reports,
             &answers.processes(),
-            gone,
+            &answers
+                .empty_standbys()
+                .chain(gone.iter().copied())
+                .collect(),
             declared_dead,
         )
         .map_err(|refused| conflict(refused.to_string()))

@@ -86,6 +86,14 @@ fn a_dead_voter_without_a_node_is_not_awaited_but_its_successor_is() {
 }
 
 #[test]
+fn a_node_that_has_lost_its_vote_to_its_notice_still_waits_for_an_absent_one() {
+    let shrunk = || cluster(1, 2).with(1, Absence::Notice);
+    assert_eq!(shrunk().decide("n1"), Ok(()));
+    let away = Refusal::Away(vec![("n2".to_owned(), Absence::NoMember)]);
+    assert_eq!(shrunk().with(2, Absence::NoMember).decide("n1"), Err(away));
+}
+
+#[test]
 fn no_voter_goes_while_the_voters_change() {
     let mut joint = cluster(3, 1);
     "leaving".clone_into(&mut joint.status.members[3].role);

@@ -5,20 +5,25 @@
 //!
 //! The scenario only checks what new epochs have lost; all other checks are in `checkers` and `settle.rs`.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use kagero_raft::Config;
 use kagero_store::HistoryBounds;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use tokio::task::spawn_local;
+use tokio::time::sleep;
 
-use super::everything_lost::newest_snapshot;
+use super::everything_lost::{RESTORE_TIMEOUT, newest_snapshot};
 use super::services::{create_service, isolate_pods};
 use super::steps::{all_running, deploy, leader, wait_for_cluster};
 use super::wait_until;
 use crate::checkers::initial_states;
 use crate::checkers::stops::PowerCut;
-use crate::history::epochs::Origin;
+use crate::history::epochs::epoch_of;
 use crate::world::faults::draw::{ScheduleShape, draw};
 use crate::world::faults::injector::MAJORITY_TAKEN;
 use crate::world::{DriverAction, Plan, StormPhase, World};
@@ -31,6 +36,7 @@ const MACHINES: (u64, u64) = (5, 10);
 const TIME_LIMIT: Duration = Duration::from_secs(300);
 /// `auto-recover` needs an object store, and so does a cluster without disks that loses all members.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(60);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// An arbitrary number that is mixed into the seed, so that [`maybe_shrink_limits`] gets its own random numbers.
 const LIMITS_SEED_SALT: u64 = 0xb0d5_5a11;
 /// The limit on uncommitted bytes in runs with small limits. It is many times larger than the writes that clients and
@@ -183,7 +189,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         isolate_pods(&world, &api).await?;
     }
     deploy(&world, &api, POD_COUNT).await?;
-    let began = world.elapsed();
+    let led_at = Rc::new(RefCell::new(BTreeMap::new()));
+    let watch = spawn_local(watch_leaders(world.clone(), led_at.clone()));
     if !world.plan().spares_majority {
         let deployed = world.cluster_views()[&first_leader].view.revision();
         wait_until(&world, "a snapshot with the application", async || {
@@ -208,25 +215,47 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         all_running(&world, &world.client(&leader), POD_COUNT).await
     })
     .await;
-    judge_new_epochs(&world, began)
+    watch.abort();
+    judge_new_epochs(&world, &led_at.take())
+}
+
+/// Notes when each epoch last had a leader. A new epoch takes longer than an election, so it has a limit of its own.
+async fn watch_leaders(world: World, led_at: Rc<RefCell<BTreeMap<u64, Duration>>>) {
+    while !world.plan().spares_majority {
+        world.for_each_cluster_view(|_, view, _| {
+            let (state, now) = (&view.soft_state, world.elapsed());
+            if !state.is_leading
+                || led_at
+                    .borrow_mut()
+                    .insert(state.cluster.epoch, now)
+                    .is_some()
+            {
+                return;
+            }
+            let fault_at = world.quiet_period().last_fault_at();
+            if fault_at.is_some_and(|time| now > time + RESTORE_TIMEOUT) {
+                world.report_violation(format!("no epoch began within {RESTORE_TIMEOUT:?}"));
+            }
+            world.record_able_to_serve();
+        });
+        sleep(LEADER_POLL_INTERVAL).await;
+    }
 }
 
 /// A new epoch may lose writes only if its record says so, and with disks only what a power cut may lose.
-fn judge_new_epochs(world: &World, storm_began: Duration) -> turmoil::Result {
+fn judge_new_epochs(world: &World, led_at: &BTreeMap<u64, Duration>) -> turmoil::Result {
     let history = world.applied_history();
     for (start, base) in initial_states::bases_after(&history, 0)? {
-        let admitted = match &history.epoch_starts()[&start].origins[0] {
-            Origin::Restore(record) => &record.may_be_lost,
-            Origin::Recovery(record) => &record.may_be_lost,
-        };
         if world.plan().has_disks {
-            let power_cut = PowerCut {
-                at: storm_began,
+            let last_led = led_at.range(..=epoch_of(base)).next_back();
+            let power_cut = last_led.map(|(_, time)| PowerCut {
+                at: *time,
                 follows_crash: true,
-            };
-            world.stops().check_epoch(base, start, Some(power_cut))?;
+            });
+            let power_cut = power_cut.filter(|_| world.coverage().of("fault: lose") > 0);
+            world.stops().check_epoch(base, start, power_cut)?;
         }
-        if !admitted.starts_with("nothing") {
+        if history.epoch_starts()[&start].admits_loss() {
             let lost_count = world.acknowledged().allow_loss_between(base, start);
             world.count("storm: writes lost with a majority", lost_count as u64);
         }

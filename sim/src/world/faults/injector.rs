@@ -318,7 +318,16 @@ impl Injector {
         }
         count_coverage(fault, &victims, world);
         let takes_majority = !self.keeps_majority(&victims.impaired, world);
-        world.count(MAJORITY_TAKEN, u64::from(takes_majority));
+        if takes_majority && !world.plan().spares_majority {
+            world.count(MAJORITY_TAKEN, 1);
+            // The majority may be on the victim's side, and then misses all others.
+            if millis(duration_ms) > UNREACHABLE_MAX || self.active.iter().any(ActiveFault::impairs)
+            {
+                world
+                    .machines()
+                    .for_each(|name| world.allow_container_stops(name));
+            }
+        }
         let action = start_action(fault, &victims);
         if fault != Fault::Restart {
             self.active.push(ActiveFault {
@@ -329,6 +338,12 @@ impl Injector {
             });
         }
         action
+    }
+}
+
+impl ActiveFault {
+    fn impairs(&self) -> bool {
+        !self.victims.impaired.is_empty()
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use departed::remove_departed;
-use departures::Departures;
+use departures::{Departures, Now};
 use founders::Founders;
 use futures::future::{LocalBoxFuture, OptionFuture};
 use k8s_openapi::api::core::v1::Node;
@@ -19,6 +19,7 @@ use kagero_cluster::periodic::{VaryingTimer, every_varying};
 use kagero_cluster::raft::peer::transfer::TransferLeadership;
 use kagero_cluster::raft::peer::{GetStatus, RaftPeer, ReadIndex, Reconfigure};
 use kagero_cluster::rpc::RpcClient;
+use kagero_env::clock::Clock;
 use kagero_env::cloud::Cloud;
 use kagero_env::timers;
 use kagero_protocol::errors::{not_leader, stopping};
@@ -99,6 +100,7 @@ pub struct Membership {
     /// checked separately.
     shutdown: ShutdownTransfer,
     departures: Departures,
+    clock: Option<Rc<dyn Clock>>,
     instances: InstanceStatuses,
     last_contact: LastContact,
     /// The processes that have said that they are about to end.
@@ -135,11 +137,19 @@ impl Membership {
             fast_checks_until: Instant::now(),
             shutdown: ShutdownTransfer::default(),
             departures: Departures::default(),
+            clock: None,
             instances: InstanceStatuses::new(cloud),
             last_contact: LastContact::default(),
             stopping: BTreeSet::new(),
             newcomers: BTreeMap::new(),
         }
+    }
+
+    /// Lets it tell how far away the deadlines of termination notices are.
+    #[must_use]
+    pub fn with_clock(mut self, clock: Rc<dyn Clock>) -> Self {
+        self.clock = Some(clock);
+        self
     }
 
     /// Returns all nodes that could be members, by incarnation.
@@ -406,7 +416,11 @@ impl Handler<RaftStatusReceived> for Membership {
         }
         let notices = self.nodes.iter();
         let notices = notices.filter_map(|node| Some((node.id, node.notice.as_ref()?)));
-        let (wanted, now) = (self.voters_wanted, Instant::now());
+        let now = Now {
+            monotonic: Instant::now(),
+            wall: self.clock.as_ref().map(|clock| clock.wall_time()),
+        };
+        let wanted = self.voters_wanted;
         let plan = self
             .departures
             .plan(&status, &candidates, &notices.collect(), wanted, now);

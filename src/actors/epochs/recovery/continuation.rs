@@ -121,12 +121,19 @@ pub fn decide(answers: &[Testimony]) -> Result<Verdict, Obstacle> {
     };
     let (winner, best) = summaries().max_by_key(rank).ok_or(Obstacle::Settling)?;
     let can_vote = |id| summaries().any(|(answer, summary)| answer.id == id && !summary.frozen);
-    if best.position.index == 0
-        || best.configuration.is_quorum(can_vote)
+    if best.configuration.is_quorum(can_vote)
         || summaries().any(|(_, summary)| summary.hears_leader)
         || answers.iter().any(|answer| answer.is_busy)
     {
         return Err(Obstacle::Settling);
+    }
+    if best.position.index == 0 {
+        // The survivors have dropped their logs for an epoch whose leader was lost before it sent them its state.
+        let has_copy = |answer: &Testimony| answer.can_back() && answer.state().is_some();
+        let can_restore = answers.iter().any(has_copy);
+        return can_restore
+            .then_some(Verdict::Restart)
+            .ok_or(Obstacle::Settling);
     }
     let known = Members::of(&best.configuration, best.position);
     let remembered = answers

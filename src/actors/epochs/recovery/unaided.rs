@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use kagero_cluster::epoch::recovery_record;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::replica::StoreHandle;
 use kagero_protocol::errors::stopping;
@@ -176,7 +175,7 @@ impl Dependencies {
         if self.collect_promises(&plan).await? != position {
             return Err(conflict("a log has grown meanwhile"));
         }
-        let mut record = recovery_record::describe(&plan, &self.contact.name);
+        let mut record = answers.describe(&plan, &self.contact.name);
         if is_lossless {
             "nothing: the survivors had every acknowledged write"
                 .clone_into(&mut record.may_be_lost);

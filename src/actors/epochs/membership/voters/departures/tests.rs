@@ -1,6 +1,5 @@
 //! Tests of the leader's plan under termination notices. Process 1 leads at first.
 
-use jiff::Timestamp;
 use kagero_raft::{Configuration, PeerProgress, Role};
 
 use super::*;
@@ -13,7 +12,8 @@ struct Cluster {
     running: BTreeSet<PeerId>,
     silent: BTreeMap<PeerId, Duration>,
     notices: BTreeMap<PeerId, TerminationNotice>,
-    now: Instant,
+    began: Instant,
+    elapsed: Duration,
 }
 
 impl Cluster {
@@ -26,7 +26,8 @@ impl Cluster {
             running: &set(voters) | &set(learners),
             silent: BTreeMap::new(),
             notices: BTreeMap::new(),
-            now: Instant::now(),
+            began: Instant::now(),
+            elapsed: Duration::ZERO,
         }
     }
 
@@ -80,10 +81,11 @@ impl Cluster {
             let candidates = self.running.iter().map(|id| (*id, candidate(id))).collect();
             let notices = self.notices.iter().map(|(id, it)| (*id, it)).collect();
             let status = self.status();
-            match self
-                .departures
-                .plan(&status, &candidates, &notices, 3, self.now)
-            {
+            let now = Now {
+                monotonic: self.began + self.elapsed,
+                wall: Some(Timestamp::UNIX_EPOCH + self.elapsed),
+            };
+            match self.departures.plan(&status, &candidates, &notices, 3, now) {
                 Some(Change::SetVoters(voters)) => {
                     self.learners = &self.learners - &voters;
                     self.voters = voters;
@@ -92,7 +94,7 @@ impl Cluster {
                 Some(Change::RemoveLearners(ids)) => self.learners = &self.learners - &ids,
                 None => {}
             }
-            self.now += Duration::from_millis(200);
+            self.elapsed += Duration::from_millis(200);
         }
         self.voters.iter().map(|id| id.0).collect()
     }
@@ -112,6 +114,8 @@ fn the_voters_shrink_to_the_machine_that_stays_and_grow_again() {
     cluster.notice(3, 30);
     assert_eq!(cluster.voters_after(1_000), [1, 2, 3]);
     assert_eq!(cluster.voters_after(1_000), [1]);
+    assert_eq!(cluster.learners, [PeerId(3)].into(), "it keeps a replica");
+    cluster.learners.clear();
     cluster.running = [1, 4, 5].map(PeerId).into();
     cluster.notices.clear();
     assert_eq!(cluster.voters_after(1_000), [1, 4, 5]);
@@ -152,7 +156,7 @@ fn a_withdrawn_notice_gives_the_vote_back() {
 fn if_all_leave_the_last_ones_vote() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[]);
     cluster.notice(2, 30);
-    cluster.notice(3, 120);
+    cluster.notice(3, 100);
     assert_eq!(cluster.voters_after(2_000), [1]);
     cluster.notice(1, 32);
     assert_eq!(cluster.voters_after(3_000), [3]);
@@ -167,4 +171,25 @@ fn the_votes_go_to_no_member_that_may_have_died() {
     cluster.notice(2, 30);
     cluster.silent.insert(PeerId(3), Duration::from_millis(200));
     assert_eq!(cluster.voters_after(5_000), [1, 2, 3]);
+}
+
+#[test]
+fn the_voters_shrink_only_in_the_last_two_minutes() {
+    let mut cluster = Cluster::new(&[1, 2, 3], &[]);
+    cluster.notice(2, 540);
+    cluster.notice(3, 540);
+    assert_eq!(cluster.voters_after(410_000), [1, 2, 3]);
+    // A new leader has only the wall clock.
+    cluster.departures = Departures::default();
+    assert_eq!(cluster.voters_after(12_000), [1]);
+}
+
+#[test]
+fn a_machine_that_outlives_its_deadline_counts_as_leaving_last() {
+    let mut cluster = Cluster::new(&[1, 2, 3], &[]);
+    cluster.notice(2, 1);
+    cluster.notice(1, 20);
+    cluster.notice(3, 30);
+    assert_eq!(cluster.voters_after(5_000), [3]);
+    assert_eq!(cluster.voters_after(8_000), [2]);
 }
