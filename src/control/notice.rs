@@ -7,10 +7,11 @@
 //! |---|---|---|
 //! | with a volume that moves | yes | at half of the notice |
 //! | of a ReplicaSet | once its replacement is ready | at the last moment; in a shutdown only if it is replaced |
-//! | of a Job or a DaemonSet, or with a volume that stays | no: it works on | at the last moment |
+//! | of a Job or a DaemonSet, or one that cannot move | no: it works on | at the last moment |
 //! | any other, such as a StatefulSet's | if it has a budget, so that its pods take turns; always in a shutdown | at the last moment |
 //!
 //! The *last moment* leaves the pod its grace period, but is never before half of the notice. In a shutdown it is that half.
+//! A budget holds only ready pods. Others may have been halted by their node, which saves a volume only after the deletion.
 //!
 //! This module writes nothing. `replica_set.rs` starts replacements and removes the replaced pods, and
 //! `node_lifecycle/notice.rs` removes all others.
@@ -24,13 +25,13 @@ use kagero_csi::volumes::{DriverVolume, registries_of};
 use kagero_resource::cache::budgets::Consent;
 use kagero_resource::cache::controller_of;
 use kagero_resource::cache::nodes::{TerminationNotice, termination_notice_of};
-use kagero_resource::cache::pods::node_name;
+use kagero_resource::cache::pods::{is_ready, node_name};
 use kagero_resource::cache::shutdown::shuts_down;
 use kagero_resource::cache::storage::{claims_of, class_of, follows_pods, volume_name};
 use kagero_resource::{Cache, ObjectKey};
 
 use crate::disruption::{BUDGET_CHECK_INTERVAL, Removal};
-use crate::mobility::{can_move, holding_volumes};
+use crate::mobility::can_move;
 
 /// Pods must end this long before the notice's deadline, because their last statuses must reach the leader, and the
 /// cloud's clock may differ from the leader's clock.
@@ -60,7 +61,7 @@ enum Role {
     Job,
     /// It serves the other pods of its machine.
     Daemon,
-    /// A replacement could only wait for its volume.
+    /// Nothing would replace it, or no other node could run the replacement.
     Tied,
     /// Any replacement starts only after its end.
     Other,
@@ -74,6 +75,7 @@ pub(crate) struct NoticedPod {
     shutdown: Option<InShutdown>,
     role: Role,
     grace_period: SignedDuration,
+    is_ready: bool,
     has_moving_volume: bool,
     /// It is a storage driver, and the machine has volumes to unmount.
     must_unmount: bool,
@@ -95,8 +97,8 @@ impl NoticedPod {
             Some("ReplicaSet" | "ReplicationController") => Role::Replica,
             Some("Job") => Role::Job,
             Some("DaemonSet") => Role::Daemon,
-            _ if holding_volumes(cache, pod).next().is_some() => Role::Tied,
-            _ => Role::Other,
+            _ if can_move(cache, pod) => Role::Other,
+            _ => Role::Tied,
         };
         // If a Job's pod does not finish meanwhile, its node sees to it that the stop does not count as a success.
         let works_on = role == Role::Job && !has_moving_volume;
@@ -116,6 +118,7 @@ impl NoticedPod {
             grace_period: SignedDuration::from_secs(
                 seconds.unwrap_or(GRACE_SECONDS_DEFAULT).max(0),
             ),
+            is_ready: is_ready(pod),
             has_moving_volume,
             must_unmount: registries_of(pod).next().is_some()
                 && Report::of(node).is_some_and(|it| !it.in_use.is_empty()),
@@ -131,11 +134,11 @@ impl NoticedPod {
     pub(crate) fn fate(&self, consent: Consent, is_replaced: bool, now: Timestamp) -> Fate {
         let time_until =
             |time: Timestamp| Duration::try_from(time.duration_since(now)).unwrap_or_default();
+        let is_held = consent == Consent::Refused && self.is_ready;
         if !self.leaves() {
             // The stop of a pod disrupts as much as its eviction. As in a drain, a DaemonSet's budget does not count.
             let wait = time_until(self.half());
-            let is_held = consent == Consent::Refused && self.role != Role::Daemon;
-            return if is_held && !wait.is_zero() {
+            return if is_held && self.role != Role::Daemon && !wait.is_zero() {
                 Fate::Waits(Some(wait.min(BUDGET_CHECK_INTERVAL)))
             } else {
                 Fate::Stays
@@ -158,9 +161,9 @@ impl NoticedPod {
         match consent {
             _ if wait.is_zero() => goes(false),
             _ if !is_due => Fate::Waits(Some(wait)),
-            Consent::Refused => Fate::Waits(Some(wait.min(BUDGET_CHECK_INTERVAL))),
+            _ if is_held => Fate::Waits(Some(wait.min(BUDGET_CHECK_INTERVAL))),
             Consent::Given => goes(true),
-            Consent::NotNeeded => goes(false),
+            Consent::NotNeeded | Consent::Refused => goes(false),
         }
     }
 
@@ -245,6 +248,7 @@ mod tests {
             shutdown: None,
             role,
             grace_period: SignedDuration::from_secs(grace_seconds),
+            is_ready: true,
             has_moving_volume: false,
             must_unmount: false,
         }
@@ -306,7 +310,12 @@ mod tests {
             has_moving_volume: true,
             ..pod(role, 30, 30)
         };
+        let halted = NoticedPod {
+            is_ready: false,
+            ..with_volume(Other)
+        };
         for (pod, consent, is_replaced, expected) in [
+            (halted, Refused, false, (0, deleted(9))),
             (pod(Other, 30, 30), Given, false, (0, evicted(28))),
             (pod(Job, 30, 30), Given, false, (15, deleted(13))),
             (pod(Tied, 30, 30), Given, false, (15, deleted(13))),

@@ -29,7 +29,7 @@ use kagero_resource::{Cache, Deletion, ObjectKey, Request, Status, Verb, Writer}
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use self::moving::Attempt;
+use self::moving::{Attempt, Progress};
 use super::claim::{ControllerRefManager, HasSelector, adopters, controlling_owners, may_adopt};
 use super::notice::{Fate, NoticedPod};
 use super::patches::omit_zero;
@@ -269,21 +269,24 @@ fn reconcile<T: ReplicatedKind>(
             throttle.burst = 0;
         }
         let mut control = PodControl::new(T::WORKLOAD, key, set.meta(), now, entropy);
-        deleted = match attempt {
-            // A move ends as soon as there is anything to scale.
-            Some(attempt) => {
-                attempt.advance(cache, &desired, &pods, now, &mut control, &mut outcome)
-            }
-            None => scale(
+        let progress = attempt.map_or_else(Progress::default, |attempt| {
+            attempt.advance(cache, &desired, &pods, now, &mut control, &mut outcome)
+        });
+        deleted = progress.deleted;
+        // A move ends as soon as there is anything to scale. Scaling does not wait for the write that records the end.
+        if !progress.is_running {
+            let mut remaining = pods.clone();
+            remaining.retain(|(key, _)| !deleted.contains(key));
+            deleted.extend(scale(
                 cache,
                 &desired,
-                &pods,
+                &remaining,
                 &throttle,
                 now,
                 &mut control,
                 &mut outcome,
-            ),
-        };
+            ));
+        }
     }
     update_status(
         key,

@@ -12,10 +12,9 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
 use kagero_resource::cache::budgets::{Budgets, Consent};
 use kagero_resource::cache::pods::{condition, is_active, node_name};
-use kagero_resource::cache::spreading::{CREATED_FOR_MOVE, MOVE, Move, MovePhase, hindrance};
+use kagero_resource::cache::spreading::{CREATED_FOR_MOVE, Move, MovePhase, hindrance};
 use kagero_resource::cache::storage::annotation;
 use kagero_resource::{Cache, Deletion, ObjectKey};
-use serde_json::json;
 
 use super::{DesiredPods, ReplicatedKind, WRITER};
 use crate::disruption::{BUDGET_CHECK_INTERVAL, Removal};
@@ -40,6 +39,14 @@ pub(super) struct Attempt<'a> {
     old: PodEntry<'a>,
     /// The replacement, also if it has ended.
     new: Option<PodEntry<'a>>,
+}
+
+/// What a step of a move has done.
+#[derive(Default)]
+pub(super) struct Progress<'a> {
+    pub(super) deleted: BTreeSet<&'a ObjectKey>,
+    /// The set has exactly its replicas beside the replacement, which scaling would delete.
+    pub(super) is_running: bool,
 }
 
 enum Step {
@@ -72,7 +79,7 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    /// Takes the next step. `pods` are the set's active pods. Returns the keys of the deleted pods.
+    /// Takes the next step. `pods` are the set's active pods.
     pub(super) fn advance(
         self,
         cache: &Cache,
@@ -81,14 +88,13 @@ impl<'a> Attempt<'a> {
         now: Timestamp,
         control: &mut PodControl<'_>,
         outcome: &mut Outcome,
-    ) -> BTreeSet<&'a ObjectKey> {
+    ) -> Progress<'a> {
         let (key, pod) = self.old;
-        let unmark = || {
-            let patch = json!({"metadata": {"uid": self.mark.uid, "annotations": {MOVE: null}}});
-            WRITER.patch::<Pod>(key, patch)
-        };
-        let mut unwanted = None;
-        match self.next_step(cache, desired, pods, now) {
+        let unmark = || WRITER.patch::<Pod>(key, self.mark.removal_patch());
+        let step = self.next_step(cache, desired, pods, now);
+        let is_running = matches!(step, Step::Create | Step::Wait(_) | Step::Finish(_));
+        let (mut deleted, mut unwanted) = (BTreeSet::new(), None);
+        match step {
             Step::Create => {
                 let mut new = control.pod_with_generated_name(cache, desired.template);
                 new["metadata"]["annotations"][CREATED_FOR_MOVE] = self.mark.id().into();
@@ -97,7 +103,7 @@ impl<'a> Attempt<'a> {
             Step::Wait(time) => outcome.requeue_within(time),
             Step::Finish(removal) => {
                 control.remove(key, pod, removal, outcome);
-                return BTreeSet::from([key]);
+                deleted.insert(key);
             }
             Step::Yield => outcome.write(unmark()),
             Step::Cancel => {
@@ -115,11 +121,14 @@ impl<'a> Attempt<'a> {
                 outcome.write_with_event(WRITER.patch::<Pod>(key, failed.patch()), event);
             }
         }
-        let unwanted = unwanted.filter(|(_, pod)| is_active(pod));
-        if let Some((key, pod)) = unwanted {
+        if let Some((key, pod)) = unwanted.filter(|(_, pod)| is_active(pod)) {
             control.delete(key, pod, Deletion::default(), outcome);
+            deleted.insert(key);
         }
-        unwanted.map(|(key, _)| key).into_iter().collect()
+        Progress {
+            deleted,
+            is_running,
+        }
     }
 
     fn next_step(

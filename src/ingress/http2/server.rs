@@ -111,6 +111,8 @@ pub(super) async fn accept_requests(
     }
     let handshake = builder
         .max_concurrent_streams(STREAMS_MAX)
+        // A client may cancel all its requests before one is accepted. `h2` closes the connection if there are more.
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
         .max_header_list_size(options.head_bytes_max as u32)
         .initial_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)

@@ -279,3 +279,48 @@ async fn an_http2_backend_gets_the_clients_host_and_upgrades_by_http1() {
     let request = Peer::accept(&listener).await.head().await;
     assert!(request.contains("Upgrade: websocket\r\n"), "{request}");
 }
+
+#[tokio::test]
+async fn a_client_may_cancel_all_its_requests_at_once() {
+    const HEADERS: u8 = 1;
+    const RST_STREAM: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const GOAWAY: u8 = 7;
+    const END_STREAM_AND_HEADERS: u8 = 5;
+    const LAST_STREAM: u32 = 257;
+    let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
+        let head = [0, 0, payload.len() as u8, kind, flags];
+        [&head[..], &stream.to_be_bytes(), payload].concat()
+    };
+    // `GET http://a/`
+    let get = |id| {
+        frame(
+            HEADERS,
+            END_STREAM_AND_HEADERS,
+            id,
+            b"\x82\x86\x84\x01\x01a",
+        )
+    };
+    let cancel = u32::from(Reason::CANCEL).to_be_bytes();
+    let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    bytes.extend(frame(SETTINGS, 0, 0, &[]));
+    for id in (1..LAST_STREAM).step_by(2) {
+        bytes.extend([get(id), frame(RST_STREAM, 0, id, &cancel)].concat());
+    }
+    bytes.extend(get(LAST_STREAM));
+    let proxy = start_proxy(Vec::new());
+    let mut stream = TcpStream::connect(proxy.http).await.unwrap();
+    stream.write_all(&bytes).await.unwrap();
+    loop {
+        let [_, high, low, kind] = stream.read_u32().await.unwrap().to_be_bytes();
+        let _flags = stream.read_u8().await.unwrap();
+        let id = stream.read_u32().await.unwrap();
+        let mut payload = vec![0; u16::from_be_bytes([high, low]).into()];
+        stream.read_exact(&mut payload).await.unwrap();
+        assert_ne!(kind, GOAWAY, "{}", payload.escape_ascii());
+        // An answer, or a refusal because the cancelled requests still count.
+        if id == LAST_STREAM {
+            break;
+        }
+    }
+}

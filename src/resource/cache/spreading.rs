@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::storage::annotation;
 use super::{Cache, ObjectKey, controller_of};
+use crate::{Request, ResourceName, Verb};
 
 /// Annotation of a Deployment, a ReplicaSet or their template. With `false`, no pod is moved. With `true`, pods are moved in
 /// spite of [`Hindrance::Scratch`] and [`Hindrance::NoSurge`].
@@ -59,9 +60,27 @@ impl Move {
 
     /// The merge patch that gives the pod this move.
     pub fn patch(&self) -> Value {
-        let text = json!(self).to_string();
-        json!({"metadata": {"uid": self.uid, "annotations": {MOVE: text}}})
+        mark_patch(&self.uid, Some(&json!(self).to_string()))
     }
+
+    /// The merge patch that takes this move from the pod.
+    pub fn removal_patch(&self) -> Value {
+        mark_patch(&self.uid, None)
+    }
+
+    /// Whether the request changes a pod's move, and nothing else.
+    pub fn is_all_of(request: &Request) -> bool {
+        let Verb::Patch(_, patch) = &request.verb else {
+            return false;
+        };
+        let meta = &patch["metadata"];
+        let is_mark = |uid| *patch == mark_patch(uid, meta["annotations"][MOVE].as_str());
+        meta["uid"].as_str().is_some_and(is_mark) && request.resource == ResourceName::of::<Pod>()
+    }
+}
+
+fn mark_patch(uid: &str, text: Option<&str>) -> Value {
+    json!({"metadata": {"uid": uid, "annotations": {MOVE: text}}})
 }
 
 /// Why the pods of a ReplicaSet are not moved.

@@ -59,12 +59,7 @@ impl Defaults {
 /// Removes the defaults that a client's new pod has from its original, in Kagero or in Kubernetes, so that it gets those
 /// of a fresh pod. Returns a warning if that changes a delay.
 pub(super) fn remove_copied_defaults(ctx: &Context<'_>, pod: &mut Value) -> Option<String> {
-    // Each stored pod tolerates both taints, so a pod that does not is no copy.
-    let is_tolerated = |key: &&str| tolerations_for(pod, key).next().is_some();
-    if ctx.kind.built_in_kind() != "Pod"
-        || ctx.request.passes_on_stored_objects()
-        || !HEALTH_TAINT_KEYS.iter().all(is_tolerated)
-    {
+    if ctx.kind.built_in_kind() != "Pod" || ctx.request.passes_on_stored_objects() {
         return None;
     }
     let is_from_kubernetes = |it: &Value| it["tolerationSeconds"] == KUBERNETES_SECONDS;
@@ -78,8 +73,9 @@ pub(super) fn remove_copied_defaults(ctx: &Context<'_>, pod: &mut Value) -> Opti
             || has_identity_of_default(only, key) && is_from_kubernetes(only);
         is_default.then(|| only.clone())
     };
-    let copied = HEALTH_TAINT_KEYS.into_iter().filter_map(copied_default);
-    let copied: Vec<Value> = copied.collect();
+    // Whoever has chosen one of the delays may have chosen the other too.
+    let copied = HEALTH_TAINT_KEYS.into_iter().map(copied_default);
+    let copied: Vec<Value> = copied.collect::<Option<_>>()?;
     let tolerations = pod["spec"]["tolerations"].as_array_mut()?;
     tolerations.retain(|it| !copied.contains(it));
     if tolerations.is_empty() {

@@ -1,8 +1,8 @@
 //! Submits the controllers' writes. Writes that are made on behalf of a user go through the admission webhooks.
 //!
 //! A pod that a ReplicaSet creates is admitted as if the user had created it. Only that ReplicaSet waits for the
-//! webhooks; all other writes are submitted meanwhile. Status updates and Events skip admission, because no user
-//! requested them.
+//! webhooks; all other writes are submitted meanwhile. Status updates, Events and a pod's [`Move`] skip admission,
+//! because no user requested them.
 //!
 //! A *key* is the namespace and name of an object that a controller reconciles.
 
@@ -14,6 +14,7 @@ use kagero_api::admission::Admission;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::replica::StoreHandle;
 use kagero_protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
+use kagero_resource::cache::spreading::Move;
 use kagero_resource::plan::may_need_webhooks;
 use kagero_resource::schema::json::memory_bytes;
 use kagero_resource::{Reply, Request, ResourceName, Status, Verb};
@@ -171,7 +172,7 @@ struct LookupResult {
 impl WebhookLookup {
     /// Whether a controller's write needs admission.
     fn needs_admission(&mut self, view: &View, request: &Request) -> bool {
-        if request.subresource.is_some() {
+        if request.subresource.is_some() || Move::is_all_of(request) {
             return false;
         }
         let verb = discriminant(&request.verb);
@@ -334,7 +335,9 @@ impl Handler<Admitted> for ControllerHost {
 
 #[cfg(test)]
 mod tests {
-    use kagero_resource::{Options, Writer};
+    use k8s_openapi::api::core::v1::Pod;
+    use kagero_resource::cache::spreading::MovePhase;
+    use kagero_resource::{ObjectKey, Options, Writer};
     use serde_json::{Value, json};
 
     use super::*;
@@ -353,6 +356,31 @@ mod tests {
         // that fit into `GUARANTEED_BYTES_PER_KEY`.
         assert_eq!((counts[0], counts[9]), (160, 2));
         assert!(admission_backlog.bytes < 2 * BACKLOG_BYTES_MAX);
+    }
+
+    #[test]
+    fn a_patch_skips_admission_if_it_changes_only_a_move() {
+        let mark = Move {
+            uid: "u".to_owned(),
+            since: jiff::Timestamp::UNIX_EPOCH,
+            phase: MovePhase::Failed,
+        };
+        let mut with_label = mark.patch();
+        with_label["metadata"]["labels"] = json!({"a": "b"});
+        for (patch, expected) in [
+            (mark.patch(), false),
+            (mark.removal_patch(), false),
+            (with_label, true),
+            (json!({"metadata": {"uid": "u"}}), true),
+        ] {
+            let request = Writer { user: "u" }.patch::<Pod>(&ObjectKey::new("default", "a"), patch);
+            let mut lookup = WebhookLookup(vec![LookupResult {
+                resource: request.resource.clone(),
+                verb: discriminant(&request.verb),
+                needs_admission: true,
+            }]);
+            assert_eq!(lookup.needs_admission(&View::default(), &request), expected);
+        }
     }
 
     #[test]

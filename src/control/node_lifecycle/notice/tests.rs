@@ -297,9 +297,10 @@ fn a_clouds_notice_during_a_shutdown_shortens_the_grace_period() {
     assert_eq!(deletion_grace_period(&world, &old), Some(1));
 }
 
-/// Runs a pod with a long grace period, as a database has.
+/// Runs an operator's pod with a long grace period, as a database has.
 fn run_database(world: &mut World, name: &str, node: &str, role: &str) {
-    let meta = json!({"name": name, "namespace": "default", "labels": {"role": role}});
+    let owner = json!({"apiVersion": "example.com/v1", "kind": "Database", "name": "db", "uid": "db", "controller": true});
+    let meta = json!({"name": name, "namespace": "default", "labels": {"role": role}, "ownerReferences": [owner]});
     let spec = json!({"containers": [{"name": "c", "image": "i"}], "terminationGracePeriodSeconds": 1_800});
     world.create("pods", json!({"metadata": meta, "spec": spec}));
     world.run_pod(name, node);
@@ -388,6 +389,7 @@ fn a_replaced_pod_waits_for_its_budget() {
 #[test]
 fn a_budget_delays_the_stop_of_a_pod_that_stays_through_a_shutdown() {
     let mut world = world(0);
+    world.patch("nodes//n2", json!({"spec": {"unschedulable": true}}));
     run_database(&mut world, "db", "n1", "primary");
     add_budget(&mut world, "primary", json!({"role": "primary"}), 1);
     let annotations = json!({SHUTDOWN: world.now + Duration::from_secs(16)});
@@ -401,4 +403,36 @@ fn a_budget_delays_the_stop_of_a_pod_that_stays_through_a_shutdown() {
     pass(&mut world, 1);
     assert!(is_drained(&world));
     assert_eq!(deletion_grace_period(&world, "db"), None);
+}
+
+#[test]
+fn a_budget_does_not_hold_a_pod_that_its_node_has_halted() {
+    let mut world = world(0);
+    run_database(&mut world, "db", "n1", "primary");
+    add_budget(&mut world, "primary", json!({"role": "primary"}), 1);
+    add_notice(&mut world, 30);
+    pass(&mut world, 7);
+    assert_eq!(deletion_grace_period(&world, "db"), None);
+    let status = json!({"conditions": [{"type": "Ready", "status": "False"}]});
+    world.merge("pods/default/db", json!({ "status": status }));
+    pass(&mut world, 0);
+    assert_eq!(deletion_grace_period(&world, "db"), Some(21));
+}
+
+#[test]
+fn a_pod_that_nothing_can_replace_runs_on_although_its_budget_lets_it_go() {
+    for tie in [
+        json!({"metadata": {"ownerReferences": null}}),
+        json!({"spec": {"nodeSelector": {"disk": "only-on-n1"}}}),
+    ] {
+        let mut world = world(0);
+        run_database(&mut world, "db", "n1", "primary");
+        world.merge("pods/default/db", tie);
+        add_budget(&mut world, "primary", json!({"role": "primary"}), 0);
+        add_notice(&mut world, 120);
+        pass(&mut world, 59);
+        assert_eq!(deletion_grace_period(&world, "db"), None);
+        pass(&mut world, 1);
+        assert_eq!(deletion_grace_period(&world, "db"), Some(58));
+    }
 }

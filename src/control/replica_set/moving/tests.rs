@@ -1,10 +1,10 @@
 //! A pod of a ReplicaSet with two pods on `n1` gets a move. The test plays the scheduler and the nodes.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::world::{Reconcile, World, key, template};
-use crate::{DisruptionBudgets, ReplicaSets};
+use crate::{Controller, DisruptionBudgets, ReplicaSets};
 
 const SET: &str = "replicasets.apps/default/web";
 
@@ -151,5 +151,25 @@ fn a_move_gives_way_to_the_workloads_owner() {
             .patch(SET, json!({"spec": {"replicas": replicas}}));
         assert_eq!(scene.after(0).len(), replicas);
         assert_eq!(scene.phase(), None);
+    }
+}
+
+#[test]
+fn scaling_does_not_wait_until_the_end_of_a_move_is_written() {
+    for replicas in [0, 1, 3, 5] {
+        let mut scene = Scene::new();
+        scene.replacement();
+        let world = &mut scene.world;
+        world.patch(SET, json!({"spec": {"replicas": replicas}}));
+        for _ in 0..3 {
+            let outcome =
+                ReplicaSets.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
+            let mut outcome = outcome.unwrap();
+            outcome.writes.retain(|it| !Move::is_all_of(&it.request));
+            world.apply_outcome(&outcome);
+            let pods = world.pods();
+            let active = pods.iter().filter(|(_, pod)| is_active(pod));
+            assert_eq!(active.count(), replicas);
+        }
     }
 }

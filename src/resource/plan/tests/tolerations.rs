@@ -82,10 +82,15 @@ fn a_copy_gets_the_tolerations_of_a_fresh_pod() {
         let warnings = warnings.filter(|it| it.starts_with("spec.tolerations"));
         assert_eq!(warnings.count(), warning_count);
     }
-    for (delays, expected) in [((60, 300), [false, true]), ((60, 60), [false, false])] {
-        let copy = Cluster::new().create("pods", pod_with_delays(delays.0, delays.1));
-        assert_eq!(defaults(&copy), expected);
-        assert_eq!(copy["spec"]["tolerations"][0]["tolerationSeconds"], 60);
+}
+
+#[test]
+fn a_delay_beside_a_chosen_one_is_the_pods_own() {
+    for (not_ready, unreachable) in [(3_600, 300), (300, 60), (60, 5), (60, 60)] {
+        let sent = pod_with_delays(not_ready, unreachable);
+        let created = Cluster::new().create("pods", sent.clone());
+        assert_eq!(defaults(&created), [false, false]);
+        assert_eq!(created["spec"]["tolerations"], sent["spec"]["tolerations"]);
     }
 }
 
