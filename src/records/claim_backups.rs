@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::storage::annotation;
@@ -20,6 +21,10 @@ pub const DEFAULT_INTERVAL: &str = "kagero.dev/backup-default";
 pub const NEVER: &str = "never";
 /// Annotation of a volume: its claim gives it up, and is filled anew from the backup of this name.
 pub const REFILL_FROM: &str = "kagero.dev/refill-from";
+/// Condition of a claim: at its `lastProbeTime`, the volume had not changed since the backup that its message names, and
+/// the store still had that backup. It is in the status, so that it costs no disk write and no snapshot.
+pub const UNCHANGED_CONDITION: &str = "kagero.dev/Unchanged";
+
 /// The start of the names of the ConfigMaps in [`STATE_NAMESPACE`] that hold a [`ClaimBackups`] each.
 pub const NAME_PREFIX: &str = "kagero-backups.";
 /// The entry of such a ConfigMap.
@@ -32,6 +37,19 @@ const INTERVAL_MAX: SignedDuration = SignedDuration::from_hours(365 * 24);
 pub fn interval_of(claim: &ObjectMeta) -> Option<&str> {
     let text = annotation(claim, INTERVAL).or_else(|| annotation(claim, DEFAULT_INTERVAL));
     text.filter(|text| *text != NEVER)
+}
+
+/// The last moment at which the claim's volume is known to have had exactly the data of `backup`.
+pub fn current_until(claim: &PersistentVolumeClaim, backup: &Backup) -> Timestamp {
+    let mut conditions = claim
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    let confirmed = conditions
+        .find(|condition| condition.type_ == UNCHANGED_CONDITION)
+        .filter(|condition| condition.message == Some(backup.object()))
+        .and_then(|condition| condition.last_probe_time.as_ref());
+    confirmed.map_or(backup.time, |time| time.0.max(backup.time))
 }
 
 /// Reads the time between two backups.
@@ -218,6 +236,10 @@ pub struct ClaimBackups {
     pub damaged: BTreeMap<Backup, Problem>,
     /// When a backup was last read back.
     pub verified: Option<Timestamp>,
+    /// A backup that is later than all that the claim's folder has made, as after a rollback of its disk. The folder adds
+    /// no backup and gets no new pod until somebody decides.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ahead_of_folder: Option<Backup>,
     /// Where the next backup goes.
     pub repository: Option<CurrentRepository>,
 }

@@ -8,6 +8,7 @@ pub mod dns_aliases;
 pub mod image_facts;
 pub mod last_words;
 pub mod ledger;
+pub mod losses;
 pub mod machines;
 pub mod pod_network;
 pub mod problems;

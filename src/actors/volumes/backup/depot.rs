@@ -5,6 +5,7 @@ mod files;
 mod manifest;
 mod member;
 mod reading;
+mod retention;
 mod upkeep;
 mod writing;
 

@@ -6,7 +6,6 @@ use kagero_records::backups::{INTERVAL, KEEP};
 use kagero_records::claim_backups::{INTERVAL_MIN, interval_of, parse_interval};
 use kagero_resource::cache::storage::annotation;
 
-const KEEP_DEFAULT: usize = 24;
 /// Bounds the storage, and the length of listings.
 const KEEP_MAX: usize = 200;
 /// A new volume is first backed up after this time, or after its interval if that is shorter. A backup of the empty
@@ -17,7 +16,8 @@ const FIRST_DELAY: SignedDuration = SignedDuration::from_mins(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Schedule {
     pub(super) interval: SignedDuration,
-    pub(super) keep: usize,
+    /// How many of the last ones stay; `None` for the tiers.
+    pub(super) keep: Option<usize>,
 }
 
 impl Schedule {
@@ -26,11 +26,14 @@ impl Schedule {
         let interval = parse_interval(interval_of(claim).unwrap_or_default());
         let interval = interval.map_err(|error| format!("{INTERVAL}: {error}"))?;
         let Some(text) = annotation(claim, KEEP) else {
-            let keep = KEEP_DEFAULT;
+            let keep = None;
             return Ok(Self { interval, keep });
         };
         match text.parse::<usize>() {
-            Ok(keep @ 1..=KEEP_MAX) => Ok(Self { interval, keep }),
+            Ok(keep @ 1..=KEEP_MAX) => Ok(Self {
+                interval,
+                keep: Some(keep),
+            }),
             _ => Err(format!(
                 "{KEEP}: {text:.40} is not a number from 1 to {KEEP_MAX}"
             )),
@@ -75,7 +78,7 @@ mod tests {
             let error = schedule(text, None).unwrap_err();
             assert!(error.starts_with("kagero.dev/backup: "), "{error}");
         }
-        assert_eq!(schedule("1h", Some("3")).unwrap().keep, 3);
+        assert_eq!(schedule("1h", Some("3")).unwrap().keep, Some(3));
         for text in ["", "0", "-1", "201", "all"] {
             let error = schedule("1h", Some(text)).unwrap_err();
             assert!(error.starts_with("kagero.dev/backup-keep: "), "{error}");

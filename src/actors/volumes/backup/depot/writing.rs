@@ -3,7 +3,6 @@
 //! A repository has one writer at a time, so pruning needs no lock. A move hands it over. Any other new folder of the
 //! claim, such as after a failover, begins a new repository, which the former writer cannot harm.
 
-use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use kagero_control::Level;
@@ -29,14 +28,6 @@ const VERSIONS_PER_PRUNING: usize = 8;
 /// The folder of the repositories of all claims with this name. Each begins with its claim's UID and `_`.
 pub(super) fn repositories_of(claim: &ObjectKey) -> String {
     format!("backups/repositories/{claim}/")
-}
-
-/// The backups that go when a new one is added to `earlier`, which are the claim's own, in order.
-fn displaced<'a>(earlier: &'a [Backup], record: &ClaimBackups, keep: usize) -> &'a [Backup] {
-    let good = (0..earlier.len())
-        .rev()
-        .filter(|&at| !record.damaged.contains_key(&earlier[at]));
-    &earlier[..good.take(keep - 1).last().unwrap_or(earlier.len())]
 }
 
 impl MemberDepot {
@@ -193,12 +184,12 @@ impl MemberDepot {
         manifest.write(self.objects(), &backup.object()).await?;
         let add = |record: &mut ClaimBackups| {
             record.add(&backup, &earlier);
-            self.count_version(record, holding, schedule.keep);
+            self.count_version(record, holding, schedule.keep.unwrap_or(usize::MAX));
         };
         let record = self.update_held(holding, &add).await?;
         earlier.retain(|other| other.uid == backup.uid);
         let removed = self
-            .remove_displaced(earlier, &record, schedule, &awaited)
+            .remove_displaced(&backup, earlier, &record, schedule, &awaited)
             .await;
         let pruned = self
             .prune_if_due(holding, record, manifest.version.id)
@@ -217,50 +208,6 @@ impl MemberDepot {
             );
         }
         Ok(backup)
-    }
-
-    async fn remove_displaced(
-        &self,
-        mut earlier: Vec<Backup>,
-        record: &ClaimBackups,
-        schedule: Schedule,
-        awaited: &BTreeSet<String>,
-    ) -> Result<(), Failure> {
-        let objects = self.objects();
-        let mut extra = None;
-        // The last one stays for now, because the pod's other claims may never record the new moment.
-        if let Some(last) = earlier.pop() {
-            extra = self.pop_extra(&mut earlier, record, schedule).await?;
-            earlier.push(last);
-            self.pop_extra(&mut earlier, record, schedule).await?;
-        }
-        for backup in displaced(&earlier, record, schedule.keep)
-            .iter()
-            .chain(&extra)
-        {
-            let object = backup.object();
-            if !awaited.contains(&object) {
-                ask(objects, objects.delete(&object)).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Takes the last backup off, if the claim's own interval has not called for it.
-    async fn pop_extra(
-        &self,
-        backups: &mut Vec<Backup>,
-        record: &ClaimBackups,
-        schedule: Schedule,
-    ) -> Result<Option<Backup>, Failure> {
-        if let [.., before, last] = &backups[..]
-            && last.time.duration_since(before.time).abs() < schedule.interval
-            && !record.damaged.contains_key(last)
-            && matches!(Stored::read(self.objects(), &last.object()).await?, Stored::Manifest(last) if last.is_extra)
-        {
-            return Ok(backups.pop());
-        }
-        Ok(None)
     }
 
     fn count_version(&self, record: &mut ClaimBackups, holding: &Holding, keep: usize) {
@@ -377,33 +324,5 @@ impl MemberDepot {
             }
         };
         self.update(&holding.claim.key(), &allow).await.map(drop)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use kagero_records::claim_backups::Problem;
-
-    use super::*;
-
-    #[test]
-    fn a_damaged_backup_displaces_no_good_one() {
-        let backup = |n| {
-            Backup::parse(&format!(
-                "backups/volumes/a/b/00000{n}_20270101T000000Z_u_0_m"
-            ))
-            .unwrap()
-        };
-        let (earlier, mut record) = ([1, 2, 3, 4].map(backup), ClaimBackups::default());
-        assert_eq!(
-            [1, 2, 9].map(|keep| displaced(&earlier, &record, keep).len()),
-            [4, 3, 0]
-        );
-        let problem = Problem {
-            since: earlier[0].time,
-            message: String::new(),
-        };
-        record.damaged.insert(backup(4), problem);
-        assert_eq!(displaced(&earlier, &record, 2), &earlier[..2]);
     }
 }

@@ -1,0 +1,39 @@
+//! [`Loss`]: a claim has gone on without writes that its lost folder may have had.
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_resource::cache::storage::annotation;
+use serde::{Deserialize, Serialize};
+
+/// Annotation of a claim, by the leader: a [`Loss`], as JSON. Whoever removes it acknowledges the loss.
+pub const LOST_WRITES: &str = "kagero.dev/lost-writes";
+
+/// The writes that a claim may have lost since somebody last acknowledged that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Loss {
+    /// The UID of the claim, so that a copy of the claim has no loss.
+    pub claim_uid: String,
+    /// The node of the folder that was last given up.
+    pub node: String,
+    /// The writes after this moment are missing; `None` if all are.
+    pub after: Option<Timestamp>,
+    /// When that folder was given up.
+    pub until: Timestamp,
+}
+
+impl Loss {
+    /// The claim's loss, unless it is acknowledged.
+    pub fn of(claim: &ObjectMeta) -> Option<Self> {
+        let loss: Self = serde_json::from_str(annotation(claim, LOST_WRITES)?).ok()?;
+        (claim.uid.as_ref() == Some(&loss.claim_uid)).then_some(loss)
+    }
+
+    /// The value of [`LOST_WRITES`] for a claim that suffers this loss too.
+    pub fn added_to(mut self, claim: &ObjectMeta) -> String {
+        if let Some(earlier) = Self::of(claim) {
+            self.after = self.after.min(earlier.after);
+        }
+        serde_json::to_string(&self).expect("texts and times can be serialised")
+    }
+}
