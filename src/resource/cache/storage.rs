@@ -52,6 +52,8 @@ pub const RECREATE_EMPTY: &str = "recreate-empty";
 /// Annotation of a claim, or parameter of a StorageClass of [`LOCAL_PATH`]. If the value is `true` and the volume's
 /// machine is about to be terminated, the volume moves to another machine together with its pods.
 pub const FOLLOW_PODS: &str = "kagero.dev/follow";
+/// Annotation of a Node that has a termination notice. If the value is `true`, all its provisioned volumes move.
+pub const MOVE_VOLUMES: &str = "kagero.dev/move-volumes";
 /// Annotation of a volume: the volume's node must save the volume to the object store, and pods may no longer use the
 /// volume. The value is the id of this move (see [`parse_move_id`]).
 pub const LEAVING: &str = "kagero.dev/leaving";
@@ -222,9 +224,20 @@ pub fn follows_pods(
     if !is_made_for_claim || class.is_none_or(|class| class.provisioner != LOCAL_PATH) {
         return false;
     }
-    let parameters = class.and_then(|class| class.parameters.as_ref());
-    let class_parameter = || parameters?.get(FOLLOW_PODS).map(String::as_str);
-    annotation(&claim.metadata, FOLLOW_PODS).or_else(class_parameter) == Some("true")
+    asks_to_follow(claim, class)
+}
+
+/// Whether [`FOLLOW_PODS`] is `true` for a claim. The claim's annotation overrides the parameter of the class.
+pub fn asks_to_follow(claim: &PersistentVolumeClaim, class: Option<&StorageClass>) -> bool {
+    follow_setting(claim, class) == Some("true")
+}
+
+fn follow_setting<'a>(
+    claim: &'a PersistentVolumeClaim,
+    class: Option<&'a StorageClass>,
+) -> Option<&'a str> {
+    let class_parameter = || class?.parameters.as_ref()?.get(FOLLOW_PODS);
+    annotation(&claim.metadata, FOLLOW_PODS).or_else(|| class_parameter().map(String::as_str))
 }
 
 /// The node whose disk holds the volume's folder; `None` if the provisioner [`LOCAL_PATH`] did not create the volume.
