@@ -8,6 +8,7 @@ use kagero_env::repositories::Engine;
 use kagero_env::task::spawn;
 use kagero_epochs::archive::Archive;
 use kagero_keeping::registry::backups::ImageBackups;
+use kagero_machine::worker::agent::storage::AvoidFolders;
 use kagero_raft::PeerId;
 use kagero_volumes::backup::depot::{Depots, read_from};
 use kagero_volumes::backup::failures::Failures;
@@ -70,25 +71,41 @@ pub(super) fn watch_claims(actors: &NodeActors, every: Option<String>) -> promet
     metrics::register(&actors.wiring.registry, actors.cluster_view.clone())
 }
 
-/// Returns what the API needs to list and restore backups; `None` without an object store.
-pub(super) fn start(
+/// Starts the backups of this node's volumes. Returns a function that says whether one lacks its last backup.
+pub(super) fn start_uploader(
     actors: &NodeActors,
     env: &Env,
     options: &Options,
     id: PeerId,
     depots: Depots,
+) -> Rc<dyn Fn() -> bool> {
+    let (replica, submit) = actors.volume_access(env, options, id);
+    let cluster_view = actors.cluster_view.clone();
+    let is_leading = Rc::new(move || cluster_view.is_leading());
+    let as_node = Reporter {
+        submit,
+        ..reporter(actors, env, options)
+    };
+    let uploader = Uploader::new(depots, env.runtime.clone(), is_leading, as_node);
+    actors
+        .agent
+        .do_send(AvoidFolders(uploader.outdated_folders()));
+    let owes_last_backup = uploader.owes_last_backup();
+    spawn(uploader.run(replica));
+    owes_last_backup
+}
+
+/// Returns what the API needs to list and restore backups; `None` without an object store.
+pub(super) fn start(
+    actors: &NodeActors,
+    env: &Env,
+    options: &Options,
+    depots: Depots,
     images: Option<ImageBackups>,
     failures: Failures,
 ) -> Option<Backups> {
     let copies = images.clone().map(|it| Rc::new(it) as Rc<dyn ImageCopies>);
-    let (replica, submit) = actors.volume_access(env, options, id);
-    let (reporter, cluster_view) = (reporter(actors, env, options), actors.cluster_view.clone());
-    let is_leading = Rc::new(move || cluster_view.is_leading());
-    let as_node = Reporter {
-        submit,
-        ..reporter.clone()
-    };
-    spawn(Uploader::new(depots.clone(), env.runtime.clone(), is_leading, as_node).run(replica));
+    let reporter = reporter(actors, env, options);
     let depot = depots.own?;
     spawn(depot.clone().keep_up(actors.cluster_view.clone()));
     let archive = depot.archive().clone();

@@ -81,7 +81,7 @@ impl Node {
             Effect::GiveUp(Step::StopPods) => warn!("some pods have not stopped in time"),
             Effect::GiveUp(Step::SaveVolumes) if (self.has_unsaved_volumes)() => {
                 warn!(
-                    "volumes that should follow their pods are not saved, and stay on this machine"
+                    "some volumes have no last backup, so their newest writes are only on this machine"
                 );
             }
             // The stop asks for the leadership and the vote again, and says if that fails.

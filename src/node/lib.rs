@@ -386,8 +386,11 @@ async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<No
     });
     let has_unsaved_folders =
         volumes::start(&actors, &env, &options, (replica, submit), depots.clone());
+    let owes_last_backup = backups::start_uploader(&actors, &env, &options, id, depots.clone());
     let has_unsaved_volumes: Rc<dyn Fn() -> bool> = Rc::new(move || {
-        has_unsaved_folders() || has_disks.load(std::sync::atomic::Ordering::Relaxed)
+        has_unsaved_folders()
+            || owes_last_backup()
+            || has_disks.load(std::sync::atomic::Ordering::Relaxed)
     });
     background::watch_termination(
         &actors,
@@ -405,15 +408,7 @@ async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<No
     );
     let images = registry::replicate(&env, &actors, registry.as_ref());
     let failures = kagero_volumes::backup::failures::Failures::default();
-    let backups = backups::start(
-        &actors,
-        &env,
-        &options,
-        id,
-        depots,
-        images,
-        failures.clone(),
-    );
+    let backups = backups::start(&actors, &env, &options, depots, images, failures.clone());
     background::start_pod_network(&actors, &env, &options, id);
     let informer =
         leader_lanes::start(lanes, &env, &options, &actors, parts.keeps_last_words).await?;

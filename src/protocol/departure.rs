@@ -41,7 +41,7 @@ pub enum Step {
     MovePods,
     /// The node stops the pods that still run. Only this step needs no leader.
     StopPods,
-    /// The volumes that follow their pods are saved.
+    /// The volumes with backups get their last one, and those that follow their pods are handed over.
     SaveVolumes,
     /// The process leaves Raft, saves the state, and ends.
     Stop,

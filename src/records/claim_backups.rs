@@ -52,6 +52,11 @@ pub fn current_until(claim: &PersistentVolumeClaim, backup: &Backup) -> Timestam
     confirmed.map_or(backup.time, |time| time.0.max(backup.time))
 }
 
+/// Whether this value of [`REQUEST`](crate::backups::REQUEST) is a user's. The cluster's own begin with its domain.
+pub fn is_users_request(request: &str) -> bool {
+    !request.starts_with("kagero.dev/")
+}
+
 /// Reads the time between two backups.
 pub fn parse_interval(text: &str) -> Result<SignedDuration, String> {
     let days = text.strip_suffix('d').and_then(|n| n.parse::<u16>().ok());

@@ -24,6 +24,7 @@ pub mod source;
 pub mod state;
 mod tasks;
 pub mod volumes;
+pub(crate) mod writer;
 
 use std::rc::Rc;
 use std::time::Duration;

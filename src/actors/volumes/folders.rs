@@ -178,6 +178,7 @@ impl NodeVolumes {
         }
         for claim in state.claims.values() {
             consume_budget().await;
+            self.resend_if_asked(&claim.metadata);
             if let Err(message) = self.provision(state, claim).await {
                 self.warn_on_claim(&claim.metadata, "ProvisioningFailed", &message);
                 is_done = false;

@@ -1,5 +1,5 @@
-//! Copies volumes between this node's disk and the object store. It uploads a volume before this machine is terminated,
-//! and downloads a volume that moves to this node.
+//! Moves a volume: a last backup on its old node, and a restore on its new one. The move's own object in the store names
+//! that backup. Where no backup can serve, it holds the packed folder instead.
 //!
 //! `control/volumes/follow.rs` decides which volumes move. `folders.rs` reads that decision from the cluster's state
 //! and calls this module. Each copy is a separate task, because a copy can take minutes. A copy is retried until it
@@ -12,7 +12,7 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures::TryStreamExt;
+use futures::{TryStreamExt, stream};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -22,7 +22,7 @@ use kagero_control::volumes::found::volume_generation;
 use kagero_control::volumes::local_path::{
     self, pending_move_id, saved_object_name, saved_volumes_folder, should_provision,
 };
-use kagero_env::repositories::Failure;
+use kagero_env::repositories::{Failure, Packed};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::pods::{is_terminated, node_name};
 use kagero_resource::cache::storage::{
@@ -33,13 +33,19 @@ use kagero_store::View;
 use memchr::memmem;
 use rand::RngCore;
 use serde::de::DeserializeOwned;
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::backup::depot::{ClaimId, Holding, counted};
+use super::backup::depot::{ClaimId, Comparison, Holding, Occasion};
+use super::backup::writer::FolderWriter;
+use super::backup::{NO_STORE, WRITER};
 use super::folders::catalog::{FolderRecord, Standing};
 use super::folders::provision::{new_record, next_folder};
-use super::folders::state::{claim_key, claim_of, volume_key};
+use super::folders::state::{claim_key, claim_of, key_of, volume_key};
 use super::volume_support::NodeVolumes;
+
+/// Annotation of a claim, by its new node: the data of the move with this id is damaged. The old node removes it.
+const RESEND: &str = "kagero.dev/resend";
 
 /// The delay before a failed operation is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -123,6 +129,7 @@ impl NodeVolumes {
             let holding = Holding {
                 claim: ClaimId::of(&claim),
                 generation: volume_generation(&volume),
+                last_backup: None,
             };
             let bytes = match self.upload((name, folder), &claim, &holding, move_id).await {
                 Ok(bytes) => bytes,
@@ -155,7 +162,7 @@ impl NodeVolumes {
                 self.warn_on_claim(&claim, "FolderFailed", &message);
             }
             let message = format!(
-                "Saved volume {name} to the object store: {megabytes} MB, packed, in {seconds:.1} s"
+                "Saved volume {name} to the object store: {megabytes} MB uploaded in {seconds:.1} s"
             );
             let hand_over = async {
                 if let Some(depot) = &self.depots.own
@@ -237,8 +244,7 @@ impl NodeVolumes {
         Ok(false)
     }
 
-    /// Uploads the folder of the volume `name`: its changes if the store has the rest, or else all of it, packed, which
-    /// is faster than a repository's first version. Returns the number of bytes sent.
+    /// Uploads the folder of the volume `name`. Returns the number of bytes sent.
     async fn upload(
         &self,
         (name, folder): (&str, &str),
@@ -246,7 +252,7 @@ impl NodeVolumes {
         holding: &Holding,
         move_id: u64,
     ) -> Result<u64, String> {
-        let (objects, volumes) = (self.objects()?, self.volume_store()?);
+        let store = self.objects()?.url();
         // An old copy must not get a new generation by moving.
         if let Some(record) = self.catalog.get(folder)
             && record.standing != (Standing::HandedOver { move_id })
@@ -261,45 +267,97 @@ impl NodeVolumes {
         let object = saved_data_name(&self.state().view, claim, move_id)?;
         let uploaded = Rc::new(Cell::new(0));
         let upload = async {
-            let (depot, view) = (self.own_depot()?, self.state().view);
-            let repository = depot
-                .open_for_move(&view, holding)
-                .filter(|_| readers::all_read_repositories(&view));
-            drop(view);
-            if let Some(repository) = repository {
-                let mut capture = self.depots.engine.capture(
-                    counted(repository.clone(), &uploaded),
-                    volumes,
-                    folder,
-                );
-                match async {
-                    depot
-                        .commit_move(&object, repository, capture.finish().await?)
-                        .await
-                }
-                .await
-                {
-                    Ok(()) => return Ok(uploaded.get()),
-                    Err(Failure::Store(error)) => return Err(error),
-                    Err(error) => {
-                        tracing::warn!(volume = name, %error, "cannot upload only the changes of a volume");
-                    }
+            let depot = self.depots.any.as_deref().ok_or(NO_STORE)?;
+            let writer = FolderWriter::compare(depot, (self.volume_store()?, folder), holding);
+            let mut writer = writer.await.map_err(|error| error.to_string())?;
+            writer.uploaded = uploaded.clone();
+            if let Comparison::Behind(later) = &writer.comparison {
+                return Err(Comparison::question(later));
+            }
+            match self.back_up(&mut writer, &object).await {
+                Ok(()) => Ok(()),
+                Err(Failure::Store(error)) => Err(error),
+                Err(error) => {
+                    tracing::warn!(volume = name, %error, "a volume moves whole, without a backup");
+                    self.upload_packed(folder, &object, &uploaded).await
                 }
             }
-            let progress = uploaded.clone();
-            let pieces = volumes
-                .pack_folder(folder)
-                .inspect_ok(move |piece| progress.update(|sum| sum + piece.len() as u64));
-            objects
-                .upload(&object, Box::pin(pieces))
-                .await
-                .map_err(|error| error.to_string())
         };
         tokio::select! {
             biased;
-            sent = upload => sent,
-            never = self.report_stalls(name, claim, objects.url(), &uploaded) => match never {},
+            sent = upload => sent.map(|()| uploaded.get()),
+            never = self.report_stalls(name, claim, store, &uploaded) => match never {},
         }
+    }
+
+    /// Makes the last backup of a folder that nothing writes to, and lets the move's object name it.
+    async fn back_up(&self, writer: &mut FolderWriter<'_>, object: &str) -> Result<(), Failure> {
+        let engine = &*self.depots.engine;
+        if engine.format() != Packed::FORMAT && !readers::all_read_repositories(&self.state().view)
+        {
+            return Err(Failure::Refused(
+                "a node may be of release 617c2f7c".to_owned(),
+            ));
+        }
+        let time = self.deps.clock.wall_time();
+        let version = writer.capture(engine).await?.finish().await?;
+        let backup = writer
+            .commit(version, time, Occasion::Departure, false)
+            .await?;
+        let depot = self
+            .own_depot()
+            .map_err(|why| Failure::Refused(why.to_owned()))?;
+        depot.point_move_to(object, backup).await
+    }
+
+    async fn upload_packed(
+        &self,
+        folder: &str,
+        object: &str,
+        uploaded: &Rc<Cell<u64>>,
+    ) -> Result<(), String> {
+        let (pieces, progress) = (self.volume_store()?.pack_folder(folder), uploaded.clone());
+        let pieces =
+            pieces.inspect_ok(move |piece| progress.update(|sum| sum + piece.len() as u64));
+        let sent = self.objects()?.upload(object, Box::pin(pieces)).await;
+        sent.map(drop).map_err(|error| error.to_string())
+    }
+
+    /// Uploads a handed-over folder once more, whole, if its new node has found the backup damaged.
+    pub(super) fn resend_if_asked(&self, claim: &ObjectMeta) {
+        let Some(move_id) = parse_move_id(claim, RESEND) else {
+            return;
+        };
+        let is_its_copy = |folder: &String| {
+            self.catalog.get(folder).is_some_and(|record| {
+                record.standing == Standing::HandedOver { move_id }
+                    && claim.uid.as_ref() == Some(&record.claim_uid)
+                    && self.deps.runtime.has_folder(folder)
+            })
+        };
+        let Some(folder) = self.catalog.names().into_iter().find(is_its_copy) else {
+            return;
+        };
+        let (this, claim) = (self.clone(), claim.clone());
+        self.spawn_once(format!("resend {folder}"), async move {
+            let resend = async {
+                let object = saved_data_name(&this.state().view, &claim, move_id)?;
+                this.upload_packed(&folder, &object, &Rc::default()).await?;
+                this.ask_to_resend(&claim, None).await
+            };
+            if let Err(error) = resend.await {
+                let message = format!("Cannot upload folder {folder} again: {error}");
+                this.warn_on_claim(&claim, "VolumeNotSaved", &message);
+            }
+            sleep(RETRY_DELAY).await;
+        });
+    }
+
+    async fn ask_to_resend(&self, claim: &ObjectMeta, move_id: Option<u64>) -> Result<(), String> {
+        let annotations = json!({RESEND: move_id.map(|id| id.to_string())});
+        let patch = json!({"metadata": {"uid": claim.uid, "annotations": annotations}});
+        let request = WRITER.patch::<PersistentVolumeClaim>(&key_of(claim), patch);
+        self.deps.submit(request).await.map(drop)
     }
 
     /// Reports an upload that has stalled. A store that drops packets gives no error before the machine is gone.
@@ -404,14 +462,22 @@ impl NodeVolumes {
             let start_time = Instant::now();
             let object = saved_data_name(&self.state().view, &claim.metadata, move_id)?;
             let copy = self.deps.entropy.clone().next_u64();
-            let fetched = self.own_depot()?.content(&object).await;
-            self.fetch(
-                fetched.map_err(|error| error.to_string())?.content,
-                &folder,
+            let (depot, is_damaged) = (self.own_depot()?.clone(), Rc::new(Cell::new(false)));
+            let (seen, record) = (
+                is_damaged.clone(),
                 new_record(claim, Standing::Arrived { copy }),
-                size,
-            )
-            .await?;
+            );
+            let content =
+                stream::once(async move { depot.fetch_move(&object).await.map(|it| it.content) })
+                    .try_flatten()
+                    .inspect_err(move |error: &Failure| {
+                        seen.set(matches!(error, Failure::Damaged(_)))
+                    });
+            let fetched = self.fetch(Box::pin(content), &folder, record, size).await;
+            if is_damaged.get() {
+                self.ask_to_resend(&claim.metadata, Some(move_id)).await?;
+            }
+            fetched?;
             let seconds = start_time.elapsed().as_secs_f64();
             tracing::info!(folder, seconds, "fetched a volume");
         }

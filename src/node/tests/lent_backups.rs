@@ -67,6 +67,7 @@ fn holding(claim: &Value) -> Holding {
     Holding {
         claim,
         generation: 0,
+        last_backup: None,
     }
 }
 
@@ -166,7 +167,7 @@ async fn a_cluster_without_a_store_has_no_backups_and_a_silent_one_may_have_some
     let depot = depot_as(&net, &host, worker());
     let holding = holding(&json!({"metadata": {"namespace": "a", "name": "db", "uid": "1"}}));
     assert_eq!(depot.source(&holding.claim).await, Ok(Source::Nothing));
-    let remedy = depot.newest(&holding).await.unwrap_err().to_string();
+    let remedy = depot.compare(&holding).await.unwrap_err().to_string();
     assert!(remedy.contains("nodes with the secret"), "{remedy}");
     drop(member);
     assert!(matches!(

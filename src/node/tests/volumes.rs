@@ -1,5 +1,6 @@
 //! Tests that a claim keeps its newest data when the cluster's state and the nodes' disks disagree.
 
+mod copies;
 mod upkeep;
 
 mod sources;

@@ -24,6 +24,7 @@ use kagero_env::timers;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_protocol::lease::LEASE_CHECK_INTERVAL_MS;
 use kagero_protocol::node_messages::{PodReport, PodReports, WritePodEvents};
+use kagero_volumes::backup::volumes::OutdatedFolders;
 use rand::Rng;
 use serde_json::json;
 use tracing::{debug, info, warn};
@@ -141,6 +142,7 @@ pub struct NodeAgent {
     cloud: Rc<dyn Cloud>,
     /// `None` on a node without a registry, as in the simulation.
     pull_port: Option<OnLane<pushed_images::PullPort>>,
+    outdated_folders: Option<OutdatedFolders>,
     probe_limits: Rc<probes::ProbeLimits>,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
@@ -192,6 +194,7 @@ impl NodeAgent {
             prober: Rc::new(NetworkProber::new(Rc::new(Tcp))),
             cloud: Rc::new(NoCloud),
             pull_port: None,
+            outdated_folders: None,
             probe_limits: Rc::default(),
             clock,
             entropy,
@@ -451,7 +454,7 @@ impl NodeAgent {
         let (ticket, uid, operation) = queued;
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
         let (cloud, me) = (Rc::clone(&self.cloud), ctx.address());
-        let pull_port = self.pull_port.clone();
+        let (pull_port, outdated) = (self.pull_port.clone(), self.outdated_folders.clone());
         let attachments = self.take_attachments(ticket);
         // The operation may have waited in the queue for minutes.
         let deadline = self.agent.begin_deadline(&uid, &operation);
@@ -464,6 +467,7 @@ impl NodeAgent {
                 prober,
                 cloud,
                 pull_port,
+                outdated,
                 operation,
                 attachments,
             ));

@@ -16,6 +16,7 @@ use kagero_env::runtime::{ContainerRuntime, ListError, PullError, StartError};
 use kagero_protocol::push::NAME_PREFIX;
 use kagero_records::image_facts::DESCRIBE_COMMAND;
 use kagero_resource::limits::without_middle;
+use kagero_volumes::backup::volumes::OutdatedFolders;
 use kagero_volumes::folders::catalog::check_before_start;
 
 use super::agent::pushed_images::PullPort;
@@ -69,6 +70,7 @@ pub(super) async fn perform_with_timeout(
     prober: Rc<dyn Prober>,
     cloud: Rc<dyn Cloud>,
     pull_port: Option<OnLane<PullPort>>,
+    outdated: Option<OutdatedFolders>,
     operation: Operation,
     attachments: Option<Attachments>,
 ) -> Outcome {
@@ -86,6 +88,7 @@ pub(super) async fn perform_with_timeout(
             &*prober,
             &*cloud,
             pull_port,
+            outdated,
             operation,
             attachments,
         ),
@@ -118,12 +121,13 @@ async fn perform(
     prober: &dyn Prober,
     cloud: &dyn Cloud,
     pull_port: Option<OnLane<PullPort>>,
+    outdated: Option<OutdatedFolders>,
     operation: Operation,
     attachments: Option<Attachments>,
 ) -> Outcome {
     match operation {
         Operation::WriteVolumes { pod, volumes } => {
-            if let Err(objection) = check_before_start(runtime, &volumes).await {
+            if let Err(objection) = check_before_start(runtime, &volumes, outdated).await {
                 return failed_outcome(Failure::Other, &objection);
             }
             outcome_of(runtime.write_volumes(&pod, &volumes).await)

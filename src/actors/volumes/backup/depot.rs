@@ -1,6 +1,7 @@
 //! [`Depot`]: all that a volume's node needs from the object store for backups. A member has one of its own
 //! ([`MemberDepot`]), and lends it to workers, which get no key of the cluster.
 
+mod comparing;
 mod files;
 mod manifest;
 mod member;
@@ -13,6 +14,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use async_trait::async_trait;
+pub use comparing::{Comparison, LastBackup};
 pub(crate) use files::counted;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -62,6 +64,21 @@ pub struct Holding {
     pub claim: ClaimId,
     /// The generation of its volume.
     pub generation: u64,
+    /// `None` if the node does not say, as none of release c41cf81e does.
+    #[serde(default)]
+    pub last_backup: Option<LastBackup>,
+}
+
+/// Why a backup is made.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Occasion {
+    /// Its time has come, or the cluster needs it.
+    #[default]
+    Scheduled,
+    /// A user has asked for it, so scheduled ones do not displace it.
+    Saved,
+    /// Its machine is about to leave. There is no time for pruning.
+    Departure,
 }
 
 /// A version that is to become a backup.
@@ -73,9 +90,15 @@ pub struct NewBackup {
     pub version: Version,
     /// The moment that it holds.
     pub time: Timestamp,
-    /// Whether it was made only because another claim of its pod has a shorter interval. The next but one then replaces
-    /// it, unless the claim's own interval had passed.
+    /// Whether it was made only for a move, or because another claim of its pod has a shorter interval. The next but one
+    /// then replaces it, unless the claim's own interval had passed.
     pub is_extra: bool,
+    /// Why it is made.
+    #[serde(default)]
+    pub occasion: Occasion,
+    /// Whether the folder has recorded it as its [`LastBackup`].
+    #[serde(default)]
+    pub is_recorded: bool,
 }
 
 /// A backup on its way to a folder.
@@ -98,8 +121,11 @@ pub trait Depot {
     /// The backup `object`, for a claim that waits for a folder on this node. Damage is noted in the backup's record.
     async fn fetch(&self, claim: &ClaimId, object: &str) -> Result<Fetched, Failure>;
 
-    /// The claim's newest backup that can be restored.
-    async fn newest(&self, holding: &Holding) -> Result<Option<Backup>, Failure>;
+    /// Compares the folder with the store, and brings the claim's record up to date.
+    async fn compare(&self, holding: &Holding) -> Result<Comparison, Failure>;
+
+    /// Notes that the folder still has the data of `backup`. Fails unless that is the newest one that can be restored.
+    async fn confirm(&self, holding: &Holding, backup: &Backup) -> Result<(), Failure>;
 
     /// The repository for the next backup. Its files can be read and added, but not removed.
     async fn open(&self, holding: &Holding) -> Result<Repository, Failure>;

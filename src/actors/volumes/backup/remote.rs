@@ -44,7 +44,10 @@ enum Ask {
         call: String,
     },
     Source(ClaimId),
-    Newest(Holding),
+    #[serde(rename = "Newest")]
+    Compare(Holding),
+    /// A member of release c41cf81e ends the connection.
+    Confirm(Holding, Backup),
     Commit(Holding, NewBackup),
     NoteFailure(Holding, Failure),
     /// Opens a backup.
@@ -80,6 +83,8 @@ enum Reply {
     Missing,
     Source(Box<Source>),
     Backup(Option<Backup>),
+    /// Only to a node that has said what its folder's last backup is.
+    Behind(Backup),
     Opened {
         name: String,
         password: String,

@@ -11,32 +11,53 @@ const KEEP_MAX: usize = 200;
 /// A new volume is first backed up after this time, or after its interval if that is shorter. A backup of the empty
 /// folder would pass for the claim's data.
 const FIRST_DELAY: SignedDuration = SignedDuration::from_mins(5);
+/// A volume that follows its pods is backed up at least this often, so that a move has little to upload.
+const FOLLOW_INTERVAL: SignedDuration = SignedDuration::from_mins(5);
+/// Its first backup comes sooner, because a notice may come at any time.
+const FOLLOW_FIRST_DELAY: SignedDuration = SignedDuration::from_mins(1);
+/// How many backups stay of a claim that has them only for its moves.
+const KEEP_FOR_MOVES: usize = 2;
 
 /// When a claim is backed up, and how many of its backups stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Schedule {
     pub(super) interval: SignedDuration,
+    first_delay: SignedDuration,
     /// How many of the last ones stay; `None` for the tiers.
     pub(super) keep: Option<usize>,
 }
 
 impl Schedule {
-    /// The error names the annotation, and says what is expected.
+    /// A claim that asks for no backups has them only for its moves. The error names the annotation, and says what is
+    /// expected.
     pub(super) fn of(claim: &ObjectMeta) -> Result<Self, String> {
-        let interval = parse_interval(interval_of(claim).unwrap_or_default());
-        let interval = interval.map_err(|error| format!("{INTERVAL}: {error}"))?;
-        let Some(text) = annotation(claim, KEEP) else {
-            let keep = None;
-            return Ok(Self { interval, keep });
+        let Some(interval) = interval_of(claim) else {
+            return Ok(Self {
+                interval: FOLLOW_INTERVAL,
+                first_delay: FOLLOW_FIRST_DELAY,
+                keep: Some(KEEP_FOR_MOVES),
+            });
         };
-        match text.parse::<usize>() {
-            Ok(keep @ 1..=KEEP_MAX) => Ok(Self {
-                interval,
-                keep: Some(keep),
-            }),
+        let interval = parse_interval(interval).map_err(|error| format!("{INTERVAL}: {error}"))?;
+        let keep = annotation(claim, KEEP).map(|text| match text.parse::<usize>() {
+            Ok(keep @ 1..=KEEP_MAX) => Ok(keep),
             _ => Err(format!(
                 "{KEEP}: {text:.40} is not a number from 1 to {KEEP_MAX}"
             )),
+        });
+        Ok(Self {
+            interval,
+            first_delay: interval.min(FIRST_DELAY),
+            keep: keep.transpose()?,
+        })
+    }
+
+    /// The same for a volume that follows its pods.
+    pub(super) fn ahead_of_moves(self) -> Self {
+        Self {
+            interval: self.interval.min(FOLLOW_INTERVAL),
+            first_delay: FOLLOW_FIRST_DELAY,
+            ..self
         }
     }
 
@@ -50,7 +71,7 @@ impl Schedule {
     ) -> bool {
         let (since, delay) = match last {
             Some(last) => (last, self.interval),
-            None => (created, self.interval.min(FIRST_DELAY)),
+            None => (created, self.first_delay),
         };
         !(-INTERVAL_MIN..delay).contains(&now.duration_since(since))
     }

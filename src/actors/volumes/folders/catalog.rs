@@ -5,6 +5,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,9 +19,14 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
+use crate::backup::volumes::OutdatedFolders;
+use crate::backup::writer::last_backup_record;
+
 /// How long the start of a pod waits for a folder that may be about to become current. That takes a few requests to the
 /// object store.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
+/// The same for a folder that has made backups, until it is compared with them.
+const COMPARISON_WAIT: Duration = Duration::from_secs(15);
 /// How often the record is read during that wait.
 const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -243,7 +249,11 @@ impl Catalog {
             Some(content) if begins_empty && old.is_none() => {
                 disk.write_first_record(folder, content).await
             }
-            content => disk.write_record(folder, content).await,
+            Some(content) => disk.write_record(folder, Some(content)).await,
+            None => match disk.write_record(&last_backup_record(folder), None).await {
+                Err(error) if error.kind() != ErrorKind::InvalidFilename => Err(error),
+                _ => disk.write_record(folder, None).await,
+            },
         };
         written.map_err(|error| format!("cannot write the record of folder {folder}: {error}"))?;
         self.unrecorded.borrow_mut().remove(folder);
@@ -275,6 +285,7 @@ impl Catalog {
 pub async fn check_before_start(
     runtime: &dyn ContainerRuntime,
     volumes: &[Volume],
+    outdated: Option<OutdatedFolders>,
 ) -> Result<(), String> {
     let folders = volumes.iter().filter_map(|volume| match &volume.content {
         VolumeContent::Folder { path } => path.trim_end_matches('/').rsplit('/').next(),
@@ -289,8 +300,19 @@ pub async fn check_before_start(
         let records = store.disk().records().await;
         let records =
             records.map_err(|error| format!("cannot read the records of the folders: {error}"))?;
+        if let Some(outdated) = &outdated {
+            let has_backups = |folder: &&str| records.contains_key(&last_backup_record(folder));
+            let has_backups = folders.iter().any(has_backups);
+            let patience = if has_backups {
+                COMPARISON_WAIT
+            } else {
+                CONFIRMATION_WAIT
+            };
+            outdated.await_comparison(patience).await;
+        }
         let objection = folders.iter().find_map(|folder| {
-            FolderRecord::decode(folder, records.get(*folder)?)?.objection(folder)
+            let own = || FolderRecord::decode(folder, records.get(*folder)?)?.objection(folder);
+            own().or_else(|| outdated.as_ref()?.objection(folder))
         });
         match objection {
             None => return Ok(()),

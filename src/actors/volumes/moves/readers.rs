@@ -1,5 +1,5 @@
 //! Which nodes can take a volume that moves through its repository. Release 617c2f7c takes only packed folders, so a
-//! newer node marks its Node while any claim follows its pods.
+//! newer node marks its Node while the cluster has claims.
 
 use k8s_openapi::api::core::v1::Node;
 use kagero_resource::cache::nodes::{INCARNATION, has_runtime, is_ready, join_token};

@@ -10,7 +10,7 @@ use super::*;
 
 impl Machines {
     /// A cluster whose claim on `n1` has a backup of each text. Returns their names too.
-    async fn with_backups(texts: &[&str]) -> (Self, Vec<String>) {
+    pub(super) async fn with_backups(texts: &[&str]) -> (Self, Vec<String>) {
         tokio::time::pause();
         let (mut machines, mut backups) = (Self::default(), Vec::new());
         machines.boot().await;
@@ -27,7 +27,7 @@ impl Machines {
         (machines, backups)
     }
 
-    async fn write(&self, text: &str) -> String {
+    pub(super) async fn write(&self, text: &str) -> String {
         let (_, folder) = self.bound_on(0).await;
         self.disks[0].folders().insert(folder.clone(), text.into());
         folder
@@ -39,7 +39,7 @@ impl Machines {
         self.create_claim(annotations).await;
     }
 
-    async fn task(&self, task: Value) -> Value {
+    pub(super) async fn task(&self, task: Value) -> Value {
         tasks::run(
             &self.client(),
             serde_json::from_value(task).unwrap(),
@@ -50,7 +50,7 @@ impl Machines {
     }
 
     /// Runs a restore, and chooses the node of the claim's next folder in place of the scheduler.
-    async fn restore_on(&self, node: &str, task: Value) -> String {
+    pub(super) async fn restore_on(&self, node: &str, task: Value) -> String {
         let select = async {
             while self.get(CLAIM).await["status"]["phase"] != "Pending" {
                 sleep(Duration::from_secs(1)).await;

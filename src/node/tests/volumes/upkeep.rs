@@ -33,14 +33,15 @@ impl Machines {
         machines
     }
 
-    async fn request_backup(&self, number: u32) -> ClaimBackups {
-        self.annotate("kagero.dev/backup-request", &number.to_string())
+    /// Asks as the cluster does, so the backup is of no kind that stays longer.
+    pub(super) async fn request_backup(&self, number: u32) -> ClaimBackups {
+        self.annotate("kagero.dev/backup-request", &format!("kagero.dev/{number}"))
             .await;
         sleep(Duration::from_secs(5)).await;
         self.stored_record().await
     }
 
-    async fn stored_record(&self) -> ClaimBackups {
+    pub(super) async fn stored_record(&self) -> ClaimBackups {
         let name = ClaimBackups::config_map(&ObjectKey::new("default", "db")).name;
         let stored = self
             .get(&format!("/api/v1/namespaces/kube-system/configmaps/{name}"))
@@ -49,7 +50,7 @@ impl Machines {
     }
 
     /// The first piece of each version.
-    fn stored_versions(&self) -> Vec<String> {
+    pub(super) fn stored_versions(&self) -> Vec<String> {
         let mut names = self.bucket.names("backups/repositories/");
         names.retain(|name| name.ends_with("/0"));
         names

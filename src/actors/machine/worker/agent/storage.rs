@@ -21,6 +21,7 @@ use kagero_protocol::messages::Submit;
 use kagero_protocol::node_messages::AssignPods;
 use kagero_raft::PeerId;
 use kagero_resource::{ObjectKey, Writer};
+use kagero_volumes::backup::volumes::OutdatedFolders;
 use serde_json::json;
 
 use super::super::node_report::Measuring;
@@ -267,6 +268,19 @@ impl Handler<ReportDrivers> for NodeAgent {
         if let Some(storage) = &mut self.storage {
             storage.outlet = Some(outlet);
         }
+    }
+}
+
+/// Says which folders no pod may start on.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct AvoidFolders(pub OutdatedFolders);
+
+impl Handler<AvoidFolders> for NodeAgent {
+    type Result = ();
+
+    fn handle(&mut self, AvoidFolders(outdated): AvoidFolders, _: &mut Self::Context) {
+        self.outdated_folders = Some(outdated);
     }
 }
 

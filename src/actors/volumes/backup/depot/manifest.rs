@@ -1,11 +1,12 @@
-//! [`Manifest`]: the sealed object that makes a version in a repository a backup, or the data of a move. It is written
-//! last and removed first, so a cut at any moment leaves only whole backups.
+//! [`Manifest`]: the sealed object that makes a version in a repository a backup. It is written last and removed first, so
+//! a cut at any moment leaves only whole backups. A move has a copy of its backup's manifest under its own name.
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use kagero_env::objects::{OPERATION_DECRYPT, Objects, ReadError};
 use kagero_env::repositories::{Content, Failure, Version};
 use kagero_env::sealed::is_damage;
+use kagero_records::claim_backups::Backup;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -21,6 +22,12 @@ pub(super) struct Manifest {
     pub(super) version: Version,
     /// See [`NewBackup::is_extra`](super::NewBackup::is_extra).
     pub(super) is_extra: bool,
+    /// See [`NewBackup::is_recorded`](super::NewBackup::is_recorded).
+    #[serde(default)]
+    pub(super) is_recorded: bool,
+    /// In a move's copy, the backup. A move of release c41cf81e has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) backup: Option<Backup>,
 }
 
 /// What the object of a backup or a move holds.

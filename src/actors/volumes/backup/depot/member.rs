@@ -10,7 +10,6 @@ use futures::future::{FutureExt, LocalBoxFuture};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kagero_control::volumes::found::volume_generation;
 use kagero_control::volumes::local_path::should_provision;
-use kagero_control::volumes::refill::first_generation;
 use kagero_env::objects::Objects;
 use kagero_env::repositories::{Engine, Failure, Repository};
 use kagero_protocol::messages::{Consistency, GetView};
@@ -22,8 +21,8 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::files::StoredFiles;
-use super::{ClaimId, Depot, Fetched, Holding, NewBackup};
-use crate::backup::source::{Source, decide, may_read, volume_of};
+use super::{ClaimId, Comparison, Depot, Fetched, Holding, NewBackup};
+use crate::backup::source::{Source, decide, may_read};
 use crate::backup::{Reporter, WRITE_ATTEMPTS_MAX, WRITE_RETRY_DELAY, WRITER};
 use crate::folders::state::{claim_key, claim_of, volume_key};
 use crate::moves::read_object;
@@ -307,21 +306,12 @@ impl Depot for MemberDepot {
         self.fetch_backup(backup).await
     }
 
-    async fn newest(&self, holding: &Holding) -> Result<Option<Backup>, Failure> {
-        let (view, key) = (self.view().await?, holding.claim.key());
-        let claim = self.held(&view, holding)?;
-        let since =
-            volume_of(&view, &claim).map_or(0, |volume| first_generation(&claim.metadata, &volume));
-        let (record, listed) = (
-            ClaimBackups::of(&view, &key),
-            self.listed(Some(&key)).await?,
-        );
-        let usable = listed.iter().filter(|backup| {
-            backup.uid == holding.claim.uid
-                && backup.is_since(since)
-                && !record.damaged.contains_key(backup)
-        });
-        Ok(record.choose(usable).cloned())
+    async fn compare(&self, holding: &Holding) -> Result<Comparison, Failure> {
+        Ok(self.compare_listed(holding).await?.0)
+    }
+
+    async fn confirm(&self, holding: &Holding, backup: &Backup) -> Result<(), Failure> {
+        self.confirm_unchanged(holding, backup).await
     }
 
     async fn open(&self, holding: &Holding) -> Result<Repository, Failure> {

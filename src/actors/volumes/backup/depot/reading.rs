@@ -32,10 +32,9 @@ impl MemberDepot {
         ))
     }
 
-    /// The data of a backup or a move. The caller has checked who may read it.
-    pub(crate) async fn content(&self, object: &str) -> Result<Fetched, Failure> {
+    fn content(&self, stored: Stored) -> Result<Fetched, Failure> {
         let progress = Rc::new(Cell::new(0));
-        let (content, bytes) = match Stored::read(self.objects(), object).await? {
+        let (content, bytes) = match stored {
             Stored::Packed(content) => {
                 let progress = progress.clone();
                 let counted = content
@@ -57,18 +56,35 @@ impl MemberDepot {
         })
     }
 
-    pub(super) async fn fetch_backup(&self, backup: Backup) -> Result<Fetched, Failure> {
-        let mut fetched = match self.content(&backup.object()).await {
-            Ok(fetched) => fetched,
-            Err(failure) => return Err(self.judge(&backup, failure).await),
+    /// The data of the move whose object has this name. The caller has checked who may read it.
+    pub(crate) async fn fetch_move(&self, object: &str) -> Result<Fetched, Failure> {
+        let stored = Stored::read(self.objects(), object).await?;
+        let backup = match &stored {
+            Stored::Manifest(manifest) => manifest.backup.clone(),
+            Stored::Packed(_) => None,
         };
+        let fetched = self.content(stored)?;
+        Ok(match backup {
+            Some(backup) => self.judged(fetched, backup),
+            None => fetched,
+        })
+    }
+
+    pub(super) async fn fetch_backup(&self, backup: Backup) -> Result<Fetched, Failure> {
+        match Stored::read(self.objects(), &backup.object()).await {
+            Ok(stored) => Ok(self.judged(self.content(stored)?, backup)),
+            Err(failure) => Err(self.judge(&backup, failure).await),
+        }
+    }
+
+    fn judged(&self, mut fetched: Fetched, backup: Backup) -> Fetched {
         let this = self.clone();
         let judged = fetched.content.or_else(move |failure| {
             let (this, backup) = (this.clone(), backup.clone());
             async move { Err(this.judge(&backup, failure).await) }
         });
         fetched.content = judged.boxed_local();
-        Ok(fetched)
+        fetched
     }
 
     /// Reads about `bytes_max` of a backup back, and notes the result in its record.

@@ -7,17 +7,16 @@ use std::fmt::Write;
 
 use kagero_control::Level;
 use kagero_control::volumes::local_path::{parse_owner_object_name, saved_volumes_folder};
-use kagero_env::repositories::{Failure, Repository, Version};
+use kagero_env::repositories::{Failure, Repository};
 use kagero_records::claim_backups::{
     Backup, ClaimBackups, CurrentRepository, namespace_mark, short_hash,
 };
 use kagero_resource::ObjectKey;
-use kagero_store::View;
 use rand::RngCore;
 
 use super::files::ask;
 use super::manifest::{Manifest, Stored};
-use super::{Holding, MemberDepot, NewBackup};
+use super::{Holding, MemberDepot, NewBackup, Occasion};
 use crate::backup::schedule::Schedule;
 use crate::backup::state::awaited_backups;
 use crate::backup::{CLAIM_KIND, metadata_of};
@@ -73,7 +72,7 @@ impl MemberDepot {
 
     pub(super) async fn open_current(&self, holding: &Holding) -> Result<Repository, Failure> {
         // No pod is frozen for a backup that would be refused, or for a store that does not answer.
-        self.earlier_backups(&self.view().await?, holding).await?;
+        self.earlier_backups(holding).await?;
         let new = CurrentRepository {
             name: format!(
                 "{}{:08x}",
@@ -93,29 +92,10 @@ impl MemberDepot {
         Ok(self.repository(&name, self.password(&name), false))
     }
 
-    /// The backups of the claim's name. Fails if they show that the state names an outdated folder.
-    async fn earlier_backups(
-        &self,
-        view: &View,
-        holding: &Holding,
-    ) -> Result<Vec<Backup>, Failure> {
-        self.held(view, holding)?;
-        let key = holding.claim.key();
-        let (record, listed) = (ClaimBackups::of(view, &key), self.listed(Some(&key)).await?);
-        let is_later = |backup: &&Backup| {
-            backup.uid == holding.claim.uid
-                && backup.generation > holding.generation
-                && backup.is_after(record.discarded.as_ref())
-        };
-        let Some(later) = listed.iter().rfind(is_later) else {
-            return Ok(listed);
-        };
-        let ObjectKey { namespace, name } = key;
-        Err(Failure::Refused(format!(
-            "{} is of a later folder, which a restored state has forgotten or another cluster has made. To go on from it: `kagero backup \
-             restore --namespace {namespace} --claim {name}`. To go on from this folder, say `discard` instead of `restore`",
-            later.object()
-        )))
+    /// The backups of the claim's name. Fails if the folder may add none.
+    async fn earlier_backups(&self, holding: &Holding) -> Result<Vec<Backup>, Failure> {
+        let (comparison, listed) = self.compare_listed(holding).await?;
+        comparison.current().map(|_| listed)
     }
 
     /// Fails if the repository was given up during the upload.
@@ -123,9 +103,9 @@ impl MemberDepot {
         &self,
         record: &mut ClaimBackups,
         holding: &Holding,
-        repository: String,
-        version: Version,
+        new: &NewBackup,
     ) -> Result<Manifest, Failure> {
+        let (repository, version) = (new.repository.clone(), new.version.clone());
         if self
             .current(record, holding)
             .is_none_or(|current| current.name != repository)
@@ -142,7 +122,9 @@ impl MemberDepot {
             password: self.password(&repository),
             repository,
             version,
-            is_extra: false,
+            is_extra: new.is_extra,
+            is_recorded: new.is_recorded,
+            backup: None,
         })
     }
 
@@ -151,13 +133,12 @@ impl MemberDepot {
         holding: &Holding,
         new: NewBackup,
     ) -> Result<Backup, Failure> {
+        let mut earlier = self.earlier_backups(holding).await?;
         let (view, key) = (self.view().await?, holding.claim.key());
         let claim = self.held(&view, holding)?.metadata;
         let schedule = Schedule::of(&claim).map_err(Failure::Refused)?;
-        let mut earlier = self.earlier_backups(&view, holding).await?;
         let mut record = ClaimBackups::of(&view, &key);
-        let mut manifest = self.manifest(&mut record, holding, new.repository, new.version)?;
-        manifest.is_extra = new.is_extra;
+        let manifest = self.manifest(&mut record, holding, &new)?;
         let namespace = view
             .get(&format!("namespaces//{}", key.namespace))
             .and_then(metadata_of);
@@ -182,9 +163,14 @@ impl MemberDepot {
         let awaited = awaited_backups(&view, &format!("{}/", key.namespace)).await;
         drop(view);
         manifest.write(self.objects(), &backup.object()).await?;
+        if new.occasion == Occasion::Saved {
+            self.mark_saved(&backup).await?;
+        }
         let add = |record: &mut ClaimBackups| {
             record.add(&backup, &earlier);
-            self.count_version(record, holding, schedule.keep.unwrap_or(usize::MAX));
+            if new.occasion != Occasion::Departure {
+                self.count_version(record, holding, schedule);
+            }
         };
         let record = self.update_held(holding, &add).await?;
         earlier.retain(|other| other.uid == backup.uid);
@@ -210,7 +196,8 @@ impl MemberDepot {
         Ok(backup)
     }
 
-    fn count_version(&self, record: &mut ClaimBackups, holding: &Holding, keep: usize) {
+    fn count_version(&self, record: &mut ClaimBackups, holding: &Holding, schedule: Schedule) {
+        let keep = schedule.keep.unwrap_or(usize::MAX);
         if let Some(current) = self.current(record, holding) {
             current.versions += 1;
             let is_due = current
@@ -218,13 +205,6 @@ impl MemberDepot {
                 .is_multiple_of(keep.min(VERSIONS_PER_PRUNING));
             current.pruned_by = is_due.then(|| self.reporter.node.clone());
         }
-    }
-
-    /// Notes a draft, which was uploaded so that a move has less to do.
-    pub(crate) async fn commit_draft(&self, holding: &Holding, id: String) -> Result<(), Failure> {
-        let count = |record: &mut ClaimBackups| self.count_version(record, holding, usize::MAX);
-        let record = self.update_held(holding, &count).await?;
-        self.prune_if_due(holding, record, id).await
     }
 
     async fn prune_if_due(
@@ -290,28 +270,16 @@ impl MemberDepot {
         Ok(manifests)
     }
 
-    /// The repository for a move, if it has a version to build on. Needs no leader, which may be leaving too.
-    pub(crate) fn open_for_move(&self, view: &View, holding: &Holding) -> Option<Repository> {
-        let mut record = ClaimBackups::of(view, &holding.claim.key());
-        let current = self
-            .current(&mut record, holding)
-            .filter(|current| current.versions > 0)?;
-        Some(self.repository(&current.name, self.password(&current.name), false))
-    }
-
-    /// Makes a version the data of a move, under the name `object`.
-    pub(crate) async fn commit_move(
-        &self,
-        object: &str,
-        repository: Repository,
-        version: Version,
-    ) -> Result<(), Failure> {
-        let manifest = Manifest {
-            repository: repository.name,
-            password: repository.password,
-            version,
-            is_extra: false,
+    /// Makes a backup the data of the move whose object has this name.
+    pub(crate) async fn point_move_to(&self, object: &str, backup: Backup) -> Result<(), Failure> {
+        let Stored::Manifest(mut manifest) = Stored::read(self.objects(), &backup.object()).await?
+        else {
+            return Err(Failure::Damaged(format!(
+                "{} has no manifest",
+                backup.object()
+            )));
         };
+        manifest.backup = Some(backup);
         manifest.write(self.objects(), object).await
     }
 

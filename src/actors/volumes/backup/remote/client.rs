@@ -16,7 +16,7 @@ use tokio::sync::{Mutex, watch};
 
 use super::link::{Link, Members, Unserved, Work};
 use super::{Ask, Replied, Reply};
-use crate::backup::depot::{ClaimId, Depot, Fetched, Holding, MemberDepot, NewBackup};
+use crate::backup::depot::{ClaimId, Comparison, Depot, Fetched, Holding, MemberDepot, NewBackup};
 use crate::backup::source::Source;
 
 /// The depot of any member, if possible of this node itself.
@@ -83,12 +83,24 @@ impl Depot for RemoteDepot {
         })
     }
 
-    async fn newest(&self, holding: &Holding) -> Result<Option<Backup>, Failure> {
+    async fn compare(&self, holding: &Holding) -> Result<Comparison, Failure> {
         if let Some(own) = self.own() {
-            return own.newest(holding).await;
+            return own.compare(holding).await;
         }
-        match self.members.ask(&Ask::Newest(holding.clone())).await? {
-            (_, Reply::Backup(backup)) => Ok(backup),
+        match self.members.ask(&Ask::Compare(holding.clone())).await? {
+            (_, Reply::Backup(backup)) => Ok(Comparison::Current(backup)),
+            (_, Reply::Behind(later)) => Ok(Comparison::Behind(later)),
+            _ => Err(wrong_reply()),
+        }
+    }
+
+    async fn confirm(&self, holding: &Holding, backup: &Backup) -> Result<(), Failure> {
+        if let Some(own) = self.own() {
+            return own.confirm(holding, backup).await;
+        }
+        let ask = Ask::Confirm(holding.clone(), backup.clone());
+        match self.members.ask(&ask).await? {
+            (_, Reply::Done) => Ok(()),
             _ => Err(wrong_reply()),
         }
     }
@@ -119,7 +131,7 @@ impl Depot for RemoteDepot {
             return own.commit(holding, new).await;
         }
         // Only the search for a member is repeated: two members must not prune at once.
-        let (mut link, _) = self.members.ask(&Ask::Newest(holding.clone())).await?;
+        let (mut link, _) = self.members.ask(&Ask::Compare(holding.clone())).await?;
         match link.ask(&Ask::Commit(holding.clone(), new), &[]).await? {
             (Reply::Backup(Some(backup)), _) => Ok(backup),
             _ => Err(wrong_reply()),

@@ -14,7 +14,7 @@ use kagero_trust::WorkerCertificate;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::{Ask, Replied, Reply};
-use crate::backup::depot::{Depot, Fetched, MemberDepot};
+use crate::backup::depot::{Comparison, Depot, Fetched, MemberDepot};
 use crate::backup::source::Source;
 use kagero_epochs::membership::workers::owns_node_name;
 
@@ -130,9 +130,12 @@ impl Loan {
         let (fetched, fetching) = fetched.unzip();
         let turns = match ask {
             Ask::Source(_) | Ask::NoteFailure(..) => Some(&lender.questions),
-            Ask::Newest(_) | Ask::Open(_) | Ask::List(_) | Ask::Read(..) | Ask::Reserve => {
-                Some(&lender.transfers)
-            }
+            Ask::Compare(_)
+            | Ask::Confirm(..)
+            | Ask::Open(_)
+            | Ask::List(_)
+            | Ask::Read(..)
+            | Ask::Reserve => Some(&lender.transfers),
             Ask::Fetch(..) => Some(&lender.fetches),
             Ask::Commit(..) => Some(&lender.commits),
             Ask::Greet { .. } | Ask::Continue | Ask::Write(_) | Ask::Piece(_) => None,
@@ -172,7 +175,14 @@ impl Loan {
         let reply = match ask {
             Ask::Greet { .. } => Reply::Done,
             Ask::Source(claim) => Reply::Source(Box::new(depot.source(&claim).await?)),
-            Ask::Newest(holding) => Reply::Backup(depot.newest(&holding).await?),
+            Ask::Compare(holding) => match depot.compare(&holding).await? {
+                Comparison::Behind(later) if holding.last_backup.is_some() => Reply::Behind(later),
+                comparison => Reply::Backup(comparison.current()?),
+            },
+            Ask::Confirm(holding, backup) => {
+                depot.confirm(&holding, &backup).await?;
+                Reply::Done
+            }
             Ask::Commit(holding, new) => Reply::Backup(Some(depot.commit(&holding, new).await?)),
             Ask::NoteFailure(holding, failure) => {
                 depot.note_failure(&holding, failure).await?;

@@ -12,7 +12,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::targets::Target;
 use super::{Uploader, failed_here};
-use crate::backup::schedule::Schedule;
 
 /// The longest time for which pods are frozen. Enough to copy some ten GB.
 pub(super) const FREEZE_TIME_MAX: Duration = Duration::from_secs(300);
@@ -61,6 +60,12 @@ impl Uploader {
         Ok(writers.map(|(container, _)| container).collect())
     }
 
+    /// Whether a running container may write to the volume.
+    pub(super) async fn is_written_to(&self, target: &Target) -> Result<bool, Failure> {
+        let writers = self.writers(std::slice::from_ref(target)).await?;
+        Ok(writers.iter().any(is_running))
+    }
+
     /// Adds the claims with backups that share a pod with one of the group.
     pub(super) async fn widen(&self, group: &mut Vec<Target>) -> Result<(), Failure> {
         let containers = self.containers_beside(&group[0]).await?;
@@ -74,7 +79,8 @@ impl Uploader {
                         claims.contains(&other.holding.claim.name) && has_any(claims, group)
                     })
                     && other.folder.is_some()
-                    && Schedule::of(&other.claim).is_ok()
+                    && !other.is_leaving
+                    && other.schedule().is_ok()
             };
             let Some(other) = targets.values().find(belongs) else {
                 return Ok(());

@@ -1,25 +1,38 @@
-//! Follows the state for the claims whose volumes this node uploads.
+//! Follows the state for the claims whose volumes this node backs up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_cluster::replica::{Objects, Replica};
 use kagero_control::volumes::found::volume_generation;
+use kagero_env::repositories::Packed;
 use kagero_records::claim_backups::{REFILL_FROM, interval_of};
 use kagero_resource::ObjectKey;
+use kagero_resource::cache::nodes::termination_notice_of;
+use kagero_resource::cache::shutdown::shuts_down;
 use kagero_resource::cache::storage::{
-    FOLLOW_PODS, LEAVING, annotation, class_name, folder_name_of, folder_node, follows_pods, phase,
-    refers_to_claim, volume_name,
+    LEAVING, annotation, asks_to_follow, class_name, folder_name_of, folder_node, follows_pods,
+    phase, refers_to_claim, volume_name,
 };
 use kagero_store::View;
 use tokio::sync::watch;
 
 use crate::backup::Reporter;
-use crate::backup::depot::{ClaimId, Holding};
+use crate::backup::depot::{ClaimId, Depots, Holding};
+use crate::backup::schedule::Schedule;
 use crate::moves::readers::mark_request;
+
+/// How a claim's pods fare on a machine that is about to leave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Departure {
+    /// They stop when the notice nears its end.
+    PodsWorkOn,
+    /// They stop at once: the machine shuts down, or the volume moves.
+    PodsStop,
+}
 
 /// A bound claim that asks for backups, or whose volume follows its pods.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,8 +42,18 @@ pub(super) struct Target {
     /// The volume's folder on this node; `None` if no node has made the volume.
     pub(super) folder: Option<String>,
     pub(super) created: Timestamp,
-    pub(super) follows: bool,
+    follows: bool,
+    /// The claim is giving up this folder. A move makes its own last backup.
     pub(super) is_leaving: bool,
+    pub(super) departure: Option<Departure>,
+}
+
+/// This node, as far as it concerns its targets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Here<'a> {
+    node: &'a str,
+    can_move_volumes: bool,
+    departure: Option<Departure>,
 }
 
 impl Target {
@@ -38,23 +61,25 @@ impl Target {
         claim: &PersistentVolumeClaim,
         volumes: &Objects<PersistentVolume>,
         class: Option<&StorageClass>,
-        node: &str,
+        here: Here<'_>,
     ) -> Option<Self> {
         let volume = volumes.get(&ObjectKey::new("", volume_name(claim)?))?;
         let (spec, meta) = (volume.spec.as_ref()?, &volume.metadata);
         let is_bound =
             phase(claim) == "Bound" && refers_to_claim(spec.claim_ref.as_ref()?, &claim.metadata);
         let folder = match folder_node(volume) {
-            Some(other) if other != node => return None,
+            Some(other) if other != here.node => return None,
             Some(_) => Some(folder_name_of(volume)?.to_owned()),
             None => None,
         };
-        let follows = follows_pods(claim, class, volume);
+        let moves = here.can_move_volumes && follows_pods(claim, class, volume);
+        let follows = moves && asks_to_follow(claim, class);
         (is_bound && (follows || interval_of(&claim.metadata).is_some())).then(|| Self {
             claim: claim.metadata.clone(),
             holding: Holding {
                 claim: ClaimId::of(&claim.metadata),
                 generation: volume_generation(volume),
+                last_backup: None,
             },
             folder,
             created: meta
@@ -66,33 +91,56 @@ impl Target {
             is_leaving: [LEAVING, REFILL_FROM]
                 .into_iter()
                 .any(|name| annotation(meta, name).is_some()),
+            departure: here
+                .departure
+                .map(|it| if moves { Departure::PodsStop } else { it }),
         })
     }
 
     pub(super) fn uid(&self) -> &str {
         &self.holding.claim.uid
     }
+
+    pub(super) fn schedule(&self) -> Result<Schedule, String> {
+        let own = Schedule::of(&self.claim)?;
+        Ok(if self.follows {
+            own.ahead_of_moves()
+        } else {
+            own
+        })
+    }
+}
+
+fn departure_of(stored_node: &[u8]) -> Option<Departure> {
+    let node: Node = serde_json::from_slice(stored_node).ok()?;
+    termination_notice_of(&node)?;
+    Some(if shuts_down(&node) {
+        Departure::PodsStop
+    } else {
+        Departure::PodsWorkOn
+    })
 }
 
 /// What [`Self::follow`] has last seen.
 #[derive(Default)]
 pub(super) struct Newest {
-    /// By the claims' UIDs.
+    /// By the claims' UIDs. The first state counts as a change.
     pub(super) targets: watch::Sender<BTreeMap<String, Target>>,
     /// `None` while there are no targets.
     pub(super) view: watch::Sender<Option<View>>,
 }
 
 impl Newest {
-    /// Runs until the node stops. With `reads_repositories`, it also marks the Node.
-    pub(super) async fn follow(
-        &self,
-        mut replica: Replica,
-        reporter: &Reporter,
-        reads_repositories: bool,
-    ) {
-        let (node, node_key) = (reporter.node.as_str(), format!("nodes//{}", reporter.node));
-        let (mut has_followers, mut node_revision) = (false, None);
+    /// Runs until the node stops. It also marks the Node as one that can take a moving volume from its repository.
+    pub(super) async fn follow(&self, mut replica: Replica, reporter: &Reporter, depots: &Depots) {
+        let node_key = format!("nodes//{}", reporter.node);
+        let mut here = Here {
+            node: &reporter.node,
+            can_move_volumes: depots.own.is_some(),
+            departure: None,
+        };
+        let needs_mark = here.can_move_volumes && depots.engine.format() != Packed::FORMAT;
+        let (mut node_revision, mut seen_here) = (None, None);
         let mut claims = Objects::<PersistentVolumeClaim>::new("persistentvolumeclaims");
         let mut volumes = Objects::<PersistentVolume>::new("persistentvolumes");
         let mut classes = Objects::<StorageClass>::new("storageclasses.storage.k8s.io");
@@ -103,45 +151,42 @@ impl Newest {
             if !classes.update(&update).await.is_empty() {
                 changed.extend(claims.iter().map(|(key, _)| key.clone()));
             }
-            if changed.len() + volumes.update(&update).await.len() > 0 {
+            let has_changed = changed.len() + volumes.update(&update).await.len() > 0;
+            if claims.iter().next().is_some()
+                && let Some(stored) = update.view.get(&node_key)
+                && node_revision.replace(stored.mod_revision) != Some(stored.mod_revision)
+            {
+                here.departure = departure_of(&stored.value);
+                if needs_mark && let Some(request) = mark_request(&stored.value) {
+                    let reporter = reporter.clone();
+                    kagero_env::task::spawn(async move {
+                        if let Err(error) = reporter.write(request).await {
+                            tracing::warn!(%error, "cannot mark this node, so moves upload whole volumes");
+                        }
+                    });
+                }
+            }
+            if seen_here.replace(here) != Some(here) || has_changed {
                 let class_of = |claim: &PersistentVolumeClaim| {
                     classes
                         .get(&ObjectKey::new("", class_name(claim)?))
                         .map(|class| &**class)
                 };
-                let may_follow = |claim: &PersistentVolumeClaim| {
-                    let parameters = class_of(claim).and_then(|class| class.parameters.as_ref());
-                    annotation(&claim.metadata, FOLLOW_PODS) == Some("true")
-                        || parameters.is_some_and(|parameters| parameters.contains_key(FOLLOW_PODS))
-                };
                 asking.extend(changed);
                 asking.retain(|key| {
                     claims.get(key).is_some_and(|claim| {
-                        interval_of(&claim.metadata).is_some() || may_follow(claim)
+                        interval_of(&claim.metadata).is_some()
+                            || asks_to_follow(claim, class_of(claim))
                     })
                 });
                 let found = asking.iter().filter_map(|key| claims.get(key));
-                has_followers = found.clone().any(|claim| may_follow(claim));
                 let found =
-                    found.filter_map(|claim| Target::of(claim, &volumes, class_of(claim), node));
+                    found.filter_map(|claim| Target::of(claim, &volumes, class_of(claim), here));
                 self.targets.send_replace(
                     found
                         .map(|target| (target.uid().to_owned(), target))
                         .collect(),
                 );
-            }
-            if reads_repositories
-                && has_followers
-                && let Some(stored) = update.view.get(&node_key)
-                && node_revision.replace(stored.mod_revision) != Some(stored.mod_revision)
-                && let Some(request) = mark_request(&stored.value)
-            {
-                let reporter = reporter.clone();
-                kagero_env::task::spawn(async move {
-                    if let Err(error) = reporter.write(request).await {
-                        tracing::warn!(%error, "cannot mark this node, so moves upload whole volumes");
-                    }
-                });
             }
             // A state that nobody reads must not stay in memory after the node has lost its replica.
             let is_needed = !self.targets.borrow().is_empty();

@@ -1,0 +1,106 @@
+//! [`FolderWriter`]: the steps of one backup of one folder, which schedules, departures and moves all take.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use jiff::Timestamp;
+use kagero_env::repositories::{Capture, Engine, Failure, Version};
+use kagero_env::volumes::VolumeStore;
+use kagero_records::claim_backups::Backup;
+
+use super::depot::{Comparison, Depot, Holding, LastBackup, NewBackup, Occasion, counted};
+
+/// The name of the record with a folder's [`LastBackup`]. No release takes it for a folder's own record.
+pub(crate) fn last_backup_record(folder: &str) -> String {
+    format!("backup-{folder}")
+}
+
+/// A folder that has been compared with the store.
+pub(crate) struct FolderWriter<'a> {
+    depot: &'a dyn Depot,
+    store: &'a VolumeStore,
+    folder: &'a str,
+    holding: Holding,
+    pub(crate) comparison: Comparison,
+    /// The bytes that the store has taken.
+    pub(crate) uploaded: Rc<Cell<u64>>,
+    /// The name of the repository, once it is open.
+    repository: String,
+}
+
+/// Adds what the disk says about the folder's last backup. A damaged record says nothing, nor does a disk without
+/// the folder, which may not be mounted yet.
+pub(crate) async fn with_last_backup(
+    holding: &Holding,
+    store: &VolumeStore,
+    folder: &str,
+) -> Result<Holding, Failure> {
+    let records = store.disk().records().await.map_err(|error| {
+        Failure::Machine(format!("cannot read the records of the folders: {error}"))
+    })?;
+    let last_backup = match records.get(&last_backup_record(folder)) {
+        Some(stored) => serde_json::from_slice(stored).ok(),
+        None => store.has_folder(folder).then(LastBackup::default),
+    };
+    Ok(Holding {
+        last_backup,
+        ..holding.clone()
+    })
+}
+
+impl<'a> FolderWriter<'a> {
+    pub(crate) async fn compare(
+        depot: &'a dyn Depot,
+        (store, folder): (&'a VolumeStore, &'a str),
+        holding: &Holding,
+    ) -> Result<Self, Failure> {
+        let holding = with_last_backup(holding, store, folder).await?;
+        Ok(Self {
+            comparison: depot.compare(&holding).await?,
+            depot,
+            store,
+            folder,
+            holding,
+            uploaded: Rc::default(),
+            repository: String::new(),
+        })
+    }
+
+    /// Fails if the folder may add no backup.
+    pub(crate) async fn capture(
+        &mut self,
+        engine: &dyn Engine,
+    ) -> Result<Box<dyn Capture>, Failure> {
+        let repository = counted(self.depot.open(&self.holding).await?, &self.uploaded);
+        self.repository.clone_from(&repository.name);
+        Ok(engine.capture(repository, self.store, self.folder))
+    }
+
+    /// Makes the result of [`Self::capture`] a backup of the moment `time`.
+    pub(crate) async fn commit(
+        &self,
+        version: Version,
+        time: Timestamp,
+        occasion: Occasion,
+        is_extra: bool,
+    ) -> Result<Backup, Failure> {
+        let before = self.comparison.clone().current()?;
+        let after = before.map_or(0, |before| before.sequence);
+        let content = serde_json::json!(LastBackup { after, time }).to_string();
+        let (disk, name) = (self.store.disk(), last_backup_record(self.folder));
+        // A full disk must not prevent a backup.
+        let recorded = disk.write_record(&name, Some(content.into())).await;
+        if let Err(error) = &recorded {
+            tracing::warn!(folder = self.folder, %error, "cannot record a backup beside its folder, so a rollback to before it would go unnoticed");
+        }
+        let new = NewBackup {
+            repository: self.repository.clone(),
+            version,
+            time,
+            is_extra,
+            occasion,
+            is_recorded: recorded.is_ok(),
+        };
+        self.depot.commit(&self.holding, new).await
+    }
+}

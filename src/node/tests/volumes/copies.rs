@@ -1,0 +1,117 @@
+//! Tests that every upload is a backup, and that no older data passes for the newest.
+
+use kagero_records::backups::INTERVAL;
+
+use super::*;
+
+impl Machines {
+    /// Fills the claim anew on `n3`, and returns its data.
+    async fn restored_data(&self) -> String {
+        let refill = json!({"refill": {"request": {"namespace": "default"}, "claim": "db"}});
+        self.restore_on("n3", refill).await;
+        self.data_on(2).await
+    }
+
+    async fn delete_node(&self, name: &str) {
+        let (client, path) = (self.client(), format!("/api/v1/nodes/{name}"));
+        retry_until_ok(&path, || client.delete(&path)).await;
+    }
+
+    /// A cluster whose disk has `monday`, and whose store has `friday` too.
+    async fn rolled_back() -> Self {
+        let (mut machines, _) = Self::with_backups(&["monday"]).await;
+        let records = machines.disks[0].stored_records().clone();
+        machines.write("friday").await;
+        machines.request_backup(1).await;
+        machines.write("monday").await;
+        *machines.disks[0].stored_records() = records;
+        futures::future::join_all(machines.hosts.iter_mut().map(|host| host.node.stop())).await;
+        machines.boot().await;
+        machines
+    }
+}
+
+#[actix::test]
+async fn a_rolled_back_folder_gets_no_pod_and_adds_no_backup_until_somebody_decides() {
+    let machines = Machines::rolled_back().await;
+    machines.create_pod().await;
+    let record = machines.request_backup(2).await;
+    assert_eq!(record.ahead_of_folder, record.newest);
+    assert_eq!(record.newest.unwrap().sequence, 2);
+    sleep(SETTLE_TIME).await;
+    assert!(machines.started_sandboxes.borrow().is_empty());
+    let pod = machines.get(&format!("{PODS}/db")).await.to_string();
+    assert!(pod.contains("its folder is older than"), "{pod}");
+
+    let discard = json!({"discard": {"namespace": "default", "claim": "db"}});
+    machines.task(discard).await;
+    sleep(2 * SETTLE_TIME).await;
+    assert!(!machines.started_sandboxes.borrow().is_empty());
+    let record = machines.stored_record().await;
+    assert_eq!(record.ahead_of_folder, None);
+    assert_eq!(record.newest.unwrap().sequence, 3);
+}
+
+#[actix::test]
+async fn a_folder_is_not_taken_for_rolled_back_after_a_power_cut() {
+    let (mut machines, _) = Machines::with_backups(&["one", "two"]).await;
+    machines.boot().await;
+    machines.create_pod().await;
+    eventually("the pod starts", || {
+        !machines.started_sandboxes.borrow().is_empty()
+    })
+    .await;
+    assert_eq!(machines.request_backup(1).await.failure, None);
+}
+
+#[actix::test]
+async fn a_departure_ends_with_a_backup() {
+    let (mut machines, _) = Machines::with_backups(&["early"]).await;
+    machines.write("late").await;
+    machines.hosts[0].node.stop_pods().await;
+    machines.hosts[0].node.stop().await;
+    machines.hosts.remove(0);
+    sleep(SETTLE_TIME).await;
+    machines.delete_node("n1").await;
+    assert_eq!(machines.restored_data().await, "late");
+}
+
+#[actix::test]
+async fn what_a_move_has_uploaded_is_a_backup() {
+    tokio::time::pause();
+    let mut machines = Machines::default();
+    machines.save_volume().await;
+    machines.finish_move().await;
+    // The new folder is lost before its first backup.
+    machines.disks[1].folders().clear();
+    machines.annotate(INTERVAL, "never").await;
+    machines.expect_event("FolderMissing", "n2").await;
+    assert_eq!(machines.restored_data().await, "old");
+}
+
+#[actix::test]
+async fn a_move_whose_backup_is_damaged_is_uploaded_again() {
+    tokio::time::pause();
+    let mut machines = Machines::default();
+    machines.save_volume().await;
+    let pieces = machines.stored_versions();
+    assert_eq!(pieces.len(), 1);
+    let damaged = (pieces[0].clone(), "rot".into());
+    machines.bucket.objects.borrow_mut().extend([damaged]);
+    machines.boot().await;
+    machines.finish_move().await;
+}
+
+#[actix::test]
+async fn a_backup_that_the_store_has_lost_is_made_again() {
+    let (mut machines, _) = Machines::with_backups(&["rows"]).await;
+    sleep(SETTLE_TIME).await;
+    let is_kept = |name: &String, _: &mut _| !name.starts_with("backups/");
+    machines.bucket.objects.borrow_mut().retain(is_kept);
+    let verify = json!({"verify": {"namespace": "default"}});
+    machines.task(verify).await;
+    sleep(SETTLE_TIME).await;
+    machines.disks[0].folders().clear();
+    machines.boot().await;
+    assert_eq!(machines.restored_data().await, "rows");
+}
