@@ -28,6 +28,7 @@ use tokio::sync::watch;
 
 use crate::checkers::acknowledged::Acknowledged;
 use crate::checkers::stops::StopChecker;
+use crate::checkers::volume_data::VolumeDataChecker;
 use crate::history::History;
 use crate::history::applied::AppliedHistory;
 use crate::measure::coverage::{Coverage, EventCounter};
@@ -35,9 +36,9 @@ use crate::measure::meter::Meter;
 use crate::measure::trace::Trace;
 use crate::world::edges::{Bucket, CutLinks, SimCloud, SimNetwork, credentials};
 pub use crate::world::faults::action::DriverAction;
-pub use crate::world::fleet::VolumeEvent;
+pub use crate::world::fleet::{TWINS_NUMBER, VolumeEvent};
 use crate::world::machine::{ContainerStop, Machine};
-pub use crate::world::plan::Plan;
+pub use crate::world::plan::{Plan, TWIN};
 use crate::world::quiet::QuietPeriod;
 
 /// Port of every node's API.
@@ -66,6 +67,7 @@ pub struct World {
 struct Inner {
     plan: Plan,
     machines: BTreeMap<String, Machine>,
+    twin: Machine,
     /// The machines that belong to the cluster; the others are spare.
     in_service: RefCell<BTreeSet<String>>,
     processes: RefCell<BTreeMap<String, Process>>,
@@ -84,6 +86,7 @@ struct Inner {
     acknowledged: RefCell<Acknowledged>,
     stops: RefCell<StopChecker>,
     volume_events: RefCell<Vec<VolumeEvent>>,
+    volume_data: RefCell<VolumeDataChecker>,
     is_writing: Cell<bool>,
     is_watching: Cell<bool>,
     is_workload_changing: Cell<bool>,
@@ -123,11 +126,12 @@ impl World {
         let inner = Inner {
             plan: plan.clone(),
             machines: machines.collect(),
+            twin: Machine::default(),
             in_service: RefCell::new(in_service.collect()),
             processes: RefCell::default(),
             cut_links: CutLinks::default(),
             client_network: OnceCell::new(),
-            cloud: SimCloud::new(plan.seed, plan.machine_names(), plan.cloud_reports_state),
+            cloud: SimCloud::new(plan.seed, plan.host_names(), plan.cloud_reports_state),
             bucket: Bucket::default(),
             disks: edges::CloudDisks::default(),
             phone: edges::Phone::default(),
@@ -139,6 +143,7 @@ impl World {
             acknowledged: RefCell::default(),
             stops: RefCell::default(),
             volume_events: RefCell::default(),
+            volume_data: RefCell::default(),
             is_writing: Cell::new(true),
             is_watching: Cell::new(true),
             is_workload_changing: Cell::new(false),
@@ -199,7 +204,10 @@ impl World {
 
     /// The machine of this name.
     pub fn machine(&self, name: &str) -> &Machine {
-        &self.inner.machines[name]
+        match name {
+            TWIN => &self.inner.twin,
+            _ => &self.inner.machines[name],
+        }
     }
 
     /// Ids of all running containers, by machine.

@@ -21,6 +21,7 @@ pub mod initial_states;
 pub mod leaders;
 pub mod linearizable;
 pub mod liveness;
+pub mod losses;
 pub mod membership;
 pub mod order_search;
 pub mod orphans;
@@ -69,7 +70,6 @@ pub struct Checks {
     services: services::ServiceChecker,
     addresses: addresses::AddressChecker,
     forks: forks::ForkChecker,
-    volume_data: volume_data::VolumeDataChecker,
 }
 
 /// A property was violated.
@@ -179,7 +179,12 @@ impl Checks {
         self.unique.on_loss(world.take_lost_unique_pods());
         volume_writers::check(&world.volume_writers())?;
         for event in world.take_volume_events() {
-            if self.volume_data.observe(event).map_err(Box::new)? {
+            let backups = |claim: &str| world.bucket().whole_backups(claim);
+            if world
+                .volume_data()
+                .observe(event, backups)
+                .map_err(Box::new)?
+            {
                 world.count("volumes: data found on another machine", 1);
             }
         }

@@ -36,7 +36,7 @@ use crate::world::edges::{
 use crate::world::faults::injector::Injector;
 use crate::world::faults::links::Links;
 use crate::world::machine::Machine;
-use crate::world::{API_PORT, CLIENT_HOST, DriverAction, Plan, Process, StormPhase, World};
+use crate::world::{API_PORT, CLIENT_HOST, DriverAction, Plan, Process, StormPhase, TWIN, World};
 
 /// Minimum and maximum one-way latency between hosts. They are typical of a data centre and of a continent.
 pub(crate) const LATENCY_MS: (u64, u64) = (1, 10);
@@ -76,7 +76,8 @@ where
     let mut checks = Checks::default();
     let mut fault_driver = FaultDriver::default();
     world.count(&format!("cloud: {:?}", world.cloud().provider()), 1);
-    for name in world.spare_machines() {
+    let twin = world.plan().has_twin.then(|| TWIN.to_owned());
+    for name in world.spare_machines().into_iter().chain(twin) {
         fault_driver.switch_off(&mut sim, world, &name);
     }
     loop {
@@ -109,7 +110,7 @@ fn build_simulation<'a>(plan: &Plan, world: &World) -> turmoil::Sim<'a> {
         .ephemeral_ports(EPHEMERAL_PORTS)
         .enable_random_order()
         .build();
-    for (index, name) in plan.machine_names().into_iter().enumerate() {
+    for (index, name) in plan.host_names().into_iter().enumerate() {
         let start_count = RefCell::new(0_u64);
         let (world, seed) = (world.clone(), plan.seed);
         sim.host(name.clone(), move || {
@@ -209,6 +210,9 @@ async fn run_node(
     let mut node = node::start_parts(env, options, parts).await?;
     if let Some(certificate_renewer) = certificate_renewer {
         certificate_renewer.spawn_renewal(node.find_replicas.clone());
+    }
+    if name == TWIN {
+        return std::future::pending().await;
     }
     let process = Process {
         cluster_view: node.cluster_view.clone(),
@@ -335,7 +339,7 @@ fn peer_addresses(machines: &[String]) -> Vec<String> {
 /// Options of a machine's node.
 fn node_options(plan: &Plan, name: &str, machine_id: String, boot_id: String) -> Options {
     Options {
-        name: name.to_owned(),
+        name: if name == TWIN { "n1" } else { name }.to_owned(),
         listen: format!("0.0.0.0:{PEER_PORT}"),
         advertise: Some(format!("{name}:{PEER_PORT}")),
         api: format!("0.0.0.0:{API_PORT}"),

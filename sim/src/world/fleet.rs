@@ -1,9 +1,14 @@
 //! The methods of [`World`] for the machines that belong to the cluster, and for the pods that write to their disks.
 
+use std::cell::RefMut;
 use std::ops::Range;
 
-use super::World;
+use super::{TWIN, World};
+use crate::checkers::volume_data::VolumeDataChecker;
 use crate::world::edges::{MOUNTS, VolumeWrite, VolumeWriter};
+
+/// What the pods of the twin write. It is older than all that the cluster's pods write, so none of those may find it.
+pub const TWINS_NUMBER: u64 = 1;
 
 /// Something that happened to the data of a claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +19,10 @@ pub enum VolumeEvent {
     GivenUp(String),
     /// This claim may go back to a backup with one of these numbers.
     MayGoBack(String, Range<u64>),
+    /// This claim may go back, but not behind its newest whole backup.
+    MayFallBack(String),
+    /// The operator has chosen the data with this number for this claim.
+    Chosen(String, u64),
 }
 
 impl World {
@@ -74,6 +83,10 @@ impl World {
             let event = VolumeEvent::Written(name.to_owned(), write);
             self.inner.volume_events.borrow_mut().push(event);
         }
+        let twin = self.machine(TWIN);
+        for writer in twin.with(|contents| contents.writers.clone()).into_values() {
+            twin.folders().write(writer, TWINS_NUMBER);
+        }
     }
 
     /// Tells the checkers that the operator accepts the loss of a claim's data.
@@ -86,6 +99,23 @@ impl World {
     pub fn allow_backups(&self, claim: &str, numbers: Range<u64>) {
         let event = VolumeEvent::MayGoBack(claim.to_owned(), numbers);
         self.inner.volume_events.borrow_mut().push(event);
+    }
+
+    /// Tells the checkers that a claim may lose its folder from now on, but none of its whole backups.
+    pub fn allow_newest_copy(&self, claim: &str) {
+        let event = VolumeEvent::MayFallBack(claim.to_owned());
+        self.inner.volume_events.borrow_mut().push(event);
+    }
+
+    /// Tells the checkers that a claim may go back to exactly this number from now on, whatever else there is.
+    pub fn choose_data(&self, claim: &str, number: u64) {
+        let event = VolumeEvent::Chosen(claim.to_owned(), number);
+        self.inner.volume_events.borrow_mut().push(event);
+    }
+
+    /// What was written to each claim, and what of that is lost.
+    pub(crate) fn volume_data(&self) -> RefMut<'_, VolumeDataChecker> {
+        self.inner.volume_data.borrow_mut()
     }
 
     /// Takes what has happened to the data of claims since the last call.

@@ -157,6 +157,12 @@ impl Machine {
         self.folders.erase();
     }
 
+    /// Replaces the disk by an image of the one that `other` has now.
+    pub fn copy_disk_from(&self, other: &Self) {
+        self.disk.copy_from(&other.disk);
+        self.folders.copy_from(&other.folders);
+    }
+
     /// Simulates the loss of the machine: removes everything that is not on its disk.
     pub fn wipe(&self) {
         let lost_pods = self.running_unique_pods();

@@ -17,6 +17,10 @@ use crate::world::faults::Schedule;
 /// 5–10 ms, a run is 224–377 times faster than real time.
 const STEP: Duration = Duration::from_millis(5);
 
+/// A host whose node has the name of n1, and which reaches the object store but no machine. It is a cluster of its own,
+/// so it counts as no machine, and no checker sees it.
+pub const TWIN: &str = "twin";
+
 /// What one run simulates.
 #[derive(Clone, Debug)]
 #[expect(
@@ -30,6 +34,8 @@ pub struct Plan {
     pub machine_count: usize,
     /// Number of further machines, which are off until the scenario puts them into service.
     pub spare_machine_count: usize,
+    /// Whether there is a host [`TWIN`], which is off until the scenario starts it.
+    pub has_twin: bool,
     /// Whether nodes keep a journal, keep the state on their machines' disks, and stop as `kagero run` does.
     pub has_disks: bool,
     /// Whether nodes serve the storage driver of `edges/disk_driver.rs`.
@@ -93,6 +99,7 @@ impl Plan {
             seed,
             machine_count,
             spare_machine_count: 0,
+            has_twin: false,
             has_disks: false,
             has_disk_driver: false,
             sync_writes: SyncChoice::Auto,
@@ -134,6 +141,13 @@ impl Plan {
     pub fn machine_names(&self) -> Vec<String> {
         let count = self.machine_count + self.spare_machine_count;
         (1..=count).map(|n| format!("n{n}")).collect()
+    }
+
+    /// Names of all hosts that can run a node.
+    pub fn host_names(&self) -> Vec<String> {
+        let mut names = self.machine_names();
+        names.extend(self.has_twin.then(|| TWIN.to_owned()));
+        names
     }
 
     /// Names of the machines that have a join token instead of the secret.

@@ -10,6 +10,7 @@
 mod abandoned_claim;
 mod cloud_tells;
 mod config_map;
+mod copies;
 mod deleted_owners;
 mod disks;
 mod everything_lost;
@@ -33,6 +34,7 @@ mod process_restarts;
 mod restores;
 mod rolling_update;
 mod services;
+mod shop;
 mod spot_day;
 mod spot_storm;
 mod stalled_lanes;
@@ -311,6 +313,13 @@ pub const ALL: &[Scenario] = &[
         plan: restores::plan,
         required_coverage: restores::REQUIRED_COVERAGE,
         play: |world| Box::pin(restores::play(world)),
+    },
+    Scenario {
+        name: "copies",
+        description: "moves, failovers, rolled-back disks, clones and an emptied store: no pod starts on old data, and each loss is listed",
+        plan: copies::plan,
+        required_coverage: copies::REQUIRED_COVERAGE,
+        play: |world| Box::pin(copies::play(world)),
     },
     Scenario {
         name: "abandoned_claim",

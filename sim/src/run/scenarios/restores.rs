@@ -9,21 +9,18 @@ mod losses;
 
 use std::time::Duration;
 
-use kagero_client::client::{Client, Patch};
 use kagero_records::backups::INTERVAL;
-use kagero_records::claim_backups::{Backup, ClaimBackups};
+use kagero_records::claim_backups::ClaimBackups;
 use kagero_records::volume_leases::FAILOVER_AFTER;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::storage::FOLLOW_PODS;
-use kagero_store::View;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
-use serde_json::{Value, json};
+use rand::Rng;
+use serde_json::json;
 use tokio::time::sleep;
 
 use super::operators::{readiness, wait_for};
-use super::steps::{has_condition, leader, wait_for_cluster};
-use crate::world::edges::START_UNIX_SECONDS;
+use super::shop::{NAME, NAMESPACE, Shop, TIME_SLACK_MS, number_of};
+use super::steps::{has_condition, wait_for_cluster};
 use crate::world::{Plan, World};
 
 /// Coverage counters that must not be zero after a batch of runs.
@@ -46,17 +43,9 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 ];
 
 const ACTION_COUNT: u64 = 3;
-const WORKER: &str = "n4";
-const NAMESPACE: &str = "shop";
-/// The name of the workload, of its volume and of its claim.
-const NAME: &str = "db";
-const CLAIMS: &str = "/api/v1/namespaces/shop/persistentvolumeclaims";
 /// The most that a lost machine may cost while all works: the interval, the 10 s between two looks at the schedule, and
 /// the upload.
 const LOSS_MS_MAX: u64 = 80_000;
-/// How far a backup's data may be from the time in its name, which has whole seconds.
-const TIME_SLACK_MS: u64 = 2_000;
-
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
         has_disks: true,
@@ -69,34 +58,14 @@ pub(super) fn plan(seed: u64) -> Plan {
     }
 }
 
-/// What the operator knows.
-struct Shop {
-    world: World,
-    /// The world's generator also serves the clients, so its numbers depend on all timing.
-    rng: StdRng,
-    /// Where the pod was last seen writing.
-    machine: String,
-    folder: String,
-    /// Since when all has worked, in milliseconds.
-    well_since: u64,
-    /// A backup has at least this number.
-    saved: u64,
-}
-
 pub(super) async fn play(world: World) -> turmoil::Result {
     let seed = world.plan().seed;
-    world.allow_container_stops_everywhere();
-    let mut shop = Shop {
-        world: world.clone(),
-        rng: StdRng::seed_from_u64(seed),
-        machine: String::new(),
-        folder: String::new(),
-        well_since: 0,
-        saved: 1,
-    };
-    shop.set_store_failures(0);
+    let mut shop = Shop::new(&world);
     wait_for_cluster(&world).await;
-    shop.install().await?;
+    let follows = shop.rng.random_ratio(1, 4).to_string();
+    shop.install(json!({INTERVAL: "1m", FAILOVER_AFTER: "1m", FOLLOW_PODS: follows}))
+        .await?;
+    shop.back_up().await?;
     shop.wait_until_all_is_well().await?;
     for index in 0..ACTION_COUNT {
         // After a short pause, a restored volume has no backup of its own.
@@ -127,125 +96,11 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     Ok(())
 }
 
-/// The number that the pod wrote at a backup's time.
-fn number_of(backup: &Backup) -> u64 {
-    (backup.time.as_second() - START_UNIX_SECONDS).unsigned_abs() * 1_000
-}
-
 impl Shop {
-    fn now(&self) -> u64 {
-        self.world.elapsed().as_millis() as u64
-    }
-
     fn count(&self, what: &str) {
         let counter = format!("restores: {what}");
         self.world.trace_line(&counter);
         self.world.count(&counter, 1);
-    }
-
-    fn set_store_failures(&self, percent: u64) {
-        for name in self.world.machines() {
-            self.world.bucket().set_failures(name, percent);
-        }
-    }
-
-    /// A member other than the pod's machine, which may be away.
-    fn api(&self) -> Client {
-        self.world
-            .client(if self.machine == "n1" { "n2" } else { "n1" })
-    }
-
-    /// The newest state of any replica.
-    fn view(&self) -> View {
-        let views = self
-            .world
-            .cluster_views()
-            .into_values()
-            .map(|replica| replica.view);
-        views.max_by_key(View::revision).unwrap_or_default()
-    }
-
-    /// A stored object, or null.
-    fn stored(&self, key: &str) -> Value {
-        let view = self.view();
-        view.get(key)
-            .and_then(|record| serde_json::from_slice(&record.value).ok())
-            .unwrap_or_default()
-    }
-
-    fn claim(&self) -> Value {
-        self.stored(&format!("persistentvolumeclaims/{NAMESPACE}/{NAME}"))
-    }
-
-    /// Waits until `is_true` says so.
-    async fn expect(&self, what: &str, is_true: &dyn Fn() -> bool) -> Result<(), String> {
-        wait_for(&self.world, what, async || {
-            is_true()
-                .then_some(())
-                .ok_or_else(|| format!("not {what}; the claim: {}", self.claim()["status"]))
-        })
-        .await
-    }
-
-    /// Patches an object, or deletes it with `None`.
-    async fn change(&self, path: &str, patch: Option<Value>) -> Result<(), String> {
-        wait_for(&self.world, &format!("a change of {path}"), async || {
-            let answer = match &patch {
-                Some(patch) => self.api().patch(path, Patch::Merge, patch).await,
-                None => self.api().delete(path).await,
-            };
-            answer.map(drop).map_err(|error| error.to_string())
-        })
-        .await
-    }
-
-    async fn annotate_claim(&self, name: &str, value: &str) -> Result<(), String> {
-        let patch = json!({"metadata": {"annotations": {name: value}}});
-        self.change(&format!("{CLAIMS}/{NAME}"), Some(patch)).await
-    }
-
-    async fn install(&mut self) -> turmoil::Result {
-        let (api, labels) = (self.api(), json!({"app": NAME}));
-        api.post(
-            "/api/v1/namespaces",
-            &json!({"metadata": {"name": NAMESPACE}}),
-        )
-        .await?;
-        let follows = self.rng.random_ratio(1, 4).to_string();
-        let claim = json!({
-            "metadata": {"name": NAME, "annotations": {INTERVAL: "1m", FAILOVER_AFTER: "1m", FOLLOW_PODS: follows}},
-            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
-        });
-        api.post(CLAIMS, &claim).await?;
-        let favourite = if self.rng.random() {
-            WORKER.to_owned()
-        } else {
-            leader(&self.world).ok_or("there is no leader")?
-        };
-        let term = json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [favourite]}]});
-        let pod = json!({
-            "affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "preference": term}]}},
-            "containers": [{"name": NAME, "image": "kagero.dev/web:1", "volumeMounts": [{"name": NAME, "mountPath": "/data"}]}],
-            "volumes": [{"name": NAME, "persistentVolumeClaim": {"claimName": NAME}}],
-        });
-        let spec = json!({"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}});
-        let kind = if self.world.plan().seed.is_multiple_of(2) {
-            "statefulsets"
-        } else {
-            "deployments"
-        };
-        let path = format!("/apis/apps/v1/namespaces/{NAMESPACE}/{kind}");
-        api.post(&path, &json!({"metadata": {"name": NAME}, "spec": spec}))
-            .await?;
-        self.expect("a writer", &|| self.writer().is_some()).await?;
-        self.back_up().await?;
-        Ok(())
-    }
-
-    /// The machine and the folder of the pod that writes.
-    fn writer(&self) -> Option<(String, String)> {
-        let (machine, writer) = self.world.volume_writers().pop()?;
-        Some((machine.to_owned(), writer.folder))
     }
 
     /// Waits until all nodes are ready, the pod writes, and its claim could fail over.

@@ -40,7 +40,7 @@ const SECTOR_BYTES: usize = 512;
 #[derive(Clone, Debug, Default)]
 pub struct Disk(Rc<RefCell<DiskState>>);
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct DiskState {
     /// What a process reads.
     files: BTreeMap<String, File>,
@@ -164,6 +164,13 @@ impl Disk {
     /// Removes all files.
     pub fn erase(&self) {
         self.0.take();
+    }
+
+    /// Replaces all files by those that a power cut would leave on `other`.
+    pub fn copy_from(&self, other: &Self) {
+        let state = other.0.borrow().clone();
+        self.0.replace(state);
+        self.cut_power();
     }
 
     /// Confirms writes and deletions without making them, until the disk is opened again.

@@ -48,7 +48,7 @@ pub struct VolumeWrite {
 #[derive(Clone, Debug, Default)]
 pub struct SimFolders(Arc<Mutex<FolderState>>);
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct FolderState {
     folders: BTreeMap<String, u64>,
     records: BTreeMap<String, Vec<u8>>,
@@ -72,6 +72,17 @@ impl SimFolders {
     /// Removes all folders and records.
     pub fn erase(&self) {
         *self.state() = FolderState::default();
+    }
+
+    /// Replaces all folders and records by those of `other`.
+    pub fn copy_from(&self, other: &Self) {
+        let state = other.state().clone();
+        *self.state() = state;
+    }
+
+    /// The number in each folder.
+    pub fn contents(&self) -> BTreeMap<String, u64> {
+        self.state().folders.clone()
     }
 
     /// Gives each folder the content that it had at the previous boot (`EdgeBug::ReturnsOldFolders`).

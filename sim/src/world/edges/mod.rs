@@ -1,5 +1,6 @@
 //! Simulated implementations of `kagero_env`'s traits, which connect a node to the outside world.
 
+mod backups;
 mod bugs;
 mod clock;
 mod cloud;

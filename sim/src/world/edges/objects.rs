@@ -1,7 +1,7 @@
 //! A simulated object store, which outlives every machine. It is slow, and it sometimes answers with an error.
 //!
 //! A successful response is always correct. An operation that failed may have taken effect anyway, as if only the
-//! response was lost. Like real stores, this store never loses objects and never serves old content.
+//! response was lost. Like real stores, this store never loses objects by itself, and never serves old content.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -55,6 +55,11 @@ impl Bucket {
         self.failures
             .borrow_mut()
             .insert(machine.to_owned(), percent);
+    }
+
+    /// Removes all objects.
+    pub fn empty(&self) {
+        self.objects.take();
     }
 
     /// Flips a bit in the middle of an object.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::action::DriverAction;
 use crate::run::driver::LATENCY_MS;
-use crate::world::{CLIENT_HOST, World};
+use crate::world::{CLIENT_HOST, TWIN, World};
 
 /// The network faults of each machine. Clients reach every machine that is not lost; a slow machine is slow for them
 /// too.
@@ -40,6 +40,7 @@ impl Links {
                 |group: &BTreeSet<String>| group.contains(from) != group.contains(to);
             let has_both_hosts = |pair: &BTreeSet<String>| pair.contains(from) && pair.contains(to);
             is_cut_off
+                || [from, to].contains(&TWIN)
                 || self.cannot_send.contains(from)
                 || self.cannot_receive.contains(to)
                 || self.splits.iter().any(separates_hosts)
@@ -110,9 +111,10 @@ impl Links {
     /// Updates turmoil's links to match the active faults.
     pub fn sync(&mut self, sim: &turmoil::Sim<'_>, world: &World) {
         let hosts: Vec<String> = world
-            .machines()
-            .chain([CLIENT_HOST])
-            .map(str::to_owned)
+            .plan()
+            .host_names()
+            .into_iter()
+            .chain([CLIENT_HOST.to_owned()])
             .collect();
         for (index, from) in hosts.iter().enumerate() {
             for to in hosts.iter().filter(|to| *to != from) {

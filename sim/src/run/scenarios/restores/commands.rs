@@ -3,66 +3,18 @@
 
 use std::time::Duration;
 
-use kagero_records::backup_tasks::{TASKS_PATH, Task, TaskCall, TaskNews};
-use kagero_records::backups::{ANSWER, Answer, REQUEST, RestoreReport, RestoreRequest};
-use kagero_records::claim_backups::Backup;
+use kagero_records::backup_tasks::Task;
+use kagero_records::backups::RestoreReport;
 use rand::Rng;
-use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{CLAIMS, NAME, NAMESPACE, Shop, TIME_SLACK_MS, number_of};
+use crate::run::scenarios::shop::{NAME, NAMESPACE, Shop, TIME_SLACK_MS, number_of, request};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const OUTAGE: Duration = Duration::from_secs(20);
-/// A member answers a call for news within this time.
-const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-
-fn request() -> RestoreRequest {
-    RestoreRequest {
-        namespace: Some(NAMESPACE.to_owned()),
-        ..RestoreRequest::default()
-    }
-}
-
 impl Shop {
-    /// Asks the object at `path`, which `read` returns, for a backup. Returns its name.
-    async fn ask_for_backup(&self, path: &str, read: &dyn Fn() -> Value) -> Result<String, String> {
-        let request = self.now().to_string();
-        self.change(
-            path,
-            Some(json!({"metadata": {"annotations": {REQUEST: request}}})),
-        )
-        .await?;
-        let answer = || -> Answer {
-            let object = read();
-            let text = object["metadata"]["annotations"][ANSWER].as_str();
-            text.and_then(|text| serde_json::from_str(text).ok())
-                .unwrap_or_default()
-        };
-        self.expect("a backup", &|| answer().request == request)
-            .await?;
-        let Answer { backup, error, .. } = answer();
-        if error.is_empty() {
-            Ok(backup)
-        } else {
-            Err(error)
-        }
-    }
-
-    pub(super) async fn back_up(&mut self) -> Result<Backup, String> {
-        let name = self
-            .ask_for_backup(&format!("{CLAIMS}/{NAME}"), &|| self.claim())
-            .await?;
-        let backup = Backup::try_from(name)?;
-        self.saved = number_of(&backup).saturating_sub(TIME_SLACK_MS).max(1);
-        Ok(backup)
-    }
-
     pub(super) async fn restore_namespace(&mut self) -> turmoil::Result {
         self.count("namespace deleted");
-        let read = || self.stored("namespaces//kube-system");
-        self.ask_for_backup("/api/v1/namespaces/kube-system", &read)
-            .await?;
+        self.save_state().await?;
         self.world.allow_backups(NAME, self.saved..u64::MAX);
         self.change(&format!("/api/v1/namespaces/{NAMESPACE}"), None)
             .await?;
@@ -108,20 +60,7 @@ impl Shop {
     }
 
     async fn run_task(&self, task: Task) -> turmoil::Result {
-        self.world.set_waiting_for("the end of a restore");
-        let api = self.api().with_timeout(CALL_TIMEOUT);
-        let mut call = TaskCall {
-            id: self.now().to_string(),
-            start: Some(task),
-        };
-        let report: RestoreReport = loop {
-            let news: TaskNews = serde_json::from_value(api.post(TASKS_PATH, &json!(call)).await?)?;
-            if let Some(result) = news.result {
-                break serde_json::from_value(result)?;
-            }
-            call.start = None;
-            sleep(POLL_INTERVAL).await;
-        };
+        let report: RestoreReport = serde_json::from_value(self.call(task).await?)?;
         if !report.failed.is_empty() {
             return Err(format!("the restore has failed: {:?}", report.failed).into());
         }

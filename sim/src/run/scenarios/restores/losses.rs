@@ -7,7 +7,7 @@ use rand::Rng;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{NAME, Shop, WORKER};
+use crate::run::scenarios::shop::{NAME, Shop, WORKER};
 use crate::run::scenarios::steps::leader;
 use crate::world::DriverAction::{
     self, CutOff, EndProcess, Heal, LoseMachine, Pause, RestartProcess, Resume, ReturnMachine,
@@ -172,12 +172,5 @@ impl Shop {
                 .await?;
         }
         Ok(())
-    }
-
-    /// Whether an object below this prefix has a text that ends with `end`.
-    fn mentions(&self, prefix: &str, end: &str) -> bool {
-        let (view, end) = (self.view(), format!("{end}\""));
-        view.range(prefix)
-            .any(|(_, record)| String::from_utf8_lossy(&record.value).contains(&end))
     }
 }
