@@ -85,8 +85,8 @@ pub trait Engine {
     /// Prepares a version of a folder.
     fn capture(&self, to: Repository, volumes: &VolumeStore, folder: &str) -> Box<dyn Capture>;
 
-    /// A number that changes when a file's name, size or time does. It costs no request and reads no content. An engine that
-    /// makes no drafts gives 0.
+    /// A number for the folder's state, or 0 if that is unknown. If two calls give the same other number, nothing has changed
+    /// between the end of the first and the start of the second. It costs no request and reads no content.
     async fn stamp(&self, volumes: &VolumeStore, folder: &str) -> Result<u64, Failure>;
 
     /// The content of a version. `progress` counts up to [`Version::bytes`].
@@ -103,9 +103,9 @@ pub trait Engine {
 /// A version in the making.
 #[async_trait(?Send)]
 pub trait Capture {
-    /// Uploads what has changed, while pods may write. Returns the id of a draft, whose files are of different moments.
-    /// Later versions build on it. May be repeated.
-    async fn upload_ahead(&mut self) -> Result<Option<String>, Failure>;
+    /// Uploads what has changed, while pods may write. That makes no version, and leaves less for the next steps. May be
+    /// repeated.
+    async fn upload_ahead(&mut self) -> Result<(), Failure>;
 
     /// Sets aside what has changed since. Nothing writes to the folder meanwhile, so this is quick and does not use the
     /// store. May be repeated; the last call counts.

@@ -122,9 +122,9 @@ impl Saving {
 
 #[async_trait(?Send)]
 impl Capture for Saving {
-    async fn upload_ahead(&mut self) -> Result<Option<String>, Failure> {
+    async fn upload_ahead(&mut self) -> Result<(), Failure> {
         self.is_held = false;
-        Ok(Some(self.run(Job::UploadAhead).await?.id))
+        self.run(Job::UploadAhead).await.map(drop)
     }
 
     async fn hold(&mut self) -> Result<(), Failure> {

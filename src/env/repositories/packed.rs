@@ -126,8 +126,8 @@ struct Packing {
 
 #[async_trait(?Send)]
 impl Capture for Packing {
-    async fn upload_ahead(&mut self) -> Result<Option<String>, Failure> {
-        Ok(None)
+    async fn upload_ahead(&mut self) -> Result<(), Failure> {
+        Ok(())
     }
 
     async fn hold(&mut self) -> Result<(), Failure> {
