@@ -11,17 +11,20 @@
 //! | any other, such as a StatefulSet's | if it has a budget, so that its pods take turns; always in a shutdown | at the last moment |
 //!
 //! The *last moment* leaves the pod its grace period, but is never before half of the notice. In a shutdown it is that half.
+//! For a pod whose volume has backups, it also leaves time for the last one.
 //! A budget holds only ready pods. Others may have been halted by their node, which saves a volume only after the deletion.
 //!
 //! This module writes nothing. `replica_set.rs` starts replacements and removes the replaced pods, and
 //! `node_lifecycle/notice.rs` removes all others.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use kagero_csi::report::Report;
 use kagero_csi::volumes::{DriverVolume, registries_of};
+use kagero_records::claim_backups::interval_of;
 use kagero_resource::cache::budgets::Consent;
 use kagero_resource::cache::controller_of;
 use kagero_resource::cache::nodes::{TerminationNotice, termination_notice_of};
@@ -40,6 +43,10 @@ const DEADLINE_MARGIN: SignedDuration = SignedDuration::from_secs(2);
 const GRACE_SECONDS_MIN: i64 = 1;
 /// Kubernetes' default for `terminationGracePeriodSeconds`. It is only a fallback: every stored pod has this field.
 const GRACE_SECONDS_DEFAULT: i64 = 30;
+/// A pod whose volume is uploaded after its end has one of this many parts of the time that is left.
+const UPLOAD_SHARES: i32 = 3;
+/// Such a pod stops at least this long before the deadline, if half of the notice allows that.
+const UPLOAD_TIME_MIN: SignedDuration = SignedDuration::from_secs(90);
 
 /// What happens to a pod now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,9 +83,19 @@ pub(crate) struct NoticedPod {
     role: Role,
     grace_period: SignedDuration,
     is_ready: bool,
-    has_moving_volume: bool,
+    volumes: Volumes,
     /// It is a storage driver, and the machine has volumes to unmount.
     must_unmount: bool,
+}
+
+/// What happens to a pod's volumes after its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Volumes {
+    Stay,
+    /// They stay, and one gets its last backup.
+    GetBackup,
+    /// One moves to the pod's next node.
+    Move,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +109,13 @@ impl NoticedPod {
     pub(crate) fn of(cache: &Cache, pod: &Pod) -> Option<Self> {
         let node = cache.get::<Node>(&ObjectKey::new("", node_name(pod)?))?;
         let notice = termination_notice_of(node)?;
-        let has_moving_volume = has_moving_volume(cache, pod);
+        let volumes = if has_moving_volume(cache, pod) {
+            Volumes::Move
+        } else if claims(cache, pod).any(|claim| interval_of(&claim.metadata).is_some()) {
+            Volumes::GetBackup
+        } else {
+            Volumes::Stay
+        };
         let role = match controller_of(&pod.metadata).map(|owner| owner.kind.as_str()) {
             Some("ReplicaSet" | "ReplicationController") => Role::Replica,
             Some("Job") => Role::Job,
@@ -101,7 +124,7 @@ impl NoticedPod {
             _ => Role::Tied,
         };
         // If a Job's pod does not finish meanwhile, its node sees to it that the stop does not count as a success.
-        let works_on = role == Role::Job && !has_moving_volume;
+        let works_on = role == Role::Job && volumes != Volumes::Move;
         let shutdown = shuts_down(node).then(|| {
             if works_on || !can_move(cache, pod) {
                 InShutdown::Stays
@@ -119,7 +142,7 @@ impl NoticedPod {
                 seconds.unwrap_or(GRACE_SECONDS_DEFAULT).max(0),
             ),
             is_ready: is_ready(pod),
-            has_moving_volume,
+            volumes,
             must_unmount: registries_of(pod).next().is_some()
                 && Report::of(node).is_some_and(|it| !it.in_use.is_empty()),
         })
@@ -145,7 +168,7 @@ impl NoticedPod {
             };
         }
         let is_due = is_replaced
-            || self.has_moving_volume
+            || self.volumes == Volumes::Move
             || self.role == Role::Other
                 && (self.shutdown.is_some() || consent != Consent::NotNeeded);
         if self.must_unmount || self.shutdown.is_some() && !is_due {
@@ -181,22 +204,25 @@ impl NoticedPod {
     }
 
     fn last_moment(&self) -> Timestamp {
-        if self.has_moving_volume || self.shutdown.is_some() {
+        if self.volumes == Volumes::Move || self.shutdown.is_some() {
             return self.half();
         }
-        self.end()
-            - self
-                .grace_period
-                .min(self.end().duration_since(self.half()))
+        let needed = if self.volumes == Volumes::GetBackup {
+            let with_upload = self.grace_period.saturating_mul(UPLOAD_SHARES);
+            with_upload.max(UPLOAD_TIME_MIN)
+        } else {
+            self.grace_period
+        };
+        self.end() - needed.min(self.end().duration_since(self.half()))
     }
 
-    /// The pod's own grace period, but at most the time left before a deadline. A pod with a moving volume gets at most a
-    /// third of that time; the rest is for uploading the volume.
+    /// The pod's own grace period, but at most the time left before a deadline. A pod whose volume is uploaded leaves most
+    /// of that time for the upload.
     fn grace_seconds(&self, now: Timestamp) -> i64 {
         let time_left = self.end().duration_since(now);
         let limit = match self.shutdown {
             Some(_) => self.grace_period,
-            None if self.has_moving_volume => time_left / 3,
+            None if self.volumes != Volumes::Stay => time_left / UPLOAD_SHARES,
             None => time_left,
         };
         self.grace_period
@@ -210,20 +236,23 @@ impl NoticedPod {
 /// store, or gives a driver's disk back, but only after the pod has ended. It does not matter whether the move has
 /// begun yet.
 fn has_moving_volume(cache: &Cache, pod: &Pod) -> bool {
-    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let mut claims = claims_of(pod).filter(|claim_use| !claim_use.ephemeral);
     let is_disk = |volume: DriverVolume<'_>| volume.is_exclusive() && volume.needs_attaching(cache);
     DriverVolume::of_pod(cache, pod).any(|(_, volume)| is_disk(volume))
-        || claims.any(|claim_use| {
-            let key = ObjectKey::new(namespace, claim_use.claim);
-            let claim = cache.get::<PersistentVolumeClaim>(&key);
-            claim.is_some_and(|claim| {
-                let name = volume_name(claim).unwrap_or_default();
-                let volume = cache.get::<PersistentVolume>(&ObjectKey::new("", name));
-                let class = class_of(cache, claim).map(|class| &**class);
-                volume.is_some_and(|volume| follows_pods(claim, class, volume))
-            })
+        || claims(cache, pod).any(|claim| {
+            let name = volume_name(claim).unwrap_or_default();
+            let volume = cache.get::<PersistentVolume>(&ObjectKey::new("", name));
+            let class = class_of(cache, claim).map(|class| &**class);
+            volume.is_some_and(|volume| follows_pods(claim, class, volume))
         })
+}
+
+/// The pod's claims that outlive it.
+fn claims<'a>(cache: &'a Cache, pod: &'a Pod) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    claims_of(pod)
+        .filter(|claim_use| !claim_use.ephemeral)
+        .filter_map(move |claim_use| cache.get(&ObjectKey::new(namespace, claim_use.claim)))
+        .map(|claim: &Arc<PersistentVolumeClaim>| &**claim)
 }
 
 #[cfg(test)]
@@ -249,7 +278,7 @@ mod tests {
             role,
             grace_period: SignedDuration::from_secs(grace_seconds),
             is_ready: true,
-            has_moving_volume: false,
+            volumes: Volumes::Stay,
             must_unmount: false,
         }
     }
@@ -305,9 +334,27 @@ mod tests {
     }
 
     #[test]
+    fn a_pod_whose_claim_has_backups_leaves_time_for_the_last_one() {
+        for (notice, grace, expected) in [
+            (30, 30, (15, deleted(4))),
+            (30, 1, (15, deleted(1))),
+            (120, 30, (60, deleted(19))),
+            (600, 5, (508, deleted(5))),
+            (600, 60, (418, deleted(60))),
+            (600, i64::MAX, (300, deleted(99))),
+        ] {
+            let pod = NoticedPod {
+                volumes: Volumes::GetBackup,
+                ..pod(Tied, notice, grace)
+            };
+            assert_eq!(play(&pod, NotNeeded, false), expected, "{pod:?}");
+        }
+    }
+
+    #[test]
     fn a_pod_that_gains_nothing_by_staying_goes_when_its_budget_allows() {
         let with_volume = |role| NoticedPod {
-            has_moving_volume: true,
+            volumes: Volumes::Move,
             ..pod(role, 30, 30)
         };
         let halted = NoticedPod {

@@ -471,7 +471,7 @@ impl NodeVolumes {
                 stream::once(async move { depot.fetch_move(&object).await.map(|it| it.content) })
                     .try_flatten()
                     .inspect_err(move |error: &Failure| {
-                        seen.set(matches!(error, Failure::Damaged(_)))
+                        seen.set(matches!(error, Failure::Damaged(_)));
                     });
             let fetched = self.fetch(Box::pin(content), &folder, record, size).await;
             if is_damaged.get() {

@@ -15,6 +15,28 @@ pub(crate) fn last_backup_record(folder: &str) -> String {
     format!("backup-{folder}")
 }
 
+async fn write_last_backup(
+    store: &VolumeStore,
+    folder: &str,
+    last: LastBackup,
+) -> Result<(), String> {
+    let (name, content) = (
+        last_backup_record(folder),
+        serde_json::json!(last).to_string(),
+    );
+    let written = store.disk().write_record(&name, Some(content.into())).await;
+    written.map_err(|error| error.to_string())
+}
+
+/// Records that a folder begins empty on purpose, so that its claim's earlier backups are not taken for later data.
+pub(crate) async fn record_empty_start(
+    store: &VolumeStore,
+    folder: &str,
+    time: Timestamp,
+) -> Result<(), String> {
+    write_last_backup(store, folder, LastBackup { after: 0, time }).await
+}
+
 /// A folder that has been compared with the store.
 pub(crate) struct FolderWriter<'a> {
     depot: &'a dyn Depot,
@@ -86,10 +108,8 @@ impl<'a> FolderWriter<'a> {
     ) -> Result<Backup, Failure> {
         let before = self.comparison.clone().current()?;
         let after = before.map_or(0, |before| before.sequence);
-        let content = serde_json::json!(LastBackup { after, time }).to_string();
-        let (disk, name) = (self.store.disk(), last_backup_record(self.folder));
         // A full disk must not prevent a backup.
-        let recorded = disk.write_record(&name, Some(content.into())).await;
+        let recorded = write_last_backup(self.store, self.folder, LastBackup { after, time }).await;
         if let Err(error) = &recorded {
             tracing::warn!(folder = self.folder, %error, "cannot record a backup beside its folder, so a rollback to before it would go unnoticed");
         }

@@ -13,6 +13,7 @@ use kagero_resource::cache::storage::{
 };
 use tokio::time::sleep;
 
+use super::super::backup::writer::record_empty_start;
 use super::super::volume_support::NodeVolumes;
 use super::RETRY_DELAY;
 use super::catalog::{FolderRecord, Standing};
@@ -190,6 +191,7 @@ impl NodeVolumes {
             record.generation = self.now_seconds().max(record.generation.saturating_add(1));
             "its folder was gone. As its claim's annotation asks, it has a new, empty one"
         } else if class_recreates && !has_moved && !fails_over {
+            record_empty_start(self.volume_store()?, folder, self.deps.clock.wall_time()).await?;
             "its folder was gone, perhaps with the disk. Its class says recreate-empty, so it has a new, empty one"
         } else {
             let why = if has_moved {

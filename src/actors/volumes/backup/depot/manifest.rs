@@ -32,7 +32,7 @@ pub(super) struct Manifest {
 
 /// What the object of a backup or a move holds.
 pub(super) enum Stored {
-    Manifest(Manifest),
+    Manifest(Box<Manifest>),
     /// The folder itself.
     Packed(Content),
 }

@@ -264,7 +264,7 @@ impl MemberDepot {
         let mut manifests = Vec::new();
         for name in names {
             if let Stored::Manifest(manifest) = Stored::read(objects, &name).await? {
-                manifests.push(manifest);
+                manifests.push(*manifest);
             }
         }
         Ok(manifests)
