@@ -4,6 +4,7 @@
 //! Secrets are never written to a disk. `volumes/files.rs` writes them.
 
 pub mod beneath;
+mod carried;
 mod disk;
 mod errors;
 mod files;
