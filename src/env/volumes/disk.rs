@@ -59,6 +59,12 @@ pub trait FolderDisk: Debug + Send + Sync {
     async fn write_first_record(&self, name: &str, content: Vec<u8>) -> io::Result<()> {
         self.write_record(name, Some(content)).await
     }
+
+    /// The space that is available for new folders, if that is known.
+    #[doc(hidden)]
+    async fn free_bytes(&self) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
 }
 
 /// The folders in a directory of the host.
@@ -78,6 +84,17 @@ impl FolderDisk for HostDisk {
             // The other entries are the image files of folders with a size limit.
             names.retain(|name| name != RECORDS_DIR && dir.join(name).is_dir());
             Ok(names)
+        })
+        .await
+    }
+
+    async fn free_bytes(&self) -> io::Result<Option<u64>> {
+        let dir = self.dir.clone();
+        run_blocking(move || {
+            // The directory is made with the first folder.
+            let existing = dir.ancestors().find(|dir| dir.exists());
+            let disk = rustix::fs::statvfs(existing.unwrap_or(&dir))?;
+            Ok(Some(disk.f_bavail * disk.f_frsize))
         })
         .await
     }
