@@ -22,6 +22,7 @@ use super::cluster_choice::ClusterChoice;
 use super::outcome::Outcome;
 use super::output::{OutputFormat, print, print_stderr};
 use super::status::problems::about_backups;
+use super::status::risks::warn_of_unsaved;
 use super::wait::{Deadline, Timeout, UNLIMITED};
 
 pub use super::retired::{BackupArgs, BackupCommand};
@@ -38,7 +39,7 @@ pub const EXAMPLES: &str = "Examples:
   kagero backup verify                                read back what a restore would use
 
 The nodes need the setting `snapshots`, and you must be an administrator of the cluster. Without --claim, a restore brings
-back only what is missing, and can be repeated. It ends when the pods of what it has restored are ready.
+back only what is missing, and can be repeated. It ends when the pods of what it or an earlier restore has brought back are ready.
 
 Exit codes: 0 done, 1 failed or done only in part, 2 bad usage.";
 
@@ -97,7 +98,7 @@ pub enum BackupAction {
         /// Restore only this namespace
         #[arg(short, long, value_name = "NAME", value_parser = parse_namespace)]
         namespace: Option<String>,
-        /// Also restore claims that have no backup, with empty volumes
+        /// Also restore claims that have no backup, with empty volumes, and go on without lost host paths
         #[arg(long)]
         allow_empty_volumes: bool,
         /// Only say what would be restored
@@ -194,6 +195,7 @@ impl Backups {
 async fn save_all(client: &Client, deadline: Deadline, output: OutputFormat) -> anyhow::Result<()> {
     let saved = save::save(client, deadline).await?;
     show(output, &saved, render::saved(&saved))?;
+    warn_of_unsaved(client, None).await;
     let mut outcome = Outcome::default();
     for one in saved.iter().filter(|one| !one.error.is_empty()) {
         let what = format!("the backup of {} has failed", one.what);

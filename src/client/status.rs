@@ -5,6 +5,7 @@
 mod claims;
 pub mod manifests;
 pub(crate) mod problems;
+pub(crate) mod risks;
 mod transports;
 
 use std::collections::BTreeMap;
@@ -312,6 +313,7 @@ fn render(overview: &Overview) -> String {
         text.push_str("\n\n");
     }
     text.push_str(&claims::describe(&overview.claims));
+    text.extend(overview.health.iter().map(risks::describe));
     text.push_str(&(problems::describe(&overview.health) + "\n"));
     text + overview.transport_lines.as_str() + &format!("pods: {pods}\n")
 }

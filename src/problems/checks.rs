@@ -6,6 +6,7 @@ mod cluster;
 mod devices;
 mod drivers;
 mod fleet;
+mod folders;
 mod guards;
 mod jobs;
 mod machines;

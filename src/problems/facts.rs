@@ -6,9 +6,9 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use kagero_records::backup_tasks::ClaimData;
 use kagero_records::machines::{Machine, MachineOptions, Power};
+use kagero_records::problems::Risk;
 use kagero_records::vitals::Vitals;
-use kagero_resource::Cache;
-use kagero_resource::PodSecurity;
+use kagero_resource::{Cache, ObjectKey, PodSecurity};
 use kagero_store::View;
 
 /// Everything that the leader knows at one moment.
@@ -22,6 +22,10 @@ pub struct Facts {
     pub view: View,
     /// The claims that get backups, or lack their data.
     pub claims: Vec<ClaimData>,
+    /// The claims whose folder is older than their backup, each with the way to decide.
+    pub outdated: BTreeMap<ObjectKey, String>,
+    /// What would go with each machine, the worst first.
+    pub risks: Vec<Risk>,
     /// What each node has last answered. One that was not asked yet is absent.
     pub nodes: BTreeMap<String, NodeAnswer>,
     /// The level of namespaces without a label.

@@ -107,6 +107,8 @@ impl Judge {
             is_partial: false,
             sites,
             volumes,
+            risks: facts.risks.iter().take(ENTRIES_MAX).cloned().collect(),
+            risks_omitted: facts.risks.len().saturating_sub(ENTRIES_MAX),
         };
         Judgement {
             overview,

@@ -3,6 +3,7 @@
 mod cluster;
 mod devices;
 mod drivers;
+mod folders;
 pub(crate) mod machines;
 mod settings;
 pub(crate) mod sites;

@@ -129,6 +129,10 @@ pub struct Overview {
     pub sites: Vec<Site>,
     /// The PersistentVolumeClaims.
     pub volumes: Vec<Volume>,
+    /// What would go with each machine, the worst first.
+    pub risks: Vec<Risk>,
+    /// How many risks are left out, because there are too many.
+    pub risks_omitted: usize,
 }
 
 impl Overview {
@@ -144,6 +148,8 @@ impl Overview {
         self.sites.retain(|it| is_wanted("Ingress", &it.namespace));
         self.volumes
             .retain(|it| is_wanted("PersistentVolumeClaim", &it.namespace));
+        self.risks
+            .retain(|it| is_wanted(&it.object.kind, &it.object.namespace));
         let mut is_kept = |it: &Problem| is_wanted(&it.object.kind, &it.object.namespace);
         for list in [&mut self.problems, &mut self.pending, &mut self.silenced] {
             let kept = |mut problem: Problem| {
@@ -219,6 +225,49 @@ pub struct Volume {
     pub backup_time: Option<Timestamp>,
     /// The ids of its problems, also pending and silenced ones.
     pub problems: Vec<String>,
+}
+
+/// What a claim or a writable host path would lose if its machine vanished now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Risk {
+    /// The claim, or the workload that writes to `path`.
+    pub object: Object,
+    /// `None` for a claim.
+    pub path: Option<String>,
+    /// The machine. `None` if none is known to have the data, or if each has its own.
+    pub node: Option<String>,
+    /// How much.
+    pub loses: Extent,
+    /// With [`Extent::RecentWrites`]: the store has the writes until this moment.
+    pub saved_until: Option<Timestamp>,
+    /// How much and why. It continues "you would lose".
+    pub text: String,
+}
+
+impl Risk {
+    /// Such as `shop/db`, or `/srv/photos of Deployment shop/web`.
+    pub fn subject(&self) -> String {
+        match &self.path {
+            Some(path) => format!("{path} of {}", self.object),
+            None => format!("{}/{}", self.object.namespace, self.object.name),
+        }
+    }
+}
+
+/// How much of some data would be lost. The worst is first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Extent {
+    /// No usable backup has it.
+    Everything,
+    /// What its newest usable backup lacks.
+    RecentWrites,
+    /// It is on no machine's disk.
+    Nothing,
+    /// Another program keeps it. Also the words of later releases.
+    #[serde(other)]
+    Unknown,
 }
 
 /// The answer at [`TRIAL_PATH`].

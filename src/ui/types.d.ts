@@ -108,7 +108,15 @@ interface Volume {
   problems: string[];
 }
 
-interface Overview { problems: Problem[]; pending: Problem[]; silenced: Problem[]; omitted: number; isPartial: boolean; sites: Site[]; volumes: Volume[] }
+interface Risk {
+  object: { kind: string; namespace: string; name: string };
+  path: string | null;
+  node: string | null;
+  loses: "everything" | "recentWrites" | "nothing" | "unknown";
+  text: string;
+}
+
+interface Overview { problems: Problem[]; pending: Problem[]; silenced: Problem[]; omitted: number; isPartial: boolean; sites: Site[]; volumes: Volume[]; risks?: Risk[] }
 
 /** A problem, with the part of the list in which it stands. */
 interface Entry extends Problem { part: "problems" | "pending" | "silenced" }

@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use anyhow::Context;
 use k8s_openapi::api::core::v1::Pod;
-use kagero_records::backups::RestoreReport;
+use kagero_records::backups::{self, RestoreReport};
 use kagero_resource::cache::pods;
+use kagero_resource::cache::storage::RESTORE_FROM;
+use kagero_resource::request::FORMER_UIDS;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -18,6 +21,7 @@ use crate::wait::{self, Deadline, TimedOut, not_yet};
 const PODS_TIMEOUT: Duration = Duration::from_secs(600);
 const CLAIMS: &str = "persistentvolumeclaims";
 const PODS: &str = "pods";
+const VOLUMES: &str = "persistentvolumes";
 /// The resources that keep pods running, as a report names them.
 const WORKLOADS: [&str; 5] = [
     "daemonsets.apps",
@@ -58,6 +62,56 @@ pub async fn outcome(client: &Client, report: &RestoreReport, deadline: Deadline
     outcome
 }
 
+/// What earlier restores have brought back. Its pods may not run yet, although nothing is missing any more.
+pub async fn earlier(
+    client: &Client,
+    namespace: Option<&str>,
+    deadline: Deadline,
+) -> anyhow::Result<Vec<backups::Outcome>> {
+    let client = client.clone().with_timeout(client::TIMEOUT_DEFAULT);
+    let list = wait::until(deadline.or_after(PODS_TIMEOUT), async || {
+        let mut found = Vec::new();
+        for resource in WORKLOADS.into_iter().chain([PODS, VOLUMES]) {
+            let scope = namespace.filter(|_| resource != VOLUMES);
+            let list = client.get(&path_of(resource, scope)).await?;
+            let restored = items(&list).iter();
+            found.extend(restored.filter_map(|it| as_restored(resource, it, namespace)));
+        }
+        Ok(found)
+    });
+    list.await
+        .context("the objects are back, but it is not known whether their pods run")
+}
+
+/// The entry of an object that a restore has made. A volume stands for its claim.
+fn as_restored(resource: &str, object: &Value, only: Option<&str>) -> Option<backups::Outcome> {
+    let meta = &object["metadata"];
+    let (resource, named, is_restored) = if resource == VOLUMES {
+        let is_filled = meta["annotations"][RESTORE_FROM].is_string();
+        let is_bound = object["status"]["phase"] == "Bound";
+        (CLAIMS, &object["spec"]["claimRef"], is_filled && is_bound)
+    } else {
+        // A ReplicaSet has the annotations of its Deployment.
+        let is_derived = meta["ownerReferences"][0]["kind"] == "Deployment";
+        let has_mark = meta["annotations"][FORMER_UIDS].is_string();
+        (resource, meta, has_mark && !is_derived)
+    };
+    let (namespace, name) = (named["namespace"].as_str()?, named["name"].as_str()?);
+    let is_wanted = meta["deletionTimestamp"].is_null() && only.is_none_or(|it| it == namespace);
+    (is_restored && is_wanted).then(|| backups::Outcome {
+        object: format!("{resource} {namespace}/{name}"),
+        note: String::new(),
+    })
+}
+
+fn path_of(resource: &str, namespace: Option<&str>) -> String {
+    let scope = namespace.map_or_else(String::new, |name| format!("namespaces/{name}/"));
+    match resource.split_once('.') {
+        Some((plural, group)) => format!("/apis/{group}/v1/{scope}{plural}"),
+        None => format!("/api/v1/{scope}{resource}"),
+    }
+}
+
 /// The objects that the member could not restore.
 pub(super) fn failures(report: &RestoreReport) -> Outcome {
     let remedy = match &*report.snapshot {
@@ -91,11 +145,8 @@ fn with_pods(report: &RestoreReport) -> Restored<'_> {
 async fn not_ready(client: &Client, restored: &Restored<'_>) -> anyhow::Result<Vec<String>> {
     let mut phrases = Vec::new();
     for (&(resource, namespace), names) in restored {
-        let path = match resource.split_once('.') {
-            Some((plural, group)) => format!("/apis/{group}/v1/namespaces/{namespace}/{plural}"),
-            None if resource == CLAIMS => format!("/api/v1/namespaces/{namespace}/{PODS}"),
-            None => format!("/api/v1/namespaces/{namespace}/{resource}"),
-        };
+        let listed = if resource == CLAIMS { PODS } else { resource };
+        let path = path_of(listed, Some(namespace));
         for object in items(&client.get(&path).await?) {
             let name = object["metadata"]["name"].as_str().unwrap_or_default();
             let is_concerned = match resource {

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::{LIST_PATH, RESTORE_PATH, decode, render, restored, show};
 use crate::client::{Client, ClientError};
 use crate::output::{OutputFormat, print_stderr};
+use crate::status::risks::warn_of_unsaved;
 use crate::wait::{Deadline, Unmet, Wait, not_yet};
 
 /// A member answers each call within seconds. Only one of release 617c2f7c restores all objects first.
@@ -97,13 +98,17 @@ pub(super) async fn execute(
     output: OutputFormat,
 ) -> anyhow::Result<()> {
     let result = run(client, task.clone(), deadline).await?;
-    match task {
+    match &task {
         Task::Restore(request) | Task::Refill { request, .. } => {
-            let report: RestoreReport = from_value(result)?;
+            let mut report: RestoreReport = from_value(result)?;
             show(output, &report, render::report(&report, request.dry_run))?;
             if request.dry_run {
                 restored::failures(&report).finish()?;
             } else {
+                if matches!(task, Task::Restore(_)) && report.failed.is_empty() {
+                    let earlier = restored::earlier(client, request.namespace.as_deref(), deadline);
+                    report.restored.extend(earlier.await?);
+                }
                 restored::outcome(client, &report, deadline)
                     .await
                     .finish()?;
@@ -117,9 +122,12 @@ pub(super) async fn execute(
             );
             show(output, &discarded, render::discarded(&discarded))?;
         }
-        Task::Verify { .. } => {
+        Task::Verify { backup, namespace } => {
             let results: Vec<Verified> = from_value(result)?;
             show(output, &results, render::verified(&results))?;
+            if backup.is_none() {
+                warn_of_unsaved(client, namespace.as_deref()).await;
+            }
             let count = results.iter().filter(|one| one.problem.is_some()).count();
             ensure!(
                 count == 0,

@@ -45,7 +45,8 @@ pub(super) fn serialize<S: Serializer>(
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     let fields = match overview {
-        Ok(it) => json!({"problems": it.problems, "pending": it.pending, "silenced": it.silenced}),
+        Ok(it) => json!({"problems": it.problems, "pending": it.pending, "silenced": it.silenced,
+            "risks": it.risks, "risksOmitted": it.risks_omitted}),
         Err(why) => json!({"problems": null, "problemsUnknown": why}),
     };
     fields.serialize(serializer)

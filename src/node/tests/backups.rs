@@ -2,7 +2,7 @@
 //! `tests/cluster/backup.rs` tests the data of volumes.
 
 use kagero_client::backup::save::save;
-use kagero_client::backup::{CONTENT_PATH, LIST_PATH, RESTORE_PATH};
+use kagero_client::backup::{CONTENT_PATH, LIST_PATH, RESTORE_PATH, restored};
 use kagero_client::client::{Client, Patch};
 use kagero_client::wait::Deadline;
 use kagero_cluster::testing::host::retry_until_ok;
@@ -156,7 +156,13 @@ async fn a_namespace_comes_back_long_after_its_deletion_with_owners_and_addresse
         get(&in_shop("configmaps/owned")).await["metadata"]["ownerReferences"][0]["uid"],
         get(&format!("{APPS}/deployments/web")).await["metadata"]["uid"]
     );
-    assert_eq!(get(&in_shop("services/free")).await["spec"], free["spec"]);
+    let again = get(&in_shop("services/free")).await;
+    assert_eq!(again["spec"], free["spec"]);
+    let owners = |object: &Value| object["metadata"]["managedFields"].clone();
+    assert!(owners(&free).is_array());
+    assert_eq!(owners(&again), owners(&free));
+    let earlier = restored::earlier(&client, Some("shop"), Deadline::NEVER).await;
+    assert_eq!(names(&earlier.unwrap()), ["deployments.apps shop/web"]);
     assert_eq!(
         get(&account).await["imagePullSecrets"],
         pull_secrets["imagePullSecrets"]
@@ -246,6 +252,34 @@ async fn a_stateful_set_is_not_restored_without_its_data_unless_the_operator_say
         let saved = save(&client, Deadline::after(MINUTE)).await.unwrap();
         assert!(saved[0].error.contains(expected), "{saved:?}");
     }
+}
+
+#[actix::test]
+async fn a_renewed_lease_uploads_no_state_unless_the_store_has_lost_it() {
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
+    let (_hosts, client) = start_shop(&net, &bucket, 1).await;
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/shop/leases";
+    create(&client, leases, "operator", json!({})).await;
+    let renew = async |minutes: u32| {
+        for count in 0..minutes * 6 {
+            let patch = json!({"spec": {"leaseTransitions": count}});
+            let path = format!("{leases}/operator");
+            client.patch(&path, Patch::Merge, &patch).await.unwrap();
+            sleep(MINUTE / 6).await;
+        }
+        [bucket.names("snapshots/"), bucket.names("backups/state/")]
+    };
+    let saved = renew(11).await;
+    assert_eq!(saved[1].len(), 1);
+    assert_eq!(renew(21).await, saved);
+
+    bucket.objects.borrow_mut().clear();
+    assert_eq!(renew(1).await[0].len(), 1);
+    bucket.objects.borrow_mut().clear();
+    sleep(62 * MINUTE).await;
+    assert_eq!(bucket.names("snapshots/").len(), 1, "also without a change");
+
+    wait_for_snapshot(&bucket, write(&client, "counts").await).await;
 }
 
 #[actix::test]

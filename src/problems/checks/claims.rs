@@ -16,6 +16,7 @@ use kagero_resource::cache::storage::{
     folder_node, phase, requested_bytes, volume_phase, waits_for_first_consumer,
 };
 
+use super::folders;
 use super::machines::{AMPLE_BYTES, is_below};
 use crate::evidence::last_warning;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
@@ -27,6 +28,9 @@ const CRITICAL_FREE_PERCENT: u64 = 3;
 const BACKUP_SLACK_MIN: SignedDuration = minutes(10);
 /// How long the first backup may take: it begins within 5 minutes, and uploads everything.
 const FIRST_BACKUP_PATIENCE: SignedDuration = minutes(30);
+
+/// Checks one part of a claim.
+type Part<'a> = &'a dyn Fn(&Check<'_>) -> Option<Finding>;
 
 pub(super) fn check(findings: &mut Findings<'_>) -> Vec<Volume> {
     let facts = findings.facts;
@@ -41,29 +45,40 @@ pub(super) fn check(findings: &mut Findings<'_>) -> Vec<Volume> {
             continue;
         }
         let node = bound_volume(&facts.cache, key).and_then(|volume| folder_node(volume));
-        let check = Check {
-            findings,
-            claim,
-            object: object_of(&**claim),
-            node_away: node.and_then(|node| findings.node_away(node)),
-        };
+        let node_away = node.and_then(|node| findings.node_away(node));
         let (data, space) = (
             data.get(&*key.to_string()).copied(),
             spaces.get(key).copied(),
         );
-        let found = [
-            data.and_then(|data| check.data(data))
-                .or_else(|| check.binding()),
-            space.and_then(|(node, space)| check.room(node, space)),
-            data.and_then(|data| check.backups(data)),
-            data.and_then(|data| check.damage(data)),
-            check.failover(),
+        // Each sees the findings of those before it.
+        let parts: [Part<'_>; 7] = [
+            &|check| {
+                data.and_then(|data| check.data(data))
+                    .or_else(|| check.outdated())
+                    .or_else(|| check.binding())
+            },
+            &|check| check.loss(),
+            &|check| space.and_then(|(node, space)| check.room(node, space)),
+            &|check| check.backups(data?),
+            &|check| check.damage(data?),
+            &|check| check.failover(),
+            &|check| check.following(),
         ];
-        for finding in found.into_iter().flatten() {
-            findings.add(Some(&claim.metadata), finding);
+        let object = object_of(&**claim);
+        for part in parts {
+            let check = Check {
+                findings,
+                key,
+                claim,
+                object: &object,
+                node_away: node_away.as_ref(),
+            };
+            if let Some(finding) = part(&check) {
+                findings.add(Some(&claim.metadata), finding);
+            }
         }
         if node.is_some_and(|node| !facts.nodes.get(node).is_some_and(Result::is_ok)) {
-            findings.cannot_check(&object_of(&**claim), Reason::VolumeFilling);
+            findings.cannot_check(&object, Reason::VolumeFilling);
         }
         volumes.push(Volume {
             namespace: key.namespace.clone(),
@@ -74,36 +89,48 @@ pub(super) fn check(findings: &mut Findings<'_>) -> Vec<Volume> {
             free_bytes: space.map(|(_, space)| space.bytes.available),
             backup_interval: data.and_then(|data| data.interval.clone()),
             backup_time: data.and_then(|data| data.backup_time),
-            problems: findings.ids_of(&object_of(&**claim)),
+            problems: findings.ids_of(&object),
         });
     }
     for (_, volume) in facts.cache.list::<PersistentVolume>() {
-        if let Some(finding) = failed_volume(volume) {
+        if let Some(finding) = folders::found(findings, volume).or_else(|| failed_volume(volume)) {
             findings.add(Some(&volume.metadata), finding);
         }
     }
     volumes
 }
 
-struct Check<'a> {
-    findings: &'a Findings<'a>,
-    claim: &'a PersistentVolumeClaim,
-    object: Object,
+pub(super) struct Check<'a> {
+    pub findings: &'a Findings<'a>,
+    pub key: &'a ObjectKey,
+    pub claim: &'a PersistentVolumeClaim,
+    pub object: &'a Object,
     /// The finding about the machine that has its folder.
-    node_away: Option<String>,
+    node_away: Option<&'a String>,
 }
 
 impl Check<'_> {
-    fn about(&self, reason: Reason, what: &str) -> Finding {
+    pub(super) fn about(&self, reason: Reason, what: &str) -> Finding {
         let Object {
             namespace, name, ..
-        } = &self.object;
+        } = self.object;
         Finding::new(
             self.object.clone(),
             reason,
             format!("Volume {namespace}/{name} {what}"),
         )
-        .remedy(format!("{} shows more", kubectl("describe", &self.object)))
+        .remedy(format!("{} shows more", kubectl("describe", self.object)))
+    }
+
+    /// The finding that says that the object store fails.
+    pub(super) fn failing_store(&self) -> Option<String> {
+        let store = self.findings.find(&Object::cluster(), Reason::StoreFailing);
+        store.filter(|_| matches!(self.findings.facts.store, Some(Err(_))))
+    }
+
+    /// The finding that says that its folder adds no backup.
+    pub(super) fn paused_by(&self) -> Option<String> {
+        self.outdated().map(|finding| finding.id())
     }
 
     fn data(&self, data: &ClaimData) -> Option<Finding> {
@@ -111,8 +138,8 @@ impl Check<'_> {
             .about(Reason::ClaimWithoutData, "lacks its data")
             .cause(data.waiting.as_ref()?);
         // A pod that needs it is down, which is critical by itself.
-        Some(match &self.node_away {
-            Some(_) => finding.because(self.node_away.clone()),
+        Some(match self.node_away {
+            Some(_) => finding.because(self.node_away.cloned()),
             None if data.is_arriving => finding.patience(minutes(15)),
             None => finding.critical(),
         })
@@ -137,7 +164,7 @@ impl Check<'_> {
         let missing_driver = annotation(&claim.metadata, STORAGE_PROVISIONER)
             .filter(|it| *it != LOCAL_PATH && !is_registered(&facts.cache, it));
         let cause = match (
-            last_warning(facts, &self.object, &reasons),
+            last_warning(facts, self.object, &reasons),
             class_name(claim),
         ) {
             (Some(event), _) => event.message,
@@ -204,15 +231,14 @@ impl Check<'_> {
 
     fn backups(&self, data: &ClaimData) -> Option<Finding> {
         let (now, interval) = (self.findings.facts.now, data.period.as_ref()?);
-        let store = self.findings.find(&Object::cluster(), Reason::StoreFailing);
-        let store = store.filter(|_| matches!(self.findings.facts.store, Some(Err(_))));
+        let cause = self.paused_by().or_else(|| self.failing_store());
         let failing = self.about(Reason::BackupFailing, "is not backed up");
         let interval = match (interval, &data.failure) {
             (Err(why), _) => return Some(failing.cause(why).remedy("correct the annotation")),
             (_, Some(failure)) => {
                 let remedy = "mend that cause, and then try it with `kagero backup save`";
                 let failing = failing.cause(&failure.message).remedy(remedy);
-                return Some(failing.since(Some(failure.since)).because(store));
+                return Some(failing.since(Some(failure.since)).because(cause));
             }
             (Ok(interval), None) => *interval,
         };
@@ -238,7 +264,7 @@ impl Check<'_> {
             }
             Some(_) => return None,
         };
-        Some(finding.because(self.node_away.clone().or(store)))
+        Some(finding.because(self.node_away.cloned().or(cause)))
     }
 
     fn damage(&self, data: &ClaimData) -> Option<Finding> {
@@ -257,7 +283,7 @@ impl Check<'_> {
         let mut conditions = self.claim.status.as_ref()?.conditions.iter().flatten();
         let unready =
             conditions.find(|it| it.type_ == FAILOVER_CONDITION && it.status == "False")?;
-        let backups = self.findings.find(&self.object, Reason::BackupFailing);
+        let backups = self.findings.find(self.object, Reason::BackupFailing);
         let finding = self
             .about(Reason::FailoverUnready, "would not fail over")
             .cause(
@@ -269,7 +295,7 @@ impl Check<'_> {
             )
             .since(time_of(unready.last_transition_time.as_ref()))
             .patience(FIRST_BACKUP_PATIENCE)
-            .because(self.node_away.clone().or(backups));
+            .because(self.node_away.cloned().or(backups).or(self.paused_by()));
         Some(finding)
     }
 }

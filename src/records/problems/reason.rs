@@ -52,11 +52,14 @@ reasons! {
     "rules": SiteMisconfigured;
     "guards": Unguarded;
     "certificate": CertificateMissing, CertificatePending, CertificateInvalid, CertificateExpiring, NodeCertificateNotRenewed;
-    "data": ClaimPending, ClaimWithoutData, VolumeFailed;
+    "data": ClaimPending, ClaimWithoutData, VolumeOutdated, VolumeFailed;
+    "loss": WritesLost;
+    "found": FolderFound;
     "space": VolumeFilling, DiskFilling, StateFilling;
     "backups": BackupFailing, BackupOverdue;
     "damage": BackupDamaged;
     "failover": FailoverUnready;
+    "moves": VolumeCannotFollow;
     "up": NodeDown, NodeEvicted, NodeNotReady, NodeFlapping;
     "pressure": NodePressure, PodsEvicted;
     "room": NodeFull;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::decode::ManagedFieldsSource;
 use super::{Context, OBJECT_BYTES_MAX, codec};
 use crate::apply::{self, Managers, ValueType, Writer};
-use crate::request::{BACKUP_USER, PatchType, Verb};
+use crate::request::{BACKUP_USER, MANIFESTS_USER, PatchType, Verb};
 use crate::schema::json::{items, min_encoded_bytes, remove};
 use crate::schema::{self, document};
 
@@ -25,23 +25,32 @@ pub(super) enum FirstOwners {
     /// As JSON.
     Creator(Vec<u8>),
     Applied(Value),
+    /// Those of the object that a restore brings back.
+    Former(Value),
 }
 
 impl FirstOwners {
-    /// Owners that the client has sent do not count, because all fields are new.
+    /// Owners that the client has sent do not count, because all fields are new. Only a restored object keeps them.
     pub(super) fn of(
         ctx: &Context<'_>,
         object: &Value,
         source: ManagedFieldsSource,
         now: Timestamp,
     ) -> Self {
-        if let ManagedFieldsSource::Applied(owners) = source {
-            return Self::Applied(owners);
+        // A restore acts as the user of manifests to keep a claim's UID.
+        let (user, manager) = (&ctx.request.user, &ctx.request.options.field_manager);
+        let is_restore = user == BACKUP_USER
+            || user == MANIFESTS_USER && BACKUP_USER.rsplit(':').next() == Some(manager);
+        match source {
+            ManagedFieldsSource::Applied(owners) => return Self::Applied(owners),
+            ManagedFieldsSource::Sent(sent) if is_restore => {
+                return Self::Former(Managers::read(&sent).to_json());
+            }
+            _ => {}
         }
-        // The control plane's pods and Events are many, and what a restore creates is somebody else's.
+        // The control plane's pods and Events are many, and a restored object had no owners if it brings none.
         let is_numerous = matches!(ctx.kind.built_in_kind(), "Pod" | "Event");
-        if is_numerous && ctx.request.passes_on_stored_objects() || ctx.request.user == BACKUP_USER
-        {
+        if is_numerous && ctx.request.passes_on_stored_objects() || is_restore {
             return Self::Nobody;
         }
         let unowned: &[&str] = match ctx.kind.subresource("status") {
@@ -61,6 +70,7 @@ impl FirstOwners {
         match self {
             Self::Nobody => {}
             Self::Applied(owners) => set(object, owners),
+            Self::Former(owners) => set_if_fitting(ctx, object, owners),
             Self::Creator(json) => {
                 if ctx.kind.rules.custom.is_none()
                     && let Some(value) = codec::with_owners(

@@ -13,7 +13,7 @@ import { sitesPanel } from "./sites.js";
 import { contactBadge, isOld, oldBanner, summaryPanel } from "./summary.js";
 import { tenantsPanel } from "./tenants.js";
 import { planFlights } from "./travel.js";
-import { volumesPanel } from "./volumes.js";
+import { risksPanel, volumesPanel } from "./volumes.js";
 
 /** What fills each element of index.html. @type {Record<string, (scene: Scene) => Child>} */
 const PANELS = {
@@ -24,6 +24,7 @@ const PANELS = {
   problems: problemsPanel,
   sites: sitesPanel,
   volumes: volumesPanel,
+  risks: risksPanel,
   machines: machinesPanel,
   tenants: tenantsPanel,
   waiting: waitingPanel,

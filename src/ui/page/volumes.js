@@ -1,4 +1,4 @@
-// A row for each claim.
+// A row for each claim, and what would go with each machine.
 import { h, heading, note, table } from "./dom.js";
 import { age, bytes, count } from "./format.js";
 import { matches } from "./model.js";
@@ -32,5 +32,23 @@ export function volumesPanel({ overview }) {
     heading("Volumes", h("span", {}, count(volumes.length, "claim"))),
     table(TITLES, rows),
     note(volumes.length > ROWS_MAX && `The first ${ROWS_MAX} are shown. Filter for others.`),
+  ];
+}
+
+/** @param {Scene} scene */
+export function risksPanel({ overview }) {
+  const risks = overview?.risks?.filter(({ object, path, node }) => matches(object.namespace, object.name, path ?? "", node ?? ""));
+  if (!risks?.length) return false;
+  const rows = risks.slice(0, ROWS_MAX).map(({ object: { kind, namespace, name }, path, node, text }) => {
+    const subject = `${path ? `${path} of ${kind} ` : ""}${namespace}/${name}`;
+    return h("tr", { key: `${subject} ${node}` },
+      h("th", { scope: "row", title: subject }, subject),
+      h("td", {}, node ? h("button.about", { "data-node": node }, node) : "–"),
+      h("td", {}, text));
+  });
+  return [
+    heading("If its machine vanished now"),
+    table(["Data", "Machine", "You would lose"], rows),
+    note(risks.length > ROWS_MAX && `The worst ${ROWS_MAX} are shown. Filter for others.`),
   ];
 }

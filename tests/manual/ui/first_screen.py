@@ -128,6 +128,7 @@ def failing_backup(visit: Visit) -> None:
     cluster.deploy(f"{NAMESPACE}/orders", 1, pod_spec() | {"volumes": volumes})
     visit.open()
     visit.sees("#volumes", "sites/orders", "2 GiB", "not set up", "in order")
+    visit.sees("#risks", "sites/orders", "everything")
     cluster.request("PATCH", claim, {"metadata": {"annotations": {"kagero.dev/backup": "1h", REQUEST: "1"}}})
     visit.sees("#volumes", "s ago", "every 1h")
     obstacle = cluster.files / "store/backups/volumes" / NAMESPACE

@@ -9,6 +9,7 @@ use kagero_protocol::gate::TOLERANT_VOTERS_MIN;
 use kagero_protocol::messages::{ClusterStatus, DescribeCluster};
 use kagero_resource::{Cache, Status};
 use kagero_volumes::backup::overview;
+use kagero_volumes::backup::risks::{self, StoreHealth};
 
 use super::Dependencies;
 use super::polling::contact_of;
@@ -69,6 +70,13 @@ fn votes(status: &ClusterStatus) -> Votes {
 /// Decodes objects, so it is for the pool.
 pub(super) fn add_from_state(facts: &mut Facts) {
     facts.claims = overview::claims(&facts.view, facts.now);
+    let store = match facts.store {
+        None => StoreHealth::Absent,
+        Some(Err(_)) => StoreHealth::Failing,
+        Some(Ok(_)) => StoreHealth::Working,
+    };
+    facts.risks = risks::all(&facts.view, store, facts.now);
+    facts.outdated = risks::outdated(&facts.view);
     if let Some(record) = Record::find(&facts.view) {
         facts.are_manifests_paused = record.paused;
         let is_general = !record.problem.is_empty() && !record.do_only_folders_fail;

@@ -4,8 +4,10 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kagero_control::volumes::refill::{backup_for, named_backup};
 use kagero_records::backups::{INTERVAL, KEEP};
 use kagero_records::claim_backups::{Backup, ClaimBackups};
+use kagero_records::problems::SILENCE;
 use kagero_records::volume_leases::FAILOVER_AFTER;
 use kagero_resource::cache::storage::{FOLLOW_PODS, folder_node, volume_name};
+use kagero_resource::request::FORMER_UIDS;
 use kagero_store::View;
 use serde_json::Value;
 
@@ -14,8 +16,16 @@ use super::source::{found_folders, volume_of};
 use crate::folders::state::{key_of, volume_key};
 use crate::moves::read_object;
 
-/// The annotations of Kagero that a user sets on a claim. The others describe the claim's former volume.
-const USERS_ANNOTATIONS: [&str; 4] = [FAILOVER_AFTER, FOLLOW_PODS, INTERVAL, KEEP];
+/// The annotations of Kagero that a restored claim keeps. The others describe its former volume.
+const KEPT_ANNOTATIONS: [&str; 7] = [
+    FORMER_UIDS,
+    FAILOVER_AFTER,
+    FOLLOW_PODS,
+    INTERVAL,
+    KEEP,
+    RESTORE_FROM,
+    SILENCE,
+];
 /// The prefixes of the annotations that the cluster sets on a claim.
 const CLUSTERS_PREFIXES: [&str; 4] = [
     "kagero.dev/",
@@ -51,7 +61,9 @@ pub(super) fn fitting_backup(
         .iter()
         .filter(|backup| Some(&backup.uid) == meta.uid.as_ref());
     (record.newest, record.discarded) = (record.choose(own).cloned(), None);
-    let backup = backup_for(meta, volume_of(saved, claim).as_ref(), &record);
+    let volume = volume_of(saved, claim);
+    let awaited = || Backup::parse(named_backup(claim).filter(|_| volume.is_none())?);
+    let backup = backup_for(meta, volume.as_ref(), &record).or_else(awaited);
     backup.filter(|backup| {
         backups.contains(backup) && meta.namespace.as_ref() == Some(&backup.claim.namespace)
     })
@@ -126,7 +138,7 @@ pub(super) fn unbind(claim: &mut Value) {
             let is_clusters = CLUSTERS_PREFIXES
                 .iter()
                 .any(|prefix| name.starts_with(prefix));
-            !is_clusters || USERS_ANNOTATIONS.contains(&name.as_str())
+            !is_clusters || KEPT_ANNOTATIONS.contains(&name.as_str())
         });
     }
 }

@@ -1,22 +1,24 @@
 //! The leader's metrics about each claim's backups. They are read from the state at each scrape.
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::replica::StoreHandle;
-use kagero_records::claim_backups::{ClaimBackups, interval_of};
+use kagero_records::claim_backups::ClaimBackups;
 use kagero_store::View;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts, Registry};
 use tokio::sync::watch;
 
-use super::metadata_of;
+use super::risks::{gets_backups, saved_until};
 use crate::folders::state::claim_key;
+use crate::moves::read_object;
 
 const GAUGES: [(&str, &str); 4] = [
     (
         "kagero_volume_backup_timestamp_seconds",
-        "The moment that the claim's newest backup holds; 0 without one",
+        "The moment until which the claim's newest usable backup has its writes; 0 without one",
     ),
     (
         "kagero_volume_backup_verified_timestamp_seconds",
@@ -77,16 +79,12 @@ fn gauges() -> [IntGaugeVec; 4] {
 fn measure(view: &View) -> Vec<MetricFamily> {
     let gauges = gauges();
     for record in ClaimBackups::all(view) {
-        let claim = view.get(&claim_key(&record.key())).and_then(metadata_of);
-        let Some(claim) = claim.filter(|claim| interval_of(claim).is_some()) else {
+        let claim = read_object::<PersistentVolumeClaim>(view, &claim_key(&record.key()));
+        let Some(claim) = claim.filter(|claim| gets_backups(view, claim)) else {
             continue;
         };
-        let newest = record
-            .newest
-            .as_ref()
-            .filter(|backup| claim.uid.as_ref() == Some(&backup.uid));
         let values = [
-            newest.map_or(0, |backup| backup.time.as_second()),
+            saved_until(view, &claim, &record).map_or(0, Timestamp::as_second),
             record.verified.map_or(0, Timestamp::as_second),
             record.failure.is_some().into(),
             record.damaged.len() as i64,

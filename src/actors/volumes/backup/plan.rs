@@ -1,17 +1,17 @@
 //! Plans a restore: which objects of a snapshot are created, in which form, and in which order. This file does no I/O.
 //!
-//! A restored object is a new object with a new UID, as if a user had created it. What controllers derive from it, such
-//! as the pods of a StatefulSet, is left to them. An object that exists is never changed.
+//! A restored object is a new object with a new UID, and with the field owners that it had. What controllers derive from
+//! it, such as the pods of a StatefulSet, is left to them. An object that exists is never changed.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kagero_control::volumes::found::volume_generation;
-use kagero_control::volumes::refill::{GIVEN_UP_ON, origin};
+use kagero_control::volumes::refill::{GIVEN_UP_ON, NEWEST, named_backup, origin};
 use kagero_records::backups::{ANSWER, REQUEST, STATE_NAMESPACE};
-use kagero_records::claim_backups::{Backup, ClaimBackups, DEFAULT_INTERVAL};
+use kagero_records::claim_backups::{Backup, ClaimBackups, DEFAULT_INTERVAL, REFILL_FROM};
 use kagero_resource::cache::addresses::{ADDRESS, FORMER_ADDRESS, has_range_in};
 use kagero_resource::cache::split_key;
 use kagero_resource::cache::storage::{
-    FOUND_FOR, LOCAL_PATH, PROVISIONED_BY, SELECTED_NODE, annotation,
+    FOUND_FOR, LOCAL_PATH, PROVISIONED_BY, SELECTED_NODE, USE_FOLDER, annotation,
 };
 use kagero_resource::kinds::registry::{self, AnyKind};
 use kagero_resource::request::FORMER_UIDS;
@@ -287,7 +287,7 @@ impl Planner<'_> {
     }
 
     fn add_existing(&mut self, mut step: Step, mut existing: Value) {
-        let missed = self.missed_backup(&step);
+        let (missed, is_filled) = (self.missed_backup(&step), self.is_filled(&step));
         let report = &mut self.plan.report;
         if !existing["metadata"]["deletionTimestamp"].is_null() {
             let why = "it is still being deleted; repeat the restore when it is gone";
@@ -307,9 +307,7 @@ impl Planner<'_> {
                     backup.object()
                 );
                 report.failed.push(step.outcome.with(&why));
-            } else if meta["uid"] == step.former_uid
-                || meta["annotations"][RESTORE_FROM].is_string()
-            {
+            } else if meta["uid"] == step.former_uid || is_filled {
                 report.unchanged += 1;
             } else {
                 let why = "another claim has this name, and keeps its data; delete it to get the former data";
@@ -327,6 +325,16 @@ impl Planner<'_> {
             let why = "it differs from the snapshot; delete it to get the former one";
             report.kept.push(step.outcome.with(why));
         }
+    }
+
+    /// Whether the existing claim of this name has got a backup's data, or is about to.
+    fn is_filled(&self, step: &Step) -> bool {
+        let key = (step.stage == Stage::Claims).then(|| claim_key(&step.key));
+        let claim = key.and_then(|key| read_object::<PersistentVolumeClaim>(self.live, &key));
+        claim.is_some_and(|claim| {
+            let volume = volume_of(self.live, &claim);
+            named_backup(&claim).is_some() || volume.as_ref().and_then(origin).is_some()
+        })
     }
 
     /// The backup of a claim whose successor has started without it, although nobody has said so.
@@ -362,7 +370,8 @@ impl Planner<'_> {
             }
             Remains::Outside(volume) => format!("with its volume {volume}"),
             Remains::Backup(backup) => {
-                meta["annotations"][RESTORE_FROM] = backup.object().into();
+                // This order ends when it is carried out.
+                meta["annotations"][REFILL_FROM] = backup.object().into();
                 if let Some(node) = annotation(&claim.metadata, SELECTED_NODE) {
                     meta["annotations"][GIVEN_UP_ON] = node.into();
                 }
@@ -390,13 +399,7 @@ fn note_addresses(object: &mut Value) {
 
 /// Removes what belonged to an object's former life.
 fn make_new(kind: &str, object: &mut Value) {
-    let of_server = [
-        "uid",
-        "creationTimestamp",
-        "generation",
-        "managedFields",
-        "ownerReferences",
-    ];
+    let of_server = ["uid", "creationTimestamp", "generation", "ownerReferences"];
     remove(object, "/metadata", &of_server);
     remove(
         object,
@@ -404,6 +407,13 @@ fn make_new(kind: &str, object: &mut Value) {
         &[REQUEST, ANSWER, DEFAULT_INTERVAL],
     );
     match kind {
+        "PersistentVolumeClaim" => {
+            remove(object, "/metadata/annotations", &[REFILL_FROM, USE_FOLDER]);
+            // Only that value is a lasting wish.
+            if object["metadata"]["annotations"][RESTORE_FROM] != NEWEST {
+                remove(object, "/metadata/annotations", &[RESTORE_FROM]);
+            }
+        }
         "Pod" => remove(object, "/spec", &["nodeName", "ephemeralContainers"]),
         "Job" if object["spec"]["manualSelector"] != true => {
             remove(object, "/spec", &["selector"]);

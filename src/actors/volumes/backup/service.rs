@@ -22,8 +22,9 @@ use super::images::ImageCopies;
 use super::refill::Refill;
 use super::restore::{self, Outcome, RestoreReport, RestoreRequest};
 use super::source::{belongs_to_namespace, namespace_of};
+use super::stranded::Stranded;
 use super::tasks::{Progress, Tasks};
-use super::{Reporter, claims, metadata_of, plan};
+use super::{Reporter, claims, metadata_of, plan, risks};
 use kagero_epochs::archive::{Archive, ArchiveError, Header};
 
 /// A namespace that has lived this long was meant to replace its predecessor, unless that has left data.
@@ -184,6 +185,13 @@ impl Backups {
         let live = refill.prepare().await?;
         let (mut report, namespaces) = Box::pin(self.restore_objects(request, live)).await?;
         Box::pin(refill.all(&namespaces, &mut report)).await?;
+        for (claim, note) in risks::outdated(&depot.view().await.map_err(failed)?) {
+            let chosen = request.namespace.as_ref();
+            if chosen.is_none_or(|chosen| *chosen == claim.namespace) {
+                let object = format!("persistentvolumeclaims {claim}");
+                report.failed.push(Outcome { object, note });
+            }
+        }
         Ok(report)
     }
 
@@ -206,8 +214,18 @@ impl Backups {
             .collect();
         let backups = self.archive.backups(None).await.map_err(unavailable)?;
         let (view, arguments) = (opened.view.clone(), request.clone());
-        let make_plan = move || plan::make(&view, &live, &backups, &arguments);
-        let plan = self.compute(opened.body.len(), make_plan).await?;
+        let make_plan = move || {
+            let stranded = Stranded::new(&view, &live, arguments.namespace.as_deref());
+            (plan::make(&view, &live, &backups, &arguments), stranded)
+        };
+        let (mut plan, stranded) = self.compute(opened.body.len(), make_plan).await?;
+        match Box::pin(self.trace(stranded)).await {
+            Ok(stranded) => stranded.add_to(&mut plan.report, request),
+            Err(status) => plan.report.failed.push(Outcome {
+                object: "the data in host paths".to_owned(),
+                note: format!("it is not known whether their machines are there: {status}"),
+            }),
+        }
         let has_work = !plan.steps.is_empty() || !plan.report.failed.is_empty();
         if has_work && !request.dry_run && opened.snapshot.kind == SnapshotKind::Latest {
             // The restore's own writes soon displace this snapshot, but the operator may have to repeat the restore.
@@ -225,6 +243,23 @@ impl Backups {
         report.skipped.extend(opened.unreadable);
         (report.snapshot, report.time) = (opened.snapshot.id, opened.snapshot.time);
         Ok((report, namespaces))
+    }
+
+    /// Follows host paths through the snapshots. Without any, it reads none.
+    async fn trace(&self, mut stranded: Stranded) -> Result<Stranded, Status> {
+        if !stranded.is_open() {
+            return Ok(stranded);
+        }
+        for snapshot in self.archive.list_snapshots().await.map_err(unavailable)? {
+            // A damaged snapshot tells nothing, and must not stop a restore from another.
+            if stranded.is_open()
+                && let Ok((_, body, view)) = self.read(&snapshot).await?
+            {
+                let follow = move || stranded.after(&view);
+                stranded = self.compute(body.len(), follow).await?;
+            }
+        }
+        Ok(stranded)
     }
 
     /// Reads the snapshot `id` back, or else the newest.

@@ -5,16 +5,18 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_control::volumes::deleted::was_deleted;
 use kagero_control::volumes::found::{FoundFolder, is_first_folder};
 use kagero_control::volumes::local_path;
 use kagero_control::volumes::refill::{FOLDER_MISSING, NEWEST, backup_for, named_backup};
 use kagero_protocol::messages::RestoreRecord;
-use kagero_records::claim_backups::{Backup, ClaimBackups, REFILL_FROM, namespace_mark};
+use kagero_records::claim_backups::{Backup, ClaimBackups, namespace_mark};
 use kagero_resource::ObjectKey;
+use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::nodes::{condition, is_ready};
 use kagero_resource::cache::storage::{
-    ATTACH, LOCAL_PATH, RESTORE, RESTORE_FROM, START_EMPTY, USE_FOLDER, annotation, class_name,
-    folder_node, phase, volume_name,
+    LOCAL_PATH, RESTORE_FROM, START_EMPTY, USE_FOLDER, annotation, class_name, folder_node, phase,
+    volume_name,
 };
 use kagero_store::View;
 use serde::{Deserialize, Serialize};
@@ -97,13 +99,13 @@ impl Source {
 /// Where the claim's data comes from. `record` is that of the claim's name.
 pub fn decide(view: &View, claim: &PersistentVolumeClaim, record: &ClaimBackups) -> Source {
     let meta = &claim.metadata;
-    if [ATTACH, RESTORE]
-        .iter()
-        .any(|name| annotation(meta, name).is_some())
+    let volume = volume_of(view, claim);
+    if let Phase::Attaching(..) | Phase::HandedOver(_) | Phase::Arriving(_) =
+        Phase::of(claim, volume.as_ref())
     {
         return Source::Arriving;
     }
-    if let Some(volume) = volume_of(view, claim) {
+    if let Some(volume) = volume {
         return with_volume(view, claim, &volume, record);
     }
     if phase(claim) == "Lost" {
@@ -242,8 +244,9 @@ fn with_volume(
     let Some(name) = folder_node(volume).filter(|_| !is_ephemeral(&claim.metadata)) else {
         return Source::Volume;
     };
-    if let Some(order) = annotation(&volume.metadata, REFILL_FROM) {
-        return Backup::parse(order).map_or(Source::Nothing, Source::Backup);
+    if let Phase::GivenUp(order) = Phase::of_volume(volume) {
+        let backup = order.as_deref().and_then(Backup::parse);
+        return backup.map_or(Source::Nothing, Source::Backup);
     }
     let why = match read_object::<Node>(view, &format!("nodes//{name}")) {
         None => format!("its node {name} is deleted"),
@@ -277,7 +280,7 @@ fn from_named(
     }
     // The record chooses an earlier backup only if the later one is damaged or gone.
     let replaces_it = |next: &Backup| {
-        annotation(&claim.metadata, REFILL_FROM).is_some()
+        matches!(Phase::of(claim, None), Phase::Refilling(_))
             && next.uid == named.uid
             && (record.damaged.contains_key(&named)
                 || (next.generation, next) < (named.generation, &named))
@@ -322,6 +325,9 @@ fn for_first_folder(view: &View, claim: &PersistentVolumeClaim, record: &ClaimBa
     let Some(backup) = record.offered().filter(|_| !is_ephemeral(meta)).cloned() else {
         return Source::Nothing;
     };
+    if annotation(meta, RESTORE_FROM) != Some(NEWEST) && was_deleted(view, &backup.uid) {
+        return Source::Nothing;
+    }
     let ObjectKey { namespace, name } = key;
     let question = match may_read(view, claim, record, &backup) {
         Err(question) => question,

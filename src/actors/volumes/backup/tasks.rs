@@ -99,7 +99,7 @@ impl Backups {
                     request,
                     progress,
                 };
-                json!(refill.one(claim, backup.clone()).await?)
+                json!(Box::pin(refill.one(claim, backup.clone())).await?)
             }
             Task::Discard { namespace, claim } => {
                 json!(discard(depot, reporter, namespace, claim.as_deref()).await?)
