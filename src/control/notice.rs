@@ -30,7 +30,7 @@ use kagero_resource::cache::controller_of;
 use kagero_resource::cache::nodes::{TerminationNotice, termination_notice_of};
 use kagero_resource::cache::pods::{is_ready, node_name};
 use kagero_resource::cache::shutdown::shuts_down;
-use kagero_resource::cache::storage::{claims_of, class_of, follows_pods, volume_name};
+use kagero_resource::cache::storage::{claims_of, class_of, volume_name, will_move};
 use kagero_resource::{Cache, ObjectKey};
 
 use crate::disruption::{BUDGET_CHECK_INTERVAL, Removal};
@@ -109,7 +109,7 @@ impl NoticedPod {
     pub(crate) fn of(cache: &Cache, pod: &Pod) -> Option<Self> {
         let node = cache.get::<Node>(&ObjectKey::new("", node_name(pod)?))?;
         let notice = termination_notice_of(node)?;
-        let volumes = if has_moving_volume(cache, pod) {
+        let volumes = if has_moving_volume(cache, pod, node) {
             Volumes::Move
         } else if claims(cache, pod).any(|claim| interval_of(&claim.metadata).is_some()) {
             Volumes::GetBackup
@@ -235,14 +235,14 @@ impl NoticedPod {
 /// Whether the pod has a volume that moves with the pod to another node. The node uploads such a volume to an object
 /// store, or gives a driver's disk back, but only after the pod has ended. It does not matter whether the move has
 /// begun yet.
-fn has_moving_volume(cache: &Cache, pod: &Pod) -> bool {
+fn has_moving_volume(cache: &Cache, pod: &Pod, node: &Node) -> bool {
     let is_disk = |volume: DriverVolume<'_>| volume.is_exclusive() && volume.needs_attaching(cache);
     DriverVolume::of_pod(cache, pod).any(|(_, volume)| is_disk(volume))
         || claims(cache, pod).any(|claim| {
             let name = volume_name(claim).unwrap_or_default();
             let volume = cache.get::<PersistentVolume>(&ObjectKey::new("", name));
             let class = class_of(cache, claim).map(|class| &**class);
-            volume.is_some_and(|volume| follows_pods(claim, class, volume))
+            volume.is_some_and(|volume| will_move(claim, class, volume, node))
         })
 }
 

@@ -67,6 +67,13 @@ pub trait Objects {
         Ok(true)
     }
 
+    /// Writes and deletes a test object of this name, and says whether it can still be read. `false` if the store does
+    /// not tell.
+    #[doc(hidden)]
+    async fn keeps_deleted(&self, _name: &str) -> Result<bool, ObjectsError> {
+        Ok(false)
+    }
+
     /// Reads an object; `None` if it does not exist. An object larger than `bytes_max` is an error, and is not read.
     async fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, ObjectsError>;
 
@@ -77,12 +84,15 @@ pub trait Objects {
     }
 
     /// Writes a large object, which becomes visible only once it is complete. No other writer may use the same name.
-    /// Returns the object's size in bytes.
+    /// It replaces what this writer has stored there. Returns the object's size in bytes.
     async fn upload(&self, name: &str, pieces: Pieces) -> Result<u64, ObjectsError> {
         let pieces: Result<Vec<Bytes>, io::Error> = pieces.try_collect().await;
         let pieces = pieces.map_err(|error| self.error("write", name, &error))?;
         let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
-        self.create(name, pieces).await?;
+        if !self.create(name, pieces.clone()).await? {
+            self.delete(name).await?;
+            self.create(name, pieces).await?;
+        }
         Ok(bytes)
     }
 

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::{TryStreamExt, stream};
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_cluster::task_budget::spend;
@@ -27,7 +27,7 @@ use kagero_resource::ObjectKey;
 use kagero_resource::cache::pods::{is_terminated, node_name};
 use kagero_resource::cache::storage::{
     AWAITS_SNAPSHOT, RESTORE, SAVED, annotation, claims_of, class_name, folder_name_of,
-    folder_node, follows_pods, parse_move_id,
+    folder_node, parse_move_id, will_move,
 };
 use kagero_store::View;
 use memchr::memmem;
@@ -82,12 +82,12 @@ pub fn has_unsaved_volume(view: &View, node: &str) -> bool {
         let is_unsaved = annotation(&volume.metadata, SAVED).is_none();
         is_unsaved
             && folder_node(&volume) == Some(node)
-            && must_move_with_pods(view, &volume) == Some(true)
+            && must_move_with_pods(view, &volume, node) == Some(true)
     })
 }
 
 /// Whether the volume must move to another node together with its pods. `None` if the volume has no claim.
-fn must_move_with_pods(view: &View, volume: &PersistentVolume) -> Option<bool> {
+fn must_move_with_pods(view: &View, volume: &PersistentVolume, node: &str) -> Option<bool> {
     let claim_ref = volume.spec.as_ref()?.claim_ref.as_ref()?;
     let (namespace, name) = (claim_ref.namespace.as_deref()?, claim_ref.name.as_deref()?);
     let key = format!("persistentvolumeclaims/{namespace}/{name}");
@@ -95,7 +95,8 @@ fn must_move_with_pods(view: &View, volume: &PersistentVolume) -> Option<bool> {
     let class = class_name(&claim).unwrap_or_default();
     let class: Option<StorageClass> =
         read_object(view, &format!("storageclasses.storage.k8s.io//{class}"));
-    Some(follows_pods(&claim, class.as_ref(), volume))
+    let node: Node = read_object(view, &format!("nodes//{node}"))?;
+    Some(will_move(&claim, class.as_ref(), volume, &node))
 }
 
 impl NodeVolumes {
@@ -474,7 +475,7 @@ impl NodeVolumes {
                         seen.set(matches!(error, Failure::Damaged(_)));
                     });
             let fetched = self.fetch(Box::pin(content), &folder, record, size).await;
-            if is_damaged.get() {
+            if is_damaged.get() && parse_move_id(&claim.metadata, RESEND) != Some(move_id) {
                 self.ask_to_resend(&claim.metadata, Some(move_id)).await?;
             }
             fetched?;

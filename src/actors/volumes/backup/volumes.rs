@@ -22,23 +22,26 @@ use std::time::Duration;
 
 use attempt::Attempt;
 use futures::future::LocalBoxFuture;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kagero_cluster::replica::Replica;
 use kagero_control::Level;
 use kagero_env::repositories::Failure;
 use kagero_env::runtime::ContainerRuntime;
 use kagero_env::volumes::VolumeStore;
 use kagero_records::claim_backups::Backup;
+use kagero_records::losses::CLOSING_BACKUP;
 use kagero_records::volume_leases::FAILOVER_AFTER;
 use kagero_resource::cache::storage::annotation;
 pub use outdated::OutdatedFolders;
 pub use retired::VolumeBackups;
+use serde_json::json;
 use targets::{Newest, Target};
 use timing::{Cause, Progress};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::depot::{Depot, Depots};
-use super::{CLAIM_KIND, NO_STORE, Reporter};
+use super::{CLAIM_KIND, NO_STORE, Reporter, WRITER};
 use crate::folders::ensure_current;
 
 /// The pause after a failed backup, unless the interval is shorter. Each failure gives an Event.
@@ -184,7 +187,12 @@ impl Uploader {
             .chain(failure.iter().map(Err).cycle());
         for (target, result) in attempt.group.iter().zip(results) {
             match result {
-                Ok(backup) => self.progress(target, |it| it.succeed(backup, attempt.time)),
+                Ok(backup) => {
+                    self.progress(target, |it| it.succeed(backup, attempt.time));
+                    if attempt.cause == Cause::Stop {
+                        self.report_closing(target, backup).await;
+                    }
+                }
                 // The pods may have begun to stop. The last backup reports what still fails.
                 Err(failure) if attempt.cause == Cause::Notice => {
                     tracing::info!(claim = target.claim.name, %failure, "no backup ahead of the last");
@@ -204,6 +212,16 @@ impl Uploader {
         }
         if attempt.cause == Cause::Stop {
             self.progress(target, Progress::close);
+        }
+    }
+
+    /// Tells the leader that this backup lacks no write. Without that, giving up the folder counts as a loss.
+    async fn report_closing(&self, target: &Target, backup: &Backup) {
+        let annotations = json!({CLOSING_BACKUP: backup.object()});
+        let patch = json!({"metadata": {"uid": target.uid(), "annotations": annotations}});
+        let request = WRITER.patch::<PersistentVolumeClaim>(&backup.claim, patch);
+        if let Err(error) = self.reporter.write(request).await {
+            tracing::warn!(claim = target.claim.name, %error, "cannot note that a backup is the last");
         }
     }
 

@@ -21,6 +21,11 @@ impl Machines {
     async fn rolled_back() -> Self {
         let (mut machines, _) = Self::with_backups(&["monday"]).await;
         let records = machines.disks[0].stored_records().clone();
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "a backup's name has whole seconds of the real clock"
+        )]
+        std::thread::sleep(Duration::from_secs(1));
         machines.write("friday").await;
         machines.request_backup(1).await;
         machines.write("monday").await;

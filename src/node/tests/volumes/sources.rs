@@ -33,9 +33,20 @@ impl Machines {
         folder
     }
 
+    /// Deletes the claim, and lets the cluster forget that somebody has meant that.
+    async fn lose_claim(&self) {
+        let client = self.client();
+        client.delete(CLAIM).await.unwrap();
+        sleep(SETTLE_TIME).await;
+        client.get(CLAIM).await.unwrap_err();
+        let deleted = "/api/v1/namespaces/kube-system/configmaps/kagero-deleted-claims";
+        if client.get(deleted).await.is_ok() {
+            client.delete(deleted).await.unwrap();
+        }
+    }
+
     async fn replace_claim(&self, annotations: Value) {
-        self.client().delete(CLAIM).await.unwrap();
-        sleep(Duration::from_secs(5)).await;
+        self.lose_claim().await;
         self.create_claim(annotations).await;
     }
 
@@ -76,8 +87,9 @@ impl Machines {
 #[actix::test]
 async fn a_successor_waits_for_its_user_even_while_the_store_is_down() {
     let (machines, _) = Machines::with_backups(&["rows"]).await;
+    machines.lose_claim().await;
     machines.bucket.broken.set(true);
-    machines.replace_claim(json!({})).await;
+    machines.create_claim(json!({})).await;
     machines
         .expect_event("BackupFound", "restore-from=newest")
         .await;

@@ -9,13 +9,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_cluster::replica::{Objects, Replica};
 use kagero_control::volumes::found::volume_generation;
 use kagero_env::repositories::Packed;
-use kagero_records::claim_backups::{REFILL_FROM, interval_of};
+use kagero_records::claim_backups::interval_of;
 use kagero_resource::ObjectKey;
+use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::nodes::termination_notice_of;
 use kagero_resource::cache::shutdown::shuts_down;
 use kagero_resource::cache::storage::{
-    LEAVING, annotation, asks_to_follow, class_name, folder_name_of, folder_node, follows_pods,
-    phase, refers_to_claim, volume_name,
+    asks_to_follow, class_name, folder_name_of, folder_node, follows_pods, phase, refers_to_claim,
+    volume_name, will_move,
 };
 use kagero_store::View;
 use tokio::sync::watch;
@@ -61,7 +62,7 @@ impl Target {
         claim: &PersistentVolumeClaim,
         volumes: &Objects<PersistentVolume>,
         class: Option<&StorageClass>,
-        here: Here<'_>,
+        (here, node): (Here<'_>, &Node),
     ) -> Option<Self> {
         let volume = volumes.get(&ObjectKey::new("", volume_name(claim)?))?;
         let (spec, meta) = (volume.spec.as_ref()?, &volume.metadata);
@@ -72,8 +73,8 @@ impl Target {
             Some(_) => Some(folder_name_of(volume)?.to_owned()),
             None => None,
         };
-        let moves = here.can_move_volumes && follows_pods(claim, class, volume);
-        let follows = moves && asks_to_follow(claim, class);
+        let moves = here.can_move_volumes && will_move(claim, class, volume, node);
+        let follows = here.can_move_volumes && follows_pods(claim, class, volume);
         (is_bound && (follows || interval_of(&claim.metadata).is_some())).then(|| Self {
             claim: claim.metadata.clone(),
             holding: Holding {
@@ -88,9 +89,10 @@ impl Target {
                 .map(|time| time.0)
                 .unwrap_or_default(),
             follows,
-            is_leaving: [LEAVING, REFILL_FROM]
-                .into_iter()
-                .any(|name| annotation(meta, name).is_some()),
+            is_leaving: !matches!(
+                Phase::of_volume(volume),
+                Phase::Settled | Phase::FillingAhead(..)
+            ),
             departure: here
                 .departure
                 .map(|it| if moves { Departure::PodsStop } else { it }),
@@ -111,10 +113,9 @@ impl Target {
     }
 }
 
-fn departure_of(stored_node: &[u8]) -> Option<Departure> {
-    let node: Node = serde_json::from_slice(stored_node).ok()?;
-    termination_notice_of(&node)?;
-    Some(if shuts_down(&node) {
+fn departure_of(node: &Node) -> Option<Departure> {
+    termination_notice_of(node)?;
+    Some(if shuts_down(node) {
         Departure::PodsStop
     } else {
         Departure::PodsWorkOn
@@ -140,7 +141,7 @@ impl Newest {
             departure: None,
         };
         let needs_mark = here.can_move_volumes && depots.engine.format() != Packed::FORMAT;
-        let (mut node_revision, mut seen_here) = (None, None);
+        let (mut node, mut node_revision, mut seen_here) = (Node::default(), None, None);
         let mut claims = Objects::<PersistentVolumeClaim>::new("persistentvolumeclaims");
         let mut volumes = Objects::<PersistentVolume>::new("persistentvolumes");
         let mut classes = Objects::<StorageClass>::new("storageclasses.storage.k8s.io");
@@ -156,7 +157,8 @@ impl Newest {
                 && let Some(stored) = update.view.get(&node_key)
                 && node_revision.replace(stored.mod_revision) != Some(stored.mod_revision)
             {
-                here.departure = departure_of(&stored.value);
+                node = serde_json::from_slice(&stored.value).unwrap_or(node);
+                here.departure = departure_of(&node);
                 if needs_mark && let Some(request) = mark_request(&stored.value) {
                     let reporter = reporter.clone();
                     kagero_env::task::spawn(async move {
@@ -180,8 +182,9 @@ impl Newest {
                     })
                 });
                 let found = asking.iter().filter_map(|key| claims.get(key));
-                let found =
-                    found.filter_map(|claim| Target::of(claim, &volumes, class_of(claim), here));
+                let found = found.filter_map(|claim| {
+                    Target::of(claim, &volumes, class_of(claim), (here, &node))
+                });
                 self.targets.send_replace(
                     found
                         .map(|target| (target.uid().to_owned(), target))
