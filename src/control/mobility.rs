@@ -5,7 +5,7 @@ use kagero_resource::cache::controller_of;
 use kagero_resource::cache::nodes::{selects_node, takes_visitors, with_runtime};
 use kagero_resource::cache::pods::node_name;
 use kagero_resource::cache::storage::{
-    bound_volume, claims_of, class_of, follows_pods, is_usable_on,
+    bound_volume, claims_of, class_of, follows_pods, is_usable_on, will_move,
 };
 use kagero_resource::cache::taints::{taints, tolerates};
 use kagero_resource::{Cache, ObjectKey};
@@ -28,7 +28,7 @@ pub(crate) fn holding_volumes<'a>(
     })
 }
 
-/// Whether the volume is saved to the object store before its machine stops.
+/// Whether the claim asks to follow its pods, and has a volume that can.
 pub(crate) fn follows(
     cache: &Cache,
     claim: &PersistentVolumeClaim,
@@ -45,16 +45,22 @@ pub(crate) fn can_move(cache: &Cache, pod: &Pod) -> bool {
     }
     let mut volumes = holding_volumes(cache, pod).peekable();
     if volumes.peek().is_some() {
-        return volumes.all(|(claim, volume)| follows(cache, claim, volume));
+        let own = cache.get::<Node>(&ObjectKey::new("", node_name(pod).unwrap_or_default()));
+        return volumes.all(|(claim, volume)| {
+            let class = class_of(cache, claim).map(|class| &**class);
+            own.is_some_and(|own| will_move(claim, class, volume, own))
+        });
     }
-    with_runtime(cache).any(|(key, node)| {
-        let mut taints = taints(node).iter();
-        node_name(pod) != Some(key.name.as_str())
-            && takes_visitors(node)
-            && pod
-                .spec
-                .as_ref()
-                .is_none_or(|spec| selects_node(spec, node))
-            && taints.all(|taint| taint.effect == "PreferNoSchedule" || tolerates(pod, taint))
-    })
+    with_runtime(cache).any(|(key, node)| node_name(pod) != Some(&key.name) && admits(node, pod))
+}
+
+/// Whether the node's state, labels and taints let the pod start there.
+pub(crate) fn admits(node: &Node, pod: &Pod) -> bool {
+    let mut taints = taints(node).iter();
+    takes_visitors(node)
+        && pod
+            .spec
+            .as_ref()
+            .is_none_or(|spec| selects_node(spec, node))
+        && taints.all(|taint| taint.effect == "PreferNoSchedule" || tolerates(pod, taint))
 }

@@ -4,12 +4,11 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
+pub use kagero_resource::cache::storage::FAILOVER_AFTER;
 use kagero_resource::cache::storage::annotation;
 use serde::{Deserialize, Serialize};
 
-/// Annotation of a claim: how long its machine may be gone before the claim goes on elsewhere from its newest backup.
-pub const FAILOVER_AFTER: &str = "kagero.dev/failover-after";
-/// The condition of such a claim that says whether it would fail over now.
+/// The condition of a claim with [`FAILOVER_AFTER`] that says whether it would fail over now.
 pub const FAILOVER_CONDITION: &str = "kagero.dev/Failover";
 /// Annotation of a volume, by the leader: a [`VolumeLease`], as JSON.
 pub const LEASE: &str = "kagero.dev/lease";

@@ -10,6 +10,7 @@
 pub mod addresses;
 pub mod attachments;
 pub mod budgets;
+pub mod claim_phase;
 pub mod crossings;
 mod custom;
 mod entry;

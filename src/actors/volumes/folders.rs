@@ -8,12 +8,14 @@
 //! | a volume of this node | `folders/named.rs` |
 //! | a folder without a volume | `folders/unnamed.rs` |
 //! | a claim that waits for this node | `folders/provision.rs`, `folders/fill.rs` |
+//! | a claim whose living folder a restore replaces | `folders/fill_ahead.rs` |
 //!
 //! The disk is always changed first, and the PersistentVolume second. If the process exits between the two steps, the
 //! next process repeats the work, so no folder is forgotten.
 
 pub mod catalog;
 mod fill;
+pub(crate) mod fill_ahead;
 mod named;
 mod owner;
 pub(super) mod provision;
@@ -84,12 +86,10 @@ pub(crate) async fn ensure_current(
     runtime: &dyn kagero_env::runtime::ContainerRuntime,
     folder: &str,
 ) -> Result<(), String> {
-    let catalog = catalog::Catalog::new(runtime);
-    catalog.load().await?;
-    let objection = catalog
-        .get(folder)
-        .and_then(|record| record.objection(folder));
-    objection.map_or(Ok(()), Err)
+    match runtime.volume_store() {
+        Some(store) => catalog::ensure_current_on(&*store.disk(), folder).await,
+        None => Ok(()),
+    }
 }
 
 /// Like [`start`], as an actor that needs no [`Replica`]. It works only while the node is a member of the Raft group.
@@ -202,6 +202,7 @@ impl NodeVolumes {
         }
         let meta = &volume.metadata;
         if meta.deletion_timestamp.is_none() {
+            self.fill_ahead_if_ordered(volume);
             return self.check_volume(state, volume, folder).await;
         }
         let record = self.catalog.get(folder);

@@ -2,33 +2,33 @@
 //!
 //! A folder is attached without asking only if it was made for this very claim, and is at least as new as the folder
 //! that the state names. A claim with the same name and another UID may be meant to start empty, so there the operator
-//! decides, with the annotation `kagero.dev/use-folder`.
+//! decides, with the annotation `kagero.dev/use-folder`, unless the folder's claim was deleted on purpose.
 //!
-//! | step | done by | resulting state |
+//! | step | done by | resulting [`Phase`] |
 //! |---|---|---|
-//! | the folder is chosen | this file | `attach` on the claim |
-//! | no pod uses the claim, and its volume is deleted; that volume's folder stays | this file | the claim is `Pending` |
+//! | the folder is chosen | this file | `Attaching` |
+//! | no pod uses the claim, and its volume is deleted; that volume's folder stays | this file | |
 //! | the claim has a volume with the found folder | the folder's node | |
-//! | the claim is bound | this file | no `attach` on the claim |
+//! | the claim is bound | this file | `Settled` |
 
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
-use kagero_records::claim_backups::REFILL_FROM;
+use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::nodes::{is_ready, join_token};
 use kagero_resource::cache::pods::{is_terminated, is_terminating, is_tied, node_name};
 use kagero_resource::cache::storage::{
-    ATTACH, FORMER_NODE, LOCAL_PATH, RECLAIM_POLICY, RESTORE, SELECTED_NODE, START_EMPTY,
-    STORAGE_PROVISIONER, USE_FOLDER, annotation, class_of, folder_name_of, folder_node, phase,
+    LOCAL_PATH, START_EMPTY, USE_FOLDER, annotation, class_of, folder_name_of, folder_node, phase,
     pods_using_claim, volume_name,
 };
 use kagero_resource::{Deletion, ObjectKey};
-use serde_json::json;
 
 use super::super::Level;
 use super::claims::ClaimReconciler;
+use super::deleted::DeletedClaims;
 use super::found::{
-    Attachment, FoundFolder, NAME_PREFIX, claim_generation, is_first_folder, volume_generation,
+    Attachment, FoundFolder, NAME_PREFIX, claim_generation, generation_after, is_first_folder,
+    volume_generation,
 };
 use super::refill::named_backup;
 use super::{WRITER, local_path};
@@ -74,9 +74,8 @@ impl<'a> ClaimReconciler<'a> {
         let mut folders = candidates.iter().map(|(_, found)| found);
         if let Some(chosen) = folders.clone().find(|found| choice == Some(&*found.folder)) {
             // The operator's choice also counts more than folders on nodes that are away.
-            let now = u64::try_from(self.events.now.as_second()).unwrap_or_default();
             let newest = folders.fold(generation, |newest, found| newest.max(found.generation));
-            self.begin_attaching(chosen, now.max(newest.saturating_add(1)), volume);
+            self.begin_attaching(chosen, generation_after(newest, self.events.now), volume);
             return true;
         }
         if let Some(newer) = folders.find(|found| self.is_newer(found, generation, volume)) {
@@ -88,14 +87,18 @@ impl<'a> ClaimReconciler<'a> {
                 self.withdraw(announcement);
             }
         }
-        if let Some(attachment) = Attachment::of(meta) {
-            return self.continue_attaching(&attachment, volume, &volume_key);
+        if let Phase::Attaching(attachment, node) = Phase::of(claim, volume) {
+            return self.continue_attaching(&attachment, &node, volume);
         }
         let is_new = volume.is_none() && is_first_folder(claim);
         let is_decided = choice.is_some() || named_backup(claim).is_some();
         match candidates.first() {
-            Some((_, found)) if is_new && !is_decided => {
-                self.report_waiting(Level::Warning, "FolderFound", &found.question());
+            Some((announcement, found)) if is_new && !is_decided => {
+                if DeletedClaims::of(cache).has(&found.claim_uid) {
+                    self.pass_over(announcement, found);
+                } else {
+                    self.report_waiting(Level::Warning, "FolderFound", &found.question());
+                }
                 true
             }
             _ => false,
@@ -103,7 +106,7 @@ impl<'a> ClaimReconciler<'a> {
     }
 
     /// The found folders of claims with this claim's name, each with the volume that announces it.
-    fn found_folders(&self) -> Vec<(&'a PersistentVolume, FoundFolder)> {
+    pub(super) fn found_folders(&self) -> Vec<(&'a PersistentVolume, FoundFolder)> {
         let cache = self.cache;
         let first = ObjectKey::new("", NAME_PREFIX);
         let volumes = cache.list_after::<PersistentVolume>(Some(&first));
@@ -145,6 +148,19 @@ impl<'a> ClaimReconciler<'a> {
             .write(WRITER.delete::<PersistentVolume>(&key, meta));
     }
 
+    /// Goes on without the folder of a claim that was deleted on purpose.
+    fn pass_over(&mut self, announcement: &PersistentVolume, found: &FoundFolder) {
+        let message = format!(
+            "Folder {} stays on node {}. It has the data of an earlier claim of this name, which was deleted",
+            found.folder, found.node
+        );
+        let event = self
+            .events
+            .claim_event(self.claim, Level::Normal, "FolderLeft", &message);
+        let withdrawal = local_path::delete_volume_request(&announcement.metadata);
+        self.outcome.write_with_event(withdrawal, event);
+    }
+
     fn begin_attaching(
         &mut self,
         found: &FoundFolder,
@@ -152,27 +168,16 @@ impl<'a> ClaimReconciler<'a> {
         volume: Option<&PersistentVolume>,
     ) {
         let folder = found.folder.clone();
-        let mut annotations = json!({
-            ATTACH: json!(Attachment { folder, generation }).to_string(),
-            SELECTED_NODE: found.node,
-            STORAGE_PROVISIONER: LOCAL_PATH,
-            USE_FOLDER: null,
-            REFILL_FROM: null,
-            RESTORE: null,
-            FORMER_NODE: null,
-        });
-        if let Some(spec) = volume.and_then(|volume| volume.spec.as_ref()) {
-            annotations[RECLAIM_POLICY] = json!(spec.persistent_volume_reclaim_policy);
-        }
-        self.annotate_claim(annotations);
+        let attaching = Phase::Attaching(Attachment { folder, generation }, found.node.clone());
+        self.enter(&attaching, volume);
     }
 
     /// Returns false once the claim may be bound to `volume`.
     fn continue_attaching(
         &mut self,
         attachment: &Attachment,
+        node: &str,
         volume: Option<&PersistentVolume>,
-        volume_key: &ObjectKey,
     ) -> bool {
         let meta = &self.claim.metadata;
         let is_attached = volume.is_some_and(|volume| {
@@ -182,29 +187,29 @@ impl<'a> ClaimReconciler<'a> {
         if is_attached {
             let is_bound = phase(self.claim) == "Bound";
             if is_bound {
-                self.annotate_claim(json!({ATTACH: null, RECLAIM_POLICY: null}));
+                self.enter(&Phase::Settled, volume);
             }
             return is_bound;
         }
-        let node = annotation(meta, SELECTED_NODE).unwrap_or_default();
         let message = format!(
             "The claim gets its data back from folder {} on node {node}. Its pods are replaced",
             attachment.folder
         );
-        let is_unused = self.vacate("FolderAttaching", &message);
+        let is_unused = self.vacate("FolderAttaching", &message, false);
         match volume {
-            Some(volume) if is_unused => self.force_delete_volume(volume, volume_key),
+            Some(volume) if is_unused => self.force_delete_volume(volume),
             // The way out if the folder or its node never comes back.
             None if is_unused && annotation(meta, USE_FOLDER) == Some(START_EMPTY) => {
-                self.annotate_claim(json!({ATTACH: null}));
+                self.enter(&Phase::Settled, None);
             }
             _ => {}
         }
         true
     }
 
-    /// Ends the pods of a claim that gets another folder, and says why. Returns true once none is left.
-    pub(super) fn vacate(&mut self, reason: &str, message: &str) -> bool {
+    /// Ends the pods of a claim that gets another folder, and says why. Returns true once none is left. Unless it
+    /// `may_force` that, the pods of a silent node stay.
+    pub(super) fn vacate(&mut self, reason: &str, message: &str, may_force: bool) -> bool {
         // First, so that no further pod is bound to the node of the replaced volume.
         if phase(self.claim) != "Pending" {
             let pending = self.reset_to_pending_request();
@@ -221,7 +226,7 @@ impl<'a> ClaimReconciler<'a> {
             let node = cache.get::<Node>(&ObjectKey::new("", node_name(pod).unwrap_or_default()));
             let is_forced = node.is_some_and(|node| !is_ready(node))
                 && (!is_tied(pod) || super::failover::has_lease_ended(cache, self.claim))
-                && annotation(&self.claim.metadata, REFILL_FROM).is_some()
+                && may_force
                 && pod.metadata.deletion_grace_period_seconds != Some(0);
             if (is_forced || !is_terminating(pod)) && !self.outcome.is_full() {
                 let name = pod.metadata.name.as_deref().unwrap_or_default();

@@ -18,11 +18,11 @@ use super::{VolumeClaims, Volumes};
 use crate::world::{Reconcile, World, key};
 
 /// Runs the controllers, but no node.
-fn settle_leader(world: &mut World) {
+pub(super) fn settle_leader(world: &mut World) {
     world.settle(&[&VolumeClaims, &Volumes]);
 }
 
-fn read_claim(world: &World) -> PersistentVolumeClaim {
+pub(super) fn read_claim(world: &World) -> PersistentVolumeClaim {
     (**world
         .cache
         .get::<PersistentVolumeClaim>(&key("data"))
@@ -30,11 +30,11 @@ fn read_claim(world: &World) -> PersistentVolumeClaim {
     .clone()
 }
 
-fn annotation(world: &World, name: &str) -> Value {
+pub(super) fn annotation(world: &World, name: &str) -> Value {
     world.get(CLAIM_KEY).unwrap()["metadata"]["annotations"][name].clone()
 }
 
-fn annotate(world: &mut World, name: &str, value: &str) {
+pub(super) fn annotate(world: &mut World, name: &str, value: &str) {
     world.patch(
         CLAIM_KEY,
         json!({"metadata": {"annotations": {name: value}}}),
@@ -43,7 +43,7 @@ fn annotate(world: &mut World, name: &str, value: &str) {
 }
 
 /// Lets `n2` announce a folder of the claim `data`. Returns the folder's name.
-fn announce(world: &mut World, claim_uid: &str, generation: u64) -> String {
+pub(super) fn announce(world: &mut World, claim_uid: &str, generation: u64) -> String {
     let found = FoundFolder {
         node: "n2".into(),
         folder: format!("pvc-{claim_uid}_default_data_{generation}"),
@@ -57,7 +57,7 @@ fn announce(world: &mut World, claim_uid: &str, generation: u64) -> String {
 }
 
 /// Lets `n2` create the claim's volume.
-fn create_volume(world: &mut World, folder: &str, extra: Option<(&str, &str)>) {
+pub(super) fn create_volume(world: &mut World, folder: &str, extra: Option<(&str, &str)>) {
     let claim = read_claim(world);
     let class = class_of(&world.cache, &claim).unwrap().clone();
     let path = format!("/n2/{folder}");
@@ -183,7 +183,7 @@ fn a_claim_that_asks_for_a_backup_is_not_bound_to_an_empty_volume() {
     }
 }
 
-fn backup(claim: &PersistentVolumeClaim, sequence: u64, generation: u64) -> Backup {
+pub(super) fn backup(claim: &PersistentVolumeClaim, sequence: u64, generation: u64) -> Backup {
     let uid = claim.metadata.uid.as_ref().unwrap();
     Backup::parse(&format!(
         "backups/volumes/default/data/{sequence:06}_20270101T000000Z_{uid}_{generation}_0a"

@@ -1,8 +1,8 @@
-//! [`VolumeClaims`]: finds or provisions a volume for each PersistentVolumeClaim ("claim"), reports why a claim waits,
-//! and delays the deletion of a claim while a pod uses it.
+//! [`VolumeClaims`]: finds or provisions a volume for each PersistentVolumeClaim ("claim"), and reports why a claim
+//! waits.
 //!
-//! A volume of the provisioner `LOCAL_PATH` is a folder on one node. If that node gets a termination notice (its
-//! machine will soon be stopped), the volume may move to another node (`follow.rs`).
+//! A volume of the provisioner `LOCAL_PATH` is a folder on one node. The claim's [`Phase`] says which file takes the next
+//! step when it gets another folder. `deletion.rs` ends a claim.
 
 use std::time::Duration;
 
@@ -10,25 +10,29 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
 use kagero_csi::volumes::is_registered;
+use kagero_records::losses::LOST_WRITES;
+use kagero_resource::cache::claim_phase::{
+    Phase, is_copy, sign_named_backup, without_copied_orders,
+};
 use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
 use kagero_resource::cache::pods::{is_active, node_name};
 use kagero_resource::cache::storage::{
-    CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RECREATED_AT, RESTORE, RESTORE_FROM, SAVED,
-    SELECTED_NODE, STORAGE_PROVISIONER, annotation, best_available_volume, bytes, claims_of,
-    class_name, class_of, default_class, folder_node, mismatch, phase, pods_using_claim,
-    refers_to_claim, requested_bytes, volume_name, waits_for_first_consumer,
+    FORMER_NODE, LEAVING, LOCAL_PATH, RESTORE, RESTORE_FROM, SAVED, SELECTED_NODE,
+    STORAGE_PROVISIONER, annotation, best_available_volume, bytes, claims_of, class_name, class_of,
+    default_class, folder_node, mismatch, phase, pods_using_claim, refers_to_claim,
+    requested_bytes, volume_name, waits_for_first_consumer,
 };
 use kagero_resource::cache::{Cached, Change};
-use kagero_resource::request::time;
+use kagero_resource::request::{FORMER_UIDS, time};
 use kagero_resource::{Cache, ObjectKey, Request};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::super::kinds::has_finalizer;
 use super::super::patches::{remove_finalizers_patch, version_precondition};
 use super::super::{Controller, Level, Outcome, ReconcileError};
+use super::follow::sheds_volumes;
 use super::found::claim_generation;
-use super::refill::named_backup;
+use super::refill::{GIVEN_UP_ON, named_backup};
 use super::{EventBuilder, WRITER, local_path, lost};
 
 /// The condition that says why a claim has no volume, or cannot use its volume. Kubernetes has no such condition; it
@@ -82,22 +86,24 @@ impl Controller for VolumeClaims {
                 let claims = cache.in_namespace::<PersistentVolumeClaim>(&change.key.namespace);
                 // A claim can be deleted, or its volume moved, only after the claim's last pod is gone.
                 let waiting_claims = claims.filter(|(_, claim)| {
-                    claim.metadata.deletion_timestamp.is_some()
-                        || is_on_terminating_node(cache, claim)
+                    claim.metadata.deletion_timestamp.is_some() || may_have_to_move(cache, claim)
                 });
                 waiting_claims.map(|(key, _)| key.clone()).collect()
             }
             Pod::KIND_PREFIX => {
-                let pod = cache
-                    .get::<Pod>(&change.key)
-                    .filter(|pod| node_name(pod).is_some());
-                let used = pod.into_iter().flat_map(|pod| claims_of(pod));
-                let keys = used.map(|used| ObjectKey::new(&change.key.namespace, used.claim));
-                let is_pending = |key: &ObjectKey| {
-                    let claim = cache.get::<PersistentVolumeClaim>(key);
-                    claim.is_some_and(|claim| phase(claim) == "Pending")
+                let Some(pod) = cache.get::<Pod>(&change.key) else {
+                    return Vec::new();
                 };
-                keys.filter(is_pending).collect()
+                let keys =
+                    claims_of(pod).map(|used| ObjectKey::new(&change.key.namespace, used.claim));
+                let is_concerned = |key: &ObjectKey| {
+                    let claim = cache.get::<PersistentVolumeClaim>(key);
+                    claim.is_some_and(|claim| match node_name(pod) {
+                        Some(_) => phase(claim) == "Pending",
+                        None => may_have_to_move(cache, claim),
+                    })
+                };
+                keys.filter(is_concerned).collect()
             }
             _ => Vec::new(),
         }
@@ -126,7 +132,7 @@ impl Controller for VolumeClaims {
         };
         if claim.metadata.deletion_timestamp.is_some() {
             reconciler.finalize();
-        } else if !reconciler.handle_found_folders() {
+        } else if !reconciler.sort_out_orders() && !reconciler.handle_found_folders() {
             match volume_name(claim) {
                 Some(name) => reconciler.bind(name),
                 None => reconciler.find_or_provision_volume(),
@@ -136,11 +142,11 @@ impl Controller for VolumeClaims {
     }
 }
 
-/// Whether the claim's node has a termination notice. On such a node, the volume may move once its last pod has ended.
-fn is_on_terminating_node(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
+/// Whether the claim's node has a termination notice, or is cordoned.
+fn may_have_to_move(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
     let node = annotation(&claim.metadata, SELECTED_NODE);
     let node = node.and_then(|name| cache.get::<Node>(&ObjectKey::new("", name)));
-    node.is_some_and(|node| termination_notice_of(node).is_some())
+    node.is_some_and(|node| sheds_volumes(node))
 }
 
 /// One reconciliation of one claim.
@@ -152,17 +158,54 @@ pub(super) struct ClaimReconciler<'a> {
     pub(super) outcome: Outcome,
 }
 
-impl ClaimReconciler<'_> {
-    /// Removes the finalizer of a deleted claim as soon as no pod uses it.
-    fn finalize(&mut self) {
+impl<'a> ClaimReconciler<'a> {
+    /// Keeps the cluster's orders for one claim from counting in a copy of it. Returns whether it writes.
+    fn sort_out_orders(&mut self) -> bool {
         let meta = &self.claim.metadata;
-        if has_finalizer(meta, CLAIM_PROTECTION)
-            && pods_using_claim(self.cache, self.key).next().is_none()
-        {
-            let patch = remove_finalizers_patch(meta, &[CLAIM_PROTECTION]);
-            let request = WRITER.patch::<PersistentVolumeClaim>(self.key, patch);
-            self.outcome.write(request);
+        let entry = if is_copy(self.claim) {
+            let mut entry = without_copied_orders(meta);
+            for name in [GIVEN_UP_ON, LOST_WRITES] {
+                entry.annotations[name] = Value::Null;
+            }
+            Some(entry)
+        } else {
+            // A restore names the backup before the claim has a UID.
+            let restored = annotation(meta, FORMER_UIDS).or(annotation(meta, GIVEN_UP_ON));
+            restored.and_then(|_| sign_named_backup(meta))
+        };
+        let Some(entry) = entry else {
+            return false;
+        };
+        self.outcome.write(entry.request(&WRITER));
+        true
+    }
+
+    /// Lets the claim enter a phase, unless it or its volume has changed meanwhile.
+    pub(super) fn enter(&mut self, phase: &Phase, volume: Option<&PersistentVolume>) {
+        let request = phase.entry(self.claim, volume).request(&WRITER);
+        self.outcome.write(request);
+    }
+
+    /// The node that has the volume's folder.
+    pub(super) fn node_of(&self, volume: &PersistentVolume) -> Option<&'a Node> {
+        let key = ObjectKey::new("", folder_node(volume)?);
+        self.cache.get::<Node>(&key).map(|node| &**node)
+    }
+
+    /// Takes the next step from one folder to another. Returns false if the claim may use this volume.
+    fn change_folders(&mut self, volume: &'a PersistentVolume) -> bool {
+        match Phase::of(self.claim, Some(volume)) {
+            Phase::Saved(move_id) => self.enter(&Phase::HandedOver(move_id), Some(volume)),
+            Phase::HandedOver(_) => self.drop_saved_volume(volume),
+            Phase::Arriving(move_id) => return self.finish_move(volume, move_id),
+            Phase::GivenUp(backup) => self.begin_refill(volume, backup),
+            Phase::Vacating(refill) => self.drop_given_up_volume(volume, &refill),
+            Phase::Refilling(refill) => return self.finish_refill(volume, &refill),
+            Phase::Settled | Phase::Leaving(_) | Phase::FillingAhead(..) | Phase::Attaching(..) => {
+                return false;
+            }
         }
+        true
     }
 
     /// Binds a claim to the volume that its `spec.volumeName` names, or reports why that is not possible.
@@ -225,10 +268,11 @@ impl ClaimReconciler<'_> {
 
     /// Handles a claim and a volume that refer to each other. Updates the claim's status, expands the volume if that is
     /// allowed, and reports if the volume's node is gone.
-    fn reconcile_bound_claim(&mut self, volume: &PersistentVolume) {
+    fn reconcile_bound_claim(&mut self, volume: &'a PersistentVolume) {
         let Some(spec) = &volume.spec else { return };
         let volume_key = ObjectKey::new("", volume.metadata.name.as_deref().unwrap_or_default());
-        if self.advance_refill(volume, &volume_key) || self.advance_move(volume, &volume_key) {
+        let is_provisioned = volume_key.name == local_path::volume_name(&self.claim.metadata);
+        if is_provisioned && (self.change_folders(volume) || self.reopen(volume)) {
             return;
         }
         if phase(self.claim) == "Pending" && self.lacks_backup(volume) {
@@ -279,9 +323,11 @@ impl ClaimReconciler<'_> {
             return self.outcome.write(expand);
         }
         match lost::check_node(self.cache, self.claim, volume, self.events.now) {
-            // If `begin_or_cancel_move` returns true, it has added all necessary writes.
-            lost::Verdict::NodeNotLost if self.begin_or_cancel_move(volume, &volume_key) => {}
             lost::Verdict::NodeNotLost => {
+                if let Phase::Leaving(move_id) = Phase::of_volume(volume) {
+                    return self.await_or_cancel_move(volume, move_id);
+                }
+                self.begin_move_if_due(volume);
                 let mut status = json!({});
                 self.remove_waiting_condition(&mut status);
                 if status != json!({}) {
@@ -293,9 +339,7 @@ impl ClaimReconciler<'_> {
             lost::Verdict::WaitForNode(message) => {
                 self.report_waiting(Level::Warning, "NodeLost", &message);
             }
-            lost::Verdict::Recreate(message) => {
-                self.discard_lost_volume(volume, &volume_key, &message);
-            }
+            lost::Verdict::Recreate(message) => self.discard_lost_volume(volume, &message),
         }
     }
 
@@ -307,25 +351,15 @@ impl ClaimReconciler<'_> {
     }
 
     /// Removes the volume of a node that is gone, so that the next pod gets an empty volume.
-    fn discard_lost_volume(
-        &mut self,
-        volume: &PersistentVolume,
-        volume_key: &ObjectKey,
-        message: &str,
-    ) {
+    fn discard_lost_volume(&mut self, volume: &'a PersistentVolume, message: &str) {
         let event = self
             .events
             .claim_event(self.claim, Level::Warning, "VolumeRecreated", message);
-        // The time is the new folder's generation, which must grow even if the clock goes back.
-        let now = u64::try_from(self.events.now.as_second()).unwrap_or_default();
-        let generation = claim_generation(self.claim, Some(volume));
-        let now = now.max(generation.saturating_add(1)).to_string();
-        let patch = json!({"metadata": {"annotations": {SELECTED_NODE: null, RECREATED_AT: now}}});
-        let patch = WRITER.patch::<PersistentVolumeClaim>(self.key, patch);
-        self.outcome.write(patch);
+        let entry = self.refill_entry(volume, None, true);
+        self.outcome.write(entry.forced_request(&WRITER));
         self.outcome
             .write_with_event(self.reset_to_pending_request(), event);
-        self.force_delete_volume(volume, volume_key);
+        self.force_delete_volume(volume);
     }
 
     /// The request that sets the claim back to `Pending`.
@@ -335,11 +369,8 @@ impl ClaimReconciler<'_> {
     }
 
     /// Removes a volume at once, by clearing its finalizers. The volume's folder stays on its node's disk.
-    pub(super) fn force_delete_volume(
-        &mut self,
-        volume: &PersistentVolume,
-        volume_key: &ObjectKey,
-    ) {
+    pub(super) fn force_delete_volume(&mut self, volume: &PersistentVolume) {
+        let volume_key = &ObjectKey::new("", volume.metadata.name.as_deref().unwrap_or_default());
         let mut patch = remove_finalizers_patch(&volume.metadata, &[]);
         patch["metadata"]["finalizers"] = Value::Null;
         self.outcome
@@ -461,12 +492,13 @@ impl ClaimReconciler<'_> {
             }
             return self.report_waiting(Level::Normal, "ExternalProvisioning", &message);
         }
+        let is_moving = matches!(Phase::of(self.claim, None), Phase::Arriving(_));
         match (selected_node_name, node) {
             // Nothing to do here: the selected node creates the folder, and then the PersistentVolume.
             (Some(_), Some(node)) if is_ready(node) && termination_notice_of(node).is_none() => {}
             // The selected node is gone, is not ready or will be terminated. Let another node be selected.
             (Some(_), _) => self.annotate(SELECTED_NODE, &Value::Null),
-            (None, _) => match local_path::choose_node(self.cache) {
+            (None, _) => match local_path::choose_node(self.cache, is_moving) {
                 Some(name) => self.annotate(SELECTED_NODE, &json!(name)),
                 None => self.report_waiting(
                     Level::Warning,
@@ -477,7 +509,7 @@ impl ClaimReconciler<'_> {
         }
     }
 
-    fn annotate(&mut self, name: &str, value: &Value) {
+    pub(super) fn annotate(&mut self, name: &str, value: &Value) {
         let mut metadata = version_precondition(&self.claim.metadata);
         metadata.insert("annotations".into(), json!({name: value}));
         let patch = json!({ "metadata": metadata });

@@ -16,18 +16,19 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_records::backups::INTERVAL;
-use kagero_records::claim_backups::{Backup, REFILL_FROM, interval_of};
+use kagero_records::claim_backups::{Backup, interval_of};
 use kagero_records::volume_leases::{FAILOVER_AFTER, LEASE, VolumeLease};
 use kagero_resource::cache::PodSummary;
+use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::pods::is_terminated;
 use kagero_resource::cache::storage::{
-    LEAVING, LOCAL_PATH, SAVED, annotation, claim_reference, claims_of, class_of, folder_node,
-    phase, volume_name,
+    LOCAL_PATH, annotation, claim_reference, claims_of, class_of, folder_node, is_movable, phase,
+    volume_name,
 };
 use kagero_resource::{Cache, ObjectKey};
 
 use super::found::volume_generation;
-use super::{local_path, lost, refill};
+use super::{lost, refill};
 
 /// A shorter lease would not last through a restart of the node's process and an election.
 const AFTER_SECONDS_MIN: u32 = 60;
@@ -155,8 +156,8 @@ fn choose_one_moment(cache: &Cache, namespace: &str, refills: &mut [Refill]) {
         {
             *backup = previous;
         }
-        let annotations = volume.metadata.annotations.get_or_insert_default();
-        annotations.insert(REFILL_FROM.to_owned(), backup.object());
+        let given_up = Phase::GivenUp(Some(backup.object()));
+        volume.metadata = given_up.volume_entry(volume).applied();
     }
 }
 
@@ -201,9 +202,7 @@ impl<'a> Bound<'a> {
         let claim: &PersistentVolumeClaim = cache.get::<PersistentVolumeClaim>(key)?;
         let volume: &PersistentVolume =
             cache.get::<PersistentVolume>(&ObjectKey::new("", volume_name(claim)?))?;
-        let stays = [SAVED, REFILL_FROM]
-            .iter()
-            .all(|name| annotation(&volume.metadata, name).is_none());
+        let stays = !Phase::of_volume(volume).is_between_folders();
         let is_bound = phase(claim) == "Bound" && claim.metadata.deletion_timestamp.is_none();
         (stays && is_bound).then_some(Self {
             cache,
@@ -231,10 +230,8 @@ impl<'a> Bound<'a> {
     /// Like [`asked_seconds`], if another node could make the volume anew.
     fn seconds(self) -> Result<u32, Obstacle> {
         let seconds = asked_seconds(&self.claim.metadata)?;
-        let is_own_folder = folder_node(self.volume).is_some()
-            && self.volume.metadata.name == Some(local_path::volume_name(&self.claim.metadata))
-            && class_of(self.cache, self.claim)
-                .is_some_and(|class| class.provisioner == LOCAL_PATH);
+        let class = class_of(self.cache, self.claim).map(|class| &**class);
+        let is_own_folder = is_movable(self.claim, class, self.volume);
         is_own_folder.then_some(seconds).ok_or_else(|| {
             Obstacle::Lasting(format!(
                 "that needs a volume that a class of {LOCAL_PATH} has made for this claim"
@@ -293,7 +290,6 @@ impl<'a> Bound<'a> {
             }
             .encode(),
         );
-        annotations.remove(LEAVING);
         let claim = self.claim.metadata.clone();
         Ok((
             Refill {

@@ -7,10 +7,11 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kagero_resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
+use kagero_resource::cache::nodes::{CONTACT, INCARNATION, TERMINATION_NOTICE, TerminationNotice};
 use kagero_resource::cache::split_key;
 use kagero_resource::cache::storage::{
-    FOLLOW_PODS, LEAVING, LOCAL_PATH, RESTORE, SELECTED_NODE, bound_volume, class_of, folder_node,
+    FAILOVER_AFTER, FOLLOW_PODS, LEAVING, LOCAL_PATH, RESTORE, SELECTED_NODE, bound_volume,
+    class_of, folder_node,
 };
 use serde_json::{Value, json};
 
@@ -32,7 +33,7 @@ fn world_with_movable_volume() -> (World, String) {
 }
 
 /// Gives `n1` a termination notice, and reconciles.
-fn add_termination_notice(world: &mut World) {
+pub(super) fn add_termination_notice(world: &mut World) {
     let notice = TerminationNotice {
         incarnation: "first".into(),
         since: world.now,
@@ -46,7 +47,7 @@ fn add_termination_notice(world: &mut World) {
     settle(world);
 }
 
-fn read_volume(world: &World, volume_key: &str) -> PersistentVolume {
+pub(super) fn read_volume(world: &World, volume_key: &str) -> PersistentVolume {
     let (_, key) = split_key(volume_key).unwrap();
     (**world.cache.get::<PersistentVolume>(&key).unwrap()).clone()
 }
@@ -179,6 +180,86 @@ fn a_volume_moves_only_if_its_claim_or_class_opts_in() {
         None,
         "the claim's annotation should override the class's parameter"
     );
+}
+
+fn is_leaving(world: &World, volume_key: &str) -> bool {
+    pending_move_id(&read_volume(world, volume_key), "n1").is_some()
+}
+
+fn make_worker(world: &mut World, node: &str) {
+    let contact = json!({"api": "", "token": "t"}).to_string();
+    let patch = json!({"metadata": {"annotations": {CONTACT: contact}}});
+    world.merge(&format!("nodes//{node}"), patch);
+}
+
+#[test]
+fn a_claim_that_may_fail_over_moves_unless_it_refuses_or_is_on_a_worker() {
+    for (follow, is_worker, expected) in [
+        (None, false, true),
+        (Some("false"), false, false),
+        (None, true, false),
+        (Some("true"), true, false),
+    ] {
+        let (mut world, volume_key) = world_with_bound_claim(None);
+        let annotations = json!({FAILOVER_AFTER: "5m", FOLLOW_PODS: follow});
+        world.patch(CLAIM_KEY, json!({"metadata": {"annotations": annotations}}));
+        if is_worker {
+            make_worker(&mut world, "n1");
+        }
+        add_termination_notice(&mut world);
+        assert_eq!(is_leaving(&world, &volume_key), expected, "{follow:?}");
+    }
+}
+
+fn cordon(world: &mut World, node: &str, is_cordoned: bool) {
+    let patch = json!({"spec": {"unschedulable": is_cordoned}});
+    world.patch(&format!("nodes//{node}"), patch);
+    settle(world);
+}
+
+/// Creates a pod of the claim that has no node.
+fn create_waiting_pod(world: &mut World, mut spec: Value) {
+    spec["containers"] = json!([{"name": "c", "image": "i"}]);
+    spec["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+    let meta = json!({"name": "next", "namespace": "default"});
+    world.create("pods", json!({"metadata": meta, "spec": spec}));
+    settle(world);
+}
+
+#[test]
+fn a_drain_moves_the_volume_of_a_waiting_pod_until_the_node_is_uncordoned() {
+    let (mut world, volume_key) = world_with_movable_volume();
+    cordon(&mut world, "n1", true);
+    world.remove("pods/default/db");
+    settle(&mut world);
+    assert!(!is_leaving(&world, &volume_key), "no pod waits");
+    create_waiting_pod(&mut world, json!({}));
+    assert!(is_leaving(&world, &volume_key));
+    cordon(&mut world, "n1", false);
+    assert!(bound_volume(&world.cache, &key("data")).is_some());
+}
+
+#[test]
+fn a_drain_leaves_a_volume_whose_pod_gains_nothing_by_a_move() {
+    type Change = fn(&mut World);
+    let cases: [(Value, Change); 5] = [
+        (json!({"tolerations": [{"operator": "Exists"}]}), |_| {}),
+        (
+            json!({"nodeSelector": {"kubernetes.io/hostname": "n1"}}),
+            |_| {},
+        ),
+        (json!({}), |world| cordon(world, "n2", true)),
+        (json!({}), |world| make_worker(world, "n2")),
+        (json!({}), |world| run_pod_with_claim(world, "other", "n1")),
+    ];
+    for (number, (spec, change)) in cases.into_iter().enumerate() {
+        let (mut world, volume_key) = world_with_movable_volume();
+        world.remove("pods/default/db");
+        change(&mut world);
+        cordon(&mut world, "n1", true);
+        create_waiting_pod(&mut world, spec);
+        assert!(!is_leaving(&world, &volume_key), "case {number}");
+    }
 }
 
 #[test]

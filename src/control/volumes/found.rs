@@ -3,19 +3,15 @@
 //!
 //! A node announces such a *found folder* as a released PersistentVolume with the name `found-…`, so that the leader
 //! knows about it and an operator can handle it with `kubectl`. `attach.rs` gives it back to its claim.
-//!
-//! The *generation* orders the folders that a claim has had. It is a time in seconds, and grows whenever the claim gets
-//! another folder. A claim's first folder has generation 0.
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+pub use kagero_resource::cache::claim_phase::{Attachment, parse_folder_name, volume_generation};
 use kagero_resource::cache::storage::{
-    ATTACH, FOLDER_FINALIZER, FOUND_FOR, GENERATION, LOCAL_PATH, PROVISIONED_BY, RECREATED_AT,
-    RESTORE, START_EMPTY, USE_FOLDER, annotation, folder_name_of, folder_node, parse_move_id,
-    volume_name,
+    FOLDER_FINALIZER, FOUND_FOR, GENERATION, LOCAL_PATH, PROVISIONED_BY, RECREATED_AT, RESTORE,
+    START_EMPTY, USE_FOLDER, annotation, folder_name_of, folder_node, parse_move_id, volume_name,
 };
 use kagero_resource::{ObjectKey, Request, ResourceName};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::local_path::{WRITER, node_affinity};
@@ -104,39 +100,6 @@ impl FoundFolder {
     }
 }
 
-/// The leader's decision that a claim gets a found folder. It is stored in the claim's annotation [`ATTACH`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Attachment {
-    /// The folder's name. Its node is the claim's selected node.
-    pub folder: String,
-    /// The generation that the folder gets.
-    pub generation: u64,
-}
-
-impl Attachment {
-    /// The attachment that is in progress for a claim.
-    pub fn of(claim: &ObjectMeta) -> Option<Self> {
-        serde_json::from_str(annotation(claim, ATTACH)?).ok()
-    }
-}
-
-/// The parts of a name that `local_path::folder_name` has built: the claim, the claim's UID, and the generation.
-pub fn parse_folder_name(folder: &str) -> Option<(ObjectKey, &str, u64)> {
-    let mut parts = folder.strip_prefix("pvc-")?.split('_');
-    let (uid, namespace, name) = (parts.next()?, parts.next()?, parts.next()?);
-    let generation = parts.next().map_or(Some(0), |text| text.parse().ok())?;
-    Some((ObjectKey::new(namespace, name), uid, generation))
-}
-
-/// The generation of a volume's folder.
-pub fn volume_generation(volume: &PersistentVolume) -> u64 {
-    let in_name = folder_name_of(volume).and_then(parse_folder_name);
-    let in_name = in_name.map(|(_, _, generation)| generation);
-    let annotated = [GENERATION, RESTORE].map(|name| parse_move_id(&volume.metadata, name));
-    let generations = annotated.into_iter().chain([in_name]).flatten();
-    generations.max().unwrap_or_default()
-}
-
 /// The generation of the folder that a claim has in `volume`, or is about to get.
 pub fn claim_generation(claim: &PersistentVolumeClaim, volume: Option<&PersistentVolume>) -> u64 {
     let meta = &claim.metadata;
@@ -147,6 +110,12 @@ pub fn claim_generation(claim: &PersistentVolumeClaim, volume: Option<&Persisten
         volume.map(volume_generation),
     ];
     generations.into_iter().flatten().max().unwrap_or_default()
+}
+
+/// A generation above `last`. It is the time, unless a clock is or was wrong.
+pub fn generation_after(last: u64, now: Timestamp) -> u64 {
+    let now = u64::try_from(now.as_second()).unwrap_or_default();
+    now.max(last.saturating_add(1))
 }
 
 /// Whether the folder that a claim is about to get is its first. A claim that was created from another claim's manifest

@@ -10,13 +10,15 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_resource::cache::nodes::{has_runtime, is_ready, termination_notice_of, with_runtime};
+use kagero_resource::cache::claim_phase::{Phase, is_copy};
+use kagero_resource::cache::nodes::{
+    has_runtime, is_ready, join_token, termination_notice_of, with_runtime,
+};
 use kagero_resource::cache::storage::{
     AWAITS_SNAPSHOT, FOLDER_FINALIZER, FORMER_NODE, FOUND_FOR, GENERATION, IS_DEFAULT_CLASS,
-    LEAVING, LOCAL_PATH, NODE_LOST_POLICY, PROVISIONED_BY, RECLAIM_POLICY, RECREATE_EMPTY,
-    RECREATED_AT, RESTORE, SAVED, SELECTED_NODE, SIZE_ENFORCED, SIZE_POLICY, STORAGE_PROVISIONER,
-    USE_FOLDER, VOLUME_PROTECTION, annotation, bytes, folder_node, parse_move_id, phase,
-    requested_bytes,
+    LOCAL_PATH, NODE_LOST_POLICY, PROVISIONED_BY, RECLAIM_POLICY, RECREATE_EMPTY, RECREATED_AT,
+    RESTORE, SELECTED_NODE, SIZE_ENFORCED, SIZE_POLICY, STORAGE_PROVISIONER, USE_FOLDER,
+    VOLUME_PROTECTION, annotation, bytes, folder_node, parse_move_id, phase, requested_bytes,
 };
 use kagero_resource::{Cache, ObjectKey, Request, ResourceName, Writer};
 use kagero_store::View;
@@ -52,10 +54,15 @@ pub fn volume_name(claim: &ObjectMeta) -> String {
 /// The name of a volume's folder. It contains the claim's name, so that users can find their data. A volume gets a new
 /// folder name each time it is moved or recreated, so that an outdated folder is never used by mistake.
 pub fn folder_name(volume: &str, claim: &ObjectMeta) -> String {
-    let text = |text: &Option<String>| text.clone().unwrap_or_default();
     // `RESTORE` holds the id of a move, which is a time in seconds. `RECREATED_AT` holds such a time too.
     let replaced_at = parse_move_id(claim, RESTORE).max(parse_move_id(claim, RECREATED_AT));
-    let suffix = replaced_at
+    folder_name_at(volume, claim, replaced_at)
+}
+
+/// The name of the folder of this generation; `None` for the claim's first.
+pub fn folder_name_at(volume: &str, claim: &ObjectMeta, generation: Option<u64>) -> String {
+    let text = |text: &Option<String>| text.clone().unwrap_or_default();
+    let suffix = generation
         .map(|seconds| format!("_{seconds}"))
         .unwrap_or_default();
     let (namespace, name) = (text(&claim.namespace), text(&claim.name));
@@ -99,17 +106,16 @@ pub fn deselect_node_request(claim: &PersistentVolumeClaim) -> Request {
 
 /// The id of the move for which `node` must save the volume now; `None` if there is nothing to save.
 pub fn pending_move_id(volume: &PersistentVolume, node: &str) -> Option<u64> {
-    let meta = &volume.metadata;
-    let is_unsaved = annotation(meta, SAVED).is_none() && meta.deletion_timestamp.is_none();
-    parse_move_id(meta, LEAVING).filter(|_| is_unsaved && folder_node(volume) == Some(node))
+    let Phase::Leaving(move_id) = Phase::of_volume(volume) else {
+        return None;
+    };
+    let is_due = volume.metadata.deletion_timestamp.is_none() && folder_node(volume) == Some(node);
+    is_due.then_some(move_id)
 }
 
 /// The request that marks the volume as saved. The request fails if the volume has changed in the meantime.
 pub fn mark_saved_request(volume: &PersistentVolume, move_id: u64) -> Request {
-    let mut metadata = version_precondition(&volume.metadata);
-    metadata.insert("annotations".into(), json!({SAVED: move_id.to_string()}));
-    let name = volume.metadata.name.as_deref().unwrap_or_default();
-    WRITER.patch::<PersistentVolume>(&ObjectKey::new("", name), json!({"metadata": metadata}))
+    Phase::Saved(move_id).volume_entry(volume).request(&WRITER)
 }
 
 /// The request that reports that a snapshot in the object store has this volume.
@@ -170,6 +176,7 @@ pub fn should_provision(claim: &PersistentVolumeClaim, node: &str) -> bool {
         && annotation(meta, STORAGE_PROVISIONER) == Some(LOCAL_PATH)
         && phase(claim) == "Pending"
         && meta.deletion_timestamp.is_none()
+        && !is_copy(claim)
 }
 
 /// The size limit of the claim's folder, in bytes; `None` if the class does not enforce sizes.
@@ -294,20 +301,27 @@ pub fn remove_finalizer_request(volume: &PersistentVolume) -> Request {
 }
 
 /// Chooses a node for a claim whose class binds immediately, without waiting for a pod. The choice is the ready node
-/// with the fewest volumes.
-pub(super) fn choose_node(cache: &Cache) -> Option<String> {
+/// with the fewest volumes. No volume moves to a worker.
+pub(super) fn choose_node(cache: &Cache, is_moving: bool) -> Option<String> {
     let mut volume_counts = BTreeMap::<&str, usize>::new();
     let volumes = cache.list::<PersistentVolume>();
     for node in volumes.filter_map(|(_, volume)| folder_node(volume)) {
         *volume_counts.entry(node).or_default() += 1;
     }
     let nodes = with_runtime(cache).filter(|(_, node)| takes_volumes(node));
+    let nodes = nodes.filter(|(_, node)| !is_moving || join_token(node).is_none());
     let nodes = nodes.map(|(key, _)| key.name.clone());
     nodes.max_by_key(|name| Reverse(volume_counts.get(name.as_str()).copied()))
 }
 
 /// Whether a volume that no pod has asked for may be made on this node.
 pub fn takes_volumes(node: &Node) -> bool {
-    let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
-    has_runtime(node) && is_ready(node) && !is_cordoned && termination_notice_of(node).is_none()
+    has_runtime(node)
+        && is_ready(node)
+        && !is_cordoned(node)
+        && termination_notice_of(node).is_none()
+}
+
+pub(super) fn is_cordoned(node: &Node) -> bool {
+    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
 }

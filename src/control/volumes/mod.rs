@@ -11,6 +11,10 @@ mod attach;
 #[cfg(test)]
 mod attach_tests;
 mod claims;
+pub mod deleted;
+mod deletion;
+#[cfg(test)]
+mod deletion_tests;
 pub(crate) mod drivers;
 mod ephemeral;
 pub mod failover;
@@ -21,6 +25,8 @@ pub mod found;
 pub mod local_path;
 mod lost;
 pub mod refill;
+#[cfg(test)]
+mod refill_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

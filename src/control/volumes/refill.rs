@@ -1,29 +1,36 @@
 //! Lets a claim give up its volume, and get a new one from a backup. The old folder stays on its disk.
 //!
-//! | step | done by | resulting state |
+//! | step | done by | resulting [`Phase`] |
 //! |---|---|---|
-//! | the backup is chosen | `kagero backup restore`, or `failover.rs` | `refill-from` on the volume |
-//! | the next folder has a generation above all others | this file | `refill-from` and `anew` on the claim |
-//! | no pod uses the claim, and its volume is deleted | this file | the claim is `Pending` |
-//! | the claim has a volume with the backup's data | the node of its next pod | `restore-from` on that volume |
-//! | the claim is bound | this file | no `refill-from` on the claim |
-//!
-//! In place of a backup, the volume's annotation may say [`START_EMPTY`].
+//! | if the volume's folder lives, its node fills the next one first | `actors/volumes/folders/fill_ahead.rs` | `FillingAhead` |
+//! | the backup, or an empty folder, is chosen | `kagero backup restore`, or `failover.rs` | `GivenUp` |
+//! | the next folder has a generation above all others, and a [`Loss`] is noted | this file | `Vacating` |
+//! | no pod uses the claim, and its volume is deleted | this file | `Refilling` |
+//! | the claim has a volume with the backup's data | the node of its next pod | the same, and `restore-from` on that volume |
+//! | the claim is bound | this file | `Settled` |
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_records::claim_backups::{Backup, ClaimBackups, REFILL_FROM};
+use kagero_records::claim_backups::{Backup, ClaimBackups, current_until};
+use kagero_records::losses::{CLOSING_BACKUP, LOST_WRITES, Loss};
 use kagero_resource::cache::Partial;
+use kagero_resource::cache::claim_phase::{
+    Entry, FillAhead, Phase, Progress, REFILL_FROM, Refill, is_copy,
+};
+use kagero_resource::cache::nodes::{is_ready, takes_visitors};
+use kagero_resource::cache::pods::is_active;
 use kagero_resource::cache::storage::{
-    FORMER_NODE, RECLAIM_POLICY, RECREATED_AT, RESTORE, RESTORE_FROM, SELECTED_NODE, START_EMPTY,
-    USE_FOLDER, annotation, folder_node, parse_move_id, phase,
+    RECREATED_AT, RESTORE, RESTORE_FROM, annotation, folder_node, parse_move_id, phase,
+    pods_using_claim,
 };
 use kagero_resource::{Cache, ObjectKey, Request};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::claims::ClaimReconciler;
-use super::found::{claim_generation, is_first_folder, volume_generation};
-use super::local_path;
+use super::failover::has_lease_ended;
+use super::found::{claim_generation, generation_after, is_first_folder, volume_generation};
+use super::{WRITER, local_path};
 use crate::patches::version_precondition;
 
 /// Value of [`RESTORE_FROM`] on a claim: the newest backup of its name, or an empty folder if there is none.
@@ -46,7 +53,23 @@ pub fn former_nodes(claim: &ObjectMeta) -> std::str::SplitWhitespace<'_> {
 pub fn named_backup(claim: &PersistentVolumeClaim) -> Option<&str> {
     let own_choice = annotation(&claim.metadata, RESTORE_FROM);
     let own_choice = own_choice.filter(|name| *name != NEWEST && is_first_folder(claim));
-    annotation(&claim.metadata, REFILL_FROM).or(own_choice)
+    let named = annotation(&claim.metadata, REFILL_FROM).or(own_choice);
+    named.filter(|_| !is_copy(claim))
+}
+
+/// The generation of a folder that is filled from `backup`. A restored state may not know the claim's last folder, but
+/// its backups do.
+pub fn refill_generation(
+    (claim, volume): (&PersistentVolumeClaim, Option<&PersistentVolume>),
+    record: &ClaimBackups,
+    backup: Option<&Backup>,
+    now: Timestamp,
+) -> u64 {
+    let generations = record.newest.iter().chain(backup).map(|it| it.generation);
+    generation_after(
+        generations.fold(claim_generation(claim, volume), u64::max),
+        now,
+    )
 }
 
 /// The backup from which a volume was filled.
@@ -106,69 +129,116 @@ pub(super) fn record_of(cache: &Cache, claim: &ObjectKey) -> ClaimBackups {
         .unwrap_or_default()
 }
 
-impl ClaimReconciler<'_> {
-    /// Takes the next step of a refill. Returns true if nothing else may be done with the claim.
-    pub(super) fn advance_refill(
-        &mut self,
-        volume: &PersistentVolume,
-        volume_key: &ObjectKey,
-    ) -> bool {
-        let meta = &self.claim.metadata;
-        if volume_key.name != local_path::volume_name(meta) {
-            return false;
-        }
-        let (order, taken) = (
-            annotation(&volume.metadata, REFILL_FROM),
-            annotation(meta, REFILL_FROM),
-        );
-        let backup = order.filter(|order| *order != START_EMPTY);
-        let is_superseded = parse_move_id(meta, RECREATED_AT) > Some(volume_generation(volume));
-        match (order, taken) {
-            (Some(_), _) if taken != backup || !is_superseded => self.begin_refill(volume, backup),
-            (None, None) => return false,
-            (None, Some(_)) if phase(self.claim) == "Bound" => {
-                self.annotate_claim(json!({REFILL_FROM: null, RECLAIM_POLICY: null}));
-            }
-            (None, Some(_)) if !is_superseded => return false,
-            _ => {
-                let successor = taken.map_or_else(
-                    || "an empty one".to_owned(),
-                    |name| format!("the data of {name}"),
-                );
-                let message = format!(
-                    "The claim gives up its folder, which stays on its disk, and gets {successor}. Its pods are replaced"
-                );
-                if self.vacate("VolumeRefilling", &message) {
-                    self.force_delete_volume(volume, volume_key);
-                }
-            }
-        }
-        true
+impl<'a> ClaimReconciler<'a> {
+    /// Takes the order of a volume that is given up.
+    pub(super) fn begin_refill(&mut self, volume: &'a PersistentVolume, backup: Option<String>) {
+        let record = record_of(self.cache, self.key);
+        let is_lost = self.node_of(volume).is_none_or(|node| !is_ready(node))
+            || annotation(&volume.metadata, FOLDER_MISSING).is_some()
+            || has_lease_ended(self.cache, self.claim)
+            || record.ahead_of_folder.is_some();
+        let entry = self.refill_entry(volume, backup, is_lost);
+        self.outcome.write(entry.request(&WRITER));
     }
 
-    fn begin_refill(&mut self, volume: &PersistentVolume, backup: Option<&str>) {
-        // A restored state may not know the claim's last folder, but its backups do.
-        let backups = [
-            record_of(self.cache, self.key).newest,
-            backup.and_then(Backup::parse),
-        ];
-        let generations = backups.iter().flatten().map(|backup| backup.generation);
-        let last = generations.fold(claim_generation(self.claim, Some(volume)), u64::max);
-        let now = u64::try_from(self.events.now.as_second()).unwrap_or_default();
-        let spec = volume.spec.as_ref();
-        let node = folder_node(volume);
-        let earlier = former_nodes(&self.claim.metadata).filter(|name| Some(*name) != node);
+    /// The change with which the claim gives up this volume. If its folder `is_lost`, so are the writes since the backup.
+    pub(super) fn refill_entry(
+        &self,
+        volume: &'a PersistentVolume,
+        backup: Option<String>,
+        is_lost: bool,
+    ) -> Entry<'a> {
+        let (claim, node) = (self.claim, folder_node(volume));
+        let (record, parsed) = (
+            record_of(self.cache, self.key),
+            backup.as_deref().and_then(Backup::parse),
+        );
+        let generation_at =
+            |time| refill_generation((claim, Some(volume)), &record, parsed.as_ref(), time);
+        let is_closed = annotation(&claim.metadata, CLOSING_BACKUP)
+            .is_some_and(|closing| Some(closing) == backup.as_deref());
+        let refill = match FillAhead::of(&volume.metadata) {
+            Some((ahead, Progress::Filled))
+                if backup.as_ref() == Some(&ahead.backup)
+                    && ahead.generation >= generation_at(Timestamp::UNIX_EPOCH) =>
+            {
+                Refill {
+                    backup,
+                    generation: ahead.generation,
+                    node: node.map(str::to_owned),
+                }
+            }
+            _ => Refill {
+                backup,
+                generation: generation_at(self.events.now),
+                node: None,
+            },
+        };
+        let mut entry = Phase::Vacating(refill).entry(claim, Some(volume));
+        let earlier = former_nodes(&claim.metadata).filter(|name| Some(*name) != node);
         let nodes = node.into_iter().chain(earlier).take(FORMER_NODES_MAX);
-        let nodes = nodes.collect::<Vec<_>>().join(" ");
-        self.annotate_claim(json!({
-            REFILL_FROM: backup,
-            GIVEN_UP_ON: nodes,
-            RECREATED_AT: now.max(last.saturating_add(1)).to_string(),
-            RECLAIM_POLICY: spec.and_then(|spec| spec.persistent_volume_reclaim_policy.as_ref()),
-            SELECTED_NODE: null,
-            USE_FOLDER: null,
-            RESTORE: null,
-            FORMER_NODE: null,
-        }));
+        entry.annotations[GIVEN_UP_ON] = nodes.collect::<Vec<_>>().join(" ").into();
+        entry.annotations[CLOSING_BACKUP] = Value::Null;
+        if is_lost && !is_closed {
+            let after = parsed.map(|backup| current_until(claim, &backup));
+            entry.annotations[LOST_WRITES] = self.with_loss(node, after);
+        }
+        entry
+    }
+
+    /// The value of [`LOST_WRITES`] once the writes on this node `after` a moment are lost too.
+    fn with_loss(&self, node: Option<&str>, after: Option<Timestamp>) -> Value {
+        let meta = &self.claim.metadata;
+        let loss = Loss {
+            claim_uid: meta.uid.clone().unwrap_or_default(),
+            node: node.unwrap_or_default().to_owned(),
+            after,
+            until: self.events.now,
+        };
+        loss.added_to(meta).into()
+    }
+
+    /// Ends the pods of a volume that is given up, and then deletes it.
+    pub(super) fn drop_given_up_volume(&mut self, volume: &PersistentVolume, refill: &Refill) {
+        let successor = refill.backup.as_ref().map_or_else(
+            || "an empty one".to_owned(),
+            |name| format!("the data of {name}"),
+        );
+        let message = format!(
+            "The claim gives up its folder, which stays on its disk, and gets {successor}. Its pods are replaced"
+        );
+        if self.vacate("VolumeRefilling", &message, refill.backup.is_some()) {
+            self.force_delete_volume(volume);
+        }
+    }
+
+    /// Takes the next step with the new volume of a refill. Returns false if the claim may be bound to it.
+    pub(super) fn finish_refill(&mut self, volume: &PersistentVolume, refill: &Refill) -> bool {
+        if phase(self.claim) == "Bound" {
+            let mut entry = Phase::Settled.entry(self.claim, Some(volume));
+            // An earlier backup has stood in for a damaged one.
+            let used = origin(volume).filter(|used| Some(used.object()) != refill.backup);
+            if let Some((used, node)) = used.zip(former_nodes(&self.claim.metadata).next()) {
+                entry.annotations[LOST_WRITES] = self.with_loss(Some(node), Some(used.time));
+            }
+            self.outcome.write(entry.request(&WRITER));
+            return true;
+        }
+        let is_outdated = refill.generation > volume_generation(volume);
+        if is_outdated {
+            self.drop_given_up_volume(volume, refill);
+        }
+        is_outdated
+    }
+
+    /// Removes [`CLOSING_BACKUP`] if a pod may write again. Returns whether it does.
+    pub(super) fn reopen(&mut self, volume: &PersistentVolume) -> bool {
+        let reopens = annotation(&self.claim.metadata, CLOSING_BACKUP).is_some()
+            && (self.node_of(volume).is_some_and(takes_visitors)
+                || pods_using_claim(self.cache, self.key).any(|pod| is_active(pod)));
+        if reopens {
+            self.annotate(CLOSING_BACKUP, &Value::Null);
+        }
+        reopens
     }
 }

@@ -4,7 +4,7 @@
 //! The scheduler, the controllers, the nodes and the dispatcher (which sends pods to their nodes) use these helpers.
 //!
 //! A local volume can *move* to another node. The old node saves the volume to the object store, and the new node
-//! restores it from there. The annotations [`LEAVING`], [`SAVED`] and [`RESTORE`] track the steps of a move.
+//! restores it from there. [`will_move`] says whether it does, and [`super::claim_phase`] tracks the steps.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -19,6 +19,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::Cache;
+use super::nodes::join_token;
 pub use super::pod_claims::{ClaimReference, claim_reference, claims_of};
 use super::pods::node_name;
 use crate::schema::quantity::Quantity;
@@ -52,8 +53,8 @@ pub const RECREATE_EMPTY: &str = "recreate-empty";
 /// Annotation of a claim, or parameter of a StorageClass of [`LOCAL_PATH`]. If the value is `true` and the volume's
 /// machine is about to be terminated, the volume moves to another machine together with its pods.
 pub const FOLLOW_PODS: &str = "kagero.dev/follow";
-/// Annotation of a Node that has a termination notice. If the value is `true`, all its provisioned volumes move.
-pub const MOVE_VOLUMES: &str = "kagero.dev/move-volumes";
+/// Annotation of a claim: how long its machine may be gone before the claim goes on elsewhere from its newest backup.
+pub const FAILOVER_AFTER: &str = "kagero.dev/failover-after";
 /// Annotation of a volume: the volume's node must save the volume to the object store, and pods may no longer use the
 /// volume. The value is the id of this move (see [`parse_move_id`]).
 pub const LEAVING: &str = "kagero.dev/leaving";
@@ -209,22 +210,44 @@ pub fn parse_move_id(meta: &ObjectMeta, name: &str) -> Option<u64> {
     annotation(meta, name)?.parse().ok()
 }
 
-/// Whether the claim's volume moves with its pods to other nodes ([`FOLLOW_PODS`]). The claim's annotation overrides the
-/// parameter of the class. Only a folder that was created for this claim can move. The class must also use
-/// [`LOCAL_PATH`], so that the folder can be created again on another node.
+/// Whether the claim's volume moves away when `node`, which has it, leaves or is drained. That is so if the claim asks to
+/// follow its pods, or may fail over and does not refuse to follow. A worker has no part in moves.
+pub fn will_move(
+    claim: &PersistentVolumeClaim,
+    class: Option<&StorageClass>,
+    volume: &PersistentVolume,
+    node: &Node,
+) -> bool {
+    let may_fail_over = annotation(&claim.metadata, FAILOVER_AFTER).is_some();
+    follow_setting(claim, class).map_or(may_fail_over, |setting| setting == "true")
+        && is_movable(claim, class, volume)
+        && join_token(node).is_none()
+}
+
+/// Whether the claim [asks to follow](asks_to_follow) its pods, and has a volume that can.
 pub fn follows_pods(
     claim: &PersistentVolumeClaim,
     class: Option<&StorageClass>,
     volume: &PersistentVolume,
 ) -> bool {
-    let uid = claim.metadata.uid.as_deref().unwrap_or_default();
-    let name = volume.metadata.name.as_deref().unwrap_or_default();
-    // The provisioner names a volume `pvc-<UID of the claim>`.
-    let is_made_for_claim = folder_node(volume).is_some() && name.strip_prefix("pvc-") == Some(uid);
-    if !is_made_for_claim || class.is_none_or(|class| class.provisioner != LOCAL_PATH) {
-        return false;
-    }
-    asks_to_follow(claim, class)
+    is_movable(claim, class, volume) && asks_to_follow(claim, class)
+}
+
+/// Whether the volume is a folder that was created for this claim, and its class can create it again on another node.
+pub fn is_movable(
+    claim: &PersistentVolumeClaim,
+    class: Option<&StorageClass>,
+    volume: &PersistentVolume,
+) -> bool {
+    folder_node(volume).is_some()
+        && is_made_for(&claim.metadata, volume.metadata.name.as_deref())
+        && class.is_some_and(|class| class.provisioner == LOCAL_PATH)
+}
+
+/// Whether this is the name that the provisioner gives to the claim's volume.
+pub(super) fn is_made_for(claim: &ObjectMeta, volume: Option<&str>) -> bool {
+    let uid = claim.uid.as_deref().unwrap_or_default();
+    volume.and_then(|name| name.strip_prefix("pvc-")) == Some(uid)
 }
 
 /// Whether [`FOLLOW_PODS`] is `true` for a claim. The claim's annotation overrides the parameter of the class.

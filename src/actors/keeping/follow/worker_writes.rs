@@ -26,7 +26,9 @@ use kagero_control::{EventSource, Level, event};
 use kagero_csi::report::{REPORT, REPORT_BYTES_MAX};
 use kagero_records::claim_backups::{Backup, ClaimBackups};
 use kagero_records::devices::PLUGIN_RESOURCES;
+use kagero_records::losses::CLOSING_BACKUP;
 use kagero_resource::cache::addresses::{OFFER, OFFER_BYTES_MAX};
+use kagero_resource::cache::claim_phase::FILL_PROGRESS;
 use kagero_resource::cache::ingresses::{SERVES_INGRESS, SERVES_OWN_ADDRESSES};
 use kagero_resource::cache::storage::{
     FOLDER_FINALIZER, FOUND_FOR, GENERATION, LOCAL_PATH, NODE_LOST_POLICY, PROVISIONED_BY,
@@ -120,6 +122,7 @@ pub(super) fn rebuild(
             check_patch(patch, &[], |name, value| match name {
                 SELECTED_NODE => value.is_null() && should_provision(&claim, node),
                 USE_FOLDER => value.is_null(),
+                CLOSING_BACKUP => Backup::parse(text(value)).is_some(),
                 _ => name == backup::ANSWER,
             })?;
             (patch, revision)
@@ -254,6 +257,9 @@ fn check_volume_patch(
     let meta = &volume.metadata;
     check_patch(patch, &["finalizers"], |name, value| match name {
         GENERATION => is_generation(value, now),
+        FILL_PROGRESS => value
+            .as_str()
+            .is_some_and(|text| text.len() <= PATH_BYTES_MAX),
         FOLDER_MISSING => value.is_null() || value == "true",
         _ => false,
     })?;

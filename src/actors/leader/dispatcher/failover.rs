@@ -14,8 +14,8 @@ use kagero_control::volumes::failover::{Plan, Refill, plan};
 use kagero_control::{EventSource, Level, event};
 use kagero_protocol::commit::ProposeError;
 use kagero_protocol::messages::Submit;
-use kagero_records::claim_backups::REFILL_FROM;
 use kagero_records::volume_leases::{LEASE, VolumeLease};
+use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::nodes::condition;
 use kagero_resource::cache::storage::{annotation, folder_node};
 use kagero_resource::request::time;
@@ -92,10 +92,10 @@ fn volume_key(refill: &Refill) -> ObjectKey {
     )
 }
 
-/// The metadata that the volume has by now.
-fn stored<'a>(cache: &'a Cache, refill: &Refill) -> Option<&'a ObjectMeta> {
-    let meta = &cache.get::<PersistentVolume>(&volume_key(refill))?.metadata;
-    (meta.uid == refill.volume.metadata.uid).then_some(meta)
+/// The volume as it is by now.
+fn stored<'a>(cache: &'a Cache, refill: &Refill) -> Option<&'a PersistentVolume> {
+    let volume: &PersistentVolume = cache.get::<PersistentVolume>(&volume_key(refill))?;
+    (volume.metadata.uid == refill.volume.metadata.uid).then_some(volume)
 }
 
 pub(super) fn has_ended(lease: Duration, silence: Duration) -> bool {
@@ -194,12 +194,13 @@ impl Dispatcher {
             );
         }
         let is_unchanged = |refill: &Refill| {
-            stored(cache, refill).is_some_and(|meta| {
-                meta.resource_version == refill.volume.metadata.resource_version
+            stored(cache, refill).is_some_and(|volume| {
+                volume.metadata.resource_version == refill.volume.metadata.resource_version
             })
         };
         let is_given_up = |refill: &Refill| {
-            stored(cache, refill).is_none_or(|meta| annotation(meta, REFILL_FROM).is_some())
+            stored(cache, refill)
+                .is_none_or(|volume| matches!(Phase::of_volume(volume), Phase::GivenUp(_)))
         };
         let mut losses = Vec::new();
         failovers.attempts.retain(|node, attempt| {

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeSpec, Secret};
 use kagero_protocol::node_messages::WireMap;
-use kagero_records::claim_backups::REFILL_FROM;
 use kagero_records::volume_leases::LEASE;
+use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::reads::ReadTarget;
 use kagero_resource::cache::storage::{
     LOGIN_ATTRIBUTE_PREFIX, annotation, bound_volume, login_secret,
@@ -155,9 +155,7 @@ impl SentObjects {
 /// A claim's volume, unless it is given up. Without it, a node neither starts the claim's pods nor renews their lease.
 fn usable_volume<'a>(cache: &'a Cache, claim: &ObjectKey) -> Option<&'a PersistentVolume> {
     let volume: &PersistentVolume = bound_volume(cache, claim)?;
-    annotation(&volume.metadata, REFILL_FROM)
-        .is_none()
-        .then_some(volume)
+    (!matches!(Phase::of_volume(volume), Phase::GivenUp(_))).then_some(volume)
 }
 
 /// An object's version, if the object exists. This function runs for each change of a pod, so it copies no object. For

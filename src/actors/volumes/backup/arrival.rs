@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Event, Node, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Event, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_cluster::task_budget::spend;
 use kagero_control::volumes::local_path::takes_volumes;
 use kagero_control::volumes::refill::{former_nodes, origin};
 use kagero_records::claim_backups::{Backup, ClaimBackups};
 use kagero_resource::Status;
-use kagero_resource::cache::nodes::join_token;
+use kagero_resource::cache::claim_phase::{FillAhead, Phase, Progress};
+use kagero_resource::cache::nodes::{is_ready, join_token};
 use kagero_resource::cache::pods::is_active;
-use kagero_resource::cache::storage::{SELECTED_NODE, annotation, claims_of, phase};
+use kagero_resource::cache::storage::{SELECTED_NODE, annotation, claims_of, folder_node, phase};
 use kagero_store::View;
 use serde_json::{Value, json};
 use tokio::task::consume_budget;
@@ -23,7 +24,7 @@ use super::restore::ordinal_in;
 use super::service::failed;
 use super::source::{Source, decide, volume_of};
 use super::{RestoreReport, WRITER};
-use crate::folders::state::{claim_key, key_of};
+use crate::folders::state::{claim_key, key_of, volume_key};
 use crate::moves::read_object;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,6 +34,8 @@ const FAILURE_TIME_MAX: Duration = Duration::from_secs(30);
 const PLACEMENT_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long nothing may happen at all. Pods may take minutes to stop.
 const STALL_TIME_MAX: Duration = Duration::from_secs(600);
+/// How long a node may take to begin to fill a folder ahead. Release c41cf81e never does.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 /// The reasons of the Events that say how far a claim is.
 const STEPS: [&str; 4] = [
     "VolumeRefilling",
@@ -118,6 +121,54 @@ impl Awaited {
 }
 
 impl Refill<'_> {
+    /// Lets the node of a living volume fill the next folder beside it. Returns false if that node does not know how.
+    pub(super) async fn fill_ahead(
+        &self,
+        volume: &PersistentVolume,
+        backup: &Backup,
+        generation: u64,
+    ) -> Result<bool, String> {
+        let write = async |phase: Phase| {
+            let request = phase.volume_entry(volume).forced_request(&WRITER);
+            let written = self.reporter.write(request).await;
+            written.map(drop).map_err(|status| status.message)
+        };
+        if matches!(Phase::of_volume(volume), Phase::Leaving(_)) {
+            return Err("it is moving to another node; repeat the restore after that".to_owned());
+        }
+        let (node, backup) = (folder_node(volume).unwrap_or_default(), backup.object());
+        self.progress
+            .tell(format!("node {node} fills a new folder from {backup}"));
+        let order = FillAhead { backup, generation };
+        write(Phase::FillingAhead(order.clone(), Progress::Ordered)).await?;
+        let key = volume_key(volume.metadata.name.as_deref().unwrap_or_default());
+        let start = Instant::now();
+        let result = loop {
+            sleep(POLL_INTERVAL).await;
+            let view = self.depot.view().await.map_err(|error| error.to_string())?;
+            let is_there = read_object::<Node>(&view, &format!("nodes//{node}"))
+                .is_some_and(|node| is_ready(&node));
+            let progress = match read_object(&view, &key).as_ref().map(Phase::of_volume) {
+                Some(Phase::FillingAhead(own, progress)) if own == order => progress,
+                _ => return Err("a move, a failover or another restore has come first".to_owned()),
+            };
+            match progress {
+                Progress::Filled => return Ok(true),
+                Progress::Failed(why) => break Err(format!("node {node}: {why}")),
+                _ if !is_there => break Err(format!("node {node} is not ready")),
+                Progress::Ordered if start.elapsed() > ANSWER_TIME_MAX => break Ok(false),
+                Progress::Ordered | Progress::Filling => {}
+            }
+        };
+        write(Phase::Settled).await?;
+        if result.is_ok() {
+            self.progress.tell(format!(
+                "node {node} may be of an earlier release, so the folder is filled after the pods have stopped"
+            ));
+        }
+        result
+    }
+
     /// Adds each of these claims to the report, when it has its data or cannot get it.
     pub(super) async fn await_data(
         &self,

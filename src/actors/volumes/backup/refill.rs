@@ -3,18 +3,19 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kagero_cluster::task_budget::spend;
-use kagero_control::volumes::found::{claim_generation, volume_generation};
-use kagero_control::volumes::refill::{backup_for, named_backup};
+use kagero_control::volumes::found::volume_generation;
+use kagero_control::volumes::refill::{backup_for, named_backup, refill_generation};
 use kagero_csi::attachment::Attachment;
 use kagero_records::claim_backups::{Backup, ClaimBackups, REFILL_FROM};
 use kagero_records::volume_leases::FAILOVER_AFTER;
+use kagero_resource::cache::claim_phase::{self, Phase};
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::storage::{
-    ATTACH, FORMER_NODE, NODE_LOST_POLICY, RECREATE_EMPTY, RECREATED_AT, RESTORE, RESTORE_FROM,
-    SELECTED_NODE, START_EMPTY, USE_FOLDER, annotation, folder_node, phase,
+    NODE_LOST_POLICY, RECREATE_EMPTY, RECREATED_AT, RESTORE_FROM, SELECTED_NODE, START_EMPTY,
+    USE_FOLDER, annotation, folder_node, parse_move_id, phase,
 };
 use kagero_resource::{ObjectKey, Status};
 use kagero_store::View;
@@ -190,6 +191,8 @@ impl Refill<'_> {
         if matches!(source, Source::Silent(_)) {
             return Err(refuse(&source.explain().unwrap_or_default()));
         }
+        let ahead = record.ahead_of_folder.clone();
+        let backup = backup.or(ahead.filter(|it| !record.damaged.contains_key(it)));
         let backup = backup.or_else(|| backup_for(&claim.metadata, volume.as_ref(), &record));
         let backup = backup.or_else(|| record.offered().cloned());
         let backup = backup.ok_or_else(|| {
@@ -200,9 +203,28 @@ impl Refill<'_> {
                 "it can only be filled from a backup of its own namespace",
             ));
         }
+        let living = volume.filter(|volume| {
+            source == Source::Volume
+                && folder_node(volume).is_some()
+                && can_get_folder(&view, &claim)
+                && !self.request.dry_run
+        });
         // Before any pod stops.
-        self.read_back(&backup).await.map_err(|why| refuse(&why))?;
-        self.order(&view, &claim, Some(&backup)).await?;
+        let is_filled = match &living {
+            Some(volume) => {
+                self.grant(&view, &backup).await?;
+                let now = self.reporter.clock.wall_time();
+                let generation =
+                    refill_generation((&claim, Some(volume)), &record, Some(&backup), now);
+                let filled = Box::pin(self.fill_ahead(volume, &backup, generation)).await;
+                filled.map_err(|why| refuse(&why))?
+            }
+            None => false,
+        };
+        if !is_filled {
+            self.read_back(&backup).await.map_err(|why| refuse(&why))?;
+        }
+        Box::pin(self.order(&view, &claim, Some(&backup))).await?;
         drop(view);
         let mut report = RestoreReport::default();
         self.await_data(vec![Awaited::new(&claim, backup)], &mut report)
@@ -253,35 +275,15 @@ impl Refill<'_> {
         if let Some(backup) = backup {
             self.grant(view, backup).await?;
         }
-        let (meta, name) = (
-            &claim.metadata,
-            backup.map_or_else(|| START_EMPTY.to_owned(), Backup::object),
-        );
         let Some(volume) = volume_of(view, claim) else {
-            // Release 617c2f7c knows only the second, and must not start the claim empty.
-            let mut annotations = json!({REFILL_FROM: name, RESTORE_FROM: name});
-            let is_arriving = [ATTACH, RESTORE]
-                .iter()
-                .any(|name| annotation(meta, name).is_some());
-            if is_arriving || named_backup(claim).is_some_and(|other| other != name) {
-                // The folder that was on its way must not pass for this backup.
-                let now = self.reporter.clock.wall_time().as_second() as u64;
-                annotations[RECREATED_AT] = now
-                    .max(claim_generation(claim, None).saturating_add(1))
-                    .to_string()
-                    .into();
-                for name in [ATTACH, RESTORE, FORMER_NODE, SELECTED_NODE] {
-                    annotations[name] = json!(null);
-                }
-            }
-            let patch = json!({"metadata": {"uid": meta.uid, "annotations": annotations}});
-            let patch = WRITER.patch::<PersistentVolumeClaim>(&key_of(meta), patch);
-            return self.reporter.write(patch).await.map(drop);
+            let entry = self.without_volume(view, claim, backup).entry(claim, None);
+            let written = self.reporter.write(entry.forced_request(&WRITER)).await;
+            return written.map(drop);
         };
-        let patch =
-            json!({"metadata": {"uid": volume.metadata.uid, "annotations": {REFILL_FROM: name}}});
-        let patch = WRITER.patch::<PersistentVolume>(&key_of(&volume.metadata), patch);
-        self.reporter.write(patch).await?;
+        let given_up = Phase::GivenUp(backup.map(Backup::object)).volume_entry(&volume);
+        self.reporter
+            .write(given_up.forced_request(&WRITER))
+            .await?;
         // Only the deletion of its Node ends a pod that is tied to it.
         let name = folder_node(&volume).unwrap_or_default();
         if let Some(node) = read_object::<Node>(view, &format!("nodes//{name}"))
@@ -301,6 +303,35 @@ impl Refill<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The phase in which a claim without a volume gets this backup.
+    fn without_volume(
+        &self,
+        view: &View,
+        claim: &PersistentVolumeClaim,
+        backup: Option<&Backup>,
+    ) -> Phase {
+        let meta = &claim.metadata;
+        let mut refill = claim_phase::Refill {
+            backup: backup.map(Backup::object),
+            generation: parse_move_id(meta, RECREATED_AT).unwrap_or_default(),
+            node: annotation(meta, SELECTED_NODE).map(str::to_owned),
+        };
+        if matches!(
+            Phase::of(claim, None),
+            Phase::Attaching(..) | Phase::Arriving(_)
+        ) || named_backup(claim).is_some_and(|other| Some(other) != refill.backup.as_deref())
+        {
+            // The folder that was on its way must not pass for this backup.
+            let (record, now) = (
+                ClaimBackups::of(view, &key_of(meta)),
+                self.reporter.clock.wall_time(),
+            );
+            refill.generation = refill_generation((claim, None), &record, backup, now);
+            refill.node = None;
+        }
+        Phase::Refilling(refill)
     }
 
     /// The machine may run on, so the deletion of its Node must not free the disks of storage drivers.
@@ -357,11 +388,16 @@ pub(super) async fn discard(
                 }
                 _ => false,
             };
-            if !waits {
+            if !waits && (only.is_none() || record.ahead_of_folder.is_none()) {
                 continue;
             }
         }
-        let give_up = |record: &mut ClaimBackups| record.discard(newest);
+        let give_up = |record: &mut ClaimBackups| {
+            record.discard(newest);
+            if let Some(ahead) = record.ahead_of_folder.take() {
+                record.discard(&ahead);
+            }
+        };
         depot.update(&key, &give_up).await.map_err(failed)?;
         if let Some(claim) = claim.filter(|claim| phase(claim) != "Bound") {
             let annotations =

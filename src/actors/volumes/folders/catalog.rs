@@ -40,6 +40,8 @@ pub(crate) enum Standing {
     Arrived { copy: u64 },
     /// It was uploaded in a move, and has not changed since. Another node may have newer data.
     HandedOver { move_id: u64 },
+    /// It is filled from a backup, and the claim has yet to give up its present folder.
+    Prepared,
     /// The claim has got a newer folder.
     Replaced,
     /// Its volume was deleted, and the folder was kept. A new claim with the same name does not care about it.
@@ -96,7 +98,7 @@ impl FolderRecord {
             Standing::Arrived { .. } | Standing::HandedOver { .. } | Standing::Unknown => {
                 claim_uid != Some(&self.claim_uid)
             }
-            Standing::Replaced | Standing::Released => false,
+            Standing::Prepared | Standing::Replaced | Standing::Released => false,
         }
     }
 
@@ -119,6 +121,7 @@ impl FolderRecord {
             Standing::HandedOver { .. } => {
                 "was handed over to another node, which may have newer data"
             }
+            Standing::Prepared => "was filled for a restore that has not switched to it",
             Standing::Replaced => "is an older copy: the claim had a newer folder after it",
             Standing::Unknown => "has a damaged record, so it may be an older copy",
         };
@@ -175,6 +178,16 @@ impl Catalog {
         }
         *is_loaded = true;
         Ok(())
+    }
+
+    /// Takes in an existing folder that has appeared since [`Self::load`], as `kagero remove` brings one.
+    pub(crate) fn take_in(&self, folder: &str) {
+        if self.get(folder).is_none()
+            && let Some(record) = FolderRecord::from_name(folder)
+        {
+            self.unrecorded.borrow_mut().insert(folder.to_owned());
+            self.records.borrow_mut().insert(folder.to_owned(), record);
+        }
     }
 
     /// The names of all folders with a record. A record may outlive its folder.
@@ -278,6 +291,19 @@ impl Catalog {
         })
         .await
     }
+}
+
+/// Fails, with the reason, if the record of this folder says that it may be an older copy.
+pub async fn ensure_current_on(disk: &dyn FolderDisk, folder: &str) -> Result<(), String> {
+    let records = disk.records().await;
+    let records =
+        records.map_err(|error| format!("cannot read the records of the folders: {error}"))?;
+    let record = match records.get(folder) {
+        Some(stored) => FolderRecord::decode(folder, stored),
+        None => FolderRecord::from_name(folder),
+    };
+    let objection = record.and_then(|record| record.objection(folder));
+    objection.map_or(Ok(()), Err)
 }
 
 /// Fails if a pod with these volumes would start on a folder that may not have its claim's newest data. This reads the

@@ -190,7 +190,7 @@ impl NodeVolumes {
         Ok(())
     }
 
-    async fn report_progress(
+    pub(super) async fn report_progress(
         &self,
         claim: &ObjectMeta,
         done: &Cell<u64>,

@@ -4,16 +4,13 @@
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_control::volumes::found::{
-    Attachment, claim_generation, is_first_folder, parse_folder_name,
-};
+use kagero_control::volumes::found::{claim_generation, is_first_folder, parse_folder_name};
 use kagero_control::volumes::local_path::{self, should_provision};
 use kagero_control::volumes::refill::named_backup;
 use kagero_env::repositories::Content;
 use kagero_records::claim_backups::interval_of;
-use kagero_resource::cache::storage::{
-    GENERATION, RESTORE, START_EMPTY, USE_FOLDER, annotation, parse_move_id,
-};
+use kagero_resource::cache::claim_phase::{Attachment, Phase};
+use kagero_resource::cache::storage::{GENERATION, START_EMPTY, USE_FOLDER, annotation};
 
 use super::super::volume_support::NodeVolumes;
 use super::catalog::{FolderRecord, Standing};
@@ -54,16 +51,29 @@ impl NodeVolumes {
             return Ok(());
         }
         self.catalog.load().await?;
-        if let Some(Attachment { folder, generation }) = Attachment::of(meta) {
-            return self.attach(state, claim, &folder, generation).await;
-        }
-        if let Some(move_id) = parse_move_id(meta, RESTORE) {
-            self.start_download(&key_of(meta), move_id);
-            return Ok(());
+        match Phase::of(claim, None) {
+            Phase::Attaching(Attachment { folder, generation }, _) => {
+                return self.attach(state, claim, &folder, generation).await;
+            }
+            Phase::Arriving(move_id) => {
+                self.start_download(&key_of(meta), move_id);
+                return Ok(());
+            }
+            _ => {}
         }
         let folder = next_folder(meta);
         if self.is_running(&fill::task_name(&folder)) {
             return Ok(());
+        }
+        let switch = |record: &mut FolderRecord| record.standing = Standing::Current;
+        if self
+            .catalog
+            .get(&folder)
+            .is_some_and(|record| record.standing == Standing::Prepared)
+        {
+            self.catalog
+                .update(&folder, Standing::Prepared, switch)
+                .await?;
         }
         let standing = self.catalog.get(&folder).map(|record| record.standing);
         let exists = self.deps.runtime.has_folder(&folder);
@@ -163,18 +173,23 @@ impl NodeVolumes {
             new_record(claim, Standing::Current),
             self.deps.node.as_str(),
         );
+        let exists = self.deps.runtime.has_folder(folder);
+        if exists {
+            self.catalog.take_in(folder);
+        }
         // Users can write any annotation, so the record decides whose folder this is.
         let is_found = |record: &FolderRecord| {
             let is_chosen_anew = is_given_up(record, claim) && generation > record.generation;
             record.claim == attached.claim
                 && (record.may_be_newest(Some(&attached.claim_uid)) || is_chosen_anew)
-                && self.deps.runtime.has_folder(folder)
+                && exists
                 && !state.named_folders(node).contains(folder)
         };
         let Some(found) = self.catalog.get(folder).filter(is_found) else {
             return Err(format!(
-                "this node has no current folder {folder} of this claim. A node with a newer copy attaches it when it \
-                 joins. To start empty instead, annotate the claim with {USE_FOLDER}={START_EMPTY}"
+                "waits for folder {folder}; if `kagero remove` was interrupted, repeat it. This node has no current \
+                 folder of that name for this claim. A node with a newer copy attaches it when it joins. To start empty \
+                 instead, annotate the claim with {USE_FOLDER}={START_EMPTY}"
             ));
         };
         let class = state.class_of(claim).await?;

@@ -2,12 +2,12 @@
 //! have a claim's newest data is announced (`control/volumes/found.rs`), and is never removed unasked.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kagero_control::volumes::found::{Attachment, FoundFolder, claim_generation};
+use kagero_control::volumes::found::{FoundFolder, claim_generation};
 use kagero_control::volumes::local_path::{self, should_provision};
 use kagero_control::volumes::refill::origin;
+use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::storage::{
-    ATTACH, FORMER_NODE, RECREATED_AT, RESTORE, SELECTED_NODE, USE_FOLDER, annotation,
-    parse_move_id, phase,
+    FORMER_NODE, RECREATED_AT, RESTORE, USE_FOLDER, annotation, parse_move_id, phase,
 };
 
 use super::super::volume_support::NodeVolumes;
@@ -27,6 +27,9 @@ impl NodeVolumes {
         let Some(record) = self.catalog.get(folder) else {
             return Ok(());
         };
+        if record.standing == Standing::Prepared {
+            return self.check_prepared(state, folder, &record).await;
+        }
         let namesake = state.claim(&record.claim).await;
         let namesake = namesake.as_deref();
         if namesake.is_some_and(|claim| self.is_meant_for(claim, folder)) {
@@ -58,11 +61,9 @@ impl NodeVolumes {
     /// Whether the claim's volume is about to be created with this folder.
     fn is_meant_for(&self, claim: &PersistentVolumeClaim, folder: &str) -> bool {
         let (meta, node) = (&claim.metadata, self.deps.node.as_str());
-        match Attachment::of(meta) {
-            Some(attachment) => {
-                attachment.folder == folder && annotation(meta, SELECTED_NODE) == Some(node)
-            }
-            None => {
+        match Phase::of(claim, None) {
+            Phase::Attaching(attachment, chosen) => attachment.folder == folder && chosen == node,
+            _ => {
                 should_provision(claim, node)
                     && folder.split('~').next()
                         == Some(&*local_path::folder_name(
@@ -112,9 +113,10 @@ impl NodeVolumes {
         }
         // The claim is bound only when a snapshot has its new volume. Until then, every copy stays.
         let is_settled = phase(claim) == "Bound"
-            && [RESTORE, ATTACH]
-                .iter()
-                .all(|name| annotation(meta, name).is_none());
+            && !matches!(
+                Phase::of(claim, None),
+                Phase::Arriving(_) | Phase::Attaching(..)
+            );
         let Some(volume) = volume.filter(|_| is_settled) else {
             return Ok(());
         };

@@ -1,10 +1,10 @@
 //! How long the leader must wait for a volume, and when it must not give the volume up at all.
 
-use kagero_records::claim_backups::{ClaimBackups, ENTRY};
+use kagero_records::claim_backups::{ClaimBackups, ENTRY, REFILL_FROM};
 use kagero_records::volume_leases::{ANSWER_CONDITION, FENCED, NOT_FENCED};
 use kagero_resource::cache::nodes::INCARNATION;
 use kagero_resource::cache::pods::is_tied;
-use kagero_resource::cache::storage::{GENERATION, SELECTED_NODE};
+use kagero_resource::cache::storage::{GENERATION, LEAVING, SAVED, SELECTED_NODE};
 use serde_json::{Value, json};
 
 use super::*;
