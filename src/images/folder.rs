@@ -1,9 +1,12 @@
 //! Packs a folder into one compressed archive and unpacks it again. This is used to move and to back up volumes.
 //!
 //! The archive is a zstd-compressed tar stream. It keeps owners, modes, times, extended attributes, hard and symbolic
-//! links, and the holes of sparse files. Sockets and devices are left out: they hold no data, and programs recreate them.
+//! links, devices, and the holes of sparse files. Sockets are left out: programs recreate them.
 //!
 //! Packing and unpacking block, so run them on a separate thread.
+
+mod metadata;
+mod unpack;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -14,18 +17,19 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags, lgetxattr, llistxattr, open, openat};
-use rustix::io::Errno;
+pub use metadata::{metadata_records, read_xattrs};
+use rustix::fs::{Mode, OFlags, major, minor, open, openat};
 use tar::{Builder, EntryType, Header};
+pub use unpack::check_packed_entry;
 
-use crate::layer::{FreeSpace, unpack_uncompressed};
+use crate::layer::FreeSpace;
 
 /// How deep the directories of a folder may be nested, so that it can be unpacked.
-pub const FOLDER_DEPTH_MAX: usize = crate::layer::DEPTH_MAX;
+pub const FOLDER_DEPTH_MAX: usize = 256;
 /// zstd's fastest regular level, because the archive must be sent to the other machine within seconds.
 const COMPRESSION_LEVEL: i32 = 1;
-/// Linux's limit for the list of extended attribute names, and for one value.
-const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
+/// Linux's limit for the name of a file or an attribute.
+const NAME_BYTES_MAX: usize = 255;
 
 /// Writes an archive of everything in a folder. If the folder changes meanwhile, the archive is inconsistent, but it
 /// never holds a file from outside the folder.
@@ -54,16 +58,13 @@ pub fn unpack_folder(
     destination: &Path,
     may_fill_disk: bool,
 ) -> io::Result<()> {
-    let to_io_error = |error: crate::layer::LayerError| io::Error::other(error.to_string());
     let mut decoder = zstd::Decoder::with_buffer(reader)?;
     let space = if may_fill_disk {
         FreeSpace::unlimited()
     } else {
-        FreeSpace::of(destination).map_err(to_io_error)?
+        FreeSpace::of(destination).map_err(io::Error::other)?
     };
-    // Whiteouts (`.wh.*` entries that delete files) exist only in image layers. In a volume, they are ordinary files.
-    let has_whiteouts = false;
-    unpack_uncompressed(&mut decoder, destination, space, has_whiteouts).map_err(to_io_error)?;
+    unpack::unpack(&mut decoder, destination, space)?;
     // Read the stream to its end, to detect truncation.
     io::copy(&mut decoder, &mut io::sink())?;
     rustix::fs::syncfs(File::open(destination)?)?;
@@ -82,19 +83,24 @@ impl<W: Write> Packer<'_, W> {
     fn add(&mut self, path: &Path) -> io::Result<Vec<PathBuf>> {
         // A container may replace any directory with a link at any time. So the parent is opened without following
         // links, and no call below follows the last name.
-        let parent = self.open_dir(path.parent().unwrap_or(path))?;
+        let parent = open_below(self.folder, path.parent().unwrap_or(path))?;
         let full_path = path_of(&parent).join(path.file_name().unwrap_or(OsStr::new(".")));
         let metadata = fs::symlink_metadata(&full_path)?;
         let kind = metadata.file_type();
         if kind.is_dir() {
+            if path.iter().skip(1).count() > FOLDER_DEPTH_MAX {
+                return Err(io::Error::other(
+                    "it is nested too deeply to be restored: move or remove it",
+                ));
+            }
             self.append_pax_header(&full_path, &metadata, None)?;
             self.add_entry_without_content(path, &metadata, EntryType::Directory)?;
-            let entries = fs::read_dir(path_of(&self.open_dir(path)?))?;
+            let entries = fs::read_dir(path_of(&open_below(self.folder, path)?))?;
             return entries
                 .map(|entry| Ok(path.join(entry?.file_name())))
                 .collect();
         }
-        if kind.is_socket() || kind.is_block_device() || kind.is_char_device() {
+        if kind.is_socket() {
             return Ok(Vec::new());
         }
         if metadata.nlink() > 1 {
@@ -110,9 +116,14 @@ impl<W: Write> Packer<'_, W> {
             let target = fs::read_link(&full_path)?;
             self.append_pax_header(&full_path, &metadata, Some(target.as_os_str()))?;
             self.add_entry_without_content(path, &metadata, EntryType::Symlink)?;
-        } else if kind.is_fifo() {
+        } else if !kind.is_file() {
+            let kind = match kind {
+                kind if kind.is_char_device() => EntryType::Char,
+                kind if kind.is_block_device() => EntryType::Block,
+                _ => EntryType::Fifo,
+            };
             self.append_pax_header(&full_path, &metadata, None)?;
-            self.add_entry_without_content(path, &metadata, EntryType::Fifo)?;
+            self.add_entry_without_content(path, &metadata, kind)?;
         } else {
             let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
             let mut file = File::from(open(&full_path, flags, Mode::empty())?);
@@ -125,16 +136,6 @@ impl<W: Write> Packer<'_, W> {
         Ok(Vec::new())
     }
 
-    /// Opens a directory of the folder, and fails if any part of `path` is a symbolic link.
-    fn open_dir(&self, path: &Path) -> io::Result<OwnedFd> {
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let mut dir = open(self.folder, flags, Mode::empty())?;
-        for name in path {
-            dir = openat(&dir, name, flags | OFlags::NOFOLLOW, Mode::empty())?;
-        }
-        Ok(dir)
-    }
-
     fn add_entry_without_content(
         &mut self,
         path: &Path,
@@ -145,6 +146,8 @@ impl<W: Write> Packer<'_, W> {
         header.set_metadata(metadata);
         header.set_entry_type(kind);
         header.set_size(0);
+        header.set_device_major(major(metadata.rdev()))?;
+        header.set_device_minor(minor(metadata.rdev()))?;
         self.archive.append_data(&mut header, path, io::empty())
     }
 
@@ -155,18 +158,13 @@ impl<W: Write> Packer<'_, W> {
         metadata: &Metadata,
         target: Option<&OsStr>,
     ) -> io::Result<()> {
-        let mut records = Vec::new();
+        let mtime =
+            i128::from(metadata.mtime()) * 1_000_000_000 + i128::from(metadata.mtime_nsec());
+        let attributes = read_xattrs(full_path)?;
+        let attributes = attributes.iter().map(|(name, value)| (&**name, &**value));
+        let mut records = metadata_records(mtime, attributes);
         if let Some(target) = target {
             records.push(("linkpath".to_owned(), target.as_bytes().to_vec()));
-        }
-        if metadata.mtime() >= 0 && metadata.mtime_nsec() != 0 {
-            let time = format!("{}.{:09}", metadata.mtime(), metadata.mtime_nsec());
-            records.push(("mtime".to_owned(), time.into_bytes()));
-        }
-        if !metadata.is_symlink() {
-            for (name, value) in read_xattrs(full_path)? {
-                records.push((format!("SCHILY.xattr.{name}"), value));
-            }
         }
         let records = records.iter().map(|(key, value)| (&**key, &**value));
         self.archive.append_pax_extensions(records)
@@ -178,36 +176,25 @@ pub fn path_of(dir: &impl AsRawFd) -> PathBuf {
     format!("/proc/self/fd/{}", dir.as_raw_fd()).into()
 }
 
-/// Reads all extended attributes of a file. Machine-specific attributes, such as SELinux labels, are dropped later,
-/// during unpacking.
-pub fn read_xattrs(full_path: &Path) -> io::Result<Vec<(String, Vec<u8>)>> {
-    // Most files have none, and need no large buffer.
-    if let Ok(0) | Err(Errno::NOTSUP) = llistxattr(full_path, &mut [0_u8; 1][..]) {
-        return Ok(Vec::new());
+/// Opens a directory of the folder, and fails if any part of `path` is a symbolic link.
+fn open_below(folder: &Path, path: &Path) -> io::Result<OwnedFd> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let mut dir = open(folder, flags, Mode::empty())?;
+    for name in path {
+        dir = openat(&dir, name, flags | OFlags::NOFOLLOW, Mode::empty())?;
     }
-    let mut names = vec![0; ATTRIBUTE_BYTES_MAX];
-    let length = llistxattr(full_path, &mut names[..])?;
-    names.truncate(length);
-    let names = names.split(|byte| *byte == 0);
-    let mut attributes = Vec::new();
-    for name in names.filter(|name| !name.is_empty()) {
-        let mut value = vec![0; ATTRIBUTE_BYTES_MAX];
-        let length = lgetxattr(full_path, name, &mut value[..])?;
-        let name = str::from_utf8(name).map_err(|_| {
-            let name = OsStr::from_bytes(name).display();
-            let message = format!("the name of its attribute {name} is not UTF-8");
-            io::Error::new(io::ErrorKind::InvalidData, message)
-        })?;
-        attributes.push((name.to_owned(), value[..length].to_vec()));
-    }
-    Ok(attributes)
+    Ok(dir)
+}
+
+fn is_name(name: &[u8]) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(&0)
 }
 
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::{PermissionsExt, chown, symlink};
 
-    use rustix::fs::{CWD, FileType, XattrFlags, mknodat, setxattr};
+    use rustix::fs::{CWD, FileType, XattrFlags, lsetxattr, makedev, mknodat};
 
     use super::*;
 
@@ -247,13 +234,10 @@ mod tests {
                 }
                 kind if kind.is_symlink() => format!("{:?}", fs::read_link(&path).unwrap()),
                 kind if kind.is_file() => format!("{:?}", fs::read(&path).unwrap()),
-                kind => format!("{kind:?}"),
+                _ => metadata.rdev().to_string(),
             };
-            let attributes = if metadata.is_symlink() {
-                Vec::new()
-            } else {
-                read_xattrs(&path).unwrap()
-            };
+            let mut attributes = read_xattrs(&path).unwrap();
+            attributes.sort();
             let link_count = if metadata.is_dir() {
                 0
             } else {
@@ -297,7 +281,29 @@ mod tests {
         symlink("/".repeat(150), source.join("root")).unwrap();
         mknodat(CWD, source.join("pipe"), FileType::Fifo, Mode::RUSR, 0).unwrap();
         let value = b"binary\n\0value";
-        setxattr(source.join("table"), "user.a", value, XattrFlags::empty()).unwrap();
+        let set = |path: &Path, name: &str, value: &[u8]| {
+            lsetxattr(path, name, value, XattrFlags::empty()).unwrap();
+        };
+        for name in ["user.a", "user.a=b", "user.overlay.origin", "trusted.a"] {
+            set(&source.join("table"), name, value);
+        }
+        for (name, device) in [("whiteout", 0), ("device", makedev(4_000, 70_000))] {
+            let kind = FileType::CharacterDevice;
+            mknodat(CWD, source.join(name), kind, Mode::RUSR, device).unwrap();
+        }
+        for name in ["out", "pipe", "empty"] {
+            set(&source.join(name), "trusted.overlay.opaque", b"y");
+        }
+        // The owner, user 7, the group, the mask and others may all read. Files that exist already do not get it.
+        let rules = [1, 2, 4, 16, 32].map(|tag| [tag, 0, 4, 0, 7, 0, 0, 0]);
+        let acl = [&[2, 0, 0, 0], rules.as_flattened()].concat();
+        for directory in [dir.path(), &source.join("d".repeat(120))] {
+            set(directory, "system.posix_acl_default", &acl);
+        }
+        set(&source.join("a\nname"), "system.posix_acl_access", &acl);
+        let early = std::time::UNIX_EPOCH - std::time::Duration::from_millis(1_250);
+        let table = File::open(source.join("table")).unwrap();
+        table.set_modified(early).unwrap();
         fs::set_permissions(source.join("table"), fs::Permissions::from_mode(0o4640)).unwrap();
         chown(source.join("empty"), Some(999), Some(4_000_000_000)).unwrap();
         fs::set_permissions(&source, fs::Permissions::from_mode(0o1770)).unwrap();
@@ -321,6 +327,9 @@ mod tests {
         let content = fs::read(destination.join("sparse")).unwrap();
         assert!(content.ends_with(b"\0end"));
         assert!(!destination.join("socket").exists());
+        // Holes need no room.
+        sparse.set_len(8 << 40).unwrap();
+        pack_and_unpack(&source, &dir.path().join("large")).unwrap();
     }
 
     #[test]
@@ -337,6 +346,26 @@ mod tests {
             let result = unpack_folder(&packed[..length], &destination, may_fill_disk);
             assert!(result.is_err(), "{length} of {} bytes", packed.len());
         }
+    }
+
+    #[test]
+    fn an_entry_that_no_disk_can_take_fails_the_check() {
+        let check = |key: &str, value: &[u8]| {
+            let mut archive = Builder::new(Vec::new());
+            let records = [("path", &b"./file"[..]), (key, value)];
+            archive.append_pax_extensions(records).unwrap();
+            let mut header = Header::new_gnu();
+            header.set_size(0);
+            header.set_cksum();
+            archive.append(&header, io::empty()).unwrap();
+            check_packed_entry(archive.get_ref())
+        };
+        check("SCHILY.xattr.user.a", &vec![1; 64 << 10]).unwrap();
+        check("SCHILY.xattr.user.a", &vec![1; 65 << 10]).unwrap_err();
+        check("comment", &vec![1; 1 << 20]).unwrap_err();
+        check("path", &[b'a'; 256]).unwrap_err();
+        check("path", b"a/../b").unwrap_err();
+        check("uid", b"4294967295").unwrap_err();
     }
 
     #[test]

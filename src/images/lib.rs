@@ -53,7 +53,7 @@ mod testing;
 pub use blobs::{Blobs, referenced_digests};
 pub use credentials::{Credentials, CredentialsError};
 #[doc(hidden)] // shared with the backups in `restic`
-pub use folder::{FOLDER_DEPTH_MAX, path_of, read_xattrs};
+pub use folder::{FOLDER_DEPTH_MAX, check_packed_entry, metadata_records, path_of, read_xattrs};
 pub use folder::{pack_folder, unpack_folder};
 pub use garbage::{CollectionReport, Limits, RemoveError};
 #[doc(hidden)]

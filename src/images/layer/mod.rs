@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 pub(crate) use free_space::FreeSpace;
 use kagero_image_format::digest::{Digest, Hasher};
 pub(crate) use kagero_image_format::layer::{Archive, decode};
-pub(crate) use unpack::{DEPTH_MAX, LayerSummary, OPAQUE_ATTRIBUTE, unpack as unpack_uncompressed};
+pub(crate) use unpack::{DEPTH_MAX, LayerSummary, OPAQUE_ATTRIBUTE};
 
 use crate::ImageError;
 
@@ -82,9 +82,7 @@ pub(crate) fn unpack(
             compressed_bytes: &compressed_bytes,
             ratio_exempt_bytes: RATIO_EXEMPT_BYTES,
         };
-        // Whiteouts are entries that delete files of lower layers.
-        let has_whiteouts = true;
-        let summary = unpack::unpack(&mut decompressed, to, space, has_whiteouts)?;
+        let summary = unpack::unpack(&mut decompressed, to, space)?;
         // The archive may be followed by padding, which is part of the hash.
         io::copy(&mut decompressed, &mut io::sink())
             .map_err(|error| LayerError::from_read_error(&error))?;

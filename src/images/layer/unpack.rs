@@ -64,8 +64,6 @@ struct LayerWriter {
     /// Caches the previous entry's directory, by its path in the archive. The next entry is usually in the same one.
     last_directory: Option<(PathBuf, Rc<Directory>)>,
     space: FreeSpace,
-    /// Whether names like `.wh.a` are whiteouts, which delete files of lower layers. False when unpacking a volume.
-    has_whiteouts: bool,
     buffer: Vec<u8>,
     /// The modification times of directories. They are set last, because adding a file would change them.
     directory_times: Vec<(PathBuf, (i64, u32))>,
@@ -75,13 +73,11 @@ struct LayerWriter {
     summary: LayerSummary,
 }
 
-/// Writes every entry of an archive into an empty directory that no other process uses yet. Set `has_whiteouts` only for
-/// image layers.
+/// Writes every entry of an archive into an empty directory that no other process uses yet.
 pub(crate) fn unpack(
     archive: impl Read,
     directory: &Path,
     space: FreeSpace,
-    has_whiteouts: bool,
 ) -> Result<LayerSummary, LayerError> {
     let root_fd = open(
         directory,
@@ -96,7 +92,6 @@ pub(crate) fn unpack(
         root_path,
         last_directory: None,
         space,
-        has_whiteouts,
         buffer: vec![0; BUFFER_BYTES],
         directory_times: Vec::new(),
         directory_times_bytes: 0,
@@ -131,9 +126,7 @@ impl LayerWriter {
             .ensure_directory(path.parent().unwrap_or(Path::new("")), 0)
             .map_err(to_error)?;
         let parent = &directory.fd;
-        if self.has_whiteouts
-            && let Some(deleted) = name.as_bytes().strip_prefix(WHITEOUT_PREFIX)
-        {
+        if let Some(deleted) = name.as_bytes().strip_prefix(WHITEOUT_PREFIX) {
             return create_whiteout(parent, name, OsStr::from_bytes(deleted)).map_err(to_error);
         }
         match &entry.kind {
