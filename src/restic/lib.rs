@@ -102,7 +102,7 @@ struct Saving {
     to: Repository,
     volumes: VolumeStore,
     folder: String,
-    /// It remembers the draft and what was set aside. A step that fails or is dropped takes it along.
+    /// It remembers what was uploaded and set aside. A step that fails or is dropped takes it along.
     child: Option<Child>,
     is_held: bool,
 }

@@ -3,11 +3,11 @@
 use std::cell::Cell;
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,7 +18,10 @@ use kagero_env::repositories::{Capture, Engine, Failure, Files, Repository, Vers
 use kagero_env::volumes::VolumeStore;
 use kagero_restic::Restic;
 
-const PASSWORD: &str = "8f1c0d6e5b4a39281706f5e4d3c2b1a08f1c0d6e5b4a39281706f5e4d3c2b1a0";
+use crate::upgrade::{DESCRIBE_VOLUME, RELEASES};
+
+/// That of the repository in the fixture of c41cf81e.
+const PASSWORD: &str = "a779a080668c313909f96e89f6504f5cc6a1c324accd42657c6319576b8b460e";
 
 fn shell(dir: impl AsRef<Path>, script: impl AsRef<OsStr>) -> String {
     let mut bash = Command::new("bash");
@@ -37,7 +40,8 @@ fn shell(dir: impl AsRef<Path>, script: impl AsRef<OsStr>) -> String {
 /// All that must come back.
 fn describe(folder: &Path) -> String {
     let script = r"find . -printf '%p %y %m %U:%G %T@ %n %l\n' | sort
-        find . -type f -exec md5sum {} + | sort; getfattr -RPhd . | sort";
+        find . -type f -exec md5sum {} + | sort; getfattr -RPhd -m '^user|^trusted' . | sort
+        find . -type c -exec stat -c '%n %t:%T' {} + | sort";
     shell(folder, script)
 }
 
@@ -50,6 +54,7 @@ struct Store {
     /// How many more changes succeed.
     changes_left: Cell<usize>,
     written_bytes: Cell<usize>,
+    reads: Cell<usize>,
 }
 
 impl Store {
@@ -82,6 +87,7 @@ impl Files for Store {
     }
 
     async fn read(&self, name: &str, part: Option<Range<u64>>) -> Result<Option<Bytes>, Failure> {
+        self.reads.update(|reads| reads + 1);
         let (part, file) = (
             part.unwrap(),
             fs::read(self.dir.join(name)).map(Bytes::from),
@@ -129,6 +135,7 @@ impl Rig {
             dir: dir.path().join("store"),
             changes_left: Cell::new(usize::MAX),
             written_bytes: Cell::new(0),
+            reads: Cell::new(0),
         });
         let program = Path::new(env!("CARGO_BIN_EXE_kagero")).into();
         Self {
@@ -173,6 +180,10 @@ impl Rig {
         Ok(unpacked.await.unwrap().into())
     }
 
+    async fn stamp(&self) -> u64 {
+        self.engine.stamp(&self.volumes, "v").await.unwrap()
+    }
+
     async fn verify(&self, version: &Version) -> Result<u64, Failure> {
         self.engine
             .verify(self.repository(), &version.id, u64::MAX)
@@ -198,17 +209,15 @@ async fn everything_in_a_folder_comes_back_and_is_uploaded_once() {
         head -c 700000 /dev/urandom >table; ln table a/same; setfattr -n user.a -v 0x0a00ff table
         touch $'a\n"\\\xff' .wh.table; ln -s /etc out; ln -s $'\xfe' odd; mkfifo pipe
         echo start >sparse; truncate -s 2M sparse; echo middle >>sparse; truncate -s 4M sparse
+        mknod whiteout c 0 0; mknod null c 1 3; setfattr -n trusted.overlay.opaque -v y a; setfattr -n user.a=b table
         chown 999:4000000000 . table; chmod 4640 table; chmod 3770 empty; chmod 700 ."#,
     )
     .await;
-    let stamp = rig.engine.stamp(&rig.volumes, "v").await.unwrap();
     rig.save().await.unwrap();
     rig.store.written_bytes.set(0);
     let version = rig.save().await.unwrap();
-    assert!(
-        rig.store.written_bytes.get() < 2000,
-        "more than two snapshots"
-    );
+    assert!(rig.store.written_bytes.get() < 1000, "more than a snapshot");
+    assert_eq!(rig.store.below(Path::new("snapshots")).len(), 2);
     rig.engine
         .prune(rig.repository(), std::slice::from_ref(&version.id))
         .await
@@ -217,9 +226,94 @@ async fn everything_in_a_folder_comes_back_and_is_uploaded_once() {
     let sparse = rig.folder.with_file_name("back").join("sparse");
     assert!(sparse.metadata().unwrap().blocks() * 512 < 1 << 20);
     assert!(rig.verify(&version).await.unwrap() > 700_000);
-    assert_eq!(rig.engine.stamp(&rig.volumes, "v").await, Ok(stamp));
-    shell(&rig.folder, "echo >>table");
-    assert_ne!(rig.engine.stamp(&rig.volumes, "v").await, Ok(stamp));
+}
+
+#[actix::test]
+async fn a_stamp_is_never_equal_across_a_change() {
+    const MAPPER: &str = "import mmap, os
+page = mmap.mmap(os.open('table', os.O_RDWR), 0)
+while os.read(0, 1):
+    page[0] += 1
+    os.write(1, b'.')";
+    const CHANGES: [&str; 5] = [
+        "",
+        "touch -r table ../time; echo ROWS >table; touch -r ../time table",
+        "setfattr -n user.a table",
+        "chmod 600 table",
+        "mv table other",
+    ];
+    let mut rigs = Vec::new();
+    for _ in CHANGES {
+        rigs.push(Rig::new("echo rows >table").await);
+    }
+    let mut mapper = Command::new("python3");
+    mapper.args(["-c", MAPPER]).current_dir(&rigs[0].folder);
+    mapper.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut mapper = mapper.spawn().unwrap();
+    let mut write_mapped = || {
+        mapper.stdin.as_mut().unwrap().write_all(b".").unwrap();
+        let output = mapper.stdout.as_mut().unwrap();
+        output.read_exact(&mut [0]).unwrap();
+    };
+    write_mapped();
+    assert_eq!(rigs[0].stamp().await, 0, "the next write may get this time");
+    let settle = || tokio::time::sleep(Duration::from_millis(3_100));
+    settle().await;
+    let mut stamps = Vec::new();
+    for (rig, change) in rigs.iter().zip(CHANGES) {
+        let stamp = rig.stamp().await;
+        assert_eq!(rig.stamp().await, stamp);
+        stamps.push(stamp);
+        shell(&rig.folder, change);
+    }
+    write_mapped();
+    settle().await;
+    for ((rig, change), before) in rigs.iter().zip(CHANGES).zip(stamps) {
+        let after = rig.stamp().await;
+        assert!(before != 0 && after != 0 && before != after, "{change:?}");
+    }
+    mapper.wait().unwrap();
+}
+
+#[actix::test]
+async fn a_changed_page_costs_a_small_piece_also_with_pruning() {
+    const PAGES: u64 = 1024;
+    const CHANGES: u64 = 40;
+    let rig = Rig::new("head -c 4M /dev/urandom >table").await;
+    let mut version = rig.save().await.unwrap();
+    let table = File::options().write(true).open(rig.folder.join("table"));
+    let table = table.unwrap();
+    rig.store.written_bytes.set(0);
+    let changes: Vec<u64> = (0..12 * CHANGES).collect();
+    for round in changes.chunks(CHANGES as usize) {
+        for change in round {
+            let page = (change * change * 7_919 + change * 389) % 1_000_003 % PAGES;
+            let row = change.to_le_bytes();
+            table.write_all_at(&row, page * 4096).unwrap();
+        }
+        version = rig.save().await.unwrap();
+        let kept = [version.id.clone()];
+        rig.engine.prune(rig.repository(), &kept).await.unwrap();
+    }
+    let per_change = rig.store.written_bytes.get() / changes.len();
+    assert!(per_change < 25_000, "{per_change}");
+    let stored = rig.store.below(Path::new("data"));
+    assert!(stored.iter().map(|file| file.1).sum::<u64>() < 9_000_000);
+    rig.store.reads.set(0);
+    rig.assert_restores(&version, &describe(&rig.folder)).await;
+    let reads = rig.store.reads.get();
+    assert!(reads < 40, "{reads} requests for 256 pieces");
+}
+
+#[actix::test]
+async fn an_insertion_costs_only_the_pieces_around_it() {
+    let rig = Rig::new("head -c 3000000 /dev/urandom >../rows; cp ../rows dump").await;
+    rig.save().await.unwrap();
+    shell(&rig.folder, "cat <(echo first) ../rows >dump");
+    rig.store.written_bytes.set(0);
+    let version = rig.save().await.unwrap();
+    assert!(rig.store.written_bytes.get() < 2_000_000);
+    rig.assert_restores(&version, &describe(&rig.folder)).await;
 }
 
 #[actix::test]
@@ -341,5 +435,35 @@ async fn a_missing_or_changed_file_is_named_and_not_built_on() {
         content[40] ^= 1;
         fs::write(&path, content).unwrap();
     }
+    rig.assert_restores(&version, &describe(&rig.folder)).await;
+}
+
+#[actix::test]
+async fn a_draft_of_c41cf81e_restores_whole_is_built_on_and_is_pruned() {
+    let rig = Rig::new("").await;
+    let fixture = fs::canonicalize(RELEASES).unwrap().join("c41cf81e");
+    let repositories = fixture.join("store/backups/repositories/shop/db");
+    shell(
+        &rig.dir,
+        format!("cp -r '{}'/* store", repositories.display()),
+    );
+    let draft = Version {
+        id: "378e3adb3369da85297c0f3ee7d2d0891b5ad98da5e441c6c8af442fb0cf8854".to_owned(),
+        bytes: 9_732_627,
+        ..Version::default()
+    };
+    rig.verify(&draft).await.unwrap();
+    let restored = rig.restore(&draft).await.unwrap();
+    assert_eq!(
+        shell(&restored, DESCRIBE_VOLUME.replace("$0", ".")),
+        fs::read_to_string(fixture.join("draft.txt")).unwrap()
+    );
+    shell(restored, "cp -a . ../v");
+    let version = rig.save().await.unwrap();
+    let written = rig.store.written_bytes.get();
+    assert!(written < 4_000, "the dump is cut elsewhere: {written}");
+    let kept = [version.id.clone()];
+    rig.engine.prune(rig.repository(), &kept).await.unwrap();
+    assert_eq!(rig.store.below(Path::new("snapshots")).len(), 1);
     rig.assert_restores(&version, &describe(&rig.folder)).await;
 }

@@ -15,9 +15,9 @@ use tempfile::TempDir;
 use crate::fixtures::dev::{FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, is_running, signal, until};
 use crate::fixtures::machines::Machines;
 
-const RELEASES: &str = "tests/cluster/fixtures/releases";
+pub const RELEASES: &str = "tests/cluster/fixtures/releases";
 /// Prints the types, modes, owners, links, sizes, times and hashes of all below the folder `$0`.
-const DESCRIBE_VOLUME: &str = r#"cd "$0" &&
+pub const DESCRIBE_VOLUME: &str = r#"cd "$0" &&
     find . -mindepth 1 -printf '%p %y %m %U:%G %l\n' -type f -printf '%p %n %s %Ts\n' -exec sha256sum {} + |
     sed 's/ $//' | LC_ALL=C sort"#;
 
@@ -30,7 +30,7 @@ struct RestoredNode {
 }
 
 impl RestoredNode {
-    /// `name` is the node that took the snapshot.
+    /// `name` is the node that took the snapshot, or one that replaces it.
     fn start(release: &str, name: &str, flags: &[&str]) -> Self {
         Self::start_from(&Path::new(RELEASES).join(release), name, "", flags)
     }
@@ -125,13 +125,20 @@ impl RestoredNode {
         let restore = ["backup", "restore", "--namespace=shop", "--timeout=2m"];
         self.run(KAGERO, &restore).unwrap();
         self.assert_has_all_objects();
+        self.assert_has_volume("volume.txt");
+    }
+
+    /// Asserts that the volume of the claim `shop/db` is as this file of the fixture describes it.
+    fn assert_has_volume(&self, description: &str) {
+        let volume = ["get", "-n=shop", "pvc/db", "-o=jsonpath={.spec.volumeName}"];
         let path = "-o=jsonpath={..local.path}{..hostPath.path}";
-        let folder = self.kubectl(&["get", "pv", path]).unwrap();
+        let volume = self.kubectl(&volume).unwrap();
+        let folder = self.kubectl(&["get", "pv", &volume, path]).unwrap();
         let sparse = fs::metadata(Path::new(&folder).join("sparse")).unwrap();
         assert!(sparse.blocks() * 512 < sparse.len() / 2, "{sparse:?}");
         assert_eq!(
             self.run("sh", &["-c", DESCRIBE_VOLUME, &folder]).unwrap(),
-            fs::read_to_string(self.fixture.join("volume.txt")).unwrap()
+            fs::read_to_string(self.fixture.join(description)).unwrap()
         );
     }
 
@@ -172,6 +179,19 @@ fn contains(value: &Value, part: &Value) -> bool {
         }),
         _ => value == part,
     }
+}
+
+#[test]
+fn a_half_finished_move_and_a_backup_of_c41cf81e_restore_whole() {
+    const BACKUP: &str =
+        "--backup=000001_20270105T082800Z_ac5cfc41-9444-42f7-80af-6df5dfb8cc80_0_a9ede875";
+    let node = RestoredNode::start("c41cf81e", "successor", &[]);
+    node.await_running_pods(1, &[]);
+    node.assert_has_volume("volume.txt");
+    let restore = ["backup", "restore", "-n=shop", "--claim=db", "--timeout=2m"];
+    node.run(KAGERO, &[&restore[..], &[BACKUP]].concat())
+        .unwrap();
+    node.assert_has_volume("backup.txt");
 }
 
 #[test]

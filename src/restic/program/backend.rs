@@ -1,15 +1,16 @@
-//! [`Backend`]: the repository's files, for rustic. rustic asks for one small piece after the other, so this reads ahead
-//! and keeps some in memory.
+//! The repository's files. Blobs are asked for one after the other, so this reads ahead and keeps some in memory.
+//! [`Backend`] serves `config` and the snapshots to rustic.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
+use rustic_core::repofile::BlobType;
 use rustic_core::{ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
 
-use crate::wire::{self, Message};
+use crate::wire::{self, Message, Trouble};
 
 /// No file but a pack is larger: a full index has 3 MB. With the next bound, it keeps a forged repository from filling the
 /// node's memory.
@@ -21,23 +22,23 @@ pub(crate) const TREE_PACK_BYTES: u64 = 512 << 10;
 /// How much of such packs stays in memory: enough for 200,000 files.
 const TREES_BYTES_MAX: usize = 12 << 20;
 /// Reading a gap of this size costs less than another request.
-const GAP_BYTES_MAX: u64 = 64 << 10;
+const GAP_BYTES_MAX: u64 = 256 << 10;
 
 /// The process works on one repository, whose files never change.
 static CACHE: Mutex<Cache> = Mutex::new(Cache {
     files: BTreeMap::new(),
     trees: VecDeque::new(),
     ahead: Vec::new(),
-    indexes: Vec::new(),
+    indexes: BTreeSet::new(),
 });
 
 struct Cache {
-    /// All but packs, by name. `None` is missing or damaged.
+    /// `config` and snapshots, by name. `None` is missing or damaged.
     files: BTreeMap<String, Option<Bytes>>,
     trees: VecDeque<Part>,
     ahead: Vec<Part>,
-    /// The result of the last [`list_indexes`].
-    indexes: Vec<Id>,
+    /// All that [`list_indexes`] has found.
+    indexes: BTreeSet<Id>,
 }
 
 struct Part {
@@ -82,7 +83,7 @@ pub(crate) fn hash(bytes: &[u8]) -> Id {
     )
 }
 
-pub(crate) fn name(kind: FileType, id: &Id) -> String {
+fn name(kind: FileType, id: &Id) -> String {
     let id = id.to_hex();
     match kind {
         FileType::Config => "config".to_owned(),
@@ -91,7 +92,11 @@ pub(crate) fn name(kind: FileType, id: &Id) -> String {
     }
 }
 
-pub(crate) fn damage(kind: FileType, id: &Id) -> String {
+pub(crate) fn damaged(kind: FileType, id: &Id) -> Trouble {
+    Trouble::Damaged(damage(kind, id))
+}
+
+fn damage(kind: FileType, id: &Id) -> String {
     format!("its file {} is missing or was changed", name(kind, id))
 }
 
@@ -107,25 +112,49 @@ pub(crate) fn list(kind: FileType) -> BTreeMap<Id, u32> {
 }
 
 /// Reads whole files, and checks that each has the hash that is its name.
+pub(crate) fn fetch_files(kind: FileType, ids: &[Id]) -> Vec<Option<Bytes>> {
+    let parts = ids.iter().map(|id| (name(kind, id), 0..FILE_BYTES_MAX));
+    let files = wire::read(parts.collect()).into_iter().zip(ids);
+    let checked = files.map(|(bytes, id)| {
+        let is_whole = !bytes.is_empty() && (kind == FileType::Config || hash(&bytes) == *id);
+        is_whole.then_some(bytes)
+    });
+    checked.collect()
+}
+
+/// Like [`fetch_files`], but fetches each only once.
 pub(crate) fn read_files(kind: FileType, ids: &[Id]) -> Vec<Option<Bytes>> {
     let files = &mut cache().files;
     let unknown = ids.iter().filter(|id| !files.contains_key(&name(kind, id)));
-    let unknown: Vec<_> = unknown.collect();
-    let parts = unknown.iter().map(|id| (name(kind, id), 0..FILE_BYTES_MAX));
-    for (bytes, id) in wire::read(parts.collect()).into_iter().zip(unknown) {
-        let is_whole = !bytes.is_empty() && (kind == FileType::Config || hash(&bytes) == *id);
-        files.insert(name(kind, id), is_whole.then_some(bytes));
+    let unknown: Vec<_> = unknown.copied().collect();
+    for (bytes, id) in fetch_files(kind, &unknown).into_iter().zip(unknown) {
+        files.insert(name(kind, &id), bytes);
     }
     ids.iter()
         .map(|id| files[&name(kind, id)].clone())
         .collect()
 }
 
-/// Lists the index files. rustic sees those of them that are whole, until the next call.
-pub(crate) fn list_indexes() -> Vec<Id> {
-    let ids: Vec<_> = list(FileType::Index).into_keys().collect();
-    cache().indexes.clone_from(&ids);
-    ids
+/// Stores a file under its hash, and returns that.
+pub(crate) fn write(kind: FileType, bytes: &[u8]) -> Id {
+    let id = hash(bytes);
+    let (name, removes) = (name(kind, &id), false);
+    wire::tell(&Message::Change { name, removes }, bytes);
+    id
+}
+
+pub(crate) fn remove<'a>(kind: FileType, ids: impl IntoIterator<Item = &'a Id>) {
+    for id in ids {
+        let (name, removes) = (name(kind, id), true);
+        wire::tell(&Message::Change { name, removes }, &[]);
+    }
+}
+
+/// Lists the index files, and remembers them for [`was_pruned`].
+pub(crate) fn list_indexes() -> BTreeMap<Id, u32> {
+    let files = list(FileType::Index);
+    cache().indexes.extend(files.keys());
+    files
 }
 
 /// Whether an index file has been removed since [`list_indexes`].
@@ -165,6 +194,24 @@ pub(crate) fn read_ahead(mut parts: Vec<(Id, Range<u64>)>) {
     cache().ahead = read_parts(parts);
 }
 
+/// A blob as it is stored; `None` if its pack is missing or too short.
+pub(crate) fn read_part(pack: &Id, range: Range<u64>, kind: BlobType) -> Option<Bytes> {
+    let mut cache = cache();
+    let mut parts = cache.ahead.iter().chain(&cache.trees);
+    parts.find_map(|part| part.get(pack, &range)).or_else(|| {
+        let wanted = match kind {
+            BlobType::Tree => 0..range.end + TREE_PACK_BYTES,
+            BlobType::Data => range.clone(),
+        };
+        let part = read_parts(vec![(*pack, wanted)]).pop()?;
+        let bytes = part.get(pack, &range);
+        if kind == BlobType::Tree {
+            cache.keep_trees(part);
+        }
+        bytes
+    })
+}
+
 pub(crate) struct Backend;
 
 impl ReadBackend for Backend {
@@ -174,10 +221,9 @@ impl ReadBackend for Backend {
 
     fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
         let ids = match kind {
-            FileType::Pack | FileType::Key => return Ok(list(kind).into_iter().collect()),
             FileType::Config => vec![Id::default()],
-            FileType::Index => cache().indexes.clone(),
             FileType::Snapshot => list(kind).into_keys().collect(),
+            _ => return Ok(list(kind).into_iter().collect()),
         };
         // A damaged file must not spoil the versions that do not need it.
         let files = read_files(kind, &ids).into_iter().zip(ids);
@@ -195,26 +241,12 @@ impl ReadBackend for Backend {
         &self,
         kind: FileType,
         id: &Id,
-        is_tree: bool,
+        _is_tree: bool,
         offset: u32,
         length: u32,
     ) -> RusticResult<Bytes> {
         let range = u64::from(offset)..u64::from(offset) + u64::from(length);
-        let mut cache = cache();
-        let mut parts = cache.ahead.iter().chain(&cache.trees);
-        let bytes = parts.find_map(|part| part.get(id, &range)).or_else(|| {
-            let wanted = if is_tree {
-                0..range.end + TREE_PACK_BYTES
-            } else {
-                range.clone()
-            };
-            let part = read_parts(vec![(*id, wanted)]).pop()?;
-            let bytes = part.get(id, &range);
-            if is_tree {
-                cache.keep_trees(part);
-            }
-            bytes
-        });
+        let bytes = read_part(id, range, BlobType::Data);
         bytes.ok_or_else(|| RusticError::new(ErrorKind::Backend, damage(kind, id)))
     }
 
@@ -232,8 +264,7 @@ impl WriteBackend for Backend {
     }
 
     fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
-        let (name, removes) = (name(kind, id), true);
-        wire::tell(&Message::Change { name, removes }, &[]);
+        remove(kind, [id]);
         Ok(())
     }
 }

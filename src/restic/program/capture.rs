@@ -1,22 +1,22 @@
-//! [`Capture`]: the steps of a backup.
+//! [`Capture`]: the steps of a backup. Only the last one writes a snapshot.
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
 
 use rustic_core::repofile::SnapshotFile;
+use rustic_core::{FileType, TreeId};
 
 use crate::directories::Directories;
 use crate::held::{Held, Spool};
-use crate::live::{Noted, Notes, Scan, identity, now};
-use crate::repository::Opened;
-use crate::source::{self, Content, Entries};
+use crate::live::{Noted, Scan, boot_id, identity, now};
+use crate::pieces::Grain;
+use crate::repository::{Opened, ROOT};
+use crate::setup;
 use crate::walk::{Entry, Handle, Walk, unreadable};
-use crate::wire::{Outcome, Result, Trouble};
-use crate::{backend, setup};
+use crate::wire::{Outcome, Result};
+use crate::writer::{Content, Writer};
 
-/// The folder's entries, with the content of those that may differ from the draft.
+/// The folder's entries, with the content of those that may differ from the last scan.
 #[derive(Default)]
 struct Listing {
     entries: Vec<(Entry, Option<Box<Held>>)>,
@@ -25,25 +25,28 @@ struct Listing {
 
 #[derive(Default)]
 pub(crate) struct Capture {
-    opened: Option<Arc<Opened>>,
-    draft: Option<SnapshotFile>,
-    notes: Notes,
+    opened: Option<Opened>,
+    /// What the last scan has stored. Its files are of different moments, so the repository gets no such snapshot.
+    scanned: Option<SnapshotFile>,
+    noted: Noted,
     held: Option<Listing>,
 }
 
 impl Capture {
-    pub(crate) fn upload_ahead(&mut self, password: &str, folder: &Path) -> Result<Outcome> {
+    pub(crate) fn upload_ahead(&mut self, password: &str, folder: &Path) -> Result<()> {
         self.held = None;
-        self.save(password, folder, "draft")
+        let mut opened = self.open(password)?;
+        let (scanned, _) = self.scan(&mut opened, folder)?;
+        (self.opened, self.scanned) = (Some(opened), Some(scanned));
+        Ok(())
     }
 
     pub(crate) fn hold(&mut self, folder: &Path) -> Result<()> {
         self.held = None;
-        let (noted, mut spool) = (self.notes.lock(), Spool::beside(folder));
-        let mut held = Listing::default();
+        let (mut held, mut spool) = (Listing::default(), Spool::beside(folder));
         for found in Walk::new(folder)? {
             let (mut entry, handle) = found?;
-            let content = hold_if_changed(&entry, &handle, &noted, &mut spool);
+            let content = hold_if_changed(&entry, &handle, &self.noted, &mut spool);
             let content = content.map_err(|error| unreadable(&entry.path, &error))?;
             if content.is_some() {
                 entry.ctime = now(); // it is changing: see `live.rs`
@@ -56,92 +59,102 @@ impl Capture {
     }
 
     pub(crate) fn finish(&mut self, password: &str, folder: &Path) -> Result<Outcome> {
-        self.save(password, folder, "complete")
+        let mut opened = self.open(password)?;
+        let (snapshot, bytes) = match self.held.take() {
+            Some(held) => self.store_held(&mut opened, folder, held)?,
+            None => self.scan(&mut opened, folder)?,
+        };
+        let id = opened.key.write_file(FileType::Snapshot, &snapshot)?;
+        let id = id.to_hex().to_string();
+        Ok(Outcome { id, bytes })
     }
 
-    fn save(&mut self, password: &str, folder: &Path, tag: &str) -> Result<Outcome> {
-        let walk = Walk::new(folder)?;
-        if self.draft.is_none() {
+    fn open(&mut self, password: &str) -> Result<Opened> {
+        let opened = if let Some(mut opened) = self.opened.take() {
+            if !opened.refresh() {
+                self.noted.directories = Directories::default();
+            }
+            opened
+        } else {
             setup::create(password)?;
-        }
-        let indexes = backend::list_indexes();
-        let opened = match self
-            .opened
-            .take()
-            .filter(|opened| opened.indexes == indexes)
-        {
-            Some(opened) => opened,
-            None => Arc::new(Opened::with(password, indexes)?),
+            Opened::new(password)?
         };
-        opened.check_whole()?;
-        let drafted = std::mem::take(&mut *self.notes.lock()).directories;
-        let (mut snapshot, draft) = (new_snapshot(folder, tag)?, self.draft.take());
-        if let Some(held) = self.held.take() {
-            if let Some(draft) = &draft {
-                // The time tells which files were settled. Yet this snapshot must be the newer one.
-                snapshot.time = &draft.time + Duration::from_nanos(1);
-                snapshot.parent = Some(draft.id);
-            }
-            let bytes = held.entries.iter().map(|(entry, _)| entry.size).sum();
-            let (checked, indexes) = (drafted.trees(), opened.indexes.clone());
-            let entries = held_entries(held, drafted, Arc::clone(&opened));
-            let id = source::save(&opened, snapshot, entries)?
-                .id
-                .to_hex()
-                .to_string();
-            drop(opened);
-            let mut opened = Opened::new(password)?;
-            opened.skip(checked, &indexes);
-            opened.visit(&id, &mut |_, _, _| Ok(()))?;
-            return Ok(Outcome { id, bytes });
-        }
-        let earlier = opened
-            .rustic
-            .get_matching_snapshots(|other| other.label == snapshot.label)?;
-        let parent = draft.or_else(|| {
-            earlier
-                .into_iter()
-                .max_by_key(|other| other.time.timestamp())
-        });
-        snapshot.parent = parent.as_ref().map(|parent| parent.id);
-        let scan = Scan {
-            opened: Arc::clone(&opened),
-            parent,
-            start: snapshot.time.timestamp().as_nanosecond(),
-            notes: self.notes.clone(),
-            doubtful: None,
-        };
-        snapshot = source::save(&opened, snapshot, scan.entries(folder, walk)?)?;
-        drop(opened);
+        opened.index.check_whole()?;
+        Ok(opened)
+    }
 
-        // rustic refers to a directory of the parent even if it cannot read it. So success needs a look at the result.
-        let (opened, id, mut bytes) = (Opened::new(password)?, snapshot.id.to_hex().to_string(), 0);
-        opened.visit(&id, &mut |path, node, chunks| {
+    /// The last scan, or else the newest snapshot. One of this folder and boot comes first.
+    fn parent(&mut self, opened: &Opened, label: &str) -> Result<Option<SnapshotFile>> {
+        if let Some(scanned) = self.scanned.take() {
+            return Ok(Some(scanned));
+        }
+        let all = opened.rustic.get_all_snapshots()?.into_iter();
+        Ok(all.max_by_key(|other| (other.label == label, other.time.timestamp())))
+    }
+
+    /// Stores the folder as it is read. Returns that, and the size of its files.
+    fn scan(&mut self, opened: &mut Opened, folder: &Path) -> Result<(SnapshotFile, u64)> {
+        let mut snapshot = new_snapshot(folder)?;
+        let parent = self.parent(opened, &snapshot.label)?;
+        self.noted = Noted::default();
+        let mut writer = Writer::new(opened, parent.as_ref().map(|parent| parent.tree))?;
+        let trusted = parent.filter(|parent| parent.label == snapshot.label);
+        let mut scan = Scan::new(folder, &snapshot, trusted.as_ref(), &mut self.noted)?;
+        for found in Walk::new(folder)? {
+            let (entry, handle) = found?;
+            scan.add(entry, &handle, &mut writer)?;
+        }
+        snapshot.tree = writer.finish();
+
+        // Success needs a look at what the store has.
+        opened.refresh();
+        let mut bytes = 0;
+        opened.visit(snapshot.tree, &mut |path, node, pieces| {
             bytes += node.meta.size;
-            let mut noted = self.notes.lock();
             if let Some(tree) = node.subtree {
-                noted.directories.set_tree(path, tree);
-            } else if let Some(uploaded) = noted.uploaded.get_mut(path) {
-                uploaded.set_chunks(&chunks);
+                self.noted.directories.set_tree(path, tree);
+            } else if let Some(uploaded) = self.noted.uploaded.get_mut(path) {
+                uploaded.set_chunks(&pieces);
             }
-            Ok(())
+            Ok(true)
         })?;
-        (self.opened, self.draft) = (Some(Arc::new(opened)), Some(snapshot));
-        Ok(Outcome { id, bytes })
+        Ok((snapshot, bytes))
+    }
+
+    fn store_held(
+        &mut self,
+        opened: &mut Opened,
+        folder: &Path,
+        held: Listing,
+    ) -> Result<(SnapshotFile, u64)> {
+        let scanned = std::mem::take(&mut self.noted).directories;
+        // The time of the scan tells which files were settled.
+        let mut snapshot = self
+            .scanned
+            .clone()
+            .map_or_else(|| new_snapshot(folder), Ok)?;
+        let parent = self.parent(opened, &snapshot.label)?;
+        let bytes = held.entries.iter().map(|(entry, _)| entry.size).sum();
+        snapshot.tree = write_held(opened, parent.map(|parent| parent.tree), held, &scanned)?;
+
+        let (is_all_there, checked) = (opened.refresh(), scanned.trees());
+        opened.visit(snapshot.tree, &mut |_, node, _| {
+            Ok(!(is_all_there && node.subtree.is_some_and(|tree| checked.contains(&tree))))
+        })?;
+        Ok((snapshot, bytes))
     }
 }
 
-/// Only a snapshot with the same label is a parent: after a power cut, a file may have new content and old times.
-fn new_snapshot(folder: &Path, tag: &str) -> Result<SnapshotFile> {
-    const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-    let boot = std::fs::read_to_string(BOOT_ID);
-    let boot = boot.map_err(|error| Trouble::Machine(format!("cannot read {BOOT_ID}: {error}")))?;
+/// Only the times in a snapshot with the same label are trusted: after a power cut, a file may have new content and old
+/// times.
+fn new_snapshot(folder: &Path) -> Result<SnapshotFile> {
     let mut snapshot = SnapshotFile {
         hostname: "kagero".to_owned(),
-        label: format!("{} {}", boot.trim(), folder.display()),
+        label: format!("{} {}", boot_id()?, folder.display()),
         ..SnapshotFile::default()
     };
-    snapshot.tags.add(tag.to_owned());
+    snapshot.paths.add(format!("/{ROOT}"));
+    snapshot.tags.add("complete".to_owned());
     Ok(snapshot)
 }
 
@@ -164,22 +177,29 @@ fn hold_if_changed(
     Ok(Some(Box::new(spool.hold(file, entry.size, uploaded)?)))
 }
 
-fn held_entries(held: Listing, drafted: Directories, opened: Arc<Opened>) -> Entries {
-    let mut entries = held.entries.into_iter().peekable();
-    Box::new(std::iter::from_fn(move || {
-        let (entry, content) = entries.next()?;
-        if let Some(tree) = drafted.unchanged(&entry.path, &held.directories) {
-            while entries
-                .next_if(|(next, _)| next.path.starts_with(&entry.path))
-                .is_some()
-            {}
-            return Some(Ok((entry, Content::Tree(tree))));
+fn write_held(
+    to: &Opened,
+    parent: Option<TreeId>,
+    held: Listing,
+    scanned: &Directories,
+) -> Result<TreeId> {
+    let (mut writer, mut grain) = (Writer::new(to, parent)?, Grain::default());
+    let mut stored: Option<Box<Path>> = None;
+    for (entry, content) in held.entries {
+        let grain = grain.next(&entry);
+        if stored.as_ref().is_some_and(|it| entry.path.starts_with(it)) {
+            continue;
         }
-        let blocks = match content {
-            Some(content) => content.blocks(Arc::clone(&opened)),
-            // rustic asks for an unchanged file only if the draft is gone.
-            None => Box::new((entry.size > 0).then_some(Err(Trouble::Pruned)).into_iter()),
-        };
-        Some(Ok((entry, Content::Blocks(blocks))))
-    }))
+        let earlier = writer.earlier(&entry);
+        if let Some(tree) = scanned.unchanged(&entry.path, &held.directories) {
+            writer.add(&entry, earlier, Content::Tree(tree))?;
+            stored = Some(entry.path);
+        } else if let Some(content) = content {
+            let blocks = &mut content.blocks(to);
+            writer.add(&entry, earlier, Content::Blocks(blocks, grain))?;
+        } else {
+            writer.add(&entry, earlier, Content::NothingNew)?;
+        }
+    }
+    Ok(writer.finish())
 }

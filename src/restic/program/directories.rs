@@ -1,4 +1,4 @@
-//! [`Directories`]: finds the directories in which nothing has changed since the draft, so that the complete snapshot
+//! [`Directories`]: finds the directories in which nothing has changed since the last scan, so that the snapshot
 //! takes each as one entry.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! [`Held`]: the content that a file had while its pod was frozen.
 //!
-//! A large file is cloned, if the file system can. Otherwise only the blocks that differ from the draft are copied. The
-//! others are read later from the file itself, or from the draft if the pod has overwritten them by then.
+//! A large file is cloned, if the file system can. Otherwise only the blocks that differ from the upload are copied. The
+//! others are read later from the file itself, or from the store if the pod has overwritten them by then.
 
 use std::fs::File;
 use std::io;
@@ -14,9 +14,9 @@ use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 use rustix::fs::{Mode, OFlags, fstatvfs, ioctl_ficlone, open};
 
-use crate::backend::hash;
-use crate::repository::{Blob, Opened};
-use crate::source::Blocks;
+use crate::backend::{self, hash};
+use crate::index::Blob;
+use crate::repository::Opened;
 use crate::wire::Result;
 
 /// The unit in which files are read and compared.
@@ -61,10 +61,10 @@ pub(crate) fn read_block(file: &File, offset: u64, length: u64) -> io::Result<Ve
     Ok(block)
 }
 
-/// A file in the draft.
+/// A file as the last scan has stored it.
 #[derive(Default)]
 pub(crate) struct Uploaded {
-    /// Empty if the draft took the file from its parent, without reading it.
+    /// Empty if the scan took the file from its parent, without reading it.
     pub(crate) blocks: Vec<Fingerprint>,
     /// Where each chunk ends, and its hash.
     chunks: Arc<[(u64, Id)]>,
@@ -125,45 +125,48 @@ enum Piece {
     Memory(Vec<u8>),
     /// At this offset of the spool or of a clone.
     Disk(Arc<File>, u64),
-    /// The pod's file was equal to the draft here.
+    /// The pod's file was equal to the upload here.
     Same(Arc<File>, Check),
 }
 
 pub(crate) struct Held {
     /// Each with its length.
     pieces: Vec<(u64, Piece)>,
-    draft: Arc<[(u64, Id)]>,
+    chunks: Arc<[(u64, Id)]>,
 }
 
 impl Held {
-    pub(crate) fn blocks(self, opened: Arc<Opened>) -> Blocks {
-        let (Self { pieces, draft }, mut offset) = (self, 0);
-        Box::new(pieces.into_iter().map(move |(length, piece)| {
+    pub(crate) fn blocks(self, opened: &Opened) -> impl Iterator<Item = Result<Vec<u8>>> {
+        let (Self { pieces, chunks }, mut offset) = (self, 0);
+        pieces.into_iter().map(move |(length, piece)| {
             let block = match piece {
                 Piece::Zeros => vec![0; length as usize],
                 Piece::Memory(block) => block,
                 Piece::Disk(file, at) => read_block(&file, at, length)?,
                 Piece::Same(file, check) => match read_block(&file, offset, length)? {
                     block if check.matches(&block) => block,
-                    _ => download(&opened, &draft, offset, offset + length)?,
+                    _ => download(opened, &chunks, offset, offset + length)?,
                 },
             };
             offset += length;
-            Ok(block.into())
-        }))
+            Ok(block)
+        })
     }
 }
 
-fn download(from: &Opened, chunks: &[(u64, Id)], mut offset: u64, end: u64) -> Result<Vec<u8>> {
-    let mut block = Vec::new();
-    while offset < end {
-        let (chunk_end, id) = chunks[chunks.partition_point(|(chunk_end, _)| *chunk_end <= offset)];
-        let chunk = from.read(&from.find(BlobType::Data, id)?)?;
-        let rest = &chunk[chunk.len() - (chunk_end - offset) as usize..];
-        block.extend_from_slice(&rest[..(end.min(chunk_end) - offset) as usize]);
-        offset = chunk_end;
+fn download(from: &Opened, chunks: &[(u64, Id)], start: u64, end: u64) -> Result<Vec<u8>> {
+    let first = chunks.partition_point(|(chunk_end, _)| *chunk_end <= start);
+    let last = chunks.partition_point(|(chunk_end, _)| *chunk_end < end);
+    let blobs = chunks[first..=last].iter();
+    let blobs = blobs.map(|(_, id)| from.index.find(BlobType::Data, *id));
+    let blobs: Vec<Blob> = blobs.collect::<Result<_>>()?;
+    backend::read_ahead(blobs.iter().map(Blob::place).collect());
+    let mut bytes = Vec::new();
+    for blob in &blobs {
+        bytes.extend_from_slice(&from.read(blob)?);
     }
-    Ok(block)
+    let offset = chunks[first].0 - blobs[0].bytes;
+    Ok(bytes[(start - offset) as usize..(end - offset) as usize].to_vec())
 }
 
 /// The space for copies. Its files have no name, so no crash leaves one behind.
@@ -217,10 +220,10 @@ impl Spool {
             pieces.push((length, piece));
             offset += length;
         }
-        let draft = uploaded
+        let chunks = uploaded
             .map(|uploaded| Arc::clone(&uploaded.chunks))
             .unwrap_or_default();
-        Ok(Held { pieces, draft })
+        Ok(Held { pieces, chunks })
     }
 
     fn unnamed_file(&self) -> io::Result<Arc<File>> {

@@ -1,33 +1,44 @@
-//! The child process that reads and writes one repository in restic's format, with `rustic_core`.
+//! The child process that reads and writes one repository in restic's format. `rustic_core` has the format's types. It
+//! cuts all files alike and needs much memory for many pieces, so the rest is done here.
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `wire`, `backend` | the pipes to the node, and the repository's files behind them |
-//! | `setup`, `repository` | its key and settings; checked access to its versions; verifying and pruning |
-//! | `walk`, `live`, `source` | reads a pod's folder, and hands it to rustic |
+//! | `setup`, `sealing` | its key and settings; encryption |
+//! | `index`, `repository` | where its blobs are; checked access to its versions |
+//! | `walk`, `live`, `stamp` | reads a pod's folder, and decides what is unchanged |
 //! | `capture`, `held`, `directories` | the steps of a backup; what is set aside while the pod is frozen, and what need not be |
-//! | `export` | turns a version into a packed folder |
+//! | `pieces`, `writer`, `packer` | cuts files; stores directories; fills packs |
+//! | `export`, `headers`, `verify` | turns a version into a packed folder, or checks that it could |
+//! | `prune` | removes versions |
 //!
-//! Any error ends the process, because rustic would skip a file that it cannot read, and report success.
+//! Any error ends the process.
 
 mod backend;
 mod capture;
 mod directories;
 mod export;
+mod headers;
 mod held;
+mod index;
 mod live;
+mod packer;
+mod pieces;
+mod prune;
 mod repository;
+mod sealing;
 mod setup;
-mod source;
+mod stamp;
+mod verify;
 mod walk;
 pub mod wire;
+mod writer;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use rustix::process::{Resource, Signal, getrlimit, set_parent_process_death_signal, setrlimit};
-use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
-pub use walk::stamp;
+pub use stamp::stamp;
 
 use capture::Capture;
 use repository::Opened;
@@ -35,15 +46,13 @@ use wire::{Job, Message, Outcome, Result, Trouble};
 
 /// The first argument of the process.
 pub const SUBCOMMAND: &str = "backup-engine";
-/// rustic starts threads, with their buffers, for each processor that it may use.
-const PROCESSORS_MAX: usize = 2;
 
 /// Does the jobs that arrive on the standard input, if the command line asks for that.
 pub fn run_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
     if arguments.get(1)? != SUBCOMMAND {
         return None;
     }
-    // rustic's other threads would wait forever for one that has panicked.
+    // Another thread would wait forever for one that has panicked.
     std::panic::set_hook(Box::new(|panic| {
         wire::fail(Trouble::Machine(format!("`kagero {SUBCOMMAND}` {panic}")))
     }));
@@ -64,15 +73,15 @@ pub fn run_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
 
 fn run(password: &str, job: Job, capture: &mut Capture) -> Result<Outcome> {
     match job {
-        Job::UploadAhead(folder) => return capture.upload_ahead(password, &folder),
         Job::Finish(folder) => return capture.finish(password, &folder),
         Job::Verify { id, bytes_max } => {
-            let bytes = Opened::new(password)?.verify(&id, bytes_max)?;
+            let bytes = verify::verify(&Opened::new(password)?, id.parse()?, bytes_max)?;
             return Ok(Outcome { id, bytes });
         }
+        Job::UploadAhead(folder) => capture.upload_ahead(password, &folder)?,
         Job::Hold(folder) => capture.hold(&folder)?,
-        Job::Read(id) => export::export(&Opened::new(password)?, &id)?,
-        Job::Prune(kept) => repository::prune(password, &kept)?,
+        Job::Read(id) => export::export(&Opened::new(password)?, id.parse()?)?,
+        Job::Prune(kept) => prune::prune(password, &kept)?,
     }
     Ok(Outcome::default())
 }
@@ -82,14 +91,6 @@ fn confine() {
     // If the node has ended already, the closed pipes end this process.
     let _ = set_parent_process_death_signal(Some(Signal::KILL));
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-    if let Ok(allowed) = sched_getaffinity(None) {
-        let (mut chosen, current) = (CpuSet::new(), sched_getcpu());
-        let all = (0..CpuSet::MAX_CPU).map(|step| (current + step) % CpuSet::MAX_CPU);
-        for processor in all.filter(|one| allowed.is_set(*one)).take(PROCESSORS_MAX) {
-            chosen.set(processor);
-        }
-        let _ = sched_setaffinity(None, &chosen);
-    }
     // Each large file that is held stays open.
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;

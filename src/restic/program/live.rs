@@ -14,7 +14,6 @@ use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard};
 
 use rustic_core::repofile::SnapshotFile;
 use rustix::fs::{SeekFrom, seek, statfs};
@@ -23,15 +22,15 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::directories::Directories;
 use crate::held::{self, BLOCK_BYTES, Fingerprint, LARGE_BYTES_MIN, Uploaded};
-use crate::repository::Opened;
-use crate::source::{Blocks, Content, Entries};
-use crate::walk::{Entry, Handle, Walk, unreadable};
-use crate::wire::Result;
+use crate::pieces::Grain;
+use crate::walk::{Entry, Handle, unreadable};
+use crate::wire::{Result, Trouble};
+use crate::writer::{Content, Earlier, Writer};
 
 /// It covers coarse timestamps (up to 1 s), and direct writes on their way to the disk, for which nothing can wait.
 const SETTLE_NANOSECONDS: i128 = 3_000_000_000;
-/// A tmpfs never writes a page back, so its times tell nothing about writes through `mmap`.
-const TMPFS_MAGIC: i128 = 0x0102_1994;
+/// tmpfs and ramfs never write a page back, so their times tell nothing about writes through `mmap`.
+const MEMORY_MAGICS: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 
 /// What a scan has seen. `hold` needs it, since it must not wait for the store.
 #[derive(Default)]
@@ -44,13 +43,20 @@ pub(crate) struct Noted {
     pub(crate) directories: Directories,
 }
 
-#[derive(Clone, Default)]
-pub(crate) struct Notes(Arc<Mutex<Noted>>);
+pub(crate) fn boot_id() -> Result<String> {
+    const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+    let boot = std::fs::read_to_string(BOOT_ID);
+    let boot = boot.map_err(|error| Trouble::Machine(format!("cannot read {BOOT_ID}: {error}")))?;
+    Ok(boot.trim().to_owned())
+}
 
-impl Notes {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Noted> {
-        self.0.lock().expect("a panic ends the process")
-    }
+pub(crate) fn has_true_times(folder: &Path) -> Result<bool> {
+    let disk = statfs(folder).map_err(|error| unreadable(folder, &error.into()))?;
+    Ok(!MEMORY_MAGICS.contains(&(i128::from(disk.f_type) as u32)))
+}
+
+pub(crate) fn has_settled(entry: &Entry, time: i128) -> bool {
+    entry.ctime + SETTLE_NANOSECONDS < time
 }
 
 pub(crate) fn now() -> i128 {
@@ -69,119 +75,109 @@ pub(crate) fn identity(entry: &Entry) -> Fingerprint {
     held::fingerprint(&[numbers.as_flattened(), entry.path.as_os_str().as_bytes()].concat())
 }
 
-pub(crate) struct Scan {
-    pub(crate) opened: Arc<Opened>,
-    pub(crate) parent: Option<SnapshotFile>,
+pub(crate) struct Scan<'a> {
     /// The time of the new snapshot.
-    pub(crate) start: i128,
-    pub(crate) notes: Notes,
-    /// The parent's recent files, once one is needed.
-    pub(crate) doubtful: Option<BTreeMap<Box<Path>, Uploaded>>,
+    start: i128,
+    /// That of the earlier one, if its times can be trusted.
+    earlier_start: Option<i128>,
+    noted: &'a mut Noted,
+    grain: Grain,
 }
 
-impl Scan {
-    pub(crate) fn entries(mut self, folder: &Path, walk: Walk) -> io::Result<Entries> {
-        if i128::from(statfs(folder)?.f_type) == TMPFS_MAGIC {
-            self.start = 0;
-        }
-        Ok(Box::new(walk.map(move |found| {
-            let (entry, handle) = found?;
-            let (entry, blocks) = self.add(entry, handle)?;
-            Ok((entry, Content::Blocks(blocks)))
-        })))
+impl<'a> Scan<'a> {
+    pub(crate) fn new(
+        folder: &Path,
+        snapshot: &SnapshotFile,
+        trusted: Option<&SnapshotFile>,
+        noted: &'a mut Noted,
+    ) -> Result<Self> {
+        let time = |snapshot: &SnapshotFile| snapshot.time.timestamp().as_nanosecond();
+        Ok(Self {
+            start: if has_true_times(folder)? {
+                time(snapshot)
+            } else {
+                0
+            },
+            // A snapshot of release c41cf81e is 1 ns younger than its scan.
+            earlier_start: trusted.map(|trusted| time(trusted) - 1),
+            noted,
+            grain: Grain::default(),
+        })
     }
 
-    fn add(&mut self, mut entry: Entry, handle: Handle) -> Result<(Entry, Blocks)> {
-        self.notes.lock().directories.add(&entry);
+    pub(crate) fn add(&mut self, mut entry: Entry, handle: &Handle, to: &mut Writer) -> Result<()> {
+        self.noted.directories.add(&entry);
+        let (earlier, grain) = (to.earlier(&entry), self.grain.next(&entry));
         if entry.size == 0 {
-            return Ok((entry, Box::new(std::iter::empty())));
+            return to.add(&entry, earlier, Content::NothingNew);
         }
-        let is_settled = entry.ctime + SETTLE_NANOSECONDS < self.start;
-        let open = move || {
+        let (is_settled, is_changing) =
+            (has_settled(&entry, self.start), entry.ctime >= self.start);
+        let open = || {
             if is_settled {
-                settle(handle.open()?)
+                write_back(await_writes(handle.open()?)?)
             } else {
                 handle.open()
             }
         };
-        let mut is_changing = entry.ctime >= self.start;
-        if let Some(earlier) = self.doubted(&entry)? {
-            let is_same = open().and_then(|file| earlier.matches(&file, entry.size));
-            is_changing |= !is_same.map_err(|error| unreadable(&entry.path, &error))?;
-        }
-        let mut noted = self.notes.lock();
+        let is_unchanged = match &earlier {
+            Some(earlier) if !is_changing => self.is_unchanged(&entry, earlier, open),
+            _ => Ok(false),
+        };
+        let is_unchanged = is_unchanged.map_err(|error| unreadable(&entry.path, &error))?;
         if is_changing {
             entry.ctime = now();
         } else if is_settled {
-            noted.settled.insert(identity(&entry));
+            self.noted.settled.insert(identity(&entry));
         } else {
-            noted.recent.insert(identity(&entry));
+            self.noted.recent.insert(identity(&entry));
         }
-        if entry.size >= LARGE_BYTES_MIN || !(is_settled || is_changing) {
-            noted
-                .uploaded
-                .insert(entry.path.clone(), Uploaded::default());
+        let is_noted = entry.size >= LARGE_BYTES_MIN || !(is_settled || is_changing);
+        let uploaded = &mut self.noted.uploaded;
+        let mut uploaded = is_noted.then(|| uploaded.entry(entry.path.clone()).or_default());
+        if is_unchanged {
+            return to.add(&entry, earlier, Content::NothingNew);
         }
-
-        let (path, size, notes, mut file) =
-            (entry.path.clone(), entry.size, self.notes.clone(), None);
-        let mut read = move |offset: u64| {
-            let file = match &mut file {
-                Some(file) => file,
-                None => file.insert(open()?),
-            };
-            held::read_block(file, offset, BLOCK_BYTES.min(size - offset))
-        };
-        let blocks = (0..size).step_by(BLOCK_BYTES as usize).map(move |offset| {
-            let block = read(offset).map_err(|error| unreadable(&path, &error))?;
-            if let Some(uploaded) = notes.lock().uploaded.get_mut(&path) {
+        let file = open().map_err(|error| unreadable(&entry.path, &error))?;
+        let mut blocks = (0..entry.size).step_by(BLOCK_BYTES as usize).map(|offset| {
+            let block = held::read_block(&file, offset, BLOCK_BYTES.min(entry.size - offset));
+            let block = block.map_err(|error| unreadable(&entry.path, &error))?;
+            if let Some(uploaded) = &mut uploaded {
                 uploaded.blocks.push(held::fingerprint(&block));
             }
-            Ok(block.into())
+            Ok(block)
         });
-        Ok((entry, Box::new(blocks)))
+        to.add(&entry, earlier, Content::Blocks(&mut blocks, grain))
     }
 
-    /// The parent's content of a file that may have changed without a trace.
-    fn doubted(&mut self, entry: &Entry) -> Result<Option<Uploaded>> {
-        let Some(parent) = &self.parent else {
-            return Ok(None);
+    fn is_unchanged(
+        &self,
+        entry: &Entry,
+        earlier: &Earlier,
+        open: impl Fn() -> io::Result<File>,
+    ) -> io::Result<bool> {
+        let Some(start) = self.earlier_start.filter(|_| earlier.looks_like(entry)) else {
+            return Ok(false);
         };
-        // A complete snapshot is 1 ns younger than its scan.
-        let time = parent.time.timestamp().as_nanosecond();
-        let recent = time - 1 - SETTLE_NANOSECONDS..time;
-        if !recent.contains(&entry.ctime) {
-            return Ok(None);
+        if has_settled(entry, start) {
+            return Ok(true);
         }
-        if self.doubtful.is_none() {
-            let files = self.doubtful.insert(BTreeMap::new());
-            self.opened
-                .visit(&parent.id.to_hex(), &mut |path, node, chunks| {
-                    if node
-                        .meta
-                        .ctime
-                        .is_some_and(|ctime| recent.contains(&ctime.as_nanosecond()))
-                    {
-                        files.entry(path.into()).or_default().set_chunks(&chunks);
-                    }
-                    Ok(())
-                })?;
-        }
-        Ok(self
-            .doubtful
-            .as_mut()
-            .and_then(|files| files.remove(&entry.path)))
+        let mut uploaded = Uploaded::default();
+        uploaded.set_chunks(&earlier.pieces);
+        uploaded.matches(&open()?, entry.size)
     }
 }
 
-/// Ends the changes that have set the file's times already.
-fn settle(file: File) -> io::Result<File> {
-    // A `write` sets them as it begins, and holds a lock that this call needs. On XFS, reading needs it.
+/// A `write` sets the times as it begins, and holds a lock that this call needs. On XFS, reading needs it.
+pub(crate) fn await_writes(file: File) -> io::Result<File> {
     match seek(&file, SeekFrom::Data(0)) {
-        Ok(_) | Err(Errno::NXIO | Errno::INVAL) => {}
-        Err(error) => return Err(error.into()),
+        Ok(_) | Err(Errno::NXIO | Errno::INVAL) => Ok(file),
+        Err(error) => Err(error.into()),
     }
-    // A write through `mmap` sets them only if its page is clean. A disk that has turned read-only takes no write.
+}
+
+/// A write through `mmap` sets the times only if its page is clean. A disk that has turned read-only takes no write.
+pub(crate) fn write_back(file: File) -> io::Result<File> {
     match file.sync_data() {
         Err(error) if error.kind() != io::ErrorKind::ReadOnlyFilesystem => Err(error),
         _ => Ok(file),

@@ -5,24 +5,20 @@
 
 use std::sync::Arc;
 
-use aes256ctr_poly1305aes::Aes256CtrPoly1305Aes;
-use aes256ctr_poly1305aes::aead::Aead;
 use ring::hmac;
 use rustic_core::repofile::{KeyFile, MasterKey};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, Repository,
-    RepositoryBackends, RepositoryOptions, WriteBackend,
+    RepositoryBackends, RepositoryOptions,
 };
 
 use crate::backend::{self, Backend, TREE_PACK_BYTES};
-use crate::wire::{Result, Trouble};
+use crate::packer::PACK_BYTES;
+use crate::pieces::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN};
+use crate::sealing::Key;
+use crate::wire::Result;
 
-/// The smallest chunk of a file, which is also that of a run of zeros. The average is twice as much: a sixth of restic's,
-/// for less memory, and less upload after scattered writes.
-pub(crate) const CHUNK_BYTES_MIN: u64 = 128 << 10;
-const CHUNK_BYTES_MAX: u64 = 512 << 10;
-/// A pack is closed at this size. About ten are in memory at once.
-const PACK_BYTES: u64 = 3 << 20;
+const MASTER_KEY: &str = "kagero restic master key";
 /// scrypt's cost. The default takes 128 MB to slow down guessing, which is futile with 256 random bits anyway.
 const SCRYPT_N: u32 = 16;
 
@@ -31,9 +27,13 @@ fn derive(password: &str, purpose: &str) -> Vec<u8> {
     hmac::sign(&key, purpose.as_bytes()).as_ref().to_vec()
 }
 
+pub(crate) fn key(password: &str) -> Key {
+    Key::new(&derive(password, MASTER_KEY))
+}
+
 fn master_key(password: &str) -> MasterKey {
     let mut key = MasterKey::new();
-    key.encrypt = derive(password, "kagero restic master key");
+    key.encrypt = derive(password, MASTER_KEY);
     key.mac.r = key.encrypt.split_off(48);
     key.mac.k = key.encrypt.split_off(32);
     key
@@ -41,7 +41,6 @@ fn master_key(password: &str) -> MasterKey {
 
 /// See "Keys, Encryption and MAC" in restic's `doc/design.rst`.
 fn key_file(password: &str) -> Result<Vec<u8>> {
-    let random = || derive(&Id::random().to_hex(), "");
     let mut file = KeyFile {
         hostname: None,
         username: None,
@@ -50,14 +49,12 @@ fn key_file(password: &str) -> Result<Vec<u8>> {
         n: SCRYPT_N,
         r: 8,
         p: 1,
-        data: random()[..16].to_vec(), // the nonce
-        salt: random(),
+        data: Vec::new(),
+        salt: derive(&Id::random().to_hex(), ""),
     };
     let key = <[_; 3]>::from(file.kdf_key(&password)?.to_keys()).concat();
     let plain = serde_json::to_vec(&master_key(password)).expect("it has only texts");
-    let sealed =
-        Aes256CtrPoly1305Aes::new(key[..].into()).encrypt(file.data[..].into(), &plain[..]);
-    file.data.extend(sealed.expect("it is short"));
+    file.data = Key::new(&key).seal(&plain);
     Ok(serde_json::to_vec(&file).expect("it has only texts and numbers"))
 }
 
@@ -76,13 +73,13 @@ pub(crate) fn exists() -> Result<bool> {
 /// Writes the key file and `config`, unless they exist.
 pub(crate) fn create(password: &str) -> Result<()> {
     if backend::list(FileType::Key).is_empty() {
-        let file = key_file(password)?;
-        Backend.write_bytes(FileType::Key, &backend::hash(&file), false, file.into())?;
+        backend::write(FileType::Key, &key_file(password)?);
     }
     if exists()? {
         return Ok(());
     }
     let size = |bytes: u64| Some(bytes.to_string().parse().expect("a number is a size"));
+    // These are for a node of release c41cf81e, which may go on in the repository.
     let mut config = ConfigOptions::default();
     config.set_chunk_size = size(CHUNK_BYTES_MIN);
     config.set_chunk_min_size = size(CHUNK_BYTES_MIN);
@@ -91,7 +88,6 @@ pub(crate) fn create(password: &str) -> Result<()> {
     config.set_treepack_size = size(TREE_PACK_BYTES);
     config.set_datapack_growfactor = Some(0);
     config.set_treepack_growfactor = Some(0);
-    // Decrypting each chunk again takes a tenth of the time. `verify` checks what has reached the store.
     config.set_extra_verify = Some(false);
     let key = Credentials::Masterkey(master_key(password));
     closed()?.init(&key, &KeyOptions::default(), &config)?;
@@ -100,5 +96,5 @@ pub(crate) fn create(password: &str) -> Result<()> {
 
 pub(crate) fn open(password: &str) -> Result<Repository<OpenStatus>> {
     let opened = closed()?.open(&Credentials::Masterkey(master_key(password)));
-    opened.map_err(|_| Trouble::Damaged(backend::damage(FileType::Config, &Id::default())))
+    opened.map_err(|_| backend::damaged(FileType::Config, &Id::default()))
 }

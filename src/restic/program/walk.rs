@@ -3,7 +3,6 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::MetadataExt;
@@ -18,7 +17,7 @@ use crate::wire::{Result, Trouble};
 /// Linux's limit. A longer path could be saved, but not restored.
 const PATH_BYTES_MAX: usize = 4095;
 
-/// A directory, file, symbolic link or FIFO. Sockets and devices hold no data, and are left out.
+/// Anything but a socket, which its program makes anew.
 #[derive(Hash)]
 pub(crate) struct Entry {
     /// It begins with `.`, which is the folder.
@@ -29,6 +28,8 @@ pub(crate) struct Entry {
     pub(crate) links: u32,
     pub(crate) device: u64,
     pub(crate) inode: u64,
+    /// The device that it stands for, if it is one.
+    pub(crate) special_device: u64,
     /// 0 for all but files.
     pub(crate) size: u64,
     /// In nanoseconds since 1970.
@@ -85,17 +86,16 @@ impl Walk {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let file = File::from(openat(dir, name, flags, Mode::empty())?);
         let stat = file.metadata()?;
-        let (mut target, mut attributes) = (None, Vec::new());
+        let mut target = None;
         match FileType::from_raw_mode(stat.mode()) {
             FileType::Symlink => {
                 let bytes = readlinkat(&file, "", Vec::new())?.into_bytes();
                 target = Some(PathBuf::from(OsString::from_vec(bytes)).into());
             }
-            FileType::Directory | FileType::RegularFile | FileType::Fifo => {
-                attributes = read_xattrs(&path_of(dir).join(name))?;
-            }
-            _ => return Ok(None),
+            FileType::Socket | FileType::Unknown => return Ok(None),
+            _ => {}
         }
+        let attributes = read_xattrs(&path_of(dir).join(name))?;
         if stat.is_dir() {
             if depth > FOLDER_DEPTH_MAX || path.as_os_str().len() > PATH_BYTES_MAX {
                 return Err(io::Error::other(
@@ -126,6 +126,7 @@ impl Walk {
             },
             device: stat.dev(),
             inode: stat.ino(),
+            special_device: stat.rdev(),
             size: if stat.is_file() { stat.len() } else { 0 },
             mtime: time(stat.mtime(), stat.mtime_nsec()),
             ctime: time(stat.ctime(), stat.ctime_nsec()),
@@ -162,13 +163,4 @@ impl Iterator for Walk {
             }
         }
     }
-}
-
-/// A hash of the names and the metadata of everything in a folder.
-pub fn stamp(folder: &Path) -> Result<u64> {
-    let mut hasher = DefaultHasher::new();
-    for found in Walk::new(folder)? {
-        found?.0.hash(&mut hasher);
-    }
-    Ok(hasher.finish())
 }

@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 /// What the node asks for. Each is a method of its `Engine` or `Capture`.
 #[derive(Serialize, Deserialize)]
 pub enum Job {
-    /// Saves a draft of this folder.
+    /// Uploads what has changed in this folder.
     UploadAhead(PathBuf),
-    /// Sets aside how the folder differs from the draft.
+    /// Sets aside how the folder differs from that upload.
     Hold(PathBuf),
     /// Saves what is held, or else the folder.
     Finish(PathBuf),
