@@ -10,7 +10,7 @@ use kagero_client::{backup, evict, gate, notify, recover, revoke, roll, rotate, 
 
 use super::settings::{self, SettingsError};
 #[cfg(target_os = "linux")]
-use super::{demo, dev, doctor, helper, reset, run, uninstall};
+use super::{demo, dev, doctor, folder, helper, reset, run, uninstall};
 use super::{help, image, issue};
 
 const EXAMPLES: &str = "Examples:
@@ -129,6 +129,10 @@ pub(super) enum Invocation {
     #[cfg(target_os = "linux")]
     #[command(hide = true)]
     Saved(Box<run::Run>),
+    /// Send, receive or measure a volume's folder (`remove` moves volumes with that)
+    #[cfg(target_os = "linux")]
+    #[command(hide = true)]
+    Folder(folder::FolderArgs),
     /// Hold a pod's namespaces open (the entry point of its image)
     #[cfg(target_os = "linux")]
     #[command(hide = true)]

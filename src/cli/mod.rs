@@ -16,6 +16,8 @@ mod dev;
 mod directory;
 #[cfg(target_os = "linux")]
 mod doctor;
+#[cfg(target_os = "linux")]
+mod folder;
 mod help;
 #[cfg(target_os = "linux")]
 mod helper;
@@ -174,6 +176,8 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         Invocation::Doctor(doctor) => doctor.execute(&arguments),
         #[cfg(target_os = "linux")]
         Invocation::Saved(node) => run_in_actix(saved::execute(*node)),
+        #[cfg(target_os = "linux")]
+        Invocation::Folder(arguments) => run_in_actix(arguments.execute()),
         #[cfg(target_os = "linux")]
         Invocation::Reset(arguments) => arguments.execute(),
         #[cfg(target_os = "linux")]

@@ -17,7 +17,8 @@ use clap::Args;
 use cluster::{Cluster, NodeState};
 use evictions::Evictions;
 use futures::future::LocalBoxFuture;
-use interruptions::Interruptions;
+#[doc(hidden)]
+pub use interruptions::Interruptions;
 use kagero_io::clock::{Clock, SystemClock};
 use kagero_protocol::departure::Step;
 use kagero_protocol::gate::{Budget, Refusal, Stop};

@@ -4,6 +4,8 @@
 //! tries the plan on each machine (`checks`), and only then changes them (`change`, `install`, `restore`). Each run decides
 //! from what the machines and the store have, so the next one finishes a run that was cut off, on any computer. The laptop
 //! keeps the secret, the list of machines, and settings for the day on which all of them are empty (`home`).
+//!
+//! `remove` brings a machine's volumes to the others (`moving`) before it drains and erases that machine.
 
 mod change;
 mod checks;
@@ -15,6 +17,7 @@ mod install;
 mod knock;
 mod logins;
 mod machine;
+mod moving;
 mod network;
 mod plan;
 mod prepare;

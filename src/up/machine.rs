@@ -116,6 +116,15 @@ impl Facts {
         self.process != Process::Absent
     }
 
+    /// The data directory of its node, which has this name.
+    pub fn data_dir(&self, node: &str) -> String {
+        let own = self
+            .settings
+            .as_ref()
+            .and_then(|it| settings::text(it, "data-dir"));
+        own.map_or_else(|| format!("{}/{node}", data_dir(None)), str::to_owned)
+    }
+
     pub fn at(&self, port: u16) -> String {
         SocketAddr::new(self.address, port).to_string()
     }

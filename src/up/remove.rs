@@ -1,17 +1,18 @@
-//! `kagero remove`: drains a machine, erases its node, and makes the cluster and the laptop forget it.
+//! `kagero remove`: moves a machine's volumes, drains it, erases its node, and makes the cluster and the laptop forget it.
 
 use std::io::ErrorKind;
+use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kagero_client::client::{Client, ClientError};
 use kagero_client::knock::{self, Answer};
+use kagero_client::outcome::Outcome;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::wait::{self, Deadline, Timeout, UNLIMITED, not_yet};
 use kagero_client::{roll, ssh, status};
 use kagero_resource::cache::nodes::is_ready;
-use kagero_resource::cache::storage::{folder_node, is_usable_on};
+use kagero_resource::cache::pods::node_name;
 use kagero_resource::grounds::Ground;
 use kagero_trust::ClusterSecret;
 
@@ -20,15 +21,18 @@ use crate::cluster::{self, Cluster, PATIENCE};
 use crate::home::{Entry, host};
 use crate::install::{self, INSTALLED_PROGRAM};
 use crate::machine::Machine;
+use crate::moving::{self, Inventory, Mover, Stage};
 use crate::plan::{self, Action, Step};
-use crate::{settings, volumes};
+use crate::settings;
+use crate::volumes::{Claims, key, save_now};
 
 /// The end of the command's `--help`.
 pub const REMOVE_EXAMPLES: &str = "Examples:
-  kagero remove root@d            move its pods away, then erase its node, images and secret
+  kagero remove root@d            move its volumes and pods away, then erase its node, images and secret
   kagero remove --lost root@d     it is gone for good
 
-It waits until the cluster can spare the machine, and refuses while a volume is on its disk. After a failure, repeat the command.
+Each volume is copied through this computer to the machine with the most room, and its pods are stopped meanwhile. The machine is
+erased only when all copies are compared and in use, and the cluster can spare it. After a failure, repeat the command.
 
 Exit codes: 0 removed, 1 refused or failed, 2 bad usage.";
 
@@ -41,7 +45,7 @@ pub struct RemoveArgs {
     /// Do not log in: the machine is gone for good
     #[arg(long)]
     lost: bool,
-    /// Give up the volumes on its disk. Only their backups remain
+    /// Give up the volumes on its disk. Those with backups get a last one, if its node runs; only the backups remain
     #[arg(long)]
     with_volumes: bool,
     #[command(flatten)]
@@ -131,9 +135,8 @@ impl RemoveArgs {
             );
             machine = Some(connected);
         }
-        Box::pin(self.take_out(&client, &entry, machine, deadline))
-            .await
-            .context(destination.clone())?;
+        let taking = self.take_out(&client, (&entry, &record.machines), machine, deadline);
+        let outcome = Box::pin(taking).await.context(destination.clone())?;
         Box::pin(replace_seed(&entry, &record.machines)).await?;
         home.provide_kubeconfig(&secret, &record).await?;
         home.save(&record)?;
@@ -143,48 +146,106 @@ impl RemoveArgs {
                 "Its disk has the cluster's secret. If others can read that disk, replace it: deploy/docs/guides/secret.md\n",
             );
         }
-        Ok(())
+        outcome.finish()
     }
 
     /// `machine` is `None` if it is lost.
     async fn take_out(
         &self,
         client: &Client,
-        entry: &Entry,
-        machine: Option<Machine>,
+        (entry, others): (&Entry, &[Entry]),
+        mut machine: Option<Machine>,
         deadline: Deadline,
-    ) -> anyhow::Result<()> {
-        let nodes = cluster::list(client, "nodes").await?;
-        let Some(node) = cluster::node_at(&nodes, entry.address) else {
-            self.erase(machine).await?;
-            return wait_until_forgotten(client, entry, deadline).await;
+    ) -> anyhow::Result<Outcome> {
+        let all = Inventory::read(client).await?;
+        let Some(node) = cluster::node_at(&all.nodes, entry.address) else {
+            self.erase(machine, &[]).await?;
+            wait_until_forgotten(client, entry, deadline).await?;
+            return Ok(Outcome::default());
         };
         let name = cluster::name(node);
         ensure!(
             !(self.lost && is_ready(node)),
             "its node {name} is ready. Leave out --lost, or wait until the cluster misses it"
         );
-        self.check_volumes(client, node, &nodes).await?;
         let is_running = machine.as_ref().is_some_and(|it| it.facts.is_running());
+        let holdings = all.holdings(name);
+        if let Some(source) = machine.as_mut().filter(|_| is_running && is_ready(node)) {
+            self.refuse_for(
+                &holdings.fixed,
+                "Only the volume of a bound claim of the provisioner rancher.io/local-path can move, unless it is changing \
+                 its folder (`kubectl get pv` shows them). Delete them first",
+            )?;
+            let mut mover = Mover {
+                client,
+                node: name,
+                source,
+                others,
+                deadline,
+            };
+            Box::pin(mover.run(&all, !self.with_volumes)).await?;
+        } else {
+            let remedy = "They can move only while its node runs and is ready. Start it";
+            self.refuse_for(&holdings.at_stake(), remedy)?;
+        }
+        let mut outcome = Outcome::default();
         let removal = Box::pin(async {
-            // A claim may have got a volume there meanwhile.
-            self.check_volumes(client, node, &nodes).await?;
-            self.erase(machine).await?;
+            outcome = save_the_moved(client, name, deadline).await?;
+            if self.with_volumes && is_running && is_ready(node) {
+                save_the_rest(client, name, deadline).await?;
+            }
+            let moved = self.await_vacancy(client, name, deadline).await?;
+            self.erase(machine, &moved).await?;
+            moving::forget(client, name, deadline).await?;
             cluster::delete_node(client, name, deadline).await?;
             wait_until_forgotten(client, entry, deadline).await
         });
         if is_running {
-            roll::remove_node(client, name, deadline, removal).await
+            roll::remove_node(client, name, deadline, removal).await?;
         } else {
-            removal.await
+            removal.await?;
         }
+        Ok(outcome)
     }
 
-    async fn erase(&self, machine: Option<Machine>) -> anyhow::Result<()> {
+    /// Fails if there are such volumes, unless they are given up.
+    fn refuse_for(&self, volumes: &[String], remedy: &str) -> anyhow::Result<()> {
+        ensure!(
+            volumes.is_empty() || self.with_volumes,
+            "it has the only current copy of the volumes {}. {remedy}, or give them up with --with-volumes",
+            volumes.join(", ")
+        );
+        Ok(())
+    }
+
+    /// Waits until no volume needs the node. Returns the folders there whose claims use their copies.
+    async fn await_vacancy(
+        &self,
+        client: &Client,
+        node: &str,
+        deadline: Deadline,
+    ) -> anyhow::Result<Vec<String>> {
+        let ask = async || {
+            let all = Inventory::read(client).await?;
+            let holdings = all.holdings(node);
+            // A claim may have got a volume there meanwhile.
+            self.refuse_for(&holdings.at_stake(), "Repeat the command to move them")?;
+            if !holdings.ending.is_empty() && !self.with_volumes && !self.lost {
+                let names = holdings.ending.join(", ");
+                return not_yet(format!("the volumes {names} are not yet deleted"));
+            }
+            let moves = holdings.moves.into_iter();
+            Ok(moves.map(|(_, it, _)| it.from_folder).collect())
+        };
+        wait::until(deadline.or_after(PATIENCE), ask).await
+    }
+
+    async fn erase(&self, machine: Option<Machine>, moved: &[String]) -> anyhow::Result<()> {
         let Some(mut machine) = machine.filter(|it| !it.facts.program.is_empty()) else {
             return Ok(());
         };
-        let folders = machine.volume_folders().await?;
+        let mut folders = machine.volume_folders().await?;
+        folders.retain(|path| !moved.iter().any(|it| Path::new(path).ends_with(it)));
         ensure!(
             folders.is_empty() || self.with_volumes,
             "its disk has folders of volumes: {}. Copy what you need, and add --with-volumes",
@@ -200,35 +261,71 @@ impl RemoveArgs {
             .await?;
         Ok(())
     }
+}
 
-    async fn check_volumes(
-        &self,
-        client: &Client,
-        node: &Node,
-        nodes: &[Node],
-    ) -> anyhow::Result<()> {
-        let volumes: Vec<PersistentVolume> = cluster::list(client, "persistentvolumes").await?;
-        let is_only_there = |volume: &&PersistentVolume| {
-            let usable = nodes
-                .iter()
-                .filter(|it| is_usable_on(volume, it))
-                .map(cluster::name);
-            folder_node(volume) == Some(cluster::name(node))
-                || nodes.len() > 1 && usable.eq([cluster::name(node)])
-        };
-        let names: Vec<_> = volumes
-            .iter()
-            .filter(is_only_there)
-            .map(volumes::describe)
-            .collect();
-        ensure!(
-            names.is_empty() || self.with_volumes,
-            "it has the only current copy of the volumes {}. Move or delete them first (deploy/docs/guides/volumes.md), or give \
-             them up with --with-volumes",
-            names.join(", ")
-        );
-        Ok(())
+/// The backups of an old folder do not continue the new one, so a failover needs a new backup.
+async fn save_the_moved(
+    client: &Client,
+    node: &str,
+    deadline: Deadline,
+) -> anyhow::Result<Outcome> {
+    let (all, mut outcome) = (Inventory::read(client).await?, Outcome::default());
+    let moves = all.holdings(node).moves.into_iter();
+    let arrived = moves.filter(|(.., stage)| *stage == Stage::Arrived);
+    let names = arrived
+        .map(|(claim, ..)| key(claim).join("/"))
+        .collect::<Vec<_>>();
+    if names.is_empty() {
+        return Ok(outcome);
     }
+    let names = Claims::read(client).await?.with_backups(names);
+    for (what, cause) in save_now(client, &names, deadline).await? {
+        let remedy = "Mend that, and run `kagero backup save`";
+        outcome.undone(
+            format!("{what} has no backup since the move"),
+            cause,
+            remedy,
+        );
+    }
+    Ok(outcome)
+}
+
+/// Makes the last backups of the volumes that are given up, once their pods have ended.
+async fn save_the_rest(client: &Client, node: &str, deadline: Deadline) -> anyhow::Result<()> {
+    let at_stake = async || anyhow::Ok(Inventory::read(client).await?.holdings(node).at_stake());
+    let names = at_stake().await?;
+    if names.is_empty() {
+        return Ok(());
+    }
+    let names = Claims::read(client).await?.with_backups(names);
+    let has_stopped = async || {
+        let all = Inventory::read(client).await?;
+        let claims = all
+            .claims
+            .iter()
+            .filter(|it| names.contains(&key(it).join("/")));
+        let mut pods = all.pods_of(&claims.collect::<Vec<_>>()).into_iter();
+        match pods.find(|it| node_name(it) == Some(node)) {
+            Some(pod) => not_yet(format!(
+                "the pod {} still uses its volume",
+                pod.metadata.name.as_deref().unwrap_or_default()
+            )),
+            None => Ok(()),
+        }
+    };
+    wait::until(deadline.or_after(PATIENCE), has_stopped).await?;
+    let (failures, mut outcome) = (
+        save_now(client, &names, deadline).await?,
+        Outcome::default(),
+    );
+    // A volume that follows its pods has left meanwhile.
+    let left = at_stake().await?;
+    for (what, cause) in failures.into_iter().filter(|(what, _)| left.contains(what)) {
+        let remedy = "Nothing is erased. Mend that, or leave out --with-volumes. To do without that backup, run \
+                      `systemctl stop kagero` there first";
+        outcome.undone(format!("{what} has no last backup"), cause, remedy);
+    }
+    outcome.finish()
 }
 
 /// `None` if no machine can be reached, or has found a cluster.

@@ -9,7 +9,7 @@ use std::process::Stdio;
 use anyhow::{Context, bail, ensure};
 use kagero_client::output::print_stderr;
 use kagero_io::entropy::Entropy;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 const SSH_OPTIONS: [&str; 5] = [
@@ -19,6 +19,11 @@ const SSH_OPTIONS: [&str; 5] = [
     "-oServerAliveInterval=10",
     "-oServerAliveCountMax=3",
 ];
+
+/// What [`Shell::pipe`] reads at once.
+const PIECE_BYTES: usize = 256 << 10;
+/// It tells its progress after so many bytes.
+const PROGRESS_BYTES: u64 = 256 << 20;
 
 pub struct Shell {
     destination: String,
@@ -40,6 +45,15 @@ struct Lost {
 /// The text as one word of a shell.
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// The command that has these words.
+pub fn command_line(words: &[&str]) -> String {
+    words
+        .iter()
+        .map(|it| quoted(it))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 impl Shell {
@@ -146,6 +160,66 @@ impl Shell {
             text.trim()
         );
         Ok(())
+    }
+
+    /// Gives the output of `send` here to `receive` on `target`, in pieces that each begin with their length. The last is
+    /// empty. After a failure, neither connection can be used.
+    pub async fn pipe(
+        &mut self,
+        send: &str,
+        target: &mut Self,
+        receive: &str,
+    ) -> anyhow::Result<()> {
+        // The shell must not outlive a failed receiver, or it would run the rest of the data.
+        let mark = target.mark.clone();
+        let start =
+            format!("printf '\\n{mark} 0\\n'; {receive} || exit; printf '\\n{mark} 0\\n'\n");
+        target.send(start.as_bytes()).await?;
+        target.answer().await?;
+        let end = format!("\n{} end\n", self.mark);
+        let start = format!(
+            "{send} </dev/null 2>error; sent=$?; printf %s {}\n",
+            quoted(&end)
+        );
+        self.send(start.as_bytes()).await?;
+        let (mut held, mut sent) = (Vec::new(), 0);
+        let mut is_taken = true;
+        while is_taken && !held.ends_with(end.as_bytes()) {
+            held.reserve(PIECE_BYTES);
+            if !matches!(self.output.read_buf(&mut held).await, Ok(1..)) {
+                return Err(Lost::default()).context(self.destination.clone());
+            }
+            // The last bytes may be the end mark, or its beginning.
+            let length = held.len().saturating_sub(end.len());
+            if length > 0 {
+                is_taken = target.send_piece(&held[..length]).await;
+                held.drain(..length);
+            }
+            let before = sent;
+            sent += length as u64;
+            if sent / PROGRESS_BYTES > before / PROGRESS_BYTES {
+                print_stderr(format_args!("sent {} MiB, compressed", sent >> 20));
+            }
+        }
+        if is_taken {
+            let result = self.require(r#"cat error; [ "$sent" = 0 ]"#).await;
+            result.context(self.destination.clone())?;
+            is_taken = target.send_piece(&[]).await;
+        }
+        let why = match target.answer().await {
+            Ok((_, code)) if is_taken && code == "0" => return Ok(()),
+            Ok((text, _)) | Err(Lost { last_words: text }) => text,
+        };
+        let why = why.trim().trim_start_matches("error: ");
+        ensure!(why.is_empty(), "{}: {why}", target.destination);
+        Err(Lost::default()).context(target.destination.clone())
+    }
+
+    /// False if the connection has ended.
+    async fn send_piece(&mut self, piece: &[u8]) -> bool {
+        let length = u32::try_from(piece.len()).expect("a piece is one read");
+        let framed = [&length.to_be_bytes()[..], piece].concat();
+        self.input.write_all(&framed).await.is_ok()
     }
 
     async fn become_root(&mut self) -> anyhow::Result<()> {

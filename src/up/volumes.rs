@@ -1,9 +1,9 @@
-//! What `kagero up` checks of volumes: that each has its data, and a backup.
+//! What `kagero up` and `kagero remove` check of volumes: that each has its data, and a backup.
 
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kagero_client::backup::save::save;
+use kagero_client::backup::save::{save, save_some};
 use kagero_client::client::Client;
 use kagero_client::outcome::Outcome;
 use kagero_client::output::print_stderr;
@@ -15,7 +15,7 @@ use kagero_resource::cache::storage::{folder_name_of, folder_node, volume_name};
 use crate::cluster;
 
 /// As for `kagero backup save`.
-const SAVE_PATIENCE: Duration = Duration::from_secs(30 * 60);
+pub const SAVE_PATIENCE: Duration = Duration::from_secs(30 * 60);
 
 /// Its claim as `namespace/name`, or else its own name.
 pub fn describe(volume: &PersistentVolume) -> String {
@@ -101,6 +101,16 @@ impl Claims {
         }
     }
 
+    /// Those of the claims that have data and should have backups.
+    pub fn with_backups(&self, mut names: Vec<String>) -> Vec<String> {
+        let saved = self
+            .with_data()
+            .filter(|it| interval_of(&it.metadata).is_some());
+        let saved = saved.map(|it| key(it).join("/")).collect::<Vec<_>>();
+        names.retain(|it| saved.contains(it));
+        names
+    }
+
     /// Makes backups now if a volume with data should have one, and has none.
     pub async fn save_the_unsaved(&self, client: &Client, deadline: Deadline) -> Outcome {
         const REMEDY: &str = "Mend that, and run `kagero backup save`";
@@ -124,6 +134,40 @@ impl Claims {
     }
 }
 
-fn key(claim: &PersistentVolumeClaim) -> [&str; 2] {
+/// Backs up these claims and the state, if the cluster has a store. Returns what has no new backup, each with the cause.
+pub async fn save_now(
+    client: &Client,
+    claims: &[String],
+    deadline: Deadline,
+) -> anyhow::Result<Vec<(String, String)>> {
+    if claims.is_empty() || cluster::status(client).await?.snapshots.is_none() {
+        return Ok(Vec::new());
+    }
+    print_stderr(format_args!("saving {}", claims.join(", ")));
+    let is_wanted = |name: &str| claims.iter().any(|it| it == name);
+    let saved = Box::pin(save_some(
+        client,
+        is_wanted,
+        deadline.or_after(SAVE_PATIENCE),
+    ))
+    .await;
+    let failed = match saved {
+        Ok(saved) => saved
+            .into_iter()
+            .map(|it| (it.what, it.error))
+            .collect::<Vec<_>>(),
+        Err(error) => claims
+            .iter()
+            .map(|it| (it.clone(), format!("{error:#}")))
+            .collect::<Vec<_>>(),
+    };
+    Ok(failed
+        .into_iter()
+        .filter(|(_, error)| !error.is_empty())
+        .collect::<Vec<_>>())
+}
+
+/// The claim's namespace and name.
+pub fn key(claim: &PersistentVolumeClaim) -> [&str; 2] {
     [&claim.metadata.namespace, &claim.metadata.name].map(|it| it.as_deref().unwrap_or_default())
 }

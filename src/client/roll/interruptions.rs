@@ -5,7 +5,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Receives SIGINT, SIGTERM and SIGHUP. Once this value exists, those signals no longer end the process, so each long
 /// wait must be wrapped in [`Self::race`].
-pub(super) struct Interruptions {
+pub struct Interruptions {
     interrupt: Signal,
     terminate: Signal,
     /// `None` under `nohup`, where the command must outlive its terminal.
@@ -13,7 +13,8 @@ pub(super) struct Interruptions {
 }
 
 impl Interruptions {
-    pub(super) fn listen() -> std::io::Result<Self> {
+    /// Begins to catch them.
+    pub fn listen() -> std::io::Result<Self> {
         let process_status = std::fs::read_to_string("/proc/self/status");
         // Without `/proc` that is not known, and the signal keeps the effect that it has.
         let is_under_nohup = process_status
@@ -28,7 +29,7 @@ impl Interruptions {
     }
 
     /// Runs `work`. If a signal arrives first, or has arrived since the last call, cancels `work` and fails.
-    pub(super) async fn race<T>(
+    pub async fn race<T>(
         &mut self,
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<T> {

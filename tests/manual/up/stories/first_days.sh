@@ -66,7 +66,7 @@ kagero up root@203.0.113.4
 ready 4
 within 30 site 4
 
-step 'a machine with a volume stays, another one goes'
+step 'a machine whose volume no other may take stays, another one goes'
 echo '{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"},
   "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}}' >claim.json
 laptop kubectl create -f "$work/claim.json"
