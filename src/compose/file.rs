@@ -34,6 +34,8 @@ pub struct Given {
     pub pushed: BTreeMap<String, String>,
     pub claims: BTreeMap<String, String>,
     pub may_use_home: bool,
+    /// Whether this command moves the data of the home's folders into claims.
+    pub leaves_folders: bool,
 }
 
 impl File {
@@ -77,6 +79,7 @@ impl File {
             home: &given.state.home,
             claims: &given.claims,
             may_use_home: given.may_use_home,
+            leaves_folders: given.leaves_folders,
             helper_image: crate::helper::IMAGE,
             variables: &self.variables,
             machine: &translate::ThisMachine,

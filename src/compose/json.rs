@@ -44,7 +44,7 @@ pub fn is_workload(object: &Value) -> bool {
 }
 
 /// The spec of a pod, or of a workload's pods.
-fn pod_spec(object: &Value) -> &Value {
+pub fn pod_spec(object: &Value) -> &Value {
     let template = &object["spec"]["template"];
     let pod = if template.is_object() {
         template

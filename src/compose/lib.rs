@@ -26,6 +26,7 @@ mod json;
 mod level;
 mod logs;
 mod namespace;
+mod own_folders;
 mod plan;
 mod power;
 mod program;

@@ -19,7 +19,7 @@ use crate::program::Compose;
 use crate::pull::{Policy, Pull};
 use crate::state::State;
 use crate::translate::{self, Project};
-use crate::{dormant, helper, home, images, up};
+use crate::{dormant, helper, home, images, own_folders, up};
 
 /// How long the images may take, and then the services.
 pub const WAIT_SECONDS: u64 = 600;
@@ -46,6 +46,10 @@ pub struct PlanArgs {
     /// The node that has the project's paths and devices [default: the recorded one, or else this machine, or any]
     #[arg(long, value_name = "NODE")]
     pub home: Option<String>,
+    /// Keep the data of bind mounts in claims, which can have backups, and not in your own folders on the home. After
+    /// `down`, this copies the folders of an existing project
+    #[arg(long)]
+    in_claims: bool,
     #[command(flatten)]
     pub leave_out: LeaveOut,
     #[command(flatten)]
@@ -108,6 +112,12 @@ impl Plan {
             untouched: BTreeSet::new(),
             step_limit: arguments.step_limit(),
         };
+        plan.given.leaves_folders =
+            arguments.in_claims && !plan.given.state.home.folders.is_empty();
+        ensure!(
+            named.is_empty() || !plan.given.leaves_folders,
+            "--in-claims moves all of the project's folders: give it to `up`, and name no service"
+        );
         plan.check(namespace).await?;
         let keys = plan.select(compose, file, named, arguments.no_deps)?;
         let mut built = images::built(&file.config);
@@ -227,7 +237,7 @@ impl Plan {
     ) -> anyhow::Result<()> {
         let (state, asked) = (&mut self.given.state, arguments.home.as_deref());
         let before = state.home.node.clone();
-        let is_here = (self.project.has_home || asked.is_some())
+        let is_here = (self.project.has_home || asked.is_some() || self.given.leaves_folders)
             && home::settle(namespace, &self.contents, asked, state).await?;
         if let Some(node) = state
             .home
@@ -246,7 +256,12 @@ impl Plan {
             .contents
             .iter()
             .any(|it| translate::bound_path(it).is_some());
-        if is_here && (!has_claims || !recorded.is_empty()) {
+        if arguments.in_claims {
+            if self.given.leaves_folders {
+                let home = (&state.home, is_here);
+                own_folders::check_leaving(namespace, file, &self.contents, home).await?;
+            }
+        } else if is_here && (!has_claims || !recorded.is_empty()) {
             state.home.folders = home::own_folders(file);
         } else if is_here {
             print_stderr(

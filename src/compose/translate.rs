@@ -72,6 +72,8 @@ pub struct Input<'a> {
     pub claims: &'a BTreeMap<String, String>,
     /// Whether services get the parts of the home that they can run without, and that `baseline` forbids.
     pub may_use_home: bool,
+    /// Whether claims take the place of the home's folders, which this machine has.
+    pub leaves_folders: bool,
     /// The image of the init containers, which holds this program.
     pub helper_image: &'a str,
     /// Compose's variables, including those of `.env`.

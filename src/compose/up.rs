@@ -24,7 +24,9 @@ use crate::program::Compose;
 use crate::rollout::{Rollout, SETTLING_TIME};
 use crate::translate::tree::ROOT;
 use crate::translate::{self, Project, REVISION_LABEL};
-use crate::{Options, addresses, certificates, helper, images, level, power, removal, transfer};
+use crate::{
+    Options, addresses, certificates, helper, images, level, own_folders, power, removal, transfer,
+};
 
 #[derive(Args, Debug)]
 pub struct UpArgs {
@@ -89,6 +91,9 @@ pub async fn execute(
             print_stderr(format_args!("warning: {warning}"));
         }
         let filled = move_in(&namespace, &plan).await?;
+        if plan.given.leaves_folders {
+            own_folders::finish_leaving(&namespace, &plan).await?;
+        }
         if arguments.renew_anon_volumes {
             delete_anonymous_volumes(&namespace, &plan, named).await?;
             plan.contents = namespace.contents().await?;

@@ -93,6 +93,12 @@ impl<'a> Binds<'a> {
         });
         binds.data = data.map(|(path, _)| *path).collect();
         binds.written = written;
+        for (path, local) in binds.local.iter_mut().filter(|_| input.leaves_folders) {
+            // Only a stream has all of a folder, and has arrived before the project forgets that folder.
+            if binds.data.contains(path) && matches!(local, Local::Small(it) if !it.is_empty()) {
+                *local = Local::Large;
+            }
+        }
         binds
     }
 
@@ -112,7 +118,7 @@ impl<'a> Binds<'a> {
         let goes_elsewhere = service.kind == Kind::DaemonSet
             || service.chooses_nodes() && target.is_read_only
             || home.strays.contains_key(&service.pod_name);
-        if home.folders.is_empty() || goes_elsewhere {
+        if home.folders.is_empty() || self.input.leaves_folders || goes_elsewhere {
             return None;
         }
         // Compose does not tell `../a` from `~/a`.
@@ -249,7 +255,7 @@ impl<'a> Binds<'a> {
         }
         if !paths.is_empty() {
             origin.warn(format!(
-                "the cluster's backups do not cover your own folders on the home: {}. Back them up there, or keep the data in named volumes",
+                "the cluster's backups do not cover your own folders on the home: {}. To move their data into claims, which can have backups: `down`, and then `up --in-claims`",
                 Vec::from_iter(paths).join(", ")
             ));
         }

@@ -60,6 +60,7 @@ fn attempt_with(
         home: &given.state.home,
         claims: &given.claims,
         may_use_home: given.may_use_home,
+        leaves_folders: given.leaves_folders,
         helper_image: "self",
         variables: &[("PASSWORD", "a$$b"), ("HOME", "/home/me")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()))

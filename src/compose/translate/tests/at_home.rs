@@ -59,6 +59,32 @@ fn a_folder_stays_where_its_data_is() {
 }
 
 #[test]
+fn own_folders_that_services_write_to_are_streamed_into_claims() {
+    let mounts = [("data", false), ("new", false), ("conf", true)];
+    let mounts = mounts.map(|(it, is_read_only)| {
+        bind(&format!("/srv/shop/{it}"), &format!("/{it}"), is_read_only)
+    });
+    let files = [("/srv/shop/data/a", "row"), ("/srv/shop/conf/a", "key")];
+    let mut given = given();
+    given.state.home.folders = [(".".to_owned(), "/srv/shop".into())].into();
+    given.leaves_folders = true;
+    let project = at_home(json!({"a": {"volumes": mounts}}), &files, &given);
+    let sent = project
+        .transfers
+        .iter()
+        .map(|it| &it.path)
+        .collect::<Vec<_>>();
+    assert_eq!(sent, [Path::new("/srv/shop/data")]);
+    let claims = project
+        .objects
+        .iter()
+        .filter_map(bound_path)
+        .collect::<Vec<_>>();
+    assert_eq!(claims, ["./data", "./new"]);
+    assert!(!project.is_tied, "a restore may put it on any node");
+}
+
+#[test]
 fn an_image_adds_its_digest_its_volumes_and_its_check() {
     let config = json!({"Volumes": {"/data": {}, "/v/inner": {}}, "Healthcheck": {"Test": ["CMD", "true"], "Interval": 2_000_000_000}});
     let mut given = given();
