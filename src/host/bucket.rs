@@ -9,6 +9,7 @@ use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -17,7 +18,9 @@ use kagero_env::objects::{LISTED_NAMES_MAX, Objects, ObjectsError, Pieces};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart};
+use object_store::{
+    Error, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart,
+};
 use tokio::sync::OnceCell;
 use url::Url;
 
@@ -33,6 +36,8 @@ const CONNECT_TIMEOUT: &str = "5s";
 /// Timeout for one request. It must be long enough to transfer the largest snapshot. For small objects the caller sets
 /// a shorter timeout.
 const REQUEST_TIMEOUT: &str = "240s";
+/// How long a store may take to give a deleted version. The client repeats a request that a store does not implement.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Size of the parts in which a large object is transferred. S3 allows 10,000 parts, so an object has at most 80 GB.
 const PART_BYTES: usize = 8 << 20;
 /// The maximum number of parts that are transferred at the same time. One connection carries 50 to 100 MB/s.
@@ -238,6 +243,25 @@ impl Objects for Bucket {
             .get_or_try_init(|| self.try_conditions())
             .await
             .copied()
+    }
+
+    async fn keeps_deleted(&self, name: &str) -> Result<bool, ObjectsError> {
+        self.check_mounted("write", name).await?;
+        let path = Path::from(name);
+        let written = self.store.put(&path, abilities::CONTENT.into()).await;
+        let written = written.map_err(|error| self.failure("write", name, &error))?;
+        self.delete(name).await?;
+        // Some stores name a version although they keep none, so only reading it tells.
+        let Some(version) = written.version else {
+            return Ok(false);
+        };
+        let options = GetOptions {
+            version: Some(version),
+            ..GetOptions::default()
+        };
+        let read = tokio::time::timeout(VERSION_TIMEOUT, self.store.get_opts(&path, options));
+        // A refusal is no answer: reading a version needs a permission of its own, which nothing else does.
+        Ok(matches!(read.await, Ok(Ok(_))))
     }
 
     async fn read_part(&self, name: &str, part: Range<u64>) -> Result<Option<Bytes>, ObjectsError> {
@@ -552,6 +576,22 @@ mod tests {
             assert!(error.reason.contains(expected), "{error}");
             let has_last_step = error.reason.contains("needs multipart uploads");
             assert_eq!(has_last_step, flaw != Flaw::NoBulkDelete, "{error}");
+            assert_eq!(server.keys(), [""; 0]);
+        }
+    }
+
+    #[actix::test]
+    async fn the_check_notices_kept_versions_and_a_refused_question_is_no_fault() {
+        for (flaw, is_noticed) in [
+            (Flaw::default(), false),
+            (Flaw::KeepsVersions, true),
+            (Flaw::HidesVersions, false),
+            (Flaw::NamesVersions, false),
+        ] {
+            let server = Server::start_with("backups", "me", flaw);
+            let report = examine(&client(&server, "me")).await;
+            assert_eq!(report.advice.is_some(), is_noticed, "{flaw:?}");
+            assert_eq!(report.faults.len(), 1, "it lacks only multipart uploads");
             assert_eq!(server.keys(), [""; 0]);
         }
     }

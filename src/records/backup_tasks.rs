@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::backups::{BackupList, RestoreRequest};
+use crate::backups::{BackupList, RestoreRequest, SnapshotKind};
 use crate::claim_backups::{Backup, Problem};
 
 /// The API path to which a [`TaskCall`] is sent. The answer is [`TaskNews`].
@@ -76,6 +76,9 @@ pub struct MarkedList {
     /// The backups that cannot be restored, by their names.
     #[serde(default)]
     pub damaged: BTreeMap<String, Problem>,
+    /// Why each backup of a volume stays, by its name. Lacks those that are about to go.
+    #[serde(default)]
+    pub kinds: BTreeMap<String, SnapshotKind>,
 }
 
 /// A claim that gets backups, or lacks its data.

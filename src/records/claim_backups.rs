@@ -7,6 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_resource::ObjectKey;
+pub use kagero_resource::cache::claim_phase::REFILL_FROM;
 use kagero_resource::cache::storage::annotation;
 use kagero_store::View;
 use serde::{Deserialize, Serialize};
@@ -19,11 +20,11 @@ pub const FOLDER: &str = "backups/volumes/";
 pub const DEFAULT_INTERVAL: &str = "kagero.dev/backup-default";
 /// Value of [`INTERVAL`]: no backups.
 pub const NEVER: &str = "never";
-/// Annotation of a volume: its claim gives it up, and is filled anew from the backup of this name.
-pub const REFILL_FROM: &str = "kagero.dev/refill-from";
 /// Condition of a claim: at its `lastProbeTime`, the volume had not changed since the backup that its message names, and
 /// the store still had that backup. It is in the status, so that it costs no disk write and no snapshot.
 pub const UNCHANGED_CONDITION: &str = "kagero.dev/Unchanged";
+/// How a value of [`REQUEST`](crate::backups::REQUEST) begins with which the cluster itself asks for a backup.
+pub const OWN_REQUEST_PREFIX: &str = "kagero.dev/";
 
 /// The start of the names of the ConfigMaps in [`STATE_NAMESPACE`] that hold a [`ClaimBackups`] each.
 pub const NAME_PREFIX: &str = "kagero-backups.";
@@ -52,9 +53,9 @@ pub fn current_until(claim: &PersistentVolumeClaim, backup: &Backup) -> Timestam
     confirmed.map_or(backup.time, |time| time.0.max(backup.time))
 }
 
-/// Whether this value of [`REQUEST`](crate::backups::REQUEST) is a user's. The cluster's own begin with its domain.
+/// Whether this value of [`REQUEST`](crate::backups::REQUEST) is a user's.
 pub fn is_users_request(request: &str) -> bool {
-    !request.starts_with("kagero.dev/")
+    !request.starts_with(OWN_REQUEST_PREFIX)
 }
 
 /// Reads the time between two backups.
@@ -329,8 +330,21 @@ impl ClaimBackups {
         }
     }
 
+    /// The newest backup, if the object store has neither that nor a later one.
+    pub fn lost_among(&self, listed: &[Backup]) -> Option<&Backup> {
+        let newest = self.newest.as_ref();
+        newest.filter(|newest| listed.iter().all(|other| other < newest))
+    }
+
     /// Takes in all backups of this name that the object store has.
     pub fn follow(&mut self, listed: &[Backup]) {
+        // Its data may be gone too, so the claim's next backup must not build on it.
+        if let Some(uid) = self
+            .lost_among(listed)
+            .map(|lost| format!("/{}_", lost.uid))
+        {
+            self.repository.take_if(|it| it.name.contains(&uid));
+        }
         self.damaged.retain(|backup, _| listed.contains(backup));
         self.newest = self.choose(listed.iter()).cloned();
         let others = listed
@@ -376,6 +390,32 @@ pub struct Access {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_backup_builds_on_one_that_the_store_has_lost() {
+        let backup =
+            |n: u8| Backup::parse(&format!("{FOLDER}a/b/00000{n}_20270101T000000Z_u_0_m")).unwrap();
+        for (uid, listed, stays) in [
+            ("u", vec![backup(2)], true),
+            ("u", vec![backup(3)], true),
+            ("u", vec![backup(1)], false),
+            ("u", vec![], false),
+            ("namesake", vec![], true),
+        ] {
+            let mut record = ClaimBackups {
+                newest: Some(backup(2)),
+                repository: Some(CurrentRepository {
+                    name: format!("backups/repositories/a/b/{uid}_1"),
+                    generations: [0].into(),
+                    versions: 2,
+                    pruned_by: None,
+                }),
+                ..ClaimBackups::default()
+            };
+            record.follow(&listed);
+            assert_eq!(record.repository.is_some(), stays, "{uid}: {listed:?}");
+        }
+    }
 
     #[test]
     fn neither_a_clock_nor_a_superseded_folder_decides_which_backup_is_the_newest() {

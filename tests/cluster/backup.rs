@@ -96,10 +96,11 @@ fn a_deleted_namespace_comes_back_with_its_data_as_after_a_power_cut() {
     }
     await_more_than(lines());
     let list: Value = serde_json::from_str(&backup(&["list", "-o", "json"])).unwrap();
-    assert_eq!(list["volumes"].as_array().unwrap().len(), 2, "{list}");
+    let kinds: Vec<_> = list["kinds"].as_object().unwrap().values().collect();
+    assert_eq!(kinds, ["saved"; 3], "{list}");
     let shown = backup(&["show", "--namespace", "shop"]);
     assert!(
-        shown.contains(list["volumes"][1]["object"].as_str().unwrap()),
+        shown.contains(list["volumes"][2]["object"].as_str().unwrap()),
         "{shown}"
     );
 

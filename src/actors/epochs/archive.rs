@@ -9,7 +9,8 @@
 //!
 //! Every operation has a timeout. This file does not decide when to save, bootstrap or recover; its callers do.
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use kagero_env::objects::{OPERATION_DECRYPT, Objects, ObjectsError};
 use kagero_raft::ClusterId;
 use kagero_store::Store;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 mod backups;
 mod claim;
@@ -36,15 +37,19 @@ pub mod restore_record;
 pub mod snapshots;
 #[cfg(test)]
 mod tests;
+mod tiers;
 pub mod trial;
 mod volumes;
+mod waits;
 
-pub use backups::{ListedSnapshot, SnapshotKind, VolumeBackup};
+pub use backups::{ListedSnapshot, Listing, SnapshotKind, VolumeBackup};
 pub use claim::{Claim, ClaimRefused, EpochClaims, Purpose};
 pub(crate) use format::encode_base;
 pub use format::{Header, SnapshotError, SnapshotName, decode, encode};
 pub use images::blob_object;
 pub use node_list::{ListedNode, NodeList, NodeListName, listed_nodes};
+pub use tiers::Tiers;
+pub use waits::WAIT_STEP;
 
 /// The timeout for listing, claiming and deleting. These operations transfer only a few KB.
 const SMALL_OBJECT_TIMEOUT_MS: u64 = 20_000;
@@ -143,6 +148,8 @@ pub struct Archive {
     state: Option<watch::Receiver<Option<ClusterView>>>,
     /// Takes the place of [`SMALL_OBJECT_TIMEOUT_MS`].
     small_timeout_ms: u64,
+    /// When this process first saw each object of `waits.rs`.
+    seen: Rc<RefCell<BTreeMap<String, Instant>>>,
 }
 
 impl Archive {
@@ -152,6 +159,7 @@ impl Archive {
             objects,
             state: None,
             small_timeout_ms: SMALL_OBJECT_TIMEOUT_MS,
+            seen: Rc::default(),
         }
     }
 
@@ -406,6 +414,19 @@ impl Archive {
             self.delete(&name.path()).await?;
         }
         Ok(obsolete.len())
+    }
+
+    /// Whether an object is there. Stores bill this as a reading, which costs far less than a listing.
+    pub async fn has(&self, path: &str) -> Result<bool, ArchiveError> {
+        let read = self.objects.read_part(path, 0..1);
+        let found = self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "read", path, read);
+        Ok(found.await?.is_some())
+    }
+
+    async fn create_empty(&self, path: &str) -> Result<(), ArchiveError> {
+        let created = self.objects.create(path, vec![Bytes::new()]);
+        let created = self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", path, created);
+        created.await.map(drop)
     }
 
     /// Removes an object.

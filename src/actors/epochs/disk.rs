@@ -31,7 +31,7 @@ use crate::archive::lineage::Lineage;
 use crate::archive::{self, Header, ListedNode, SnapshotName};
 use crate::membership::joiner::reunion::may_back;
 
-mod changes;
+pub mod changes;
 mod forsaken;
 pub mod keeper;
 mod marks;

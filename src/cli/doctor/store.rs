@@ -34,11 +34,8 @@ pub(super) async fn check(node: &Preview) -> Vec<Finding> {
         return vec![Finding::needs_root(format!("write to {url}"))];
     }
     let mut findings: Vec<_> = report.faults.into_iter().map(Finding::fault).collect();
-    findings.extend(
-        report
-            .limit
-            .map(|limit| Finding::fine(format!("{url}: {limit}"))),
-    );
+    let notes = report.limit.into_iter().chain(report.advice);
+    findings.extend(notes.map(|note| Finding::fine(format!("{url}: {note}"))));
     if findings.is_empty() {
         findings.push(Finding::fine(format!(
             "{url} lists, reads, deletes, and writes conditionally and in parts"

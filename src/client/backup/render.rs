@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use kagero_records::backup_tasks::MarkedList;
-use kagero_records::backups::{RestoreReport, SnapshotContent};
+use kagero_records::backups::{RestoreReport, SnapshotContent, SnapshotKind};
 use kagero_records::claim_backups::{Access, Backup, Verified};
 
 use super::save::Saved;
@@ -25,22 +25,29 @@ pub(super) fn saved(results: &[Saved]) -> String {
     results.iter().map(line).collect()
 }
 
-pub(super) fn list(MarkedList { list, damaged }: &MarkedList) -> String {
+fn kind_text(kind: SnapshotKind) -> String {
+    format!("{kind:?}").to_lowercase()
+}
+
+pub(super) fn list(marked: &MarkedList) -> String {
+    let (list, damaged) = (&marked.list, &marked.damaged);
     let mut snapshots = table(&["SNAPSHOT", "TIME", "KIND"]);
     for snapshot in &list.snapshots {
-        let kind = format!("{:?}", snapshot.kind).to_lowercase();
+        let kind = kind_text(snapshot.kind);
         snapshots.add_row([snapshot.id.clone(), time_text(snapshot.time), kind]);
     }
-    let mut volumes = table(&["CLAIM", "TIME", "BACKUP", ""]);
+    let mut volumes = table(&["CLAIM", "TIME", "BACKUP", "KIND", ""]);
     for backup in &list.volumes {
         let claim = format!("{}/{}", backup.namespace, backup.claim);
         let mark = damaged
             .get(&backup.object)
             .map(|problem| format!("DAMAGED: {}", problem.message));
+        let kind = marked.kinds.get(&backup.object).copied();
         volumes.add_row([
             claim,
             backup.time.to_string(),
             backup.object.clone(),
+            kind.map(kind_text).unwrap_or_default(),
             mark.unwrap_or_default(),
         ]);
     }

@@ -53,6 +53,15 @@ impl Saved {
 
 /// Backs up everything: first the claims, then the state. If `whole` has no limit, each of the two has its own.
 pub async fn save(client: &Client, whole: Deadline) -> anyhow::Result<Vec<Saved>> {
+    save_some(client, |_| true, whole).await
+}
+
+/// Like [`save`], with only the claims whose `namespace/name` is wanted.
+pub async fn save_some(
+    client: &Client,
+    is_wanted: impl Fn(&str) -> bool,
+    whole: Deadline,
+) -> anyhow::Result<Vec<Saved>> {
     let deadline = whole.or_after(super::TIMEOUT_DEFAULT);
     // This fails at once if the object store is missing or down.
     let list = deadline.bound("the object store is not listed", client.get(LIST_PATH));
@@ -69,6 +78,9 @@ pub async fn save(client: &Client, whole: Deadline) -> anyhow::Result<Vec<Saved>
         }
         let [namespace, name] =
             [&meta.namespace, &meta.name].map(|one| one.clone().unwrap_or_default());
+        if !is_wanted(&format!("{namespace}/{name}")) {
+            continue;
+        }
         let path = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}");
         requests.push(async move {
             let asked = match volume_name(&claim) {

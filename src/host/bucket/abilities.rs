@@ -24,12 +24,16 @@ const BACKOFF: Backoff = Backoff::new(FIRST_PAUSE, PAUSE_MAX);
 
 const NO_CONDITIONS: &str = "the store has no conditional writes (it ignores or refuses If-None-Match). Backups work, but it \
     cannot keep two machines from taking it over at once: after the loss of all machines, add `init: true` to exactly one node";
+const KEEPS_DELETED: &str = "the bucket keeps deleted versions, so old snapshots and backups stay on the bill. Unless it has a \
+    lifecycle rule that removes versions which are not current, add one, or turn versioning off";
 
 /// What a store lacks, each with what to do about it.
 #[derive(Debug, Default)]
 pub struct Report {
     /// What it serves for backups in spite of.
     pub limit: Option<&'static str>,
+    /// What may cost money, although all works.
+    pub advice: Option<&'static str>,
     /// What fails.
     pub faults: Vec<ObjectsError>,
 }
@@ -37,12 +41,8 @@ pub struct Report {
 impl Report {
     fn text(&self) -> String {
         let faults = self.faults.iter().map(ToString::to_string);
-        let all: Vec<_> = self
-            .limit
-            .map(str::to_owned)
-            .into_iter()
-            .chain(faults)
-            .collect();
+        let notes = self.limit.into_iter().chain(self.advice).map(str::to_owned);
+        let all: Vec<_> = notes.chain(faults).collect();
         all.join(". Also: ")
     }
 }
@@ -65,6 +65,9 @@ pub async fn examine(store: &dyn Objects) -> Report {
             .faults
             .extend(small.and(store.delete(&name).await).err());
         // Some stores allow only one write a second to a name.
+        if report.faults.is_empty() && store.keeps_deleted(&format!("{name}-deleted")).await? {
+            report.advice = Some(KEEPS_DELETED);
+        }
         let name = format!("{name}-parts");
         let large = check_object_in_parts(store, &name).await;
         large.and(store.delete(&name).await)
@@ -105,21 +108,24 @@ pub async fn examine_until_usable(store: Rc<dyn Objects>, warn: Box<dyn Fn(Strin
     let (mut pause, mut told) = (FIRST_PAUSE, None);
     loop {
         let report = examine(store.as_ref()).await;
-        let (error, kind) = (report.text(), (report.limit, report.faults.len()));
+        let (error, kind) = (
+            report.text(),
+            (report.limit, report.advice, report.faults.len()),
+        );
         if !error.is_empty() && told.replace(kind) != Some(kind) {
             warn(format!("{}: {error}", store.url()));
         }
-        match kind {
-            (None, 0) => {
+        match (report.faults.is_empty(), error.is_empty()) {
+            (true, true) => {
                 return tracing::info!(store = store.url(), "the object store passes its check");
             }
-            (Some(limit), 0) => {
+            (true, false) => {
                 return tracing::warn!(
                     store = store.url(),
-                    "the object store passes its check, but {limit}"
+                    "the object store passes its check, but {error}"
                 );
             }
-            _ => tracing::error!(%error, "the object store fails its check"),
+            (false, _) => tracing::error!(%error, "the object store fails its check"),
         }
         tokio::time::sleep(pause).await;
         pause = BACKOFF.after(pause);

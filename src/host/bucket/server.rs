@@ -21,6 +21,12 @@ pub(super) enum Flaw {
     IgnoresConditions,
     RefusesConditions,
     ListsLate,
+    /// A deleted object can be read by its version.
+    KeepsVersions,
+    /// The key may not read versions.
+    HidesVersions,
+    /// It names a version of each object, but keeps none.
+    NamesVersions,
     /// This server never has multipart uploads.
     #[default]
     NoMultipart,
@@ -118,7 +124,12 @@ async fn handle_request(
     // Real stores answer 501, which the client would repeat for several seconds.
     let not_implemented =
         || HttpResponse::BadRequest().body("<Error><Code>NotImplemented</Code></Error>");
+    let is_for_version = request.query_string().contains("versionId=7");
     match (request.method(), key) {
+        (&Method::GET, _) if is_for_version && state.flaw == Flaw::KeepsVersions => found("old"),
+        (&Method::GET, _) if is_for_version && state.flaw == Flaw::HidesVersions => {
+            HttpResponse::Forbidden().body("<Error><Code>AccessDenied</Code></Error>")
+        }
         (&Method::PUT, _)
             if state.flaw == Flaw::RefusesConditions && header(header::IF_NONE_MATCH).is_some() =>
         {
@@ -138,9 +149,14 @@ async fn handle_request(
         }
         (&Method::PUT, _) => {
             objects.insert(key.to_owned(), body);
-            HttpResponse::Ok()
-                .insert_header((header::ETAG, "\"1\""))
-                .finish()
+            let mut answer = HttpResponse::Ok();
+            if matches!(
+                state.flaw,
+                Flaw::KeepsVersions | Flaw::HidesVersions | Flaw::NamesVersions
+            ) {
+                answer.insert_header(("x-amz-version-id", "7"));
+            }
+            answer.insert_header((header::ETAG, "\"1\"")).finish()
         }
         // A bulk delete.
         (&Method::POST, "") => {
@@ -166,14 +182,18 @@ async fn handle_request(
             HttpResponse::Ok().body(list_objects(&objects, request.query_string()))
         }
         (&Method::GET, _) => match objects.get(key) {
-            Some(object) => HttpResponse::Ok()
-                .insert_header((header::ETAG, "\"1\""))
-                .insert_header((header::LAST_MODIFIED, "Sun, 22 Nov 2026 16:00:00 GMT"))
-                .body(object.clone()),
+            Some(object) => found(object.clone()),
             None => HttpResponse::NotFound().body("<Error><Code>NoSuchKey</Code></Error>"),
         },
         _ => not_implemented(),
     }
+}
+
+fn found(content: impl Into<Bytes>) -> HttpResponse {
+    HttpResponse::Ok()
+        .insert_header((header::ETAG, "\"1\""))
+        .insert_header((header::LAST_MODIFIED, "Sun, 22 Nov 2026 16:00:00 GMT"))
+        .body(content.into())
 }
 
 /// Lists the objects whose keys start with the query's `prefix`, as XML.

@@ -23,12 +23,19 @@ use crate::response::answer::Answer;
 pub(crate) async fn list(request: HttpRequest, context: web::Data<Context>) -> Answer {
     let backups = admit(&request, &context).await?;
     let list = backups.call(async |backups| backups.list().await).await??;
-    let records = ClaimBackups::all(&context.view(Consistency::AtLeast(0)).await?);
+    let view = context.view(Consistency::AtLeast(0)).await?;
+    let records = ClaimBackups::all(&view);
+    let kinds = backups.call(async move |backups| backups.kinds(&view).await);
+    let kinds = kinds.await??;
     let damaged = records.into_iter().flat_map(|record| record.damaged);
     let damaged = damaged
         .map(|(backup, problem)| (backup.object(), problem))
         .collect();
-    Ok(HttpResponse::Ok().json(MarkedList { list, damaged }))
+    Ok(HttpResponse::Ok().json(MarkedList {
+        list,
+        damaged,
+        kinds,
+    }))
 }
 
 /// Describes the data of claims, for a client that may list them all. It needs no object store.

@@ -271,13 +271,14 @@ async fn a_renewed_lease_uploads_no_state_unless_the_store_has_lost_it() {
     };
     let saved = renew(11).await;
     assert_eq!(saved[1].len(), 1);
-    assert_eq!(renew(21).await, saved);
+    assert_eq!(renew(10).await, saved);
 
+    sleep(MINUTE).await;
+    bucket.objects.borrow_mut().clear();
+    sleep(40 * MINUTE).await;
+    assert_eq!(bucket.names("snapshots/").len(), 1, "the hourly check");
     bucket.objects.borrow_mut().clear();
     assert_eq!(renew(1).await[0].len(), 1);
-    bucket.objects.borrow_mut().clear();
-    sleep(62 * MINUTE).await;
-    assert_eq!(bucket.names("snapshots/").len(), 1, "also without a change");
 
     wait_for_snapshot(&bucket, write(&client, "counts").await).await;
 }

@@ -1,6 +1,9 @@
 //! Tests that a claim keeps its newest data when the cluster's state and the nodes' disks disagree.
 
 mod copies;
+mod endings;
+mod history;
+mod risks;
 mod upkeep;
 
 mod sources;

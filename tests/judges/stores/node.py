@@ -10,6 +10,7 @@ from pathlib import Path
 
 SERVER = "--server=http://127.0.0.1:6443"
 WAIT_SECONDS = 120
+ANSWER = r"jsonpath={.metadata.annotations.kagero\.dev/backup-answer}"
 # The file needs two parts.
 SHOP = """
 {apiVersion: v1, kind: Namespace, metadata: {name: shop}}
@@ -92,8 +93,13 @@ def save_and_restore(url: str, variables: dict[str, str]) -> None:
         uid = output_of("kubectl", "create", "namespace", "kept", "-o", "jsonpath={.metadata.uid}")
         output_of("kubectl", "apply", "--validate=false", "-f", "shop.yaml")
         checksum = output_of("kubectl", "logs", "-n", "shop", "db")
-        for _ in range(2):
-            output_of(kagero, "backup", "save")
+        claim = ("-n", "shop", "pvc", "data")
+        # The second displaces the first, so that the store has to delete. Saved backups would both stay.
+        for request in ("kagero.dev/1", "kagero.dev/2"):
+            output_of("kubectl", "annotate", "--overwrite", *claim, f"kagero.dev/backup-request={request}")
+            answer = f'"request":"{request}","backup"'
+            until("a backup", lambda answer=answer: answer in output_of("kubectl", "get", *claim, "-o", ANSWER))
+        output_of(kagero, "backup", "save")
         output_of("kubectl", "delete", "namespace", "shop")
         output_of(kagero, "backup", "restore", "--namespace", "shop")
         assert output_of("kubectl", "logs", "-n", "shop", "db") == checksum

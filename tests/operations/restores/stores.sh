@@ -48,7 +48,8 @@ start_seaweedfs() {
     --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' http://127.0.0.1:9001/backups
 }
 
-request_backup() { k annotate pvc db --overwrite "kagero.dev/backup-request=$EPOCHREALTIME" >/dev/null; }
+# It asks as the cluster does, so later backups displace this one.
+request_backup() { k annotate pvc db --overwrite "kagero.dev/backup-request=kagero.dev/$EPOCHREALTIME" >/dev/null; }
 
 # back_up_until PATTERN: asks for a backup, and returns when a request of that pattern waits on its way to the bucket.
 back_up_until() {

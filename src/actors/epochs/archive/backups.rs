@@ -3,8 +3,9 @@
 //! ```text
 //! backups/state/<time>[-saved][.<era>]          a snapshot, in the format of `format.rs`
 //! backups/volumes/<namespace>/<claim>/<backup>  a manifest (`backup/depot/manifest.rs`), or a packed folder
+//! backups/volumes/…/<backup>_saved              empty: a user has asked for that backup
 //! backups/repositories/<namespace>/<claim>/…    the data that the manifests name
-//! backups/deleted/<time>_<claim's UID>          empty: the claim was first missed at this time
+//! backups/deleted/<hours>h_<claim's UID>        empty: the claim has been missed for so long (`waits.rs`)
 //! ```
 //!
 //! The *era* counts how often the clock has gone back, so era and time give the order in which snapshots were kept.
@@ -12,8 +13,9 @@
 //! The older snapshots are copies outside `snapshots/`. So the restore after the loss of all machines never takes one,
 //! and a leader of an older release never removes one. In this file, "claim" means a PersistentVolumeClaim.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -24,27 +26,29 @@ use kagero_records::claim_backups::{Backup, FOLDER as VOLUMES_FOLDER, parse_time
 use kagero_resource::ObjectKey;
 
 use super::{
-    Archive, ArchiveError, Header, SMALL_OBJECT_TIMEOUT_MS, SNAPSHOT_BYTES_MAX,
-    SNAPSHOT_TIMEOUT_MS, SnapshotName, decode, encode, remedy,
+    Archive, ArchiveError, Header, SNAPSHOT_BYTES_MAX, SNAPSHOT_TIMEOUT_MS, SnapshotName, Tiers,
+    decode, encode, remedy,
 };
 
 const STATE_FOLDER: &str = "backups/state/";
 const DELETED_FOLDER: &str = "backups/deleted/";
 /// The end of the id of a snapshot that an operator has asked for.
 const SAVED_SUFFIX: &str = "-saved";
-const HOUR_SECONDS: i64 = 3_600;
-const DAY_SECONDS: i64 = 24 * HOUR_SECONDS;
-/// Which scheduled snapshots stay, as (kind, length of a period in seconds, number of periods): the last snapshot of
-/// each of the newest periods that have one. Periods without a change do not count, so an idle cluster loses nothing.
-const TIERS: [(SnapshotKind, i64, usize); 3] = [
-    (SnapshotKind::Recent, 1, 6),
-    (SnapshotKind::Hourly, HOUR_SECONDS, 24),
-    (SnapshotKind::Daily, DAY_SECONDS, 30),
-];
-/// How many snapshots of the kind [`SnapshotKind::Saved`] stay.
-const SAVED_KEPT: usize = 20;
+/// The end of the name of the object that marks a volume's backup as saved. No release takes it for a backup.
+const SAVED_MARK: &str = "_saved";
+/// How many of the last scheduled snapshots stay.
+const RECENT_KEPT: usize = 6;
 /// How long the backups of a claim stay after its deletion.
-const DELETED_CLAIM_RETENTION_SECONDS: i64 = 30 * DAY_SECONDS;
+const DELETED_CLAIM_RETENTION: Duration = Duration::from_secs(30 * 24 * 3_600);
+
+/// What the store has of the backups of volumes.
+#[derive(Debug, Default)]
+pub struct Listing {
+    /// In order.
+    pub backups: Vec<Backup>,
+    /// Those that a user has asked for. It may name some that are gone.
+    pub saved: BTreeSet<Backup>,
+}
 
 /// The name for an object of this time, or of the next second that gives an unused name.
 fn unused_name(mut time: Timestamp, used: &[String], name: impl Fn(&str) -> String) -> String {
@@ -70,24 +74,13 @@ fn parse_kept(object: &str) -> Option<(u32, Timestamp, bool)> {
 fn sort_out(mut objects: Vec<String>) -> (Vec<ListedSnapshot>, Vec<String>) {
     objects.sort_by_cached_key(|object| parse_kept(object));
     let (mut kept, mut obsolete) = (Vec::new(), Vec::new());
-    let (mut periods, mut saved_count) = (TIERS.map(|_| BTreeSet::new()), 0);
+    let mut tiers = Tiers::new(RECENT_KEPT);
     for object in objects.iter().rev() {
         let id = object.strip_prefix(STATE_FOLDER).unwrap_or_default();
         let Some((_, time, is_saved)) = parse_kept(object) else {
             continue;
         };
-        let mut kind = None;
-        if is_saved {
-            saved_count += 1;
-            kind = (saved_count <= SAVED_KEPT).then_some(SnapshotKind::Saved);
-        } else {
-            for ((tier, seconds, count), seen) in TIERS.into_iter().zip(&mut periods) {
-                if seen.len() < count && seen.insert(time.as_second() / seconds) {
-                    kind = kind.or(Some(tier));
-                }
-            }
-        }
-        match kind {
+        match tiers.keep(time, is_saved) {
             Some(kind) => kept.push(ListedSnapshot {
                 id: id.to_owned(),
                 time: Some(time),
@@ -240,14 +233,41 @@ impl Archive {
 
     /// The backups of one claim's name, or of all, in order.
     pub async fn backups(&self, claim: Option<&ObjectKey>) -> Result<Vec<Backup>, ArchiveError> {
+        Ok(self.listing(claim).await?.backups)
+    }
+
+    /// The same, with their marks.
+    pub async fn listing(&self, claim: Option<&ObjectKey>) -> Result<Listing, ArchiveError> {
         let folder = claim.map(|claim| format!("{claim}/")).unwrap_or_default();
-        let objects = self.list(&format!("{VOLUMES_FOLDER}{folder}")).await?;
-        let mut backups: Vec<Backup> = objects
-            .iter()
-            .filter_map(|object| Backup::parse(object))
-            .collect();
-        backups.sort_unstable();
-        Ok(backups)
+        let mut listing = Listing::default();
+        for object in self.list(&format!("{VOLUMES_FOLDER}{folder}")).await? {
+            match object.strip_suffix(SAVED_MARK) {
+                Some(marked) => listing.saved.extend(Backup::parse(marked)),
+                None => listing.backups.extend(Backup::parse(&object)),
+            }
+        }
+        listing.backups.sort_unstable();
+        Ok(listing)
+    }
+
+    /// Makes a backup one of the kind [`SnapshotKind::Saved`].
+    pub async fn mark_saved(&self, backup: &Backup) -> Result<(), ArchiveError> {
+        self.create_empty(&(backup.object() + SAVED_MARK)).await
+    }
+
+    /// Removes the backups that `goes` selects, and then such marks.
+    pub async fn remove_backups(
+        &self,
+        listing: &Listing,
+        goes: impl Fn(&Backup) -> bool,
+    ) -> Result<(), ArchiveError> {
+        for backup in listing.backups.iter().filter(|it| goes(it)) {
+            self.delete(&backup.object()).await?;
+        }
+        for backup in listing.saved.iter().filter(|it| goes(it)) {
+            self.delete(&(backup.object() + SAVED_MARK)).await?;
+        }
+        Ok(())
     }
 
     /// The object store itself.
@@ -276,42 +296,25 @@ impl Archive {
     }
 
     /// Removes the backups of claims that were deleted long ago. A claim counts as deleted unless `is_needed` holds
-    /// for one of its backups. Returns whether backups of deleted claims remain.
+    /// for one of its backups. Returns whether there is more to remove later.
+    ///
+    /// The time is counted between calls (`waits.rs`), so a wrong `_now` expires nothing.
     pub async fn prune_volume_backups(
         &self,
         is_needed: impl Fn(&VolumeBackup) -> bool,
-        now: Timestamp,
+        _now: Timestamp,
     ) -> Result<bool, ArchiveError> {
-        let mut deleted = BTreeMap::<String, Vec<VolumeBackup>>::new();
-        for backup in self.volume_backups().await? {
-            deleted.entry(backup.uid.clone()).or_default().push(backup);
+        let listing = self.listing(None).await?;
+        let all = listing.backups.iter().chain(&listing.saved);
+        let mut deleted: BTreeSet<String> = all.clone().map(|it| it.uid.clone()).collect();
+        for needed in all.filter(|backup| is_needed(&backup.listed())) {
+            deleted.remove(&needed.uid);
         }
-        deleted.retain(|_, backups| !backups.iter().any(&is_needed));
-        let mut has_remaining = false;
-        for marker in self.list(DELETED_FOLDER).await? {
-            let name = marker.strip_prefix(DELETED_FOLDER).unwrap_or_default();
-            let (time, uid) = name.split_once('_').unwrap_or_default();
-            let Some(time) = parse_time(time) else {
-                continue;
-            };
-            if let Some(backups) = deleted.remove(uid) {
-                if now.as_second() - time.as_second() < DELETED_CLAIM_RETENTION_SECONDS {
-                    has_remaining = true;
-                    continue;
-                }
-                for backup in backups {
-                    self.delete(&backup.object).await?;
-                }
-            }
-            self.delete(&marker).await?;
-        }
-        for uid in deleted.keys() {
-            let marker = format!("{DELETED_FOLDER}{}_{uid}", time_text(now));
-            let created = self.objects.create(&marker, vec![Bytes::new()]);
-            self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", &marker, created)
-                .await?;
-        }
-        Ok(has_remaining || !deleted.is_empty())
+        let waits = self.count_waits(DELETED_FOLDER, deleted).await?;
+        let has_expired =
+            |backup: &Backup| waits.get(&backup.uid) >= Some(&DELETED_CLAIM_RETENTION);
+        self.remove_backups(&listing, has_expired).await?;
+        Ok(!waits.is_empty())
     }
 }
 
@@ -321,6 +324,9 @@ mod tests {
     use kagero_store::Store;
 
     use super::*;
+
+    const HOUR_SECONDS: i64 = 3_600;
+    const DAY_SECONDS: i64 = 24 * HOUR_SECONDS;
 
     fn at(seconds: i64) -> Timestamp {
         Timestamp::from_second(20_000 * DAY_SECONDS + seconds).unwrap()
@@ -385,7 +391,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn backups_outlive_their_claim_for_a_month_and_no_namesake_displaces_them() {
-        let archive = Archive::new(MemoryObjectStore::default().as_objects());
+        let bucket = MemoryObjectStore::default();
+        let archive = Archive::new(bucket.as_objects());
         for (seconds, uid) in (0..).zip(["old", "old", "old", "new", "new", "new"]) {
             let (claim, packed) = (("shop", "data", uid), stream::empty().boxed_local());
             let saved = archive.save_volume_backup(claim, at(seconds), packed, 2);
@@ -396,17 +403,25 @@ mod tests {
             let second = |backup: &VolumeBackup| backup.time.as_second() - at(0).as_second();
             backups.iter().map(second).collect()
         };
-        // The month begins when the claim is missed, however old its backups are.
-        for (day, expected) in [
-            (100, &[1, 2, 4, 5][..]),
-            (129, &[1, 2, 4, 5]),
-            (131, &[4, 5]),
-        ] {
+        let oldest = archive.backups(None).await.unwrap().remove(0);
+        archive.mark_saved(&oldest).await.unwrap();
+        let former_mark = format!("{DELETED_FOLDER}19700101T000000Z_old");
+        archive.create_empty(&former_mark).await.unwrap();
+        // Each day has another leader, whose clock is years ahead.
+        let prune = async |leader: &Archive| {
             let is_needed = |backup: &VolumeBackup| backup.uid == "new";
-            let pruned = archive.prune_volume_backups(is_needed, at(day * DAY_SECONDS));
-            assert_eq!(pruned.await, Ok(expected.len() == 4));
-            assert_eq!(remaining().await, expected, "day {day}");
+            let pruned = leader.prune_volume_backups(is_needed, at(999 * DAY_SECONDS));
+            pruned.await.unwrap()
+        };
+        for day in 0..30 {
+            let leader = Archive::new(bucket.as_objects());
+            assert!(prune(&leader).await);
+            assert_eq!(remaining().await, [1, 2, 4, 5], "day {day}");
+            tokio::time::sleep(DELETED_CLAIM_RETENTION / 30).await;
+            assert!(prune(&leader).await);
         }
-        assert_eq!(archive.list(DELETED_FOLDER).await.unwrap(), [""; 0]);
+        assert_eq!(remaining().await, [4, 5]);
+        assert!(!prune(&archive).await);
+        assert_eq!(bucket.names("backups/").len(), 2, "no mark stays");
     }
 }

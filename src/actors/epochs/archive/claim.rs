@@ -108,10 +108,11 @@ pub enum ClaimRefused {
     },
     /// Another history of this cluster has the archive.
     #[error(
-        "epoch {epoch} of this cluster was claimed by {node} at {time} for another history: a restore from this store, or \
-         another recovery. To keep this cluster's state, stop the other one, run `kubectl annotate --overwrite namespace \
-         kube-system {TAKE_STORE}={epoch}`, then stop all members and start them. To keep the store's state, run `kagero \
-         reset` on each node. If that epoch never began, start Kagero on {node} again, which proves it, or remove {object}"
+        "epoch {epoch} of this cluster was claimed by {node} at {time} for another history: a restore from this store, \
+         another recovery, or the machine from which this disk was cloned or moved. To keep this cluster's state, stop the other \
+         one, run `kubectl annotate --overwrite namespace kube-system {TAKE_STORE}={epoch}`, then stop all members and start \
+         them. To keep the store's state, run `kagero reset` on each node. If that epoch never began, start Kagero on {node} \
+         again, which proves it, or remove {object}"
     )]
     Superseded {
         /// The epoch.

@@ -15,6 +15,8 @@ use crate::archive::{Claim, Purpose};
 
 /// The start of the key of each epoch's [`Start`]. It is no object of the API, so no client can remove it.
 const KEY_PREFIX: &str = "kagero-lineage/";
+/// The key of the last epoch that began on other machines, while the former ones may have run on.
+const MOVED_KEY: &str = "kagero-lineage/moved";
 /// Annotation of the namespace `kube-system`: the epoch of the claim that the operator overrules.
 pub const TAKE_STORE: &str = "kagero.dev/take-store";
 /// A revision's epoch is above these bits.
@@ -44,6 +46,14 @@ impl Start {
     }
 }
 
+/// The write that records [`Lineage::moved_in`].
+pub(crate) fn write_moved(epoch: u64) -> Operation {
+    Operation::Put {
+        key: MOVED_KEY.to_owned(),
+        value: epoch.to_string().into(),
+    }
+}
+
 /// The epochs that have led to a state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lineage {
@@ -53,6 +63,8 @@ pub struct Lineage {
     pub starts: BTreeMap<u64, Start>,
     /// The value of [`TAKE_STORE`].
     pub overruled: Option<u64>,
+    /// The last epoch that began from disks which may be clones. The claims before it are the original's.
+    pub moved_in: Option<u64>,
 }
 
 /// What a valid claim is to a history. Of several claims, the greatest counts.
@@ -102,6 +114,9 @@ impl Lineage {
             epoch: view.revision() >> REVISION_BITS,
             starts: starts.collect(),
             overruled,
+            moved_in: view
+                .get(MOVED_KEY)
+                .and_then(|record| serde_json::from_slice(&record.value).ok()),
         }
     }
 
@@ -140,7 +155,7 @@ impl Lineage {
             Kin::Own
         } else if self.overruled == Some(claim.epoch) {
             Kin::Overruled
-        } else if !is_own_machine {
+        } else if !is_own_machine || self.is_originals(claim) {
             Kin::Foreign
         } else if saved < Some(claim.epoch) {
             Kin::Abandoned
@@ -149,8 +164,15 @@ impl Lineage {
         }
     }
 
+    fn is_originals(&self, claim: &Claim) -> bool {
+        Some(claim.epoch) < self.moved_in
+    }
+
     /// Whether a claim is of this history.
     pub fn has(&self, claim: &Claim) -> bool {
+        if self.is_originals(claim) {
+            return false;
+        }
         // A leader of an earlier release claims a running epoch in its own name, with its address.
         let names_founder = claim.purpose != Purpose::AlreadyRunning || claim.address.is_empty();
         let is_comparable = names_founder && self.starts.contains_key(&claim.epoch);

@@ -1,6 +1,7 @@
 //! [`Snapshots`] runs on the leader, and periodically saves the cluster's state to the archive (an object store) if the
-//! state has changed. A change of a PersistentVolume is saved at once, because it says where data is. A volume that has
-//! moved may be used only after that (`control/volumes/follow.rs`).
+//! state has changed in a way that counts (`disk/changes.rs`): Leases, Events and the status of built-in kinds are saved
+//! only with other changes, or on request. A change of a PersistentVolume is saved at once, because it says where data is.
+//! A volume that has moved may be used only after that (`control/volumes/follow.rs`).
 //!
 //! Taking a snapshot is O(1). The snapshot is encoded in pieces, so that the lane is not blocked, and a
 //! separate task uploads it. One save runs at a time, so at most one encoded state is in memory.
@@ -24,8 +25,8 @@ use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::worker_threads::LONG_BYTES_MIN;
 use kagero_protocol::messages::{Applied, BecameLeader, LostLeadership, SnapshotStatus, Submit};
+use kagero_raft::ClusterId;
 use kagero_resource::Request;
-use kagero_resource::cache::last_words::LAST_WORDS_PREFIX;
 use kagero_resource::cache::storage::{AWAITS_SNAPSHOT, annotation};
 use kagero_resource::request::time;
 use kagero_store::{Event, Record, Revision, View};
@@ -37,6 +38,7 @@ use tokio::time::Instant;
 
 use super::Header;
 use super::ownership::{ArchiveOwner, OwnershipError};
+use crate::disk::changes::{any_counts, counts};
 
 /// A new leader takes its first snapshot after this delay. The delay is short, so that a new leader's state is saved
 /// soon. A delay of zero would flood the object store if the leader changes often.
@@ -50,6 +52,8 @@ const VOLUME_SNAPSHOT_DELAY: Duration = Duration::from_millis(100);
 const VOLUME_SNAPSHOT_PAUSE_MIN: Duration = Duration::from_millis(500);
 /// The longest pause after a failed save while a change of a volume is unsaved. Pods may be waiting for it.
 const VOLUME_RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+/// How often a leader that has nothing to save checks that the archive is still this cluster's, and has its snapshot.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 const VOLUMES_PREFIX: &str = "persistentvolumes/";
 /// A namespace that exists in every cluster. Events about the whole cluster refer to it.
 const EVENT_NAMESPACE: &str = "kube-system";
@@ -149,48 +153,33 @@ pub struct Snapshots {
     has_unsaved_volume: bool,
     /// The earliest time of the next save for a volume.
     volume_save_allowed_at: Instant,
-    /// The newest revision that this node has certainly saved since it became the leader.
-    saved_revision: Option<Revision>,
-    words_only: WordsOnly,
+    /// `None` if the next save needs no comparison.
+    last_saved: Option<LastSaved>,
     /// The number of failed saves since the last successful one.
     consecutive_failures: u32,
     /// The fingerprint of the secret that encrypted the last snapshot.
     encryption_fingerprint: Option<String>,
 }
 
-/// The newest stretch of revisions that have changed only last words. Those are not worth a snapshot of their own.
-#[derive(Clone, Copy, Default)]
-struct WordsOnly {
-    after: Revision,
-    last: Revision,
-}
-
-impl WordsOnly {
-    /// A transaction that writes last words writes nothing else.
-    fn on_applied(&mut self, events: &[Event]) {
-        for event in events
-            .iter()
-            .filter(|event| event.key.starts_with(LAST_WORDS_PREFIX))
-        {
-            if event.revision > self.last + 1 {
-                self.after = event.revision - 1;
-            }
-            self.last = event.revision;
-        }
-    }
-
-    /// Whether nothing else has changed after `saved`, up to `newest`.
-    fn is_all_between(self, saved: Revision, newest: Revision) -> bool {
-        saved == newest || (self.after..newest).contains(&saved) && newest <= self.last
-    }
+/// The newest snapshot that this node has certainly saved since it became the leader.
+#[derive(Clone)]
+struct LastSaved {
+    object: String,
+    revision: Revision,
+    /// The newest state that is known to differ from it in nothing that counts.
+    view: View,
+    /// The fingerprint of the secret that has encrypted it.
+    encryption_fingerprint: Option<String>,
+    /// When the archive was last known to be this cluster's.
+    owned_at: Instant,
 }
 
 /// How a save ended.
 enum Outcome {
     /// The state was saved. `bytes` is the size of the encoded state.
-    Saved { revision: Revision, bytes: usize },
-    /// Up to this revision, nothing but last words has changed since the last save.
-    Unchanged { revision: Revision },
+    Saved { saved: LastSaved, bytes: usize },
+    /// The last snapshot still serves.
+    Unchanged { saved: LastSaved },
     /// This node no longer leads.
     NotLeader,
 }
@@ -217,8 +206,7 @@ impl Snapshots {
             is_saving: false,
             has_unsaved_volume: false,
             volume_save_allowed_at: Instant::now(),
-            saved_revision: None,
-            words_only: WordsOnly::default(),
+            last_saved: None,
             consecutive_failures: 0,
             encryption_fingerprint: None,
         }
@@ -255,14 +243,14 @@ impl Snapshots {
         let old_fingerprint =
             std::mem::replace(&mut self.encryption_fingerprint, encryption_fingerprint);
         if old_fingerprint.is_some() && old_fingerprint != self.encryption_fingerprint {
-            // Writing this Event changes the state, so another snapshot will be saved. That snapshot is encrypted with
-            // the new secret.
+            // Writing this Event gives the state a new revision, whose snapshot is encrypted with the new secret.
             let message =
                 "the cluster's secret was replaced: snapshots are encrypted with the new one";
             self.write_event(Level::Normal, "SecretReplaced", message);
         }
         let job = SaveJob {
             submit: Some(self.deps.submit.clone()),
+            takes_any_change: false,
             ..self.new_save_job()
         };
         let was_for_volume = std::mem::take(&mut self.has_unsaved_volume);
@@ -284,8 +272,8 @@ impl Snapshots {
         SaveJob {
             archive_owner: self.deps.archive_owner.clone(),
             wall_time: self.deps.clock.wall_time(),
-            saved_revision: self.saved_revision,
-            words_only: self.words_only,
+            last_saved: self.last_saved.clone(),
+            takes_any_change: true,
             submit: None,
         }
     }
@@ -344,16 +332,18 @@ impl Snapshots {
         self.publish_status(|status| {
             status.problem.clear();
             status.time = time::text(wall_time);
-            if let Outcome::Saved { revision, .. } | Outcome::Unchanged { revision } = outcome {
-                status.revision = *revision;
+            if let Outcome::Saved { saved, .. } | Outcome::Unchanged { saved } = outcome {
+                status.revision = saved.view.revision();
             }
         });
+        if let Outcome::Saved { saved, .. } | Outcome::Unchanged { saved } = outcome {
+            self.last_saved = Some(saved.clone());
+        }
         let metrics = &self.deps.metrics;
-        if let Outcome::Saved { revision, bytes } = outcome {
+        if let Outcome::Saved { saved, bytes } = outcome {
             metrics.snapshots_saved.inc();
             metrics.bytes.set(*bytes as i64);
-            self.saved_revision = Some(*revision);
-            tracing::debug!(revision, bytes, "saved a snapshot");
+            tracing::debug!(saved.revision, bytes, "saved a snapshot");
         }
         if std::mem::take(&mut self.consecutive_failures) > 0 {
             self.write_event(Level::Normal, "SnapshotSaved", "snapshots are saved again");
@@ -365,8 +355,9 @@ impl Snapshots {
 struct SaveJob {
     archive_owner: ArchiveOwner,
     wall_time: Timestamp,
-    saved_revision: Option<Revision>,
-    words_only: WordsOnly,
+    last_saved: Option<LastSaved>,
+    /// Whether changes that do not count are saved too.
+    takes_any_change: bool,
     /// Where to report that moved volumes are saved; `None` if the job must not wait for a write.
     submit: Option<Recipient<Submit>>,
 }
@@ -416,7 +407,41 @@ impl SaveJob {
         }
     }
 
-    async fn save(self) -> Result<Outcome, OwnershipError> {
+    /// The last snapshot, if it serves for `view` too, and the archive still has it.
+    async fn still_saved(
+        &mut self,
+        cluster: ClusterId,
+        view: &View,
+    ) -> Result<Option<LastSaved>, OwnershipError> {
+        let Some(mut saved) = self.last_saved.take() else {
+            return Ok(None);
+        };
+        let archive = &self.archive_owner.archive;
+        let takes_any_change = self.takes_any_change
+            || saved.encryption_fingerprint != archive.encryption_fingerprint();
+        if saved.revision != view.revision()
+            && (takes_any_change || any_counts(&saved.view, view).await)
+        {
+            return Ok(None);
+        }
+        let is_check_due = saved.owned_at.elapsed() >= IDLE_CHECK_INTERVAL;
+        if is_check_due {
+            self.archive_owner.ensure_ownership(cluster).await?;
+            saved.owned_at = Instant::now();
+        }
+        let is_idle = saved.view.revision() == view.revision();
+        if (is_check_due || !is_idle) && !archive.has(&saved.object).await? {
+            tracing::warn!(
+                saved.object,
+                "the object store has lost the newest snapshot"
+            );
+            return Ok(None);
+        }
+        saved.view = view.clone();
+        Ok(Some(saved))
+    }
+
+    async fn save(mut self) -> Result<Outcome, OwnershipError> {
         // The Raft peer returns no snapshot if this node is no longer the leader, and no answer if the node is
         // stopping.
         let Ok(Some(leader_snapshot)) = self.archive_owner.peer.send(TakeSnapshot).await else {
@@ -430,12 +455,9 @@ impl SaveJob {
             ..
         } = leader_snapshot;
         let revision = snapshot.view().revision();
-        if self
-            .saved_revision
-            .is_some_and(|saved| self.words_only.is_all_between(saved, revision))
-        {
+        if let Some(saved) = self.still_saved(cluster, snapshot.view()).await? {
             self.release_volumes(snapshot.view()).await;
-            return Ok(Outcome::Unchanged { revision });
+            return Ok(Outcome::Unchanged { saved });
         }
         self.archive_owner.ensure_ownership(cluster).await?;
         let header = Header {
@@ -448,6 +470,13 @@ impl SaveJob {
             node: self.archive_owner.contact.name.clone(),
         };
         let view = snapshot.view().clone();
+        let saved = LastSaved {
+            object: header.name().path(),
+            revision,
+            view: view.clone(),
+            encryption_fingerprint: self.archive_owner.archive.encryption_fingerprint(),
+            owned_at: Instant::now(),
+        };
         let body = encode(snapshot).await;
         let bytes = body.len();
         self.archive_owner
@@ -468,7 +497,7 @@ impl SaveJob {
             }
             Err(error) => tracing::warn!(%error, "removing obsolete saved volumes failed"),
         }
-        Ok(Outcome::Saved { revision, bytes })
+        Ok(Outcome::Saved { saved, bytes })
     }
 }
 
@@ -481,7 +510,7 @@ impl Handler<BecameLeader> for Snapshots {
 
     fn handle(&mut self, BecameLeader { term, view }: BecameLeader, ctx: &mut Self::Context) {
         self.leader_term = Some(term);
-        self.saved_revision = None;
+        self.last_saved = None;
         // Publish an initial status, which only names the object store.
         self.publish_status(|_| {});
         self.has_unsaved_volume = !requests_for_waiting_volumes(&view).is_empty();
@@ -500,10 +529,15 @@ impl Handler<BecameLeader> for Snapshots {
 impl Handler<Applied> for Snapshots {
     type Result = ();
 
-    /// Only volumes and last words matter here. [`SaveJob::save`] detects all other changes by comparing revisions.
+    /// Only volumes are urgent. [`SaveJob::still_saved`] finds all other changes.
     fn handle(&mut self, applied: Applied, ctx: &mut Self::Context) {
         self.assert_invariant();
-        self.words_only.on_applied(&applied.events);
+        // The saved state would keep deleted objects in memory.
+        self.last_saved.take_if(|saved| {
+            let is_later = |event: &&Event| event.revision > saved.view.revision();
+            let mut later = applied.events.iter().filter(is_later);
+            later.any(|event| event.current.is_none() && counts(event))
+        });
         if self.has_unsaved_volume || !applied.events.iter().any(changes_volume) {
             return;
         }
@@ -519,6 +553,7 @@ impl Handler<LostLeadership> for Snapshots {
 
     fn handle(&mut self, _: LostLeadership, ctx: &mut Self::Context) {
         self.leader_term = None;
+        self.last_saved = None;
         self.consecutive_failures = 0;
         self.deps.metrics.up_to_date_at.set(0);
         self.deps.metrics.is_refused.set(0);
@@ -576,37 +611,5 @@ impl Handler<SaveFinished> for Snapshots {
         };
         let volume_delay = self.has_unsaved_volume.then(|| self.volume_save_delay());
         self.set_timer(volume_delay.map_or(wait, |delay| delay.min(wait)), ctx);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn last_words_alone_cause_no_snapshot() {
-        let event = |revision, prefix: &str| Event {
-            revision,
-            key: format!("{prefix}a").into(),
-            previous: None,
-            current: None,
-        };
-        let mut words_only = WordsOnly::default();
-        words_only.on_applied(&[event(3, LAST_WORDS_PREFIX), event(4, "pods/")]);
-        words_only.on_applied(&[5, 5, 6].map(|revision| event(revision, LAST_WORDS_PREFIX)));
-        for (saved, newest, is_saved) in [
-            (4, 6, true),
-            (5, 6, true),
-            (9, 9, true),
-            (2, 6, false),
-            (3, 6, false),
-            (6, 7, false),
-        ] {
-            assert_eq!(
-                words_only.is_all_between(saved, newest),
-                is_saved,
-                "{saved} to {newest}"
-            );
-        }
     }
 }

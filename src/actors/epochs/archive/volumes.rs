@@ -9,6 +9,7 @@
 //! age may be restored.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -23,10 +24,21 @@ use super::{Archive, ArchiveError};
 /// know about the newest moves.
 const MIN_RETENTION_SECONDS: u64 = 600;
 /// How long the saved volume of a deleted claim is kept, in case the deletion was a mistake.
-const DELETED_CLAIM_RETENTION_SECONDS: u64 = 24 * 3_600;
+const DELETED_CLAIM_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 /// How long a saved volume is kept if the state does not show that its move was completed. After the loss of all
 /// machines, the restored snapshot may be older than the move. Then the saved volume is the only copy of the data.
-const UNCONFIRMED_MOVE_RETENTION_SECONDS: u64 = 30 * 24 * 3_600;
+const UNCONFIRMED_MOVE_RETENTION: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// Where those two times are counted (`waits.rs`).
+const WAITS_FOLDER: &str = "backups/unclaimed/";
+
+/// What becomes of a saved volume.
+enum Fate {
+    Stays,
+    /// Its data has arrived.
+    Goes,
+    /// It may be the only copy, so it goes only after this time.
+    Waits(Duration),
+}
 
 /// The volume moves that the cluster's state records.
 #[derive(Default)]
@@ -71,16 +83,20 @@ impl VolumeMoves {
         Some(moves)
     }
 
-    /// Whether the volume that was saved for this claim and move is no longer needed. `age_seconds` is the time since
-    /// the move began, in seconds. `was_used` says whether a node has ever taken the data of this move or a later one.
-    fn is_obsolete(&self, claim: &str, move_id: u64, age_seconds: u64, was_used: bool) -> bool {
-        let retention = match self.last_move_by_claim.get(claim) {
+    /// `age_seconds` is the time since the move began. `was_used` says whether a node has ever taken the data of this move
+    /// or a later one.
+    fn fate(&self, claim: &str, move_id: u64, age_seconds: u64, was_used: bool) -> Fate {
+        if age_seconds <= MIN_RETENTION_SECONDS
+            || self.in_progress.contains(&(claim.to_owned(), move_id))
+        {
+            return Fate::Stays;
+        }
+        match self.last_move_by_claim.get(claim) {
             // Otherwise this may be the only copy, of a claim that a restored state has forgotten.
-            None if was_used => DELETED_CLAIM_RETENTION_SECONDS,
-            Some(Some(last_move_id)) if *last_move_id >= move_id => MIN_RETENTION_SECONDS,
-            _ => UNCONFIRMED_MOVE_RETENTION_SECONDS,
-        };
-        age_seconds > retention && !self.in_progress.contains(&(claim.to_owned(), move_id))
+            None if was_used => Fate::Waits(DELETED_CLAIM_RETENTION),
+            Some(Some(last_move_id)) if *last_move_id >= move_id => Fate::Goes,
+            _ => Fate::Waits(UNCONFIRMED_MOVE_RETENTION),
+        }
     }
 }
 
@@ -90,7 +106,7 @@ impl Archive {
         let Some(folder) = saved_volumes_folder(view) else {
             return Ok(0);
         };
-        let mut paths = self.list(&folder).await?;
+        let paths = self.list(&folder).await?;
         if paths.is_empty() {
             return Ok(0);
         }
@@ -106,27 +122,41 @@ impl Archive {
             let newest = newest_used.entry(claim.to_owned()).or_default();
             *newest = move_id.max(*newest);
         }
-        // Select the paths to delete. A path is `<folder><claim UID>/<move id>`. The move id is the time at which the
-        // move was requested.
-        paths.retain(|path| {
-            if let Some((claim, move_id)) = parse_owner_object_name(&folder, path) {
-                return newest_used.get(claim) > Some(&move_id);
-            }
-            let parts = path.strip_prefix(&folder);
-            let parts = parts.and_then(|parts| parts.split_once('/'));
-            parts.is_some_and(|(claim, move_id)| {
-                let move_id = move_id.parse::<u64>();
-                move_id.is_ok_and(|move_id| {
-                    let was_used = newest_used.get(claim) >= Some(&move_id);
-                    moves.is_obsolete(claim, move_id, now.saturating_sub(move_id), was_used)
-                })
-            })
-        });
+        // A path is `<folder><claim UID>/<move id>`. The move id is the time at which the move was requested.
+        let (mut obsolete, mut waiting) = (Vec::new(), BTreeMap::new());
         for path in &paths {
+            if let Some((claim, move_id)) = parse_owner_object_name(&folder, path) {
+                obsolete.extend((newest_used.get(claim) > Some(&move_id)).then_some(path));
+            } else if let Some((claim, move_id)) = parse_move(&folder, path) {
+                let was_used = newest_used.get(claim) >= Some(&move_id);
+                match moves.fate(claim, move_id, now.saturating_sub(move_id), was_used) {
+                    Fate::Stays => {}
+                    Fate::Goes => obsolete.push(path),
+                    Fate::Waits(time) => {
+                        waiting.insert(format!("{claim}_{move_id}"), (path, time));
+                    }
+                }
+            }
+        }
+        if !waiting.is_empty() || self.has_waits(WAITS_FOLDER) {
+            let keys = waiting.keys().cloned().collect();
+            let waits = self.count_waits(WAITS_FOLDER, keys).await?;
+            let expired = waiting
+                .iter()
+                .filter(|(key, (_, time))| waits[*key] >= *time);
+            obsolete.extend(expired.map(|(_, (path, _))| *path));
+        }
+        for path in &obsolete {
             self.delete(path).await?;
         }
-        Ok(paths.len())
+        Ok(obsolete.len())
     }
+}
+
+/// The claim's UID and the move id of a saved volume.
+fn parse_move<'a>(folder: &str, path: &'a str) -> Option<(&'a str, u64)> {
+    let (claim, move_id) = path.strip_prefix(folder)?.split_once('/')?;
+    Some((claim, move_id.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -187,8 +217,11 @@ mod tests {
         let now = Timestamp::from_second(1_000).unwrap();
         assert_eq!(archive.prune_volumes(&state.view(), now).await.unwrap(), 1);
         assert_eq!(bucket.names("volumes/"), names[1..]);
-        // After a month, a saved volume is removed even if the state does not show that its move was completed.
+        // A clock that is a month ahead removes nothing.
         let now = Timestamp::from_second(3_000_000).unwrap();
+        assert_eq!(archive.prune_volumes(&state.view(), now).await.unwrap(), 0);
+        // After a month, a saved volume is removed even if the state does not show that its move was completed.
+        tokio::time::sleep(UNCONFIRMED_MOVE_RETENTION).await;
         assert_eq!(archive.prune_volumes(&state.view(), now).await.unwrap(), 3);
         let remaining = [names[3], names[4], names[6]];
         assert_eq!(bucket.names("volumes/"), remaining);
@@ -213,10 +246,11 @@ mod tests {
         store::write(&mut state, "namespaces//kube-system", Some(&namespace));
         let two_days = Timestamp::from_second(2 * 24 * 3_600).unwrap();
         let archive = Archive::new(bucket.as_objects());
-        archive
-            .prune_volumes(&state.view(), two_days)
-            .await
-            .unwrap();
+        for _ in 0..2 {
+            let view = state.view();
+            archive.prune_volumes(&view, two_days).await.unwrap();
+            tokio::time::sleep(2 * DELETED_CLAIM_RETENTION).await;
+        }
         assert_eq!(bucket.names("volumes/"), names[3..]);
     }
 }

@@ -1,4 +1,4 @@
-//! Decides how urgently a change of the state must reach the disk.
+//! Decides how urgently a change of the state must reach the disk, and whether it is worth a snapshot in the object store.
 
 use kagero_cluster::disk_link::{has_derived_status, is_bookkeeping};
 use kagero_store::{Event, Record, View};
@@ -39,8 +39,13 @@ pub(super) async fn urgency(mut known: Urgency, earlier: &View, view: &View) -> 
     known
 }
 
-/// Whether a change must reach the disk at all.
-pub(super) fn counts(change: &Event) -> bool {
+/// Whether any change from `earlier` to `view` must be saved.
+pub async fn any_counts(earlier: &View, view: &View) -> bool {
+    urgency(Urgency::None, earlier, view).await > Urgency::None
+}
+
+/// Whether a change must be saved at all.
+pub(crate) fn counts(change: &Event) -> bool {
     !is_bookkeeping(&change.key)
         && !is_same_but_for_status(
             &change.key,

@@ -22,6 +22,7 @@ use kagero_env::repositories::{Content, Engine, Failure, Packed, Repository, Ver
 use kagero_records::claim_backups::Backup;
 use kagero_resource::ObjectKey;
 pub use member::{MemberDepot, ReadState, read_from};
+pub(super) use retention::{kept, store_failed};
 use serde::{Deserialize, Serialize};
 
 use super::Reporter;

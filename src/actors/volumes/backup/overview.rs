@@ -2,13 +2,13 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kagero_control::volumes::refill::backup_for;
 use kagero_records::backup_tasks::ClaimData;
 use kagero_records::claim_backups::{ClaimBackups, interval_of};
 use kagero_store::View;
 
+use super::risks::saved_until;
 use super::schedule::Schedule;
-use super::source::{Source, decide, volume_of};
+use super::source::{Source, decide};
 use crate::folders::state::key_of;
 
 /// The claims that get backups, or lack their data. Decodes all claims and their volumes.
@@ -22,13 +22,7 @@ pub fn claims(view: &View, now: Timestamp) -> Vec<ClaimData> {
         if meta.deletion_timestamp.is_some() || waiting.is_none() && interval.is_none() {
             return None;
         }
-        let backup = match volume_of(view, &claim) {
-            Some(volume) => backup_for(meta, Some(&volume), &record),
-            None => record.offered().cloned(),
-        };
-        let time = backup
-            .filter(|backup| !record.damaged.contains_key(backup))
-            .map(|backup| backup.time);
+        let time = saved_until(view, &claim, &record);
         Some(ClaimData {
             claim: key.to_string(),
             waiting,

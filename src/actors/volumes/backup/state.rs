@@ -1,6 +1,6 @@
 //! [`StateBackups`]: the leader keeps older snapshots of the state, and removes the backups of long-deleted claims.
 //!
-//! While the state does not change, and no deleted claim has backups, the object store is not used.
+//! While no change of the state counts (`disk/changes.rs`), and no deleted claim has backups, the object store is not used.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use kagero_cluster::task_budget::spend;
 use kagero_records::backups::{STATE_NAMESPACE, VolumeBackup};
 use kagero_records::claim_backups::{ClaimBackups, REFILL_FROM};
 use kagero_resource::cache::storage::{annotation, phase};
-use kagero_store::{Revision, View};
+use kagero_store::View;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -25,14 +25,13 @@ use super::images::ImageCopies;
 use super::{RESTORE_FROM, Reporter, metadata_of, open_request};
 use crate::folders::state::key_of;
 use kagero_epochs::archive::snapshots::SaveNow;
-use kagero_epochs::archive::{Archive, Header};
+use kagero_epochs::archive::{Archive, Header, WAIT_STEP};
+use kagero_epochs::disk::changes::any_counts;
 
 /// The time between two scheduled copies. A namespace that has lived this long can be restored for an hour.
 const INTERVAL: Duration = Duration::from_secs(600);
 /// The same after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
-/// The time between two searches for the backups of deleted claims, if the state does not change.
-const PRUNE_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// The pause after a change of the state, before it is searched for a request.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(50);
 
@@ -62,7 +61,9 @@ impl StateBackups {
         let namespace_key = format!("namespaces//{STATE_NAMESPACE}");
         let mut next_copy = Instant::now() + INTERVAL;
         // `seen` is the revision of the namespace whose request was last looked at.
-        let (mut copied, mut seen, mut next_prune) = (None, None, None);
+        let (mut seen, mut next_prune) = (None, None);
+        // The newest state that differs from the last copy in nothing that counts.
+        let mut copied: Option<View> = None;
         loop {
             match timeout_at(next_copy, self.cluster_view.changed()).await {
                 Ok(Ok(())) => sleep(DEBOUNCE_DELAY).await,
@@ -74,10 +75,15 @@ impl StateBackups {
                 next_copy = Instant::now() + INTERVAL;
             }
             let Some(view) = self.view_if_leading() else {
-                seen = None;
+                (seen, copied) = (None, None);
                 failures.end(Saved::State);
                 continue;
             };
+            if let Some(earlier) = copied.take()
+                && !any_counts(&earlier, &view).await
+            {
+                copied = Some(view.clone());
+            }
             if let Some(record) = view.get(&namespace_key)
                 && seen.replace(record.mod_revision) != Some(record.mod_revision)
                 && let Some(meta) = metadata_of(record)
@@ -96,10 +102,10 @@ impl StateBackups {
                 let reporter = &self.reporter;
                 reporter.answer("namespaces", &meta, request, result).await;
             }
-            if is_due && copied != Some(view.revision()) {
+            if is_due && copied.is_none() {
                 match self.copy(false).await {
-                    Ok(Some((_, revision))) => {
-                        (copied, next_prune) = (Some(revision), Some(Instant::now()));
+                    Ok(Some((_, view))) => {
+                        (copied, next_prune) = (Some(view), Some(Instant::now()));
                         failures.end(Saved::State);
                     }
                     Ok(None) => {}
@@ -112,7 +118,7 @@ impl StateBackups {
             }
             if is_due && next_prune.is_some_and(|time| time <= Instant::now()) {
                 let should_repeat = self.prune(&view).await;
-                next_prune = should_repeat.then(|| Instant::now() + PRUNE_INTERVAL);
+                next_prune = should_repeat.then(|| Instant::now() + WAIT_STEP);
             }
         }
     }
@@ -123,8 +129,8 @@ impl StateBackups {
         soft_state.is_leading.then(|| view.clone())
     }
 
-    /// Saves the state, and keeps a copy. Returns the copy's id and revision; `None` if this node no longer leads.
-    async fn copy(&self, is_requested: bool) -> Result<Option<(String, Revision)>, String> {
+    /// Saves the state, and keeps a copy. Returns the copy's id and state; `None` if this node no longer leads.
+    async fn copy(&self, is_requested: bool) -> Result<Option<(String, View)>, String> {
         // This also fails if the object store belongs to another cluster.
         match self.save_now.send(SaveNow).await {
             Ok(Ok(true)) => {}
@@ -143,13 +149,14 @@ impl StateBackups {
             time_ms: self.reporter.clock.wall_time().as_millisecond(),
             node: self.reporter.node.clone(),
         };
+        let view = taken.snapshot.view().clone();
         let body = encode(taken.snapshot).await;
         let id = self
             .archive
             .keep_snapshot(&header, body, is_requested)
             .await;
         let id = id.map_err(|error| error.to_string())?;
-        Ok(Some((id, header.revision)))
+        Ok(Some((id, view)))
     }
 
     /// Removes the backups of long-deleted claims. Returns whether there is more to remove later.

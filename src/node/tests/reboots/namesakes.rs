@@ -4,12 +4,13 @@ use super::*;
 
 impl Machines {
     /// Starts machine `number` under the name `name`, with its own disk, and without a journal.
-    async fn boot_as(&mut self, number: u16, name: &str) {
+    pub(super) async fn boot_as(&mut self, number: u16, name: &str) {
         let mut options = options(number);
         name.clone_into(&mut options.name);
         self.starts += 1;
         let mut env = env(&self.net, self.starts);
         env.network = self.net.network_of(peer_address(number));
+        env.objects = self.bucket.as_ref().map(MemoryObjectStore::as_objects);
         options.seeds = self.seeds.iter().copied().map(peer_address).collect();
         let disk = self.disks.entry(number).or_default();
         let parts = Parts {
@@ -21,7 +22,7 @@ impl Machines {
         self.hosts.insert(number, host);
     }
 
-    fn copy_disk(&mut self, from: u16, to: u16) {
+    pub(super) fn copy_disk(&mut self, from: u16, to: u16) {
         let files = self.disks[&from].objects.borrow().clone();
         self.disks.entry(to).or_default().objects.replace(files);
     }

@@ -89,6 +89,32 @@ async fn voters_start_without_their_store_and_claim_it_later() {
 }
 
 #[actix::test]
+async fn a_clone_gets_the_store_only_on_the_operators_word() {
+    let (original, store) = with_store(1).await;
+    let mut clone = Machines {
+        with_init: None,
+        ..spare(&store)
+    };
+    clone.disks.insert(1, original.disks[&1].clone());
+    clone.copy_disk(1, 9);
+    for start in ["first", "second"] {
+        clone.boot_as(9, "n1").await;
+        let problem = clone.save(start).await;
+        assert!(problem.contains(&format!("{TAKE_STORE}=0")), "{problem}");
+        assert_eq!(clone.may_change_store().await, [false; 2]);
+        assert_eq!(original.save(start).await, "");
+        clone.stop(&[9]).await;
+    }
+    clone.boot_as(9, "n1").await;
+    assert!(clone.has("before").await);
+    let word = json!({"metadata": {"annotations": {TAKE_STORE: "0"}}});
+    let (client, path) = (clone.client(), "/api/v1/namespaces/kube-system");
+    client.patch(path, Patch::Merge, &word).await.unwrap();
+    assert_eq!(clone.save("taken").await, "");
+    assert_eq!(original.may_change_store().await, [false; 2]);
+}
+
+#[actix::test]
 async fn no_epoch_number_takes_a_store_back_but_the_operator_does() {
     let (mut machines, store) = with_store(2).await;
     let mut trial = spare(&store);

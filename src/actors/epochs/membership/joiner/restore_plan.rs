@@ -33,7 +33,7 @@ use super::JoinerConfig;
 use super::founding::{Failure, Loaded, NewEpoch};
 use super::reunion::{Reunion, memory_of, waiting_for};
 use super::survivors::find_survivor;
-use crate::archive::lineage::Start;
+use crate::archive::lineage::{Start, write_moved};
 use crate::archive::{
     Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, ListedNode, Purpose, SnapshotName,
     listed_nodes, restore_record, trial,
@@ -267,7 +267,10 @@ impl RestorePlanner {
             self.ensure_gone(&reunion.unproven, seeds).await?;
             self.collect_backing(claim.epoch, seeds).await?;
         }
-        if let Some(archive) = self.archive_for(&loaded) {
+        // A clone must not take the archive from its original.
+        let moved = reunion.map_or(&[][..], |reunion| &reunion.moved);
+        let may_be_clone = loaded.has_majority && !self.not_gone(moved).await.is_empty();
+        if let Some(archive) = self.archive_for(&loaded).filter(|_| !may_be_clone) {
             let latest = loaded.latest_claim.as_ref().map(|claim| claim.epoch);
             loaded.tolerate(Self::claim_in(&archive, latest, &claim).await)?;
         }
@@ -275,15 +278,16 @@ impl RestorePlanner {
         Ok(if loaded.cluster().is_none() {
             NewEpoch::First(claim.cluster())
         } else {
-            NewEpoch::Later(Box::new(self.start_epoch_message(&claim, loaded, reunion)))
+            let mut start = self.start_epoch_message(&claim, loaded, reunion);
+            start
+                .record
+                .extend(may_be_clone.then(|| write_moved(claim.epoch)));
+            NewEpoch::Later(Box::new(start))
         })
     }
 
-    async fn ensure_gone(
-        &self,
-        voters: &[ListedNode],
-        answers: &BTreeMap<String, Identity>,
-    ) -> Result<(), RestorePlanError> {
+    /// Those of `voters` whose machines no cloud reports as gone.
+    async fn not_gone<'a>(&self, voters: &'a [ListedNode]) -> Vec<&'a ListedNode> {
         let by_name = voters
             .iter()
             .map(|voter| (voter.name.clone(), voter.clone()));
@@ -291,10 +295,16 @@ impl RestorePlanner {
             Some(cloud) => gone_members(&**cloud, by_name).await,
             None => BTreeSet::new(),
         };
-        let silent: Vec<_> = voters
-            .iter()
-            .filter(|voter| !gone.contains(&voter.name))
-            .collect();
+        let remaining = voters.iter().filter(|voter| !gone.contains(&voter.name));
+        remaining.collect()
+    }
+
+    async fn ensure_gone(
+        &self,
+        voters: &[ListedNode],
+        answers: &BTreeMap<String, Identity>,
+    ) -> Result<(), RestorePlanError> {
+        let silent = self.not_gone(voters).await;
         if silent.is_empty() {
             return Ok(());
         }

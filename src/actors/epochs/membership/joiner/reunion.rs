@@ -8,9 +8,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use kagero_protocol::machine::is_same_machine;
 use kagero_protocol::standing::{Backing, ListedNode, Members, Memory, Remembered};
 use kagero_protocol::wire::Identity;
 use kagero_raft::{ClusterId, PeerId, Position};
+use kagero_resource::cache::nodes::is_cloud_id;
 
 use super::super::formation::{BOOTSTRAP_DELAY_MS, silent_seeds};
 use crate::death::{Proof, describe_lookalike, is_same_node, proof_of_death};
@@ -36,6 +38,8 @@ pub struct Reunion {
     pub stragglers: BTreeSet<String>,
     /// Voters that the cloud must first report as gone.
     pub unproven: Vec<ListedNode>,
+    /// Voters whose disks answer on other machines, if the cluster may still run on the former ones. These may be clones.
+    pub moved: Box<[ListedNode]>,
     /// A majority of the voters has its state, so the restore needs no object store.
     pub has_majority: bool,
     /// Clean stops and whole journals meet every quorum, so the newest copy has every acknowledged write.
@@ -102,6 +106,15 @@ impl<'a> Newcomer<'a> {
 
     fn proof(&self, node: &ListedNode) -> Option<Proof> {
         proof_of_death(node, &self.node, self.record)
+    }
+
+    /// Whether it has taken the place of `node` on that node's machine.
+    fn has_stayed(&self, node: &ListedNode) -> bool {
+        // A machine whose metadata service is late has a local id instead of the cloud's.
+        let is_comparable = is_cloud_id(&node.machine_id) == is_cloud_id(&self.node.machine_id);
+        self.proof(node).is_some()
+            && (is_same_machine(node, &self.node)
+                || !is_comparable && node.address == self.node.address)
     }
 }
 
@@ -227,6 +240,9 @@ pub fn judge(
     let has_intact_disk =
         |voter: &ListedNode| disk_of(voter).is_some_and(|memory| memory.unreadable.is_empty());
     Some(Ok(Reunion {
+        moved: moved_voters(members, &newcomers)
+            .filter(|_| !is_forced)
+            .collect(),
         latest: ClusterId { id: cluster, epoch },
         dead_epoch: members.position.epoch,
         founder: (founder.id, founder.contact.name.clone()),
@@ -250,6 +266,16 @@ pub fn judge(
             .flat_map(|(_, memory)| memory.unreadable.clone())
             .collect(),
     }))
+}
+
+/// See [`Reunion::moved`].
+fn moved_voters(members: &Members, newcomers: &[Newcomer]) -> impl Iterator<Item = ListedNode> {
+    let has_stayed = |voter: &ListedNode| newcomers.iter().any(|it| it.has_stayed(voter));
+    let may_run = !members.meets_every_quorum(has_stayed);
+    let has_moved = move |voter: &&ListedNode| {
+        may_run && !has_stayed(voter) && newcomers.iter().any(|it| it.proof(voter).is_some())
+    };
+    members.all_voters().filter(has_moved).cloned()
 }
 
 /// Says which nodes a restore needs, which answers do not count for them, and how to go on without them.

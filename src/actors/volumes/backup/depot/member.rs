@@ -21,9 +21,11 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::files::StoredFiles;
+use super::retention::store_failed;
 use super::{ClaimId, Comparison, Depot, Fetched, Holding, NewBackup};
 use crate::backup::source::{Source, decide, may_read};
 use crate::backup::{Reporter, WRITE_ATTEMPTS_MAX, WRITE_RETRY_DELAY, WRITER};
+use crate::folders::fill_ahead::is_ordered;
 use crate::folders::state::{claim_key, claim_of, volume_key};
 use crate::moves::read_object;
 use kagero_epochs::archive::Archive;
@@ -137,8 +139,7 @@ impl MemberDepot {
 
     /// The backups of one claim's name, or of all, in order.
     pub async fn listed(&self, claim: Option<&ObjectKey>) -> Result<Vec<Backup>, Failure> {
-        let listed = self.archive.backups(claim).await;
-        listed.map_err(|error| Failure::Store(error.to_string()))
+        self.archive.backups(claim).await.map_err(store_failed)
     }
 
     /// Changes a claim's record, and returns the result.
@@ -298,7 +299,8 @@ impl Depot for MemberDepot {
 
     async fn fetch(&self, id: &ClaimId, object: &str) -> Result<Fetched, Failure> {
         let view = self.view().await?;
-        let claim = self.waiting(&view, id)?;
+        let ahead = read_claim(&view, id).filter(|it| is_ordered(&view, it, &self.node, object));
+        let claim = ahead.map_or_else(|| self.waiting(&view, id), Ok)?;
         let backup = Backup::try_from(object.to_owned()).map_err(Failure::Refused)?;
         let record = ClaimBackups::of(&view, &backup.claim);
         may_read(&view, &claim, &record, &backup).map_err(Failure::Refused)?;

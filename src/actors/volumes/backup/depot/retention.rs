@@ -1,56 +1,87 @@
-//! Which backups of a claim stay.
+//! Which backups of a claim stay. `archive/tiers.rs` has the tiers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kagero_env::repositories::Failure;
+use kagero_epochs::archive::{ArchiveError, Tiers};
+use kagero_records::backups::SnapshotKind;
 use kagero_records::claim_backups::{Backup, ClaimBackups};
 
 use super::MemberDepot;
-use super::files::ask;
 use super::manifest::Stored;
 use crate::backup::schedule::Schedule;
 
-/// The backups that go when a new one is added to `earlier`, which are the claim's own, in order.
-fn displaced<'a>(earlier: &'a [Backup], record: &ClaimBackups, keep: usize) -> &'a [Backup] {
-    let good = (0..earlier.len())
-        .rev()
-        .filter(|&at| !record.damaged.contains_key(&earlier[at]));
-    &earlier[..good.take(keep - 1).last().unwrap_or(earlier.len())]
+/// How many of the last scheduled backups stay, unless the claim names a number.
+const RECENT_KEPT: usize = 24;
+
+/// Those of one claim's `backups` that stay, each with the reason. They are in order. `keep` is [`Schedule::keep`].
+pub(in crate::backup) fn kept<'a>(
+    backups: &'a [Backup],
+    saved: &BTreeSet<Backup>,
+    record: &ClaimBackups,
+    keep: Option<usize>,
+) -> BTreeMap<&'a Backup, SnapshotKind> {
+    let mut tiers = keep.map_or_else(|| Tiers::new(RECENT_KEPT), Tiers::only_recent);
+    let (mut kept, mut damaged) = (BTreeMap::new(), Vec::new());
+    for backup in backups.iter().rev() {
+        let is_saved = saved.contains(backup);
+        if !is_saved && record.damaged.contains_key(backup) {
+            damaged.push(backup);
+        } else if let Some(kind) = tiers.keep(backup.time, is_saved) {
+            kept.insert(backup, kind);
+            // A damaged one takes nobody's place, and goes with the recent ones before it.
+            if kind == SnapshotKind::Recent {
+                kept.extend(damaged.drain(..).map(|backup| (backup, kind)));
+            }
+        }
+    }
+    kept
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it serves `map_err`")]
+pub(in crate::backup) fn store_failed(error: ArchiveError) -> Failure {
+    Failure::Store(error.to_string())
 }
 
 impl MemberDepot {
     /// Makes a backup one of the kind `saved`, which scheduled ones do not displace.
-    pub(super) async fn mark_saved(&self, _backup: &Backup) -> Result<(), Failure> {
-        Ok(())
+    pub(super) async fn mark_saved(&self, backup: &Backup) -> Result<(), Failure> {
+        self.archive()
+            .mark_saved(backup)
+            .await
+            .map_err(store_failed)
     }
 
     /// Removes the backups that the claim no longer keeps, now that it has `new`. `earlier` are its others, in order.
     pub(super) async fn remove_displaced(
         &self,
-        _new: &Backup,
+        new: &Backup,
         mut earlier: Vec<Backup>,
         record: &ClaimBackups,
         schedule: Schedule,
         awaited: &BTreeSet<String>,
     ) -> Result<(), Failure> {
-        let objects = self.objects();
-        let mut extra = None;
+        let listing = self.archive().listing(Some(&new.claim)).await;
+        let listing = listing.map_err(store_failed)?;
+        let (mut candidates, mut last_extra) = (earlier.clone(), None);
         // The last one stays for now, because the pod's other claims may never record the new moment.
         if let Some(last) = earlier.pop() {
-            extra = self.pop_extra(&mut earlier, record, schedule).await?;
-            earlier.push(last);
             self.pop_extra(&mut earlier, record, schedule).await?;
+            earlier.push(last);
+            last_extra = self.pop_extra(&mut earlier, record, schedule).await?;
         }
-        for backup in displaced(&earlier, record, schedule.keep.unwrap_or(24))
-            .iter()
-            .chain(&extra)
-        {
-            let object = backup.object();
-            if !awaited.contains(&object) {
-                ask(objects, objects.delete(&object)).await?;
-            }
-        }
-        Ok(())
+        earlier.push(new.clone());
+        let kept = kept(&earlier, &listing.saved, record, schedule.keep);
+        candidates.retain(|backup| {
+            !kept.contains_key(backup)
+                && Some(backup) != last_extra.as_ref()
+                && !awaited.contains(&backup.object())
+        });
+        // An earlier release removes a backup without its mark.
+        let goes =
+            |backup: &Backup| candidates.contains(backup) || !listing.backups.contains(backup);
+        let removed = self.archive().remove_backups(&listing, goes).await;
+        removed.map_err(store_failed)
     }
 
     /// Takes the last backup off, if the claim's own interval has not called for it.
@@ -73,28 +104,49 @@ impl MemberDepot {
 
 #[cfg(test)]
 mod tests {
-    use kagero_records::claim_backups::Problem;
+    use jiff::{SignedDuration, Timestamp};
+    use kagero_records::claim_backups::{Problem, time_text};
 
     use super::*;
 
+    /// One of a backup every ten minutes.
+    fn backup(n: u64) -> Backup {
+        let time = time_text(Timestamp::UNIX_EPOCH + SignedDuration::from_mins(10 * n as i64));
+        Backup::parse(&format!("backups/volumes/a/b/{n:06}_{time}_u_0_m")).unwrap()
+    }
+
     #[test]
-    fn a_damaged_backup_displaces_no_good_one() {
-        let backup = |n| {
-            Backup::parse(&format!(
-                "backups/volumes/a/b/00000{n}_20270101T000000Z_u_0_m"
-            ))
-            .unwrap()
+    fn a_damaged_backup_displaces_no_good_one_and_no_scheduled_one_a_saved_one() {
+        let (backups, mut record) = ([1, 2, 3, 4, 5].map(backup), ClaimBackups::default());
+        let staying = |record: &ClaimBackups, saved: &[Backup], keep| -> Vec<u64> {
+            let saved = saved.iter().cloned().collect();
+            let kept = kept(&backups, &saved, record, Some(keep));
+            kept.keys().map(|backup| backup.sequence).collect()
         };
-        let (earlier, mut record) = ([1, 2, 3, 4].map(backup), ClaimBackups::default());
-        assert_eq!(
-            [1, 2, 9].map(|keep| displaced(&earlier, &record, keep).len()),
-            [4, 3, 0]
-        );
+        assert_eq!(staying(&record, &[], 1), [5]);
+        assert_eq!(staying(&record, &[], 9), [1, 2, 3, 4, 5]);
+        assert_eq!(staying(&record, &[backup(1)], 2), [1, 4, 5]);
         let problem = Problem {
-            since: earlier[0].time,
+            since: backups[0].time,
             message: String::new(),
         };
         record.damaged.insert(backup(4), problem);
-        assert_eq!(displaced(&earlier, &record, 2), &earlier[..2]);
+        assert_eq!(staying(&record, &[], 2), [3, 4, 5]);
+        assert_eq!(staying(&record, &[], 1), [5]);
+    }
+
+    #[test]
+    fn without_a_number_the_backups_reach_back_a_month() {
+        let backups: Vec<Backup> = (1..40 * 144).map(backup).collect();
+        let saved = [backup(1)].into();
+        let kept = kept(&backups, &saved, &ClaimBackups::default(), None);
+        let kinds = [
+            SnapshotKind::Recent,
+            SnapshotKind::Hourly,
+            SnapshotKind::Daily,
+            SnapshotKind::Saved,
+        ];
+        let counts = kinds.map(|kind| kept.values().filter(|it| **it == kind).count());
+        assert_eq!(counts, [24, 20, 29, 1]);
     }
 }

@@ -10,7 +10,9 @@ use kagero_cluster::replica::StoreHandle;
 use kagero_control::Level;
 use kagero_env::repositories::Failure;
 use kagero_records::backups::REQUEST;
-use kagero_records::claim_backups::{Backup, ClaimBackups, interval_of};
+use kagero_records::claim_backups::{
+    Backup, ClaimBackups, OWN_REQUEST_PREFIX, interval_of, time_text,
+};
 use kagero_resource::{Deletion, ObjectKey, Verb};
 use serde_json::json;
 use tokio::sync::watch;
@@ -19,12 +21,15 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::MemberDepot;
 use super::files::ask;
 use super::member::{config_maps, record_version, unreachable};
+use super::retention::store_failed;
 use super::writing::repositories_of;
-use crate::backup::{CLAIM_KIND, WRITER, metadata_of};
+use crate::backup::{CLAIM_KIND, WRITER, metadata_of, open_request};
 use crate::folders::state::claim_key;
 
 /// How often the leader looks for work.
 const ROUND_INTERVAL: Duration = Duration::from_secs(600);
+/// How often it looks whether a backup that the state names is still there. The claims take turns.
+const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// How often each claim's newest backup is read back, and unneeded repositories are removed.
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// How much data of all claims together is read back each day.
@@ -55,10 +60,16 @@ impl MemberDepot {
         let (mut next_round, mut next_sweep) = (Instant::now() + ROUND_INTERVAL, Instant::now());
         // When each claim was last tried. A failure counts against the budget too.
         let mut tried = BTreeMap::<ObjectKey, Instant>::new();
+        let (mut next_look, mut looks) = (Instant::now() + PROBE_INTERVAL, 0);
         while cluster_view.is_leading() {
-            if Instant::now() < next_round {
-                if let Ok(Err(_stopping)) = timeout_at(next_round, cluster_view.changed()).await {
-                    return;
+            let wake_at = next_look.min(next_round);
+            if Instant::now() < wake_at {
+                let changed = timeout_at(wake_at, cluster_view.changed()).await;
+                match changed {
+                    Ok(Err(_stopping)) => return,
+                    // It may have brought the first backup.
+                    Ok(Ok(())) => next_look = next_look.min(Instant::now() + PROBE_INTERVAL),
+                    Err(_elapsed) => {}
                 }
                 sleep(DEBOUNCE_DELAY).await;
                 continue;
@@ -66,6 +77,15 @@ impl MemberDepot {
             let records = cluster_view
                 .read(|state| ClaimBackups::all(&state.view))
                 .unwrap_or_default();
+            let newest: Vec<_> = records.iter().flat_map(|it| &it.newest).collect();
+            next_look = Instant::now() + ROUND_INTERVAL;
+            if !newest.is_empty() {
+                (next_look, looks) = (Instant::now() + PROBE_INTERVAL, looks + 1);
+                report(self.probe(newest[looks % newest.len()]).await);
+            }
+            if Instant::now() < next_round {
+                continue;
+            }
             let sweeps = !records.is_empty() && Instant::now() >= next_sweep;
             if sweeps || !has_followed {
                 has_followed = report(self.follow_store().await);
@@ -94,7 +114,16 @@ impl MemberDepot {
         }
     }
 
-    /// Brings all records up to date with the store.
+    /// If the store has lost this backup, it may have lost all.
+    async fn probe(&self, backup: &Backup) -> Result<(), Failure> {
+        let is_there = self.archive().has(&backup.object()).await;
+        if is_there.map_err(store_failed)? {
+            return Ok(());
+        }
+        self.follow_store().await
+    }
+
+    /// Brings all records up to date with the store, and asks for a backup wherever the newest is lost.
     pub async fn follow_store(&self) -> Result<(), Failure> {
         // The state comes first, so that no record is replaced by an older listing.
         let (view, listed) = (self.view().await?, self.listed(None).await?);
@@ -111,9 +140,14 @@ impl MemberDepot {
         );
         for (claim, backups) in by_claim {
             let mut record = ClaimBackups::of(&view, &claim);
+            let lost = record.lost_among(backups).cloned();
             record.follow(backups);
             if !self.swap(&view, &record).await? {
-                self.follow_claim(&claim).await?;
+                record = self.follow_claim(&claim).await?;
+            }
+            if let Some(lost) = lost.filter(|lost| record.newest.as_ref() < Some(lost)) {
+                self.replace(&lost, "the object store no longer has it")
+                    .await?;
             }
         }
         Ok(())
@@ -134,12 +168,26 @@ impl MemberDepot {
     /// Reads a living claim's newest backup back. If that fails, asks for a new one.
     async fn try_newest(&self, key: &ObjectKey, bytes_max: u64) -> Result<(), Failure> {
         let view = self.view().await?;
-        let claim = view.get(&claim_key(key)).and_then(metadata_of);
-        let (Some(claim), Some(backup)) = (claim, ClaimBackups::of(&view, key).newest) else {
+        let is_living = view.get(&claim_key(key)).is_some();
+        let Some(backup) = ClaimBackups::of(&view, key).newest.filter(|_| is_living) else {
             return Ok(());
         };
         drop(view);
-        let Some(problem) = self.verify(&backup, bytes_max).await.problem else {
+        match self.verify(&backup, bytes_max).await.problem {
+            Some(problem) => self.replace(&backup, &problem).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Tells a living claim that a backup cannot be read, and asks for a new one. A worker learns of it in no other way.
+    async fn replace(&self, backup: &Backup, problem: &str) -> Result<(), Failure> {
+        let key = &backup.claim;
+        let claim = self
+            .view()
+            .await?
+            .get(&claim_key(key))
+            .and_then(metadata_of);
+        let Some(claim) = claim.filter(|claim| claim.uid.as_ref() == Some(&backup.uid)) else {
             return Ok(());
         };
         let message = format!("Cannot read {} back: {problem}", backup.object());
@@ -150,8 +198,11 @@ impl MemberDepot {
             "BackupNotVerified",
             &message,
         );
-        if interval_of(&claim).is_some() {
-            let patch = json!({"metadata": {"annotations": {REQUEST: format!("instead-of-{}", backup.sequence)}}});
+        // An open request brings a backup too, and may be a user's.
+        if interval_of(&claim).is_some() && open_request(&claim).is_none() {
+            let (sequence, time) = (backup.sequence, time_text(backup.time));
+            let value = format!("{OWN_REQUEST_PREFIX}instead-of-{sequence}-{time}");
+            let patch = json!({"metadata": {"annotations": {REQUEST: value}}});
             let request = WRITER.patch::<PersistentVolumeClaim>(key, patch);
             self.reporter.write(request).await.map_err(unreachable)?;
         }

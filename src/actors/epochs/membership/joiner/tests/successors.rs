@@ -131,3 +131,17 @@ fn the_original_goes_before_its_clone() {
     let reunion = verdict(vec![(N1, original), ([1, 3, 3], clone)]).unwrap();
     assert_eq!((reunion.founder.0, reunion.is_lossless), (PeerId(1), false));
 }
+
+#[test]
+fn disks_may_be_clones_if_a_majority_may_run_on_their_former_machines() {
+    let alone = || disk((1, 9), &[N1], &[]);
+    for (process, count) in [(N1, 0), ([1, 3, 1], 0), ([1, 1, 3], 1), ([1, 3, 3], 1)] {
+        let reunion = verdict(vec![(process, alone())]).unwrap();
+        assert_eq!(reunion.moved.len(), count, "{process:?}");
+    }
+    let of_three = || disk((1, 9), &[N1, N2, [3, 3, 3]], &[]);
+    for (second, count) in [(N2, 0), ([2, 5, 5], 2)] {
+        let processes = [N1, second, [3, 6, 6]].map(|it| (it, of_three()));
+        assert_eq!(verdict(processes.into()).unwrap().moved.len(), count);
+    }
+}
