@@ -61,6 +61,9 @@ pub(crate) struct FolderRecord {
     /// See `control/volumes/found.rs`.
     pub(crate) generation: u64,
     pub(crate) standing: Standing,
+    /// The node in that PersistentVolume, if one has named the folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) node: Option<String>,
 }
 
 impl FolderRecord {
@@ -78,6 +81,7 @@ impl FolderRecord {
             volume: format!("pvc-{uid}"),
             generation,
             standing,
+            node: None,
         })
     }
 
@@ -99,6 +103,15 @@ impl FolderRecord {
                 claim_uid != Some(&self.claim_uid)
             }
             Standing::Prepared | Standing::Replaced | Standing::Released => false,
+        }
+    }
+
+    /// The generation with which `node` announces the folder. A folder of another node may be on a clone of that node's
+    /// disk, and be old whatever its generation. With 0 it replaces no volume unasked.
+    pub(crate) fn generation_on(&self, node: &str) -> u64 {
+        match &self.node {
+            Some(other) if other != node => 0,
+            _ => self.generation,
         }
     }
 

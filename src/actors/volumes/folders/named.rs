@@ -8,8 +8,8 @@ use kagero_control::volumes::local_path::{self, FolderAction, folder_action};
 use kagero_control::volumes::refill::mark_missing_request;
 use kagero_records::volume_leases::FAILOVER_AFTER;
 use kagero_resource::cache::storage::{
-    FOLLOW_PODS, LEAVING, SAVED, START_EMPTY, USE_FOLDER, annotation, follows_pods, parse_move_id,
-    phase,
+    FOLLOW_PODS, LEAVING, SAVED, START_EMPTY, USE_FOLDER, annotation, folder_node, follows_pods,
+    parse_move_id, phase,
 };
 use tokio::time::sleep;
 
@@ -28,6 +28,7 @@ fn record_from_volume(volume: &PersistentVolume) -> FolderRecord {
         volume: volume.metadata.name.clone().unwrap_or_default(),
         generation: volume_generation(volume),
         standing: Standing::Current,
+        node: folder_node(volume).map(str::to_owned),
     }
 }
 

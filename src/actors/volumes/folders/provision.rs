@@ -31,6 +31,7 @@ pub(crate) fn new_record(claim: &PersistentVolumeClaim, standing: Standing) -> F
         volume: local_path::volume_name(&claim.metadata),
         generation: claim_generation(claim, None),
         standing,
+        node: None,
     }
 }
 

@@ -163,7 +163,7 @@ impl NodeVolumes {
             folder: folder.to_owned(),
             claim: record.claim.clone(),
             claim_uid: record.claim_uid.clone(),
-            generation: record.generation,
+            generation: record.generation_on(&self.deps.node),
         }
     }
 
