@@ -191,7 +191,11 @@ impl Refill<'_> {
         if matches!(source, Source::Silent(_)) {
             return Err(refuse(&source.explain().unwrap_or_default()));
         }
-        let ahead = record.ahead_of_folder.clone();
+        // A restored state may name one that has a successor by now.
+        let ahead = record.ahead_of_folder.as_ref().map(|ahead| {
+            let is_later = |it: &&Backup| it.uid == ahead.uid && it.is_after(Some(ahead));
+            record.offered().filter(is_later).unwrap_or(ahead).clone()
+        });
         let backup = backup.or(ahead.filter(|it| !record.damaged.contains_key(it)));
         let backup = backup.or_else(|| backup_for(&claim.metadata, volume.as_ref(), &record));
         let backup = backup.or_else(|| record.offered().cloned());
