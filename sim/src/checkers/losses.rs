@@ -49,7 +49,7 @@ pub fn check(
     let is_image =
         |(folder, number): &(String, u64)| (folder, *number) == (&setback.folder, setback.found);
     match told.lost_after {
-        Some(after) if after <= setback.found + TIME_SLACK_MS => Ok(Verdict::Listed),
+        Some(after) if after <= setback.first_lost + TIME_SLACK_MS => Ok(Verdict::Listed),
         None if told.was_asked => Ok(Verdict::Decided),
         None if rolled_back.is_some_and(is_image) => Ok(Verdict::Excused),
         lost_after => Err(SilentLoss {
@@ -68,6 +68,7 @@ mod tests {
         let setback = Setback {
             folder: "a".to_owned(),
             found: 10_000,
+            first_lost: 10_000,
             newest: 70_000,
         };
         for (was_asked, lost_after, image, expected) in [

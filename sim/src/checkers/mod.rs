@@ -180,11 +180,7 @@ impl Checks {
         volume_writers::check(&world.volume_writers())?;
         for event in world.take_volume_events() {
             let backups = |claim: &str| world.bucket().whole_backups(claim);
-            if world
-                .volume_data()
-                .observe(event, backups)
-                .map_err(Box::new)?
-            {
+            if world.volume_data().observe(event, backups)? {
                 world.count("volumes: data found on another machine", 1);
             }
         }

@@ -11,12 +11,17 @@ use std::ops::{Range, RangeInclusive};
 use crate::world::edges::VolumeWrite;
 use crate::world::{TWINS_NUMBER, VolumeEvent};
 
+/// A pod that runs writes more often than this.
+const PAUSE_MS_MIN: u64 = 1_000;
+
 /// The checker's state: the last number that was written to each claim, and the machine on which it was written.
 #[derive(Debug, Default)]
 pub struct VolumeDataChecker {
     newest: BTreeMap<String, (u64, String)>,
     allowed: BTreeMap<String, Allowance>,
     superseded: Vec<(String, RangeInclusive<u64>)>,
+    /// By claim and number, what the last pod that found it after a pause wrote first.
+    resumed: BTreeMap<(String, u64), u64>,
     setbacks: Vec<Setback>,
 }
 
@@ -35,6 +40,8 @@ pub struct Setback {
     pub folder: String,
     /// The number in that folder.
     pub found: u64,
+    /// The first of the lost writes, or a number shortly before it.
+    pub first_lost: u64,
     /// The last number that was written to the claim.
     pub newest: u64,
 }
@@ -68,7 +75,7 @@ impl VolumeDataChecker {
         &mut self,
         event: VolumeEvent,
         backups: impl FnOnce(&str) -> Vec<u64>,
-    ) -> Result<bool, OldData> {
+    ) -> Result<bool, Box<OldData>> {
         let (claim, allowance) = match event {
             VolumeEvent::Written(machine, write) => return self.on_write(machine, write, backups),
             VolumeEvent::GivenUp(claim) => {
@@ -108,11 +115,16 @@ impl VolumeDataChecker {
         machine: String,
         write: VolumeWrite,
         backups: impl FnOnce(&str) -> Vec<u64>,
-    ) -> Result<bool, OldData> {
+    ) -> Result<bool, Box<OldData>> {
         let (claim, found) = (write.writer.claim, write.found);
         let previous = self
             .newest
             .insert(claim.clone(), (write.written, machine.clone()));
+        let mut first_lost = found;
+        if write.written > found + PAUSE_MS_MIN {
+            let earlier = self.resumed.insert((claim.clone(), found), write.written);
+            first_lost = earlier.unwrap_or(found);
+        }
         let Some((newest, written_on)) = previous else {
             return Ok(false);
         };
@@ -128,7 +140,7 @@ impl VolumeDataChecker {
             Some(Allowance::Chosen(number)) => found == *number,
         };
         if !is_allowed {
-            return Err(OldData {
+            return Err(Box::new(OldData {
                 pod: write.writer.pod.name,
                 machine,
                 folder: write.writer.folder,
@@ -136,7 +148,7 @@ impl VolumeDataChecker {
                 newest,
                 written_on,
                 newest_backup,
-            });
+            }));
         }
         // Chosen data may have been superseded, and is so no longer.
         self.superseded
@@ -145,6 +157,7 @@ impl VolumeDataChecker {
         self.setbacks.push(Setback {
             folder: write.writer.folder,
             found,
+            first_lost,
             newest,
         });
         Ok(written_on != machine)
@@ -222,6 +235,20 @@ mod tests {
             assert_eq!(verdict.is_ok(), is_allowed, "{found} beside {backups:?}");
             assert!(!is_allowed || checker.stems_from("db", found));
         }
+    }
+
+    #[test]
+    fn a_pause_is_no_lost_write() {
+        let mut checker = VolumeDataChecker::default();
+        for event in [
+            write("n1", "db", 0, 10_000),
+            write("n1", "db", 10_000, 60_000),
+            VolumeEvent::MayFallBack("db".to_owned()),
+            write("n2", "db", 10_000, 90_000),
+        ] {
+            checker.observe(event, no_backups).unwrap();
+        }
+        assert_eq!(checker.take_setbacks()[0].first_lost, 60_000);
     }
 
     #[test]

@@ -38,6 +38,24 @@ fn a_folder_with_old_content_is_found() {
 }
 
 #[test]
+fn a_pod_on_a_folder_that_is_older_than_a_backup_is_found() {
+    assert_found(
+        "copies",
+        EdgeBug::RollbackSparesRecords,
+        "a pod sees old data",
+    );
+}
+
+#[test]
+fn a_loss_that_is_on_no_list_is_found() {
+    assert_found(
+        "copies",
+        EdgeBug::AcknowledgesLosses,
+        "writes are lost in silence",
+    );
+}
+
+#[test]
 fn a_stopped_pod_that_continues_to_write_is_found() {
     assert_found(
         "operators",

@@ -182,3 +182,9 @@ fn the_gate_stays_closed_while_a_vanished_machine_has_a_vote() {
 fn a_deletion_outlives_its_epoch() {
     assert_passes_without(&[], "operators", 78);
 }
+
+/// After a move, a clone of the database's disk joined. Its folder had the volume's generation, and replaced the original.
+#[test]
+fn a_clone_does_not_take_a_moved_volume() {
+    assert_passes_without(&[], "copies", 7);
+}

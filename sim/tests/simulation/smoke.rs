@@ -79,6 +79,14 @@ fn a_volume_comes_back_from_its_backup_and_never_has_two_writers() {
 }
 
 #[test]
+fn a_rolled_back_disk_starts_no_pod_until_somebody_decides() {
+    assert_trace_contains(
+        &play_passing_seed("copies", 4),
+        "the operator reads [VolumeOutdated",
+    );
+}
+
+#[test]
 fn a_disk_follows_its_pod_and_never_has_two_writers() {
     assert_trace_contains(
         &play_passing_seed("disks", SEED),

@@ -46,6 +46,7 @@ const ACTION_COUNT: u64 = 3;
 /// The most that a lost machine may cost while all works: the interval, the 10 s between two looks at the schedule, and
 /// the upload.
 const LOSS_MS_MAX: u64 = 80_000;
+
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
         has_disks: true,

@@ -8,6 +8,10 @@ pub enum EdgeBug {
     DropsLastCopy,
     /// After a boot, a volume's folder has the content that it had at the boot before.
     ReturnsOldFolders,
+    /// A rollback returns a disk's folders, but not the records beside them. So no node can notice it.
+    RollbackSparesRecords,
+    /// Some program acknowledges each loss before the operator can read it.
+    AcknowledgesLosses,
     /// The runtime reports that a container has stopped, but the container continues to write.
     LeavesWriterRunning,
     /// The fence accepts deadlines, but only the node's process kills pods.

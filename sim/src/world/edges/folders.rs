@@ -80,6 +80,12 @@ impl SimFolders {
         *self.state() = state;
     }
 
+    /// Replaces only the records by those of `other` (`EdgeBug::RollbackSparesRecords`).
+    pub fn copy_records_from(&self, other: &Self) {
+        let records = other.state().records.clone();
+        self.state().records = records;
+    }
+
     /// The number in each folder.
     pub fn contents(&self) -> BTreeMap<String, u64> {
         self.state().folders.clone()

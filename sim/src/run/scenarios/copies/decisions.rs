@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use kagero_records::backup_tasks::Task;
-use kagero_records::backups::RestoreReport;
+use kagero_records::backups::{RestoreReport, RestoreRequest};
 use kagero_records::losses::{LOST_WRITES, Loss};
-use kagero_records::problems::{Overview, PATH, Problem};
-use kagero_resource::cache::storage::{START_EMPTY, USE_FOLDER};
+use kagero_records::problems::{Overview, PATH, Problem, Reason};
+use kagero_resource::cache::storage::USE_FOLDER;
 use rand::Rng;
 use serde_json::json;
 use tokio::time::sleep;
@@ -15,10 +15,9 @@ use super::Story;
 use crate::checkers::losses::{self, Told};
 use crate::run::scenarios::operators::wait_for;
 use crate::run::scenarios::shop::{CLAIMS, NAME, NAMESPACE, number_at, request};
+use crate::world::edges::EdgeBug;
 
-const OUTDATED: &str = "VolumeOutdated";
-const WAITING: [&str; 2] = ["ClaimWithoutData", "ClaimPending"];
-const WRITES_LOST: &str = "WritesLost";
+const WAITING: [Reason; 2] = [Reason::ClaimWithoutData, Reason::ClaimPending];
 /// How long a claim may be without a writer before it is listed. A failover and the patience of the list take less.
 const SILENCE_MS_MAX: u64 = 300_000;
 /// The operator leaves the cluster this long to mend by itself what it has listed.
@@ -27,13 +26,14 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Story {
     /// The reasons of the claim's problems; none while there is no list.
-    async fn reasons(&self) -> Vec<String> {
+    async fn reasons(&self) -> Vec<Reason> {
         let answer = self.shop.api().get(PATH).await.unwrap_or_default();
         let overview: Overview = serde_json::from_value(answer).unwrap_or_default();
         let all = overview.problems.iter().flat_map(Problem::with_effects);
         let own =
             all.filter(|it| it.object.kind == "PersistentVolumeClaim" && it.object.name == NAME);
-        own.map(|problem| problem.reason.clone()).collect()
+        own.filter_map(|problem| Reason::of_name(&problem.reason))
+            .collect()
     }
 
     /// Waits until the pod writes, after at most one decision.
@@ -43,12 +43,12 @@ impl Story {
             .set_waiting_for("a writer, or a problem of its claim");
         while self.shop.writer().is_none() {
             let reasons = self.reasons().await;
-            let is_outdated = reasons.iter().any(|reason| reason == OUTDATED);
-            if !is_outdated && !reasons.iter().any(|reason| WAITING.contains(&&**reason)) {
+            let is_outdated = reasons.contains(&Reason::VolumeOutdated);
+            if !is_outdated && !reasons.iter().any(|reason| WAITING.contains(reason)) {
                 if self.shop.now() > end {
                     return Err(format!(
                         "no pod writes, and its claim's problems are {reasons:?}: {}",
-                        self.shop.claim()
+                        self.shop.claim()["status"]
                     )
                     .into());
                 }
@@ -91,12 +91,7 @@ impl Story {
                 self.choose_folder(&folder, number).await
             }
             _ if backup.is_some() => self.restore().await,
-            _ => {
-                self.count("the operator starts empty");
-                self.world.choose_data(NAME, 0);
-                self.discard_backups().await?;
-                Ok(self.shop.annotate_claim(USE_FOLDER, START_EMPTY).await?)
-            }
+            _ => self.start_empty().await,
         }
     }
 
@@ -123,18 +118,27 @@ impl Story {
     async fn restore(&self) -> turmoil::Result {
         self.count("the operator restores");
         let (request, claim, backup) = (request(), NAME.to_owned(), None);
-        let result = self
-            .shop
-            .call(Task::Refill {
-                request,
-                claim,
-                backup,
-            })
-            .await?;
-        match serde_json::from_value::<RestoreReport>(result)?
-            .failed
-            .first()
-        {
+        self.run_restore(Task::Refill {
+            request,
+            claim,
+            backup,
+        })
+        .await
+    }
+
+    async fn start_empty(&self) -> turmoil::Result {
+        self.count("the operator starts empty");
+        self.world.choose_data(NAME, 0);
+        let request = RestoreRequest {
+            allow_empty_volumes: true,
+            ..request()
+        };
+        self.run_restore(Task::Restore(request)).await
+    }
+
+    async fn run_restore(&self, task: Task) -> turmoil::Result {
+        let report: RestoreReport = serde_json::from_value(self.shop.call(task).await?)?;
+        match report.failed.first() {
             Some(failure) => Err(format!("the restore has failed: {failure:?}").into()),
             None => Ok(()),
         }
@@ -143,10 +147,6 @@ impl Story {
     /// Goes on with the folder that the claim has.
     pub(super) async fn discard(&self) -> turmoil::Result {
         self.count("the operator discards");
-        self.discard_backups().await
-    }
-
-    async fn discard_backups(&self) -> turmoil::Result {
         let (namespace, claim) = (NAMESPACE.to_owned(), Some(NAME.to_owned()));
         self.shop
             .call(Task::Discard { namespace, claim })
@@ -181,8 +181,23 @@ impl Story {
         Ok(shop.expect("a writer in the old folder", &is_back).await?)
     }
 
+    async fn acknowledge(&self) -> Result<(), String> {
+        let patch = json!({"metadata": {"annotations": {LOST_WRITES: null}}});
+        let path = format!("{CLAIMS}/{NAME}");
+        self.shop.change(&path, Some(patch)).await?;
+        wait_for(&self.world, "no loss on the list", async || {
+            let is_listed = self.reasons().await.contains(&Reason::WritesLost);
+            let why = || "an acknowledged loss is listed".to_owned();
+            (!is_listed).then_some(()).ok_or_else(why)
+        })
+        .await
+    }
+
     /// Judges what the event has lost. Then the operator acknowledges it, so that the next loss must be listed anew.
     pub(super) async fn judge_losses(&mut self) -> turmoil::Result {
+        if self.world.plan().edge_bug == Some(EdgeBug::AcknowledgesLosses) {
+            self.acknowledge().await?;
+        }
         let setbacks = self.world.volume_data().take_setbacks();
         let (was_asked, rolled_back) = (
             std::mem::take(&mut self.told).was_asked,
@@ -194,16 +209,13 @@ impl Story {
         if loss.is_some() {
             wait_for(&self.world, "the loss on the list", async || {
                 let reasons = self.reasons().await;
-                let is_listed = reasons.iter().any(|reason| reason == WRITES_LOST);
+                let is_listed = reasons.contains(&Reason::WritesLost);
                 is_listed
                     .then_some(())
                     .ok_or_else(|| format!("the claim's problems are {reasons:?}"))
             })
             .await?;
-            let patch = json!({"metadata": {"annotations": {LOST_WRITES: null}}});
-            self.shop
-                .change(&format!("{CLAIMS}/{NAME}"), Some(patch))
-                .await?;
+            self.acknowledge().await?;
             if setbacks.is_empty() {
                 self.count("a loss is listed though there is none");
             }

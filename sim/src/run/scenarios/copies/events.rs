@@ -15,6 +15,7 @@ use crate::run::scenarios::steps::has_condition;
 use crate::world::DriverAction::{
     self, AnnounceTermination, LoseMachine, RestartProcess, ReturnMachine,
 };
+use crate::world::edges::EdgeBug;
 use crate::world::{TWIN, TWINS_NUMBER};
 
 /// The shortest notice that the clouds give.
@@ -176,9 +177,11 @@ impl Story {
             self.take_images();
         }
         self.inject(LoseMachine, &name).await;
-        self.world
-            .machine(&name)
-            .copy_disk_from(&self.images[&name]);
+        let (machine, image) = (self.world.machine(&name), &self.images[&name]);
+        if self.world.plan().edge_bug == Some(EdgeBug::RollbackSparesRecords) {
+            image.folders().copy_records_from(machine.folders());
+        }
+        machine.copy_disk_from(image);
         if is_holder {
             self.allow_loss();
             let folder = &self.shop.folder;

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use crate::run::scenarios::shop::{NAME, NAMESPACE, Shop, TIME_SLACK_MS, number_of, request};
 
 const OUTAGE: Duration = Duration::from_secs(20);
+
 impl Shop {
     pub(super) async fn restore_namespace(&mut self) -> turmoil::Result {
         self.count("namespace deleted");
