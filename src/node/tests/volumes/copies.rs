@@ -18,7 +18,7 @@ impl Machines {
     }
 
     /// A cluster whose disk has `monday`, and whose store has `friday` too.
-    async fn rolled_back() -> Self {
+    pub(super) async fn rolled_back() -> Self {
         let (mut machines, _) = Self::with_backups(&["monday"]).await;
         let records = machines.disks[0].stored_records().clone();
         #[expect(
