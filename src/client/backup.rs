@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 use kagero_records::backup_tasks::{MarkedList, Task};
 use kagero_records::backups::{RestoreRequest, SnapshotContent};
 use kagero_records::claim_backups::Backup;
+use kagero_records::problems::Risk;
 use kagero_resource::request::names::dns_label_error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -195,7 +196,9 @@ impl Backups {
 async fn save_all(client: &Client, deadline: Deadline, output: OutputFormat) -> anyhow::Result<()> {
     let saved = save::save(client, deadline).await?;
     show(output, &saved, render::saved(&saved))?;
-    warn_of_unsaved(client, None).await;
+    // The leader's list may be a second older than these backups.
+    let is_left_out = |risk: &Risk| saved.iter().all(|one| one.what != risk.subject());
+    warn_of_unsaved(client, &is_left_out).await;
     let mut outcome = Outcome::default();
     for one in saved.iter().filter(|one| !one.error.is_empty()) {
         let what = format!("the backup of {} has failed", one.what);

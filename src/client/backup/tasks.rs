@@ -7,6 +7,7 @@ use kagero_io::entropy::Entropy;
 use kagero_records::backup_tasks::{TASKS_PATH, Task, TaskCall, TaskNews};
 use kagero_records::backups::{BackupList, Outcome, RestoreReport, RestoreRequest};
 use kagero_records::claim_backups::{Access, Backup, Verified};
+use kagero_records::problems::Risk;
 use kagero_resource::request::names;
 use serde_json::{Value, from_value, json};
 use tokio::time::Instant;
@@ -126,7 +127,9 @@ pub(super) async fn execute(
             let results: Vec<Verified> = from_value(result)?;
             show(output, &results, render::verified(&results))?;
             if backup.is_none() {
-                warn_of_unsaved(client, namespace.as_deref()).await;
+                let is_chosen =
+                    |risk: &Risk| namespace.iter().all(|it| *it == risk.object.namespace);
+                warn_of_unsaved(client, &is_chosen).await;
             }
             let count = results.iter().filter(|one| one.problem.is_some()).count();
             ensure!(

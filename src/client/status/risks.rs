@@ -23,9 +23,9 @@ pub(super) fn describe(overview: &Overview) -> String {
 }
 
 /// Names the data that no backup has, for a command whose success may suggest otherwise.
-pub(crate) async fn warn_of_unsaved(client: &Client, namespace: Option<&str>) {
+pub(crate) async fn warn_of_unsaved(client: &Client, is_wanted: &dyn Fn(&Risk) -> bool) {
     let lines = match fetch(client).await {
-        Ok(overview) => unsaved(&overview, namespace),
+        Ok(overview) => unsaved(&overview, is_wanted),
         Err(why) => vec![format!("it is not known which data has no backup: {why}")],
     };
     for line in lines {
@@ -33,10 +33,9 @@ pub(crate) async fn warn_of_unsaved(client: &Client, namespace: Option<&str>) {
     }
 }
 
-fn unsaved(overview: &Overview, namespace: Option<&str>) -> Vec<String> {
+fn unsaved(overview: &Overview, is_wanted: &dyn Fn(&Risk) -> bool) -> Vec<String> {
     let is_unsaved = |risk: &&Risk| {
-        matches!(risk.loses, Extent::Everything | Extent::Unknown)
-            && namespace.is_none_or(|name| name == risk.object.namespace)
+        matches!(risk.loses, Extent::Everything | Extent::Unknown) && is_wanted(risk)
     };
     let line = |risk: &Risk| {
         let (subject, text) = (risk.subject(), &risk.text);
@@ -72,14 +71,14 @@ mod tests {
         ];
         let overview = serde_json::from_value(json!({ "risks": risks })).unwrap();
         let text = describe(&overview);
-        let lines: Vec<_> = text.trim().lines().skip(1).collect();
+        let lines: Vec<_> = text.trim().lines().skip(1).map(str::trim).collect();
         assert_eq!(lines.len(), 2, "{text}");
         assert!(
             lines[0].starts_with("/a b of Deployment shop/web"),
             "{text}"
         );
         assert!(lines[1].split_whitespace().eq(["shop/web", "n1", "some"]));
-        let counts = [None, Some("shop"), Some("bank")].map(|it| unsaved(&overview, it).len());
-        assert_eq!(counts, [1, 1, 0]);
+        let counts = [true, false].map(|is_wanted| unsaved(&overview, &|_| is_wanted).len());
+        assert_eq!(counts, [1, 0]);
     }
 }

@@ -102,7 +102,7 @@ fn of_claim(
     let Some(time) = time.filter(|_| store != StoreHealth::Absent) else {
         let why = match store {
             StoreHealth::Absent => "the cluster has no object store".to_owned(),
-            _ if !gets_backups => format!("it lacks the annotation {INTERVAL}"),
+            _ if !gets_backups => format!("it does not ask for backups with {INTERVAL}"),
             _ if !record.damaged.is_empty() => "its backups are damaged".to_owned(),
             _ => "the store has no backup of it".to_owned(),
         };

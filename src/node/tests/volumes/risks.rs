@@ -2,35 +2,67 @@
 
 use kagero_client::backup::restored;
 use kagero_client::wait::Deadline;
+use kagero_cluster::replica::StoreHandle;
 use kagero_records::backups::{INTERVAL, RestoreReport};
-use kagero_records::problems::PATH;
+use kagero_records::problems::Extent::{self, Everything, RecentWrites};
+use kagero_store::View;
+use kagero_volumes::backup::risks::StoreHealth::{Absent, Failing, Working};
+use kagero_volumes::backup::risks::{self, StoreHealth};
 
 use super::*;
 
 impl Machines {
-    /// The claim's only risk has this extent and this text.
-    async fn expect_risk(&self, loses: &str, text: &str) {
+    fn state(&self) -> View {
+        self.hosts[0].node.cluster_view.view().unwrap()
+    }
+
+    /// The only risk has this extent and this text.
+    async fn expect_risk(&self, store: StoreHealth, loses: Extent, text: &str) {
         sleep(Duration::from_secs(2)).await;
-        let risks = &self.get(PATH).await["risks"];
-        let is_expected = risks[0]["loses"] == loses && risks[0]["text"].to_string().contains(text);
-        assert!(is_expected && risks[1].is_null(), "{risks}");
-        assert_eq!(risks[0]["node"], "n1");
+        let risks = risks::all(&self.state(), store, jiff::Timestamp::UNIX_EPOCH);
+        let [risk] = &risks[..] else {
+            panic!("{risks:?}");
+        };
+        assert_eq!((risk.loses, risk.node.as_deref()), (loses, Some("n1")));
+        assert!(risk.text.contains(text), "{risk:?}");
     }
 }
 
 #[actix::test]
 async fn only_a_whole_backup_in_the_store_lessens_the_risk() {
     let (machines, _) = Machines::with_backups(&["rows"]).await;
-    machines.expect_risk("recentWrites", "of the last").await;
+    for (store, loses, text) in [
+        (Working, RecentWrites, "the writes of the last"),
+        (Failing, RecentWrites, "or more"),
+        (Absent, Everything, "no object store"),
+    ] {
+        machines.expect_risk(store, loses, text).await;
+    }
     machines.annotate(INTERVAL, "never").await;
-    machines.expect_risk("recentWrites", "no further").await;
-    let erase = |folder| {
-        let mut objects = machines.bucket.objects.borrow_mut();
-        objects.retain(|name, _| !name.starts_with(folder));
-    };
-    erase("backups/repositories/");
+    machines
+        .expect_risk(Working, RecentWrites, "no further")
+        .await;
+    let objects = &machines.bucket.objects;
+    objects
+        .borrow_mut()
+        .retain(|name, _| !name.starts_with("backups/repositories/"));
     machines.task(json!({"verify": {}})).await;
-    machines.expect_risk("everything", INTERVAL).await;
+    machines.expect_risk(Working, Everything, INTERVAL).await;
+}
+
+#[actix::test]
+async fn an_outdated_folder_fails_a_restore_until_somebody_decides() {
+    let machines = Machines::rolled_back().await;
+    machines
+        .expect_risk(Working, RecentWrites, "older than")
+        .await;
+    let report = machines.task(json!({"restore": {}})).await;
+    let failed = report["failed"].to_string();
+    assert!(failed.contains("--claim db"), "{report}");
+    let discard = json!({"discard": {"namespace": "default", "claim": "db"}});
+    machines.task(discard).await;
+    sleep(Duration::from_secs(2)).await;
+    assert!(risks::outdated(&machines.state()).is_empty());
 }
 
 #[actix::test]
