@@ -71,12 +71,15 @@ impl Uploader {
             // A file that vanishes under the walk is a change too.
             stamps.push(stamp.ok().filter(|stamp| *stamp != 0));
         }
-        if let Some(unchanged) = self.confirm_unchanged(&attempt.group, &stamps).await {
+        if let Some(unchanged) = self.confirm_unchanged(attempt, &stamps).await {
             attempt.saved = unchanged;
             return Ok(());
         }
-        for target in &attempt.group {
-            self.progress(target, |it| it.stamp = None);
+        for (target, stamp) in attempt.group.iter().zip(&stamps) {
+            self.progress(target, |it| {
+                let has_changed = it.stamp.take() != *stamp && it.newest().is_some();
+                it.was_busy = has_changed && attempt.cause == Cause::Due;
+            });
         }
         self.back_up_group(attempt).await?;
         for (target, stamp) in attempt.group.iter().zip(stamps) {
@@ -88,12 +91,15 @@ impl Uploader {
     /// The last backups, if no folder has changed since and the store still has them.
     async fn confirm_unchanged(
         &self,
-        group: &[Target],
+        attempt: &Attempt,
         stamps: &[Option<u64>],
     ) -> Option<Vec<Backup>> {
+        let group = &attempt.group;
         let unchanged = group.iter().zip(stamps).map(|(target, stamp)| {
             self.progress(target, |it| {
-                let is_wanted = it.failure.is_some() || it.request(target).is_some();
+                let is_wanted = it.failure.is_some()
+                    || it.request(target).is_some()
+                    || it.was_busy && attempt.cause == Cause::Due;
                 let is_unchanged = stamp.is_some() && it.stamp == *stamp;
                 it.newest().filter(|_| is_unchanged && !is_wanted).cloned()
             })

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use kagero_env::repositories::Failure;
 use kagero_records::claim_backups::{Backup, ClaimBackups};
 use tokio::time::Instant;
@@ -11,6 +11,9 @@ use super::Uploader;
 use super::targets::{Departure, Target};
 use crate::backup::open_request;
 use crate::backup::schedule::Schedule;
+
+/// A volume that has moved here gets no scheduled backup for this long, while its node confirms that it is the only copy.
+const ARRIVAL_TIME: SignedDuration = SignedDuration::from_secs(30);
 
 /// Why a backup is made now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +51,8 @@ pub(super) struct Progress {
     last: Option<(Backup, Timestamp)>,
     /// The folder's stamp from before that backup, if this process has made it.
     pub(super) stamp: Option<u64>,
+    /// The last scheduled backup has found changes. The schedule pauses only after one that has found none.
+    pub(super) was_busy: bool,
     /// The schedule with which the last attempt failed, and when it is tried again. A new schedule is tried at once.
     pub(super) failure: Option<(Result<Schedule, String>, Instant)>,
     /// The last answered request. The state shows the answer only a moment later.
@@ -153,7 +158,9 @@ impl Uploader {
             }
         }
         let last = self.progress(target, |it| it.last.as_ref().map(|(_, time)| *time));
-        let is_due = schedule.is_due(target.created, last, self.reporter.clock.wall_time());
+        let now = self.reporter.clock.wall_time();
+        let is_due = schedule.is_due(target.created, last, now)
+            && now.duration_since(target.created).abs() >= ARRIVAL_TIME;
         Ok(is_due.then_some(Cause::Due))
     }
 
