@@ -73,7 +73,7 @@ pub async fn finish_leaving(namespace: &Namespace, plan: &Plan) -> anyhow::Resul
     state.has_paths = plan.project.is_tied && plan.project.objects.iter().any(has_node_path);
     state.write(namespace, &namespace.contents().await?).await?;
     print_stderr(
-        "the bind mounts are in claims. Your folders stay as they are, and no service uses them any more",
+        "the bind mounts are in claims. No service uses your data folders any more; move them away once the services work",
     );
     Ok(())
 }

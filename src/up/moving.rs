@@ -213,8 +213,10 @@ impl Mover<'_> {
             Ok(()) => None,
             // Pods may have written to a published copy.
             Err(error) if missing.len() == group.len() => {
+                print_stderr(format_args!("{shown} goes back to {}", self.node));
+                // Not interrupted: a signal that has ended the copy's ssh arrives only now.
                 let going_back = Box::pin(go_back(client, group, &destination));
-                let end = interruptions.race(going_back).await.map_or_else(
+                let end = going_back.await.map_or_else(
                     |left| format!("{left:#}"),
                     |()| format!("Its data and its pods stay on {}", self.node),
                 );
@@ -290,7 +292,9 @@ async fn go_back(client: &Client, group: &[&Cargo<'_>], destination: &str) -> an
     };
     let what = format!("{destination} may keep a folder …~copy");
     let remedy = "The next move there replaces it";
-    outcome.check(what, Box::pin(discarding).await, remedy);
+    let discarded = Deadline::after(PATIENCE).bound("it does not answer", discarding);
+    let discarded = discarded.await.unwrap_or_else(|late| Err(late.into()));
+    outcome.check(what, discarded, remedy);
     outcome.finish()
 }
 

@@ -13,11 +13,16 @@ use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
 const BLOCK_BYTES: u64 = 64 << 10;
-/// Each machine's own policy sets it.
-const SELINUX_LABEL: &str = "security.selinux";
+/// The extended attributes that count. Others may depend on the machine, as SELinux's labels do, or on its file system.
+const COMPARED: [&str; 4] = [
+    "user.",
+    "trusted.",
+    "system.posix_acl_",
+    "security.capability",
+];
 
-/// Covers names, contents, owners, modes, links, extended attributes with the ACLs, and the times of files. Sockets and
-/// devices do not move, so they do not count.
+/// Covers names, contents, owners, modes, links, devices, extended attributes with the ACLs, and the times of files.
+/// Sockets do not move, so they do not count.
 pub(super) fn of(folder: &Path) -> anyhow::Result<String> {
     let mut walk = Walk {
         folder,
@@ -51,18 +56,22 @@ impl Walk<'_> {
         let path = self.folder.join(name);
         let file = path.symlink_metadata()?;
         let kind = file.file_type();
-        if kind.is_socket() || kind.is_block_device() || kind.is_char_device() {
+        if kind.is_socket() {
             return Ok(Vec::new());
         }
         self.field(name.as_os_str().as_bytes());
         self.field(format!("{:o} {} {}", file.mode(), file.uid(), file.gid()));
+        if kind.is_block_device() || kind.is_char_device() {
+            self.field(file.rdev().to_be_bytes());
+        }
         if kind.is_symlink() {
             self.field(fs::read_link(&path)?.as_os_str().as_bytes());
             return Ok(Vec::new());
         }
         let mut attributes = read_xattrs(&path)?;
+        attributes.retain(|(key, _)| COMPARED.iter().any(|it| key.starts_with(it)));
         attributes.sort();
-        for (key, value) in attributes.iter().filter(|(key, _)| key != SELINUX_LABEL) {
+        for (key, value) in attributes {
             self.field(key);
             self.field(value);
         }
