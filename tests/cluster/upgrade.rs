@@ -183,8 +183,7 @@ fn contains(value: &Value, part: &Value) -> bool {
 
 #[test]
 fn a_half_finished_move_and_a_backup_of_c41cf81e_restore_whole() {
-    const BACKUP: &str =
-        "--backup=000001_20270105T082800Z_ac5cfc41-9444-42f7-80af-6df5dfb8cc80_0_a9ede875";
+    const BACKUP: &str = "--backup=backups/volumes/shop/db/000001_20270105T082800Z_ac5cfc41-9444-42f7-80af-6df5dfb8cc80_0_a9ede875";
     let node = RestoredNode::start("c41cf81e", "successor", &[]);
     node.await_running_pods(1, &[]);
     node.assert_has_volume("volume.txt");
