@@ -202,7 +202,8 @@ impl Facts {
         for (other, _) in self.nodes.iter().filter(|(_, it)| it.may_vote) {
             match self.absence_of_node(other) {
                 None => present += 1,
-                Some(Absence::Notice) if other == name => present += 1,
+                // A leader that gives up the only vote for its notice is no member afterwards.
+                Some(Absence::Notice | Absence::NoMember) if other == name => present += 1,
                 Some(absence) => away.push((other.clone(), absence)),
             }
         }

@@ -94,6 +94,15 @@ fn a_node_that_has_lost_its_vote_to_its_notice_still_waits_for_an_absent_one() {
 }
 
 #[test]
+fn a_node_that_has_lost_its_place_to_its_notice_does_not_wait_for_itself() {
+    let gone = |facts: Facts| facts.with(1, Absence::Notice).with(1, Absence::NoMember);
+    assert_eq!(gone(cluster(1, 1)).decide("n1"), Ok(()));
+    let away = Refusal::Away(vec![("n2".to_owned(), Absence::Silent)]);
+    let facts = gone(cluster(1, 2).with(2, Absence::Silent));
+    assert_eq!(facts.decide("n1"), Err(away));
+}
+
+#[test]
 fn no_voter_goes_while_the_voters_change() {
     let mut joint = cluster(3, 1);
     "leaving".clone_into(&mut joint.status.members[3].role);
