@@ -20,7 +20,7 @@ async fn a_restore_that_cannot_work_leaves_the_pod_and_its_folder_alone() {
     let result: Result<Value, _> =
         kagero_client::backup::tasks::run(&client, task, kagero_client::wait::Deadline::NEVER)
             .await;
-    let error = result.unwrap_err().to_string();
+    let error = format!("{:#}", result.unwrap_err());
     assert!(error.contains("stays as it is: node n1"), "{error}");
     let pod = machines.get(&format!("{PODS}/db")).await;
     assert_eq!(pod["metadata"]["deletionTimestamp"], Value::Null);
