@@ -237,6 +237,16 @@ impl MemberDepot {
         })
     }
 
+    /// Whether the node must fill the claim's next folder from this backup, with or without a present folder.
+    pub(crate) async fn is_asked_for(&self, id: &ClaimId, object: &str) -> Result<bool, Failure> {
+        let view = self.view().await?;
+        if read_claim(&view, id).is_some_and(|it| is_ordered(&view, &it, &self.node, object)) {
+            return Ok(true);
+        }
+        drop(view);
+        Ok(matches!(self.source(id).await?, Source::Backup(backup) if backup.object() == object))
+    }
+
     /// The claim, if it waits for a folder on the node.
     fn waiting(&self, view: &View, id: &ClaimId) -> Result<PersistentVolumeClaim, Failure> {
         let claim = read_claim(view, id).filter(|claim| should_provision(claim, &self.node));

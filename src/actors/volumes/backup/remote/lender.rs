@@ -15,7 +15,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::{Ask, Replied, Reply};
 use crate::backup::depot::{Comparison, Depot, Fetched, MemberDepot};
-use crate::backup::source::Source;
 use kagero_epochs::membership::workers::owns_node_name;
 
 /// With this much memory, a member has one turn of each kind.
@@ -190,8 +189,7 @@ impl Loan {
             }
             Ask::Fetch(claim, object) => {
                 // The claim's user may choose any backup of the namespace. Its node may not.
-                if !matches!(depot.source(&claim).await?, Source::Backup(backup) if backup.object() == object)
-                {
+                if !depot.is_asked_for(&claim, &object).await? {
                     return Err(Failure::Refused(
                         "the claim does not ask for this backup".to_owned(),
                     ));
