@@ -188,3 +188,15 @@ fn a_deletion_outlives_its_epoch() {
 fn a_clone_does_not_take_a_moved_volume() {
     assert_passes_without(&[], "copies", 7);
 }
+
+/// A claim waited for a backup that an emptied store had lost, and `kagero backup discard` did not end that.
+#[test]
+fn a_lost_backup_can_be_discarded() {
+    assert_passes_without(&[], "copies", 26);
+}
+
+/// A member refused a worker the backup with which it had to fill a folder beside the present one.
+#[test]
+fn a_worker_fills_a_folder_ahead() {
+    assert_passes_without(&[], "restores", 2);
+}

@@ -10,6 +10,7 @@ use kagero_control::volumes::found::volume_generation;
 use kagero_control::volumes::refill::{backup_for, named_backup, refill_generation};
 use kagero_csi::attachment::Attachment;
 use kagero_records::claim_backups::{Backup, ClaimBackups, REFILL_FROM};
+use kagero_records::losses::{LOST_WRITES, Loss};
 use kagero_records::volume_leases::FAILOVER_AFTER;
 use kagero_resource::cache::claim_phase::{self, Phase};
 use kagero_resource::cache::nodes::is_ready;
@@ -373,11 +374,20 @@ pub(super) async fn discard(
     for record in ClaimBackups::all(&view) {
         let is_chosen =
             record.namespace == namespace && only.is_none_or(|name| name == record.claim);
-        let (key, Some(newest)) = (record.key(), record.newest.as_ref().filter(|_| is_chosen))
-        else {
+        if !is_chosen {
+            continue;
+        }
+        let key = record.key();
+        let claim = read_object::<PersistentVolumeClaim>(&view, &claim_key(&key));
+        // The claim may wait for a backup that the store has lost.
+        let awaited = claim
+            .as_ref()
+            .and_then(named_backup)
+            .and_then(Backup::parse);
+        let awaited = awaited.filter(|backup| backup.claim == key);
+        let Some(newest) = record.newest.as_ref().or(awaited.as_ref()) else {
             continue;
         };
-        let claim = read_object::<PersistentVolumeClaim>(&view, &claim_key(&key));
         if let Some(claim) = &claim {
             let waits = match decide(&view, claim, &record) {
                 Source::Undecided { .. } => true,
@@ -404,8 +414,16 @@ pub(super) async fn discard(
         };
         depot.update(&key, &give_up).await.map_err(failed)?;
         if let Some(claim) = claim.filter(|claim| phase(claim) != "Bound") {
-            let annotations =
+            let mut annotations =
                 json!({REFILL_FROM: null, RESTORE_FROM: null, USE_FOLDER: START_EMPTY});
+            // The loss has counted on the backup.
+            if let Some(loss) = Loss::of(&claim.metadata) {
+                let total = Loss {
+                    after: None,
+                    ..loss
+                };
+                annotations[LOST_WRITES] = total.added_to(&claim.metadata).into();
+            }
             let patch =
                 json!({"metadata": {"uid": claim.metadata.uid, "annotations": annotations}});
             reporter

@@ -129,11 +129,19 @@ impl Story {
     async fn start_empty(&self) -> turmoil::Result {
         self.count("the operator starts empty");
         self.world.choose_data(NAME, 0);
+        // A restore needs a snapshot, and an emptied store may have none yet.
+        self.shop.save_state().await?;
         let request = RestoreRequest {
             allow_empty_volumes: true,
             ..request()
         };
-        self.run_restore(Task::Restore(request)).await
+        match self.run_restore(Task::Restore(request)).await {
+            // The volume was filled from a backup that is gone. The message names this remedy.
+            Err(error) if error.to_string().contains("kagero backup discard") => {
+                self.discard().await
+            }
+            result => result,
+        }
     }
 
     async fn run_restore(&self, task: Task) -> turmoil::Result {
@@ -144,7 +152,7 @@ impl Story {
         }
     }
 
-    /// Goes on with the folder that the claim has.
+    /// Goes on without the backups, with the folder that the claim has or an empty one.
     pub(super) async fn discard(&self) -> turmoil::Result {
         self.count("the operator discards");
         let (namespace, claim) = (NAMESPACE.to_owned(), Some(NAME.to_owned()));
