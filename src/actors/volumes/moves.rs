@@ -24,10 +24,10 @@ use kagero_control::volumes::local_path::{
 };
 use kagero_env::repositories::{Failure, Packed};
 use kagero_resource::ObjectKey;
+use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::pods::{is_terminated, node_name};
 use kagero_resource::cache::storage::{
-    AWAITS_SNAPSHOT, RESTORE, SAVED, annotation, claims_of, class_name, folder_name_of,
-    folder_node, parse_move_id, will_move,
+    AWAITS_SNAPSHOT, claims_of, class_name, folder_name_of, folder_node, parse_move_id, will_move,
 };
 use kagero_store::View;
 use memchr::memmem;
@@ -79,7 +79,10 @@ pub fn has_unsaved_volume(view: &View, node: &str) -> bool {
         let Ok(volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
             return false;
         };
-        let is_unsaved = annotation(&volume.metadata, SAVED).is_none();
+        let is_unsaved = !matches!(
+            Phase::of_volume(&volume),
+            Phase::Saved(_) | Phase::GivenUp(_)
+        );
         is_unsaved
             && folder_node(&volume) == Some(node)
             && must_move_with_pods(view, &volume, node) == Some(true)
@@ -448,7 +451,7 @@ impl NodeVolumes {
         let claim = state.claims.get(&claim_key(key))?;
         let volume = volume_key(&local_path::volume_name(&claim.metadata));
         let is_wanted = should_provision(claim, &self.deps.node)
-            && parse_move_id(&claim.metadata, RESTORE) == Some(move_id)
+            && Phase::of(claim, None) == Phase::Arriving(move_id)
             && state.view.get(&volume).is_none();
         is_wanted.then(|| claim.clone())
     }
