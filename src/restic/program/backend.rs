@@ -21,8 +21,9 @@ const BLOB_BYTES_MAX: u64 = 128 << 20;
 pub(crate) const TREE_PACK_BYTES: u64 = 512 << 10;
 /// How much of such packs stays in memory: enough for 200,000 files.
 const TREES_BYTES_MAX: usize = 12 << 20;
-/// Reading a gap of this size costs less than another request.
-const GAP_BYTES_MAX: u64 = 256 << 10;
+/// Reading a gap of this size costs less than another request. The gaps of one [`read_ahead`] have a bound together.
+const GAP_BYTES_MAX: u64 = 512 << 10;
+const GAPS_BYTES_MAX: u64 = 20 << 20;
 
 /// The process works on one repository, whose files never change.
 static CACHE: Mutex<Cache> = Mutex::new(Cache {
@@ -180,13 +181,22 @@ fn read_parts(mut parts: Vec<(Id, Range<u64>)>) -> Vec<Part> {
 /// Fetches these parts of packs with few requests, in place of those of the last call.
 pub(crate) fn read_ahead(mut parts: Vec<(Id, Range<u64>)>) {
     parts.sort_unstable_by_key(|(pack, range)| (*pack, range.start));
-    let mut gaps = 0;
-    parts.dedup_by(|(pack, next), (last_pack, last)| {
+    let gap = |(pack, next): &(Id, Range<u64>), (last_pack, last): &(Id, Range<u64>)| {
         let gap = next.start.saturating_sub(last.end);
-        let joins = pack == last_pack && gap <= GAP_BYTES_MAX && gaps + gap <= FILE_BYTES_MAX;
+        (pack == last_pack && gap <= GAP_BYTES_MAX).then_some(gap)
+    };
+    // The smallest gaps are read.
+    let gaps = parts.windows(2).filter_map(|pair| gap(&pair[1], &pair[0]));
+    let (mut gaps, mut sum): (Vec<u64>, _) = (gaps.collect(), 0);
+    gaps.sort_unstable();
+    let too_large = gaps.into_iter().find(|gap| {
+        sum += gap;
+        sum > GAPS_BYTES_MAX
+    });
+    parts.dedup_by(|next, last| {
+        let joins = gap(next, last).is_some_and(|gap| gap < too_large.unwrap_or(u64::MAX));
         if joins {
-            gaps += gap;
-            last.end = last.end.max(next.end);
+            last.1.end = last.1.end.max(next.1.end);
         }
         joins
     });
