@@ -2,6 +2,8 @@
 
 While the file FOLDER/hold has a pattern, the requests that match it wait, and FOLDER/held appears. When the file is
 emptied, they go on. When it is removed, they are lost.
+
+While the file FOLDER/requests exists, each request adds a line to it: its method, its target and the size of its body.
 """
 
 import asyncio
@@ -10,7 +12,16 @@ import sys
 from contextlib import closing, suppress
 from pathlib import Path
 
-HOLD, HELD = (Path(sys.argv[1], name) for name in ("hold", "held"))
+HOLD, HELD, REQUESTS = (Path(sys.argv[1], name) for name in ("hold", "held", "requests"))
+
+
+def count(piece: bytes) -> None:
+    """A client waits for each answer, so a request begins a piece."""
+    head = piece.partition(b"\r\n\r\n")[0]
+    if REQUESTS.exists() and (request := re.match(rb"([A-Z]+ \S+) HTTP/1\.1\r\n", head)):
+        length = re.search(rb"\ncontent-length: (\d+)", head, re.IGNORECASE)
+        with REQUESTS.open("ab") as log:
+            log.write(b"%s %s\n" % (request[1], length[1] if length else b"0"))
 
 
 def is_held(piece: bytes) -> bool:
@@ -25,6 +36,7 @@ async def copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter, may_hol
                 HELD.touch()
                 while is_held(piece):
                     await asyncio.sleep(0.05)
+            count(piece)
             sink.write(piece)
             await sink.drain()
 
