@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kagero_resource::cache::nodes::{CONTACT, INCARNATION, TERMINATION_NOTICE, TerminationNotice};
+use kagero_resource::cache::shutdown::SHUTDOWN;
 use kagero_resource::cache::split_key;
 use kagero_resource::cache::storage::{
     FAILOVER_AFTER, FOLLOW_PODS, LEAVING, LOCAL_PATH, RESTORE, SELECTED_NODE, bound_volume,
@@ -45,6 +46,16 @@ pub(super) fn add_termination_notice(world: &mut World) {
         json!({"metadata": {"annotations": annotations}}),
     );
     settle(world);
+}
+
+/// Lets `n1` shut down, and reconciles.
+pub(super) fn shut_down(world: &mut World) {
+    let annotations = json!({SHUTDOWN: world.now + Duration::from_secs(30)});
+    world.merge(
+        "nodes//n1",
+        json!({"metadata": {"annotations": annotations}}),
+    );
+    add_termination_notice(world);
 }
 
 pub(super) fn read_volume(world: &World, volume_key: &str) -> PersistentVolume {
@@ -207,6 +218,17 @@ fn a_claim_that_may_fail_over_moves_unless_it_refuses_or_is_on_a_worker() {
             make_worker(&mut world, "n1");
         }
         add_termination_notice(&mut world);
+        assert_eq!(is_leaving(&world, &volume_key), expected, "{follow:?}");
+    }
+}
+
+#[test]
+fn only_a_claim_that_asks_to_follow_moves_at_a_reboot() {
+    for (follow, expected) in [(None, false), (Some("true"), true)] {
+        let (mut world, volume_key) = world_with_bound_claim(None);
+        let annotations = json!({FAILOVER_AFTER: "5m", FOLLOW_PODS: follow});
+        world.patch(CLAIM_KEY, json!({"metadata": {"annotations": annotations}}));
+        shut_down(&mut world);
         assert_eq!(is_leaving(&world, &volume_key), expected, "{follow:?}");
     }
 }

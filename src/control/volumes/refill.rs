@@ -12,14 +12,16 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_records::claim_backups::{Backup, ClaimBackups, current_until};
+use kagero_records::claim_backups::{Backup, ClaimBackups, current_until, interval_of};
 use kagero_records::losses::{CLOSING_BACKUP, LOST_WRITES, Loss};
+use kagero_records::volume_leases::VolumeLease;
 use kagero_resource::cache::Partial;
 use kagero_resource::cache::claim_phase::{
     Entry, FillAhead, Phase, Progress, REFILL_FROM, Refill, is_copy,
 };
 use kagero_resource::cache::nodes::{is_ready, takes_visitors};
 use kagero_resource::cache::pods::is_active;
+use kagero_resource::cache::shutdown::shuts_down;
 use kagero_resource::cache::storage::{
     RECREATED_AT, RESTORE, RESTORE_FROM, annotation, folder_node, parse_move_id, phase,
     pods_using_claim,
@@ -30,7 +32,7 @@ use serde_json::{Value, json};
 use super::claims::ClaimReconciler;
 use super::failover::has_lease_ended;
 use super::found::{claim_generation, generation_after, is_first_folder, volume_generation};
-use super::{WRITER, local_path};
+use super::{WRITER, local_path, lost};
 use crate::patches::version_precondition;
 
 /// Value of [`RESTORE_FROM`] on a claim: the newest backup of its name, or an empty folder if there is none.
@@ -157,6 +159,9 @@ impl<'a> ClaimReconciler<'a> {
             |time| refill_generation((claim, Some(volume)), &record, parsed.as_ref(), time);
         let is_closed = annotation(&claim.metadata, CLOSING_BACKUP)
             .is_some_and(|closing| Some(closing) == backup.as_deref());
+        let is_disposable = backup.is_none()
+            && lost::is_recreated(self.cache, claim)
+            && interval_of(&claim.metadata).is_none();
         let refill = match FillAhead::of(&volume.metadata) {
             Some((ahead, Progress::Filled))
                 if backup.as_ref() == Some(&ahead.backup)
@@ -179,7 +184,7 @@ impl<'a> ClaimReconciler<'a> {
         let nodes = node.into_iter().chain(earlier).take(FORMER_NODES_MAX);
         entry.annotations[GIVEN_UP_ON] = nodes.collect::<Vec<_>>().join(" ").into();
         entry.annotations[CLOSING_BACKUP] = Value::Null;
-        if is_lost && !is_closed {
+        if is_lost && !is_closed && !is_disposable {
             let after = parsed.map(|backup| current_until(claim, &backup));
             entry.annotations[LOST_WRITES] = self.with_loss(node, after);
         }
@@ -232,10 +237,17 @@ impl<'a> ClaimReconciler<'a> {
     }
 
     /// Removes [`CLOSING_BACKUP`] if a pod may write again. Returns whether it does.
+    ///
+    /// Pods that stay bound in a shutdown may start again without a leader, unless they need their volume's lease.
     pub(super) fn reopen(&mut self, volume: &PersistentVolume) -> bool {
-        let reopens = annotation(&self.claim.metadata, CLOSING_BACKUP).is_some()
-            && (self.node_of(volume).is_some_and(takes_visitors)
-                || pods_using_claim(self.cache, self.key).any(|pod| is_active(pod)));
+        if annotation(&self.claim.metadata, CLOSING_BACKUP).is_none() {
+            return false;
+        }
+        let node = self.node_of(volume);
+        let need_leader = node.is_some_and(shuts_down)
+            && VolumeLease::of(volume).is_some_and(|lease| lease.confirmed.is_some());
+        let reopens = node.is_some_and(takes_visitors)
+            || !need_leader && pods_using_claim(self.cache, self.key).any(|pod| is_active(pod));
         if reopens {
             self.annotate(CLOSING_BACKUP, &Value::Null);
         }

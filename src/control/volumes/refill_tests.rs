@@ -1,19 +1,23 @@
 //! Tests what a refill records, where it goes, and that a copy of its claim does not repeat it.
 
+use kagero_records::backups::INTERVAL;
 use kagero_records::claim_backups::Backup;
 use kagero_records::losses::{CLOSING_BACKUP, Loss};
+use kagero_records::volume_leases::{LEASE, VolumeLease};
 use kagero_resource::cache::claim_phase::{FillAhead, Phase, Progress};
-use kagero_resource::cache::storage::{RESTORE_FROM, SELECTED_NODE};
+use kagero_resource::cache::storage::{
+    LOCAL_PATH, NODE_LOST_POLICY, RECREATE_EMPTY, RESTORE_FROM, SELECTED_NODE,
+};
 use kagero_resource::request::FORMER_UIDS;
 use serde_json::{Value, json};
 
 use super::WRITER;
 use super::attach_tests::{annotate, annotation, backup, create_volume, read_claim, settle_leader};
-use super::follow_tests::{add_termination_notice, read_volume};
+use super::follow_tests::{add_termination_notice, read_volume, shut_down};
 use super::found::claim_generation;
 use super::local_path::{folder_name, should_provision};
 use super::refill::named_backup;
-use super::tests::{CLAIM_KEY, claim, world, world_with_bound_claim};
+use super::tests::{CLAIM_KEY, claim, phase, run_pod_with_claim, world, world_with_bound_claim};
 use crate::world::World;
 
 fn enter(world: &mut World, volume_key: &str, phase: &Phase) {
@@ -54,6 +58,49 @@ fn a_closing_backup_lacks_nothing_until_the_node_goes_on() {
         world.remove("nodes//n1");
         enter(&mut world, &volume_key, &Phase::GivenUp(Some(closing)));
         assert_eq!(losses(&world).len(), usize::from(goes_on));
+    }
+}
+
+#[test]
+fn a_closing_backup_outlasts_a_bound_pod_only_if_that_cannot_start_without_a_leader() {
+    for (is_shutdown, confirmed, stays) in [
+        (true, Some(60), true),
+        (true, None, false),
+        (false, Some(60), false),
+    ] {
+        let (mut world, volume_key) = world_with_bound_claim(None);
+        run_pod_with_claim(&mut world, "db", "n1");
+        if is_shutdown {
+            shut_down(&mut world);
+        } else {
+            add_termination_notice(&mut world);
+        }
+        let lease = VolumeLease {
+            confirmed,
+            ..VolumeLease::default()
+        };
+        let leased = json!({"metadata": {"annotations": {LEASE: lease.encode()}}});
+        world.merge(&volume_key, leased);
+        let closing = backup(&read_claim(&world), 1, 0).object();
+        annotate(&mut world, CLOSING_BACKUP, &closing);
+        assert_eq!(annotation(&world, CLOSING_BACKUP) == closing, stays);
+    }
+}
+
+#[test]
+fn a_class_that_recreates_its_volumes_loses_nothing_unless_the_claim_has_backups() {
+    for (interval, expected) in [("never", vec![]), ("1h", vec![None])] {
+        let class = json!({
+            "provisioner": LOCAL_PATH,
+            "volumeBindingMode": "WaitForFirstConsumer",
+            "parameters": {NODE_LOST_POLICY: RECREATE_EMPTY},
+        });
+        let (mut world, _) = world_with_bound_claim(Some(class));
+        annotate(&mut world, INTERVAL, interval);
+        world.remove("nodes//n1");
+        settle_leader(&mut world);
+        assert_eq!(phase(&world, CLAIM_KEY), "Pending");
+        assert_eq!(losses(&world), expected);
     }
 }
 

@@ -22,6 +22,7 @@ use super::Cache;
 use super::nodes::join_token;
 pub use super::pod_claims::{ClaimReference, claim_reference, claims_of};
 use super::pods::node_name;
+use super::shutdown::shuts_down;
 use crate::schema::quantity::Quantity;
 use crate::{ObjectKey, selector};
 
@@ -212,14 +213,17 @@ pub fn parse_move_id(meta: &ObjectMeta, name: &str) -> Option<u64> {
 
 /// Whether the claim's volume moves away when `node`, which has it, leaves or is drained. That is so if the claim asks to
 /// follow its pods, or may fail over and does not refuse to follow. A worker has no part in moves.
+///
+/// A machine that shuts down may be back soon, so a claim that only may fail over begins no move then.
 pub fn will_move(
     claim: &PersistentVolumeClaim,
     class: Option<&StorageClass>,
     volume: &PersistentVolume,
     node: &Node,
 ) -> bool {
-    let may_fail_over = annotation(&claim.metadata, FAILOVER_AFTER).is_some();
-    follow_setting(claim, class).map_or(may_fail_over, |setting| setting == "true")
+    let by_default = annotation(&claim.metadata, FAILOVER_AFTER).is_some()
+        && (!shuts_down(node) || annotation(&volume.metadata, LEAVING).is_some());
+    follow_setting(claim, class).map_or(by_default, |setting| setting == "true")
         && is_movable(claim, class, volume)
         && join_token(node).is_none()
 }

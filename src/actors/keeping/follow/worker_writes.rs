@@ -122,7 +122,7 @@ pub(super) fn rebuild(
             check_patch(patch, &[], |name, value| match name {
                 SELECTED_NODE => value.is_null() && should_provision(&claim, node),
                 USE_FOLDER => value.is_null(),
-                CLOSING_BACKUP => Backup::parse(text(value)).is_some(),
+                CLOSING_BACKUP => value.is_null() || Backup::parse(text(value)).is_some(),
                 _ => name == backup::ANSWER,
             })?;
             (patch, revision)

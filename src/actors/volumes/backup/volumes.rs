@@ -180,6 +180,11 @@ impl Uploader {
             }
             Err(failure) => Some(failure),
         };
+        // A move has cut it off. The claims that stay get their last backup in the next round.
+        if attempt.cause == Cause::Stop && failure.is_some() && self.newest.has_lost(&attempt.group)
+        {
+            return;
+        }
         let results = attempt
             .saved
             .iter()
@@ -189,8 +194,9 @@ impl Uploader {
             match result {
                 Ok(backup) => {
                     self.progress(target, |it| it.succeed(backup, attempt.time));
-                    if attempt.cause == Cause::Stop {
-                        self.report_closing(target, backup).await;
+                    if attempt.at_rest.contains(target.uid()) {
+                        self.report_closing(target, Some(backup)).await;
+                        self.progress(target, Progress::close);
                     }
                 }
                 // The pods may have begun to stop. The last backup reports what still fails.
@@ -215,13 +221,13 @@ impl Uploader {
         }
     }
 
-    /// Tells the leader that this backup lacks no write. Without that, giving up the folder counts as a loss.
-    async fn report_closing(&self, target: &Target, backup: &Backup) {
-        let annotations = json!({CLOSING_BACKUP: backup.object()});
+    /// Tells the leader that this backup lacks no write. With `None`, giving up the folder counts as a loss.
+    async fn report_closing(&self, target: &Target, backup: Option<&Backup>) {
+        let annotations = json!({CLOSING_BACKUP: backup.map(Backup::object)});
         let patch = json!({"metadata": {"uid": target.uid(), "annotations": annotations}});
-        let request = WRITER.patch::<PersistentVolumeClaim>(&backup.claim, patch);
+        let request = WRITER.patch::<PersistentVolumeClaim>(&target.holding.claim.key(), patch);
         if let Err(error) = self.reporter.write(request).await {
-            tracing::warn!(claim = target.claim.name, %error, "cannot note that a backup is the last");
+            tracing::warn!(claim = target.claim.name, %error, "cannot note whether a backup is the last");
         }
     }
 

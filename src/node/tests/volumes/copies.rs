@@ -1,6 +1,8 @@
 //! Tests that every upload is a backup, and that no older data passes for the newest.
 
 use kagero_records::backups::INTERVAL;
+use kagero_records::losses::CLOSING_BACKUP;
+use kagero_records::volume_leases::FAILOVER_AFTER;
 
 use super::*;
 
@@ -79,6 +81,39 @@ async fn a_departure_ends_with_a_backup() {
     sleep(SETTLE_TIME).await;
     machines.delete_node("n1").await;
     assert_eq!(machines.restored_data().await, "late");
+}
+
+#[actix::test]
+async fn a_claim_that_may_fail_over_stays_through_a_reboot() {
+    let (mut machines, _) = Machines::with_backups(&["early"]).await;
+    machines.annotate(FAILOVER_AFTER, "5m").await;
+    let folder = machines.write("late").await;
+    machines.hosts[0].node.stop_pods().await;
+    let newest = machines.stored_record().await.newest.unwrap();
+    let claim = machines.get(CLAIM).await;
+    assert_eq!(newest.sequence, 2);
+    assert_eq!(
+        claim["metadata"]["annotations"][CLOSING_BACKUP],
+        newest.object()
+    );
+    futures::future::join_all(machines.hosts.iter_mut().map(|host| host.node.stop())).await;
+    machines.boot().await;
+    assert_eq!(machines.bound_on(0).await.1, folder);
+}
+
+#[actix::test]
+async fn a_last_backup_that_a_move_cuts_off_has_not_failed() {
+    let (machines, _) = Machines::with_backups(&["early"]).await;
+    machines.write("late").await;
+    machines.bucket.delay.set(Duration::from_secs(2));
+    let follow = async {
+        sleep(Duration::from_secs(1)).await;
+        machines.annotate(FOLLOW_PODS, "true").await;
+    };
+    tokio::join!(machines.hosts[0].node.drain(2 * SETTLE_TIME), follow);
+    machines.expect_event("VolumeSaved", "Saved volume").await;
+    let events = machines.get("/api/v1/events").await.to_string();
+    assert!(!events.contains("BackupFailed"), "{events}");
 }
 
 #[actix::test]

@@ -3,6 +3,7 @@
 //! A backup holds what a power cut would have left. The changes are uploaded while the pods run. Then the pods are
 //! frozen while the files that changed meanwhile are set aside, and run again during the upload of those.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -28,6 +29,8 @@ pub(super) struct Attempt {
     /// The first is the one that was due.
     pub(super) group: Vec<Target>,
     pub(super) cause: Cause,
+    /// At a stop: the UIDs of those claims of the group to which nothing wrote when the attempt began.
+    pub(super) at_rest: BTreeSet<String>,
     /// The backups of the first claims of the group.
     pub(super) saved: Vec<Backup>,
     /// When the folders had the data of those.
@@ -41,6 +44,7 @@ impl Attempt {
         Self {
             group: vec![target.clone()],
             cause: Cause::Due,
+            at_rest: BTreeSet::new(),
             saved: Vec::new(),
             time: Timestamp::default(),
             was_too_slow: false,
@@ -55,6 +59,11 @@ impl Uploader {
         self.widen(&mut attempt.group).await?;
         let group = attempt.group.clone();
         let _occupied = self.occupy(&group).await;
+        for target in &group {
+            if attempt.cause == Cause::Stop && !self.is_written_to(target).await? {
+                attempt.at_rest.insert(target.uid().to_owned());
+            }
+        }
         tokio::select! {
             biased;
             () = self.newest.loss_of(&group) => Err(refused("it is being deleted, or is moving to another node")),

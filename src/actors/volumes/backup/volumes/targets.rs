@@ -200,13 +200,20 @@ impl Newest {
     /// Waits until one of these volumes is being deleted or moved. Its pods must be able to stop then, and its folder
     /// may already be partly removed.
     pub(super) async fn loss_of(&self, group: &[Target]) {
-        let is_lost = |targets: &BTreeMap<String, Target>| {
-            group.iter().any(|target| {
-                let now = targets.get(target.uid());
-                now.is_none_or(|now| now.is_leaving || now.folder != target.folder)
-            })
-        };
+        let is_lost = |targets: &BTreeMap<String, Target>| is_any_lost(targets, group);
         // It cannot fail while `self` has the sender.
         drop(self.targets.subscribe().wait_for(is_lost).await);
     }
+
+    /// Whether [`Self::loss_of`] would return at once.
+    pub(super) fn has_lost(&self, group: &[Target]) -> bool {
+        is_any_lost(&self.targets.borrow(), group)
+    }
+}
+
+fn is_any_lost(targets: &BTreeMap<String, Target>, group: &[Target]) -> bool {
+    group.iter().any(|target| {
+        let now = targets.get(target.uid());
+        now.is_none_or(|now| now.is_leaving || now.folder != target.folder)
+    })
 }

@@ -175,6 +175,10 @@ impl Uploader {
             return Ok((closing != Closing::Closed).then_some(Cause::Stop));
         }
         self.progress(target, |it| it.closing = Closing::AwaitsPods);
+        // A container has started again.
+        if closing == Closing::Closed {
+            self.report_closing(target, None).await;
+        }
         let has_time = departure == Departure::PodsWorkOn;
         Ok((closing == Closing::NotBegun && has_time).then_some(Cause::Notice))
     }
