@@ -25,6 +25,8 @@ pub(super) struct Schedule {
     first_delay: SignedDuration,
     /// How many of the last ones stay; `None` for the tiers.
     pub(super) keep: Option<usize>,
+    /// The claim asks for no backups. Then `keep` does not count those from a time when it did.
+    pub(super) is_for_moves: bool,
 }
 
 impl Schedule {
@@ -36,6 +38,7 @@ impl Schedule {
                 interval: FOLLOW_INTERVAL,
                 first_delay: FOLLOW_FIRST_DELAY,
                 keep: Some(KEEP_FOR_MOVES),
+                is_for_moves: true,
             });
         };
         let interval = parse_interval(interval).map_err(|error| format!("{INTERVAL}: {error}"))?;
@@ -49,6 +52,7 @@ impl Schedule {
             interval,
             first_delay: interval.min(FIRST_DELAY),
             keep: keep.transpose()?,
+            is_for_moves: false,
         })
     }
 

@@ -43,6 +43,22 @@ async fn a_users_backup_outlives_the_others_with_its_data() {
 }
 
 #[actix::test]
+async fn backups_for_moves_displace_none_that_the_claim_has_asked_for() {
+    let machines = Machines::with_rare_backups().await;
+    for number in 1..=2 {
+        machines.request_backup(number).await;
+    }
+    let asked_for = machines.bucket.names("backups/volumes/");
+    machines.annotate(FOLLOW_PODS, "true").await;
+    machines.annotate("kagero.dev/backup", "never").await;
+    for number in 3..=6 {
+        machines.request_backup(number).await;
+    }
+    let remaining = machines.bucket.names("backups/volumes/");
+    assert_eq!((&remaining[..2], remaining.len()), (&asked_for[..], 4));
+}
+
+#[actix::test]
 async fn an_emptied_store_gets_a_whole_backup_again() {
     let machines = Machines::with_rare_backups().await;
     let mut before = machines.request_backup(1).await;

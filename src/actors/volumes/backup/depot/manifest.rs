@@ -25,6 +25,9 @@ pub(super) struct Manifest {
     /// See [`NewBackup::is_recorded`](super::NewBackup::is_recorded).
     #[serde(default)]
     pub(super) is_recorded: bool,
+    /// Its claim has asked for no backups, and has got this one only for its moves.
+    #[serde(default)]
+    pub(super) is_for_moves: bool,
     /// In a move's copy, the backup. A move of release c41cf81e has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) backup: Option<Backup>,

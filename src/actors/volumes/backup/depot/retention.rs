@@ -63,6 +63,9 @@ impl MemberDepot {
     ) -> Result<(), Failure> {
         let listing = self.archive().listing(Some(&new.claim)).await;
         let listing = listing.map_err(store_failed)?;
+        if schedule.is_for_moves {
+            earlier = self.last_for_moves(earlier).await?;
+        }
         let (mut candidates, mut last_extra) = (earlier.clone(), None);
         // The last one stays for now, because the pod's other claims may never record the new moment.
         if let Some(last) = earlier.pop() {
@@ -82,6 +85,18 @@ impl MemberDepot {
             |backup: &Backup| candidates.contains(backup) || !listing.backups.contains(backup);
         let removed = self.archive().remove_backups(&listing, goes).await;
         removed.map_err(store_failed)
+    }
+
+    /// Those of `backups` since the last one that the claim has asked for.
+    async fn last_for_moves(&self, mut backups: Vec<Backup>) -> Result<Vec<Backup>, Failure> {
+        for at in (0..backups.len()).rev() {
+            match Stored::read(self.objects(), &backups[at].object()).await {
+                Ok(Stored::Manifest(manifest)) if manifest.is_for_moves => {}
+                Ok(_) | Err(Failure::Damaged(_)) => return Ok(backups.split_off(at + 1)),
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(backups)
     }
 
     /// Takes the last backup off, if the claim's own interval has not called for it.

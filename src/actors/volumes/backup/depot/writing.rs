@@ -104,6 +104,7 @@ impl MemberDepot {
         record: &mut ClaimBackups,
         holding: &Holding,
         new: &NewBackup,
+        schedule: Schedule,
     ) -> Result<Manifest, Failure> {
         let (repository, version) = (new.repository.clone(), new.version.clone());
         if self
@@ -124,6 +125,7 @@ impl MemberDepot {
             version,
             is_extra: new.is_extra,
             is_recorded: new.is_recorded,
+            is_for_moves: schedule.is_for_moves,
             backup: None,
         })
     }
@@ -138,7 +140,7 @@ impl MemberDepot {
         let claim = self.held(&view, holding)?.metadata;
         let schedule = Schedule::of(&claim).map_err(Failure::Refused)?;
         let mut record = ClaimBackups::of(&view, &key);
-        let manifest = self.manifest(&mut record, holding, &new)?;
+        let manifest = self.manifest(&mut record, holding, &new, schedule)?;
         let namespace = view
             .get(&format!("namespaces//{}", key.namespace))
             .and_then(metadata_of);
