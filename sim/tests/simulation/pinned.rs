@@ -200,3 +200,9 @@ fn a_lost_backup_can_be_discarded() {
 fn a_worker_fills_a_folder_ahead() {
     assert_passes_without(&[], "restores", 2);
 }
+
+/// After a failover the operator chose the old folder by its name, and got a clone of it with older data.
+#[test]
+fn a_chosen_folder_is_not_its_clone() {
+    assert_passes_without(&[], "copies", 174);
+}

@@ -27,8 +27,8 @@ use super::super::Level;
 use super::claims::ClaimReconciler;
 use super::deleted::DeletedClaims;
 use super::found::{
-    Attachment, FoundFolder, NAME_PREFIX, claim_generation, generation_after, is_first_folder,
-    volume_generation,
+    Attachment, COPIED_FROM, FoundFolder, NAME_PREFIX, claim_generation, generation_after,
+    is_first_folder, volume_generation,
 };
 use super::refill::named_backup;
 use super::{WRITER, local_path};
@@ -61,9 +61,21 @@ impl<'a> ClaimReconciler<'a> {
                 candidates.push((announcement, found));
             }
         }
+        // A clone has its original's name, and older data.
+        let is_behind_original = |(announcement, clone): &(&PersistentVolume, FoundFolder)| {
+            let node = annotation(&announcement.metadata, COPIED_FROM);
+            let mut others = candidates.iter();
+            others.any(|(_, it)| Some(&*it.node) == node && it.folder == clone.folder)
+        };
+        let clones: Vec<_> = candidates
+            .iter()
+            .filter(|it| is_behind_original(it))
+            .map(|(_, found)| found.clone())
+            .collect();
         // A worker may announce a folder with the name of a trusted node's, which the operator then chooses.
         candidates.sort_by_key(|(_, found)| {
             (
+                clones.contains(found),
                 !self.is_on_trusted_node(found),
                 std::cmp::Reverse(found.generation),
             )

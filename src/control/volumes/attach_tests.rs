@@ -264,3 +264,24 @@ fn a_new_claim_gets_its_volume_on_the_node_of_a_pod_that_is_bound_already() {
     assert_eq!(phase(&world, CLAIM_KEY), "Bound");
     assert_eq!(annotation(&world, SELECTED_NODE), "n2");
 }
+
+#[test]
+fn a_chosen_name_means_the_original_and_not_its_clone() {
+    for (clone, original) in [("n2", "n3"), ("n3", "n2")] {
+        let (mut world, _) = world_with_bound_claim(None);
+        let claim_uid = read_claim(&world).metadata.uid.unwrap();
+        let folder = format!("pvc-{claim_uid}_default_data");
+        for (node, original) in [(clone, Some(original)), (original, None)] {
+            let found = FoundFolder {
+                node: node.into(),
+                folder: folder.clone(),
+                claim: key("data"),
+                claim_uid: claim_uid.clone(),
+                generation: 0,
+            };
+            world.submit(&found.announce_copy_request(&format!("/disk/{folder}"), original));
+        }
+        annotate(&mut world, USE_FOLDER, &folder);
+        assert_eq!(annotation(&world, SELECTED_NODE), original);
+    }
+}

@@ -18,6 +18,8 @@ use super::local_path::{WRITER, node_affinity};
 
 /// The start of the name of a PersistentVolume that announces a found folder.
 pub const NAME_PREFIX: &str = "found-";
+/// Annotation of such a PersistentVolume: the other node on which the folder was last used.
+pub(super) const COPIED_FROM: &str = "kagero.dev/copied-from";
 
 /// A folder with a claim's data that no PersistentVolume names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +58,12 @@ impl FoundFolder {
 
     /// The request that announces the folder, which is at `path`.
     pub fn announce_request(&self, path: &str) -> Request {
-        let object = json!({
+        self.announce_copy_request(path, None)
+    }
+
+    /// The same for a folder that may be a clone of the one on the node `original`.
+    pub fn announce_copy_request(&self, path: &str, original: Option<&str>) -> Request {
+        let mut object = json!({
             "apiVersion": "v1",
             "kind": "PersistentVolume",
             "metadata": {
@@ -85,6 +92,9 @@ impl FoundFolder {
                 "persistentVolumeReclaimPolicy": "Retain",
             },
         });
+        if let Some(node) = original {
+            object["metadata"]["annotations"][COPIED_FROM] = node.into();
+        }
         WRITER.create(ResourceName::of::<PersistentVolume>(), "", object)
     }
 

@@ -106,13 +106,9 @@ impl FolderRecord {
         }
     }
 
-    /// The generation with which `node` announces the folder. A folder of another node may be on a clone of that node's
-    /// disk, and be old whatever its generation. With 0 it replaces no volume unasked.
-    pub(crate) fn generation_on(&self, node: &str) -> u64 {
-        match &self.node {
-            Some(other) if other != node => 0,
-            _ => self.generation,
-        }
+    /// The node that has used the folder, unless that is `own`. This folder may then be an old clone of that node's.
+    pub(crate) fn other_node(&self, own: &str) -> Option<&str> {
+        self.node.as_deref().filter(|node| *node != own)
     }
 
     /// Tells the operator how to run pods on this folder although it is not current.

@@ -163,7 +163,11 @@ impl NodeVolumes {
             folder: folder.to_owned(),
             claim: record.claim.clone(),
             claim_uid: record.claim_uid.clone(),
-            generation: record.generation_on(&self.deps.node),
+            // With 0, a clone replaces no volume unasked.
+            generation: match record.other_node(&self.deps.node) {
+                Some(_) => 0,
+                None => record.generation,
+            },
         }
     }
 
@@ -183,10 +187,8 @@ impl NodeVolumes {
             None => self.warn_on_record(record, "FolderFound", &found.question()),
         }
         let path = self.make_folder(folder, None).await?;
-        self.deps
-            .submit(found.announce_request(&path))
-            .await
-            .map(drop)
+        let request = found.announce_copy_request(&path, record.other_node(&self.deps.node));
+        self.deps.submit(request).await.map(drop)
     }
 
     /// Handles the volume that announces a found folder of this node.
