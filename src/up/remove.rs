@@ -169,8 +169,8 @@ impl RemoveArgs {
             "its node {name} is ready. Leave out --lost, or wait until the cluster misses it"
         );
         let is_running = machine.as_ref().is_some_and(|it| it.facts.is_running());
-        let holdings = all.holdings(name);
-        if let Some(source) = machine.as_mut().filter(|_| is_running && is_ready(node)) {
+        let (holdings, can_act) = (all.holdings(name), is_running && is_ready(node));
+        if let Some(source) = machine.as_mut().filter(|_| can_act) {
             self.refuse_for(
                 &holdings.fixed,
                 "Only the volume of a bound claim of the provisioner rancher.io/local-path can move, unless it is changing \
@@ -191,8 +191,10 @@ impl RemoveArgs {
         let mut outcome = Outcome::default();
         let removal = Box::pin(async {
             outcome = save_the_moved(client, name, deadline).await?;
-            if self.with_volumes && is_running && is_ready(node) {
+            if can_act && self.with_volumes {
                 save_the_rest(client, name, deadline).await?;
+            } else if can_act && !holdings.ending.is_empty() {
+                stop_users(client, name, &holdings.ending, deadline).await?;
             }
             let moved = self.await_vacancy(client, name, deadline).await?;
             self.erase(machine, &moved).await?;
@@ -232,7 +234,9 @@ impl RemoveArgs {
             self.refuse_for(&holdings.at_stake(), "Repeat the command to move them")?;
             if !holdings.ending.is_empty() && !self.with_volumes && !self.lost {
                 let names = holdings.ending.join(", ");
-                return not_yet(format!("the volumes {names} are not yet deleted"));
+                return not_yet(format!(
+                    "the volumes {names} are not yet deleted; --with-volumes gives them up"
+                ));
             }
             let moves = holdings.moves.into_iter();
             Ok(moves.map(|(_, it, _)| it.from_folder).collect())
@@ -290,6 +294,45 @@ async fn save_the_moved(
     Ok(outcome)
 }
 
+/// Ends the node's pods that use these claims. A drain leaves those that can run nowhere else.
+async fn stop_users(
+    client: &Client,
+    node: &str,
+    claims: &[String],
+    deadline: Deadline,
+) -> anyhow::Result<()> {
+    let users = async || {
+        let all = Inventory::read(client).await?;
+        let claims = all
+            .claims
+            .iter()
+            .filter(|it| claims.contains(&key(it).join("/")));
+        let pods = all.pods_of(&claims.collect::<Vec<_>>()).into_iter();
+        let own = pods.filter(|it| node_name(it) == Some(node));
+        anyhow::Ok(own.map(|it| it.metadata.clone()).collect::<Vec<_>>())
+    };
+    // A later pod ignores the drain, so its successors would be deleted without end.
+    let first = users().await?;
+    let stop = async || {
+        let mut left = users().await?;
+        left.retain(|pod| first.iter().any(|it| it.uid == pod.uid));
+        let mut waiting = Ok(());
+        for pod in left {
+            let [namespace, name] = [pod.namespace, pod.name].map(Option::unwrap_or_default);
+            let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
+            if pod.deletion_timestamp.is_none()
+                && let Err(error) = client.delete(&path).await
+                && error.code() != Some(404)
+            {
+                return Err(error.into());
+            }
+            waiting = not_yet(format!("the pod {namespace}/{name} still uses its volume"));
+        }
+        waiting
+    };
+    wait::until(deadline.or_after(PATIENCE), stop).await
+}
+
 /// Makes the last backups of the volumes that are given up, once their pods have ended.
 async fn save_the_rest(client: &Client, node: &str, deadline: Deadline) -> anyhow::Result<()> {
     let at_stake = async || anyhow::Ok(Inventory::read(client).await?.holdings(node).at_stake());
@@ -298,22 +341,7 @@ async fn save_the_rest(client: &Client, node: &str, deadline: Deadline) -> anyho
         return Ok(());
     }
     let names = Claims::read(client).await?.with_backups(names);
-    let has_stopped = async || {
-        let all = Inventory::read(client).await?;
-        let claims = all
-            .claims
-            .iter()
-            .filter(|it| names.contains(&key(it).join("/")));
-        let mut pods = all.pods_of(&claims.collect::<Vec<_>>()).into_iter();
-        match pods.find(|it| node_name(it) == Some(node)) {
-            Some(pod) => not_yet(format!(
-                "the pod {} still uses its volume",
-                pod.metadata.name.as_deref().unwrap_or_default()
-            )),
-            None => Ok(()),
-        }
-    };
-    wait::until(deadline.or_after(PATIENCE), has_stopped).await?;
+    stop_users(client, node, &names, deadline).await?;
     let (failures, mut outcome) = (
         save_now(client, &names, deadline).await?,
         Outcome::default(),

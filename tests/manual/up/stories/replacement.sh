@@ -45,7 +45,7 @@ laptop kubectl get pvc -n site data | grep Pending
 kagero remove root@203.0.113.1
 on 1 'test ! -e /var/lib/kagero'
 within 60 last_row second
-diff <(echo "$before") <(in_volume 2 "$listing")
+diff <(echo "$before") - <<<"$(in_volume 2 "$listing")"
 ready 1
 kagero status --check
 
