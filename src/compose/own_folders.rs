@@ -15,7 +15,7 @@ use crate::home;
 use crate::json::{has_node_path, is_workload, items, name, pod_spec, shown, text};
 use crate::namespace::Namespace;
 use crate::plan::Plan;
-use crate::translate::{self, Home};
+use crate::translate::{self, Home, Transfer};
 
 /// Fails unless this command sees the project's folders, and no service can change them.
 pub async fn check_leaving(
@@ -72,8 +72,36 @@ pub async fn finish_leaving(namespace: &Namespace, plan: &Plan) -> anyhow::Resul
     state.home.folders.clear();
     state.has_paths = plan.project.is_tied && plan.project.objects.iter().any(has_node_path);
     state.write(namespace, &namespace.contents().await?).await?;
-    print_stderr(
-        "the bind mounts are in claims. No service uses your data folders any more; move them away once the services work",
-    );
+    print_stderr(closing_words(&plan.project.transfers));
     Ok(())
+}
+
+/// Names the copied data, because a service that is left out, or whose profile is off, has the only copy of its own.
+fn closing_words(transfers: &[Transfer]) -> String {
+    let data = transfers.iter().filter(|it| it.is_written);
+    let paths: Vec<_> = data.map(|it| it.path.display().to_string()).collect();
+    if paths.is_empty() {
+        return "the bind mounts are in claims. These services had no data to copy".to_owned();
+    }
+    format!(
+        "the bind mounts are in claims. Once the services work, move away only what was copied: {}",
+        paths.join(", ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_copied_data_is_said_to_be_spare() {
+        let transfers = [("/srv/data", true), ("/srv/media", false)];
+        let transfers = transfers.map(|(path, is_written)| Transfer {
+            path: path.into(),
+            claim: String::new(),
+            is_written,
+        });
+        assert!(closing_words(&transfers).ends_with("copied: /srv/data"));
+        assert!(!closing_words(&transfers[1..]).contains("move away"));
+    }
 }
