@@ -148,7 +148,9 @@ async fn run_node(
     let machine = world.machine(&name).clone();
     let plan = world.plan();
     let object_store_entropy = entropy.clone();
-    let connect_future = world.cloud().connect(&name, &machine, entropy.clone());
+    let has_first_id = name == TWIN && plan.twin_has_same_id;
+    let instance = if has_first_id { "n1" } else { &name };
+    let connect_future = world.cloud().connect(instance, &machine, entropy.clone());
     let (cloud, machine_id) = connect_future.await?;
     let boot_id = machine.boot_id(&name);
     if plan.pod_network {

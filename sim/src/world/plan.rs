@@ -36,6 +36,8 @@ pub struct Plan {
     pub spare_machine_count: usize,
     /// Whether there is a host [`TWIN`], which is off until the scenario starts it.
     pub has_twin: bool,
+    /// Whether that host also has the machine id of n1, so that nothing tells it from n1 after a boot.
+    pub twin_has_same_id: bool,
     /// Whether nodes keep a journal, keep the state on their machines' disks, and stop as `kagero run` does.
     pub has_disks: bool,
     /// Whether nodes serve the storage driver of `edges/disk_driver.rs`.
@@ -100,6 +102,7 @@ impl Plan {
             machine_count,
             spare_machine_count: 0,
             has_twin: false,
+            twin_has_same_id: false,
             has_disks: false,
             has_disk_driver: false,
             sync_writes: SyncChoice::Auto,

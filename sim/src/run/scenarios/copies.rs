@@ -41,6 +41,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "copies: rolled back behind a backup",
     "copies: a clone has joined",
     "copies: a twin has run",
+    "copies: a twin has made a backup",
     "copies: EmptyStore",
     "copies: the operator restores",
     "copies: the operator discards",
@@ -60,6 +61,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         voters: sized.voters,
         tls_worker_count: (machine_count == 4).then_some(1),
         has_twin: machine_count == 1,
+        twin_has_same_id: seed % 64 < 32,
         lists_problems: true,
         time_limit: Duration::from_secs(3_600),
         ..restores::plan(seed)

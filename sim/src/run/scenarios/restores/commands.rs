@@ -13,10 +13,10 @@ use crate::run::scenarios::shop::{NAME, NAMESPACE, Shop, TIME_SLACK_MS, number_o
 const OUTAGE: Duration = Duration::from_secs(20);
 
 impl Shop {
+    /// A deleted claim ends with a backup, so this loses nothing.
     pub(super) async fn restore_namespace(&mut self) -> turmoil::Result {
         self.count("namespace deleted");
         self.save_state().await?;
-        self.world.allow_backups(NAME, self.saved..u64::MAX);
         self.change(&format!("/api/v1/namespaces/{NAMESPACE}"), None)
             .await?;
         let is_gone = || self.stored(&format!("namespaces//{NAMESPACE}")).is_null();
