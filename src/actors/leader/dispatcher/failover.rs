@@ -14,6 +14,7 @@ use kagero_control::volumes::failover::{Plan, Refill, plan};
 use kagero_control::{EventSource, Level, event};
 use kagero_protocol::commit::ProposeError;
 use kagero_protocol::messages::Submit;
+use kagero_records::losses::CLOSING_BACKUP;
 use kagero_records::volume_leases::{LEASE, VolumeLease};
 use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::nodes::condition;
@@ -340,6 +341,11 @@ fn transaction(refills: &[Refill]) -> Transaction {
 }
 
 fn loss_message(node: &str, heard_at: Timestamp, refill: &Refill) -> String {
+    if annotation(&refill.claim, CLOSING_BACKUP) == Some(&refill.backup.object()) {
+        return format!(
+            "Node {node} has not come back. The claim goes on from the backup that was made after its pods had stopped"
+        );
+    }
     let lost =
         SignedDuration::from_secs(heard_at.duration_since(refill.backup.time).as_secs().max(0));
     format!(

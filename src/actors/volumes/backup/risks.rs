@@ -8,11 +8,12 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use kagero_control::volumes::found::volume_generation;
 use kagero_control::volumes::refill::backup_for;
 use kagero_records::claim_backups::{Backup, ClaimBackups, current_until, interval_of};
+use kagero_records::losses::CLOSING_BACKUP;
 use kagero_records::problems::{Extent, Object, Risk};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::storage::{
-    NFS_DRIVER, SMB_DRIVER, asks_to_follow, class_name, folder_node,
+    NFS_DRIVER, SMB_DRIVER, annotation, asks_to_follow, class_name, folder_node,
 };
 use kagero_store::View;
 
@@ -108,6 +109,11 @@ fn of_claim(
         };
         return risk(Extent::Everything, None, format!("everything: {why}"));
     };
+    let closing = annotation(&claim.metadata, CLOSING_BACKUP).and_then(Backup::parse);
+    if store == StoreHealth::Working && closing.is_some() && closing == record.newest {
+        let text = "nothing: its last backup was made after its pods had stopped";
+        return risk(Extent::Nothing, Some(time), text.to_owned());
+    }
     let age = SignedDuration::from_secs(now.duration_since(time).as_secs().max(0));
     let doubt = match store {
         StoreHealth::Failing => ", or more: the store fails",
