@@ -205,13 +205,9 @@ impl NodeVolumes {
         let is_true = self.deps.runtime.has_folder(folder)
             && !state.named_folders(&self.deps.node).contains(folder)
             && record.is_some_and(|record| {
-                // What a claim has given up may be nowhere else, also when that claim is gone.
-                let is_offered = match &claim {
-                    Some(claim) if claim_uid.as_ref() == Some(&record.claim_uid) => {
-                        is_given_up(&record, claim)
-                    }
-                    _ => record.standing == Standing::Replaced,
-                };
+                let is_offered = claim
+                    .as_ref()
+                    .is_some_and(|claim| is_given_up(&record, claim));
                 (is_offered || record.may_be_newest(claim_uid.as_deref()))
                     && self.as_found(folder, &record) == *found
             });

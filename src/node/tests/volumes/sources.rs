@@ -158,19 +158,6 @@ async fn a_lost_volume_is_refilled_and_its_folder_is_offered_when_the_machine_re
 }
 
 #[actix::test]
-async fn a_folder_that_was_given_up_stays_listed_after_its_claim() {
-    let (machines, _) = Machines::with_backups(&["saved"]).await;
-    let folder = machines.write("unsaved").await;
-    let refill = json!({"refill": {"request": {"namespace": "default"}, "claim": "db"}});
-    assert_eq!(machines.task(refill).await["failed"], json!([]));
-    machines.expect_event("FolderFound", &folder).await;
-    machines.lose_claim().await;
-    sleep(SETTLE_TIME).await;
-    let volumes = machines.get(VOLUMES).await.to_string();
-    assert!(volumes.contains(&format!("{folder}\"")), "{volumes}");
-}
-
-#[actix::test]
 async fn a_missing_folder_is_refilled_and_a_living_one_only_by_name() {
     let (mut machines, backups) = Machines::with_backups(&["first", "second"]).await;
     machines.disks[0].folders().clear();
