@@ -36,7 +36,7 @@ pub struct Plan {
     pub spare_machine_count: usize,
     /// Whether there is a host [`TWIN`], which is off until the scenario starts it.
     pub has_twin: bool,
-    /// Whether that host also has the machine id of n1, so that nothing tells it from n1 after a boot.
+    /// Whether that host also has the machine id of n1, so that only its address tells it from n1.
     pub twin_has_same_id: bool,
     /// Whether nodes keep a journal, keep the state on their machines' disks, and stop as `kagero run` does.
     pub has_disks: bool,

@@ -206,3 +206,9 @@ fn a_worker_fills_a_folder_ahead() {
 fn a_chosen_folder_is_not_its_clone() {
     assert_passes_without(&[], "copies", 174);
 }
+
+/// A clone of the only machine had kept the machine id. It passed for a reboot, and took the store from its living original.
+#[test]
+fn a_clone_with_the_same_machine_id_does_not_take_the_store() {
+    assert_passes_without(&[], "copies", 12);
+}

@@ -41,7 +41,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "copies: rolled back behind a backup",
     "copies: a clone has joined",
     "copies: a twin has run",
-    "copies: a twin has made a backup",
+    "copies: a twin with the same id has run",
     "copies: EmptyStore",
     "copies: the operator restores",
     "copies: the operator discards",

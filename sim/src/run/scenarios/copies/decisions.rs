@@ -153,7 +153,7 @@ impl Story {
     }
 
     /// Goes on without the backups, with the folder that the claim has or an empty one.
-    pub(super) async fn discard(&self) -> turmoil::Result {
+    async fn discard(&self) -> turmoil::Result {
         self.count("the operator discards");
         let (namespace, claim) = (NAMESPACE.to_owned(), Some(NAME.to_owned()));
         self.shop

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use kagero_epochs::archive::lineage::TAKE_STORE;
 use kagero_records::claim_backups::FOLDER;
 use rand::Rng;
 use serde_json::json;
@@ -10,11 +9,9 @@ use tokio::time::sleep;
 
 use super::{Sort, Story};
 use crate::run::scenarios::operators::wait_for;
-use crate::run::scenarios::shop::{KUBE_SYSTEM, NAME, NAMESPACE, WORKER};
+use crate::run::scenarios::shop::{NAME, NAMESPACE, WORKER};
 use crate::run::scenarios::steps::has_condition;
-use crate::world::DriverAction::{
-    self, AnnounceTermination, LoseMachine, RestartProcess, ReturnMachine,
-};
+use crate::world::DriverAction::{self, AnnounceTermination, LoseMachine, ReturnMachine};
 use crate::world::edges::EdgeBug;
 use crate::world::{TWIN, TWINS_NUMBER};
 
@@ -210,7 +207,7 @@ impl Story {
         Ok(())
     }
 
-    /// A copy of the only machine runs for a trial, with the same name and store. Then the operator follows the manual.
+    /// A copy of the only machine runs for a trial, with the same name and store. The original must keep the store.
     async fn boot_twin(&mut self) -> turmoil::Result {
         let world = self.world.clone();
         let epochs = world.bucket().names(EPOCHS_FOLDER);
@@ -228,26 +225,21 @@ impl Story {
             .into_values()
             .any(|number| number == TWINS_NUMBER)
         {
-            self.count("a twin has run");
+            self.count(if world.plan().twin_has_same_id {
+                "a twin with the same id has run"
+            } else {
+                "a twin has run"
+            });
         }
         if world.bucket().whole_backups(NAME).contains(&TWINS_NUMBER) {
-            self.count("a twin has made a backup");
+            return Err("a twin has made a backup".into());
         }
-        let newest = world.bucket().names(EPOCHS_FOLDER).pop();
-        if let Some(claim) = newest.filter(|claim| !epochs.contains(claim)) {
-            self.count("a twin has taken the store");
-            let epoch: u64 = claim.trim_matches(|c: char| !c.is_ascii_digit()).parse()?;
-            let patch = json!({"metadata": {"annotations": {TAKE_STORE: epoch.to_string()}}});
-            self.shop.change(KUBE_SYSTEM, Some(patch)).await?;
-            self.inject(RestartProcess, &self.shop.machine).await;
-            self.wait_until_all_is_well().await?;
+        let mut claims = world.bucket().names(EPOCHS_FOLDER).into_iter();
+        if let Some(claim) = claims.find(|claim| !epochs.contains(claim)) {
+            return Err(format!("a twin has taken the store with {claim}").into());
         }
         self.shop.save_state().await?;
-        if let Err(refusal) = self.shop.back_up().await {
-            world.trace_line(&refusal);
-            self.discard().await?;
-            self.shop.back_up().await?;
-        }
+        self.shop.back_up().await?;
         Ok(())
     }
 
