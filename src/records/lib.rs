@@ -5,6 +5,7 @@ pub mod backups;
 pub mod claim_backups;
 pub mod devices;
 pub mod dns_aliases;
+pub mod found_folders;
 pub mod image_facts;
 pub mod last_words;
 pub mod ledger;

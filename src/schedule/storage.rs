@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
+use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::nodes::join_token;
 use kagero_resource::cache::storage::{
-    RESTORE, SELECTED_NODE, annotation, best_available_volume, bound_volume, claims_of, class_of,
+    SELECTED_NODE, annotation, best_available_volume, bound_volume, claims_of, class_of,
     is_usable_on, phase, volume_name, waits_for_first_consumer,
 };
 use kagero_resource::{Cache, ObjectKey, Request, Writer};
@@ -136,7 +137,7 @@ impl<'a> VolumeNeeds<'a> {
                     && best_available_volume(cache, claim, Some(node)).is_some()
             };
             // A node that joined with a token, and not with the cluster's secret, has no part in moves.
-            let is_moving = annotation(&claim.metadata, RESTORE).is_some();
+            let is_moving = Phase::of(claim, None).move_id().is_some();
             let cannot_provision = is_moving && join_token(node).is_some();
             ((!has_provisioner || cannot_provision) && !has_free_volume(claim))
                 .then_some(Reason::NoVolume)

@@ -189,7 +189,7 @@ impl Phase {
         let volume = volume.filter(|volume| is_made_for(meta, volume.metadata.name.as_deref()));
         let refill = Refill {
             backup: annotation(meta, REFILL_FROM).map(str::to_owned),
-            generation: parse_move_id(meta, RECREATED_AT).unwrap_or_default(),
+            generation: refilled_generation(meta),
             node,
         };
         let is_superseded = volume.is_some_and(|it| refill.generation > volume_generation(it));
@@ -220,6 +220,16 @@ impl Phase {
             Self::FillingAhead(order, progress)
         } else {
             Self::Settled
+        }
+    }
+
+    /// The id of the move that is in progress.
+    pub fn move_id(&self) -> Option<u64> {
+        match self {
+            Self::Leaving(id) | Self::Saved(id) | Self::HandedOver(id) | Self::Arriving(id) => {
+                Some(*id)
+            }
+            _ => None,
         }
     }
 
@@ -355,6 +365,21 @@ pub fn parse_folder_name(folder: &str) -> Option<(ObjectKey, &str, u64)> {
     let (uid, namespace, name) = (parts.next()?, parts.next()?, parts.next()?);
     let generation = parts.next().map_or(Some(0), |text| text.parse().ok())?;
     Some((ObjectKey::new(namespace, name), uid, generation))
+}
+
+/// The generation with which a claim last began anew, from a backup or empty; 0 if it never has.
+pub fn refilled_generation(claim: &ObjectMeta) -> u64 {
+    parse_move_id(claim, RECREATED_AT).unwrap_or_default()
+}
+
+/// The id of the move that has brought a volume.
+pub fn moved_in(volume: &PersistentVolume) -> Option<u64> {
+    parse_move_id(&volume.metadata, RESTORE)
+}
+
+/// The node from which a volume has moved.
+pub fn moved_from(volume: &PersistentVolume) -> Option<&str> {
+    annotation(&volume.metadata, FORMER_NODE)
 }
 
 /// The generation of a volume's folder.

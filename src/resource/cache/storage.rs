@@ -19,6 +19,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::Cache;
+use super::claim_phase::Phase;
 use super::nodes::join_token;
 pub use super::pod_claims::{ClaimReference, claim_reference, claims_of};
 use super::pods::node_name;
@@ -187,7 +188,7 @@ pub fn bound_volume<'a>(cache: &'a Cache, key: &ObjectKey) -> Option<&'a Arc<Per
     let name = volume_name(claim).filter(|_| phase(claim) == "Bound")?;
     let volume = cache.get::<PersistentVolume>(&ObjectKey::new("", name))?;
     let claim_ref = volume.spec.as_ref()?.claim_ref.as_ref()?;
-    let is_not_moving = annotation(&volume.metadata, LEAVING).is_none();
+    let is_not_moving = Phase::of_volume(volume).move_id().is_none();
     (is_not_moving && refers_to_claim(claim_ref, &claim.metadata)).then_some(volume)
 }
 
@@ -222,7 +223,7 @@ pub fn will_move(
     node: &Node,
 ) -> bool {
     let by_default = annotation(&claim.metadata, FAILOVER_AFTER).is_some()
-        && (!shuts_down(node) || annotation(&volume.metadata, LEAVING).is_some());
+        && (!shuts_down(node) || Phase::of_volume(volume).move_id().is_some());
     follow_setting(claim, class).map_or(by_default, |setting| setting == "true")
         && is_movable(claim, class, volume)
         && join_token(node).is_none()

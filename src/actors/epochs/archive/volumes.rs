@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kagero_cluster::task_budget::spend;
 use kagero_control::volumes::local_path::{parse_owner_object_name, saved_volumes_folder};
-use kagero_resource::cache::storage::{LEAVING, RESTORE, parse_move_id};
+use kagero_resource::cache::claim_phase::{Phase, moved_in};
 use kagero_store::View;
 
 use super::{Archive, ArchiveError};
@@ -51,15 +51,14 @@ struct VolumeMoves {
 }
 
 impl VolumeMoves {
-    /// Reads the moves from the annotations of claims and volumes. Returns `None` if a claim or a volume cannot be
-    /// parsed.
+    /// Returns `None` if a claim or a volume cannot be parsed.
     async fn of(view: &View) -> Option<Self> {
         let mut moves = Self::default();
         for (_, record) in view.range("persistentvolumeclaims/") {
             spend(record.value.len()).await;
             let claim: PersistentVolumeClaim = serde_json::from_slice(&record.value).ok()?;
             let uid = claim.metadata.uid.clone().unwrap_or_default();
-            let incoming_move_id = parse_move_id(&claim.metadata, RESTORE);
+            let incoming_move_id = Phase::of(&claim, None).move_id();
             moves
                 .in_progress
                 .extend(incoming_move_id.map(|move_id| (uid.clone(), move_id)));
@@ -68,16 +67,19 @@ impl VolumeMoves {
         for (_, record) in view.range("persistentvolumes/") {
             spend(record.value.len()).await;
             let volume: PersistentVolume = serde_json::from_slice(&record.value).ok()?;
-            let claim_ref = volume.spec.and_then(|spec| spec.claim_ref);
-            let Some(uid) = claim_ref.and_then(|claim_ref| claim_ref.uid) else {
+            let claim_ref = volume
+                .spec
+                .as_ref()
+                .and_then(|spec| spec.claim_ref.as_ref());
+            let Some(uid) = claim_ref.and_then(|claim_ref| claim_ref.uid.clone()) else {
                 continue;
             };
-            let outgoing_move_id = parse_move_id(&volume.metadata, LEAVING);
+            let outgoing_move_id = Phase::of_volume(&volume).move_id();
             moves
                 .in_progress
                 .extend(outgoing_move_id.map(|move_id| (uid.clone(), move_id)));
             if let Some(last_move_id) = moves.last_move_by_claim.get_mut(&uid) {
-                *last_move_id = parse_move_id(&volume.metadata, RESTORE);
+                *last_move_id = moved_in(&volume);
             }
         }
         Some(moves)
@@ -164,6 +166,7 @@ mod tests {
     use bytes::Bytes;
     use kagero_cluster::testing::store;
     use kagero_env::testing::objects::MemoryObjectStore;
+    use kagero_resource::cache::storage::{LEAVING, RESTORE};
     use kagero_store::Store;
     use serde_json::{Value, json};
 

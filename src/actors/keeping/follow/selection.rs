@@ -17,10 +17,9 @@ use kagero_control::volumes::local_path;
 use kagero_control::volumes::refill::former_nodes;
 use kagero_protocol::workers::Topic;
 use kagero_records::traffic::{self, named_secrets};
+use kagero_resource::cache::claim_phase::moved_from;
 use kagero_resource::cache::ingresses::is_served_in;
-use kagero_resource::cache::storage::{
-    FORMER_NODE, SELECTED_NODE, annotation, class_name, folder_node,
-};
+use kagero_resource::cache::storage::{SELECTED_NODE, annotation, class_name, folder_node};
 use kagero_store::{Record, View};
 use memchr::memmem;
 use serde::Deserialize;
@@ -290,7 +289,7 @@ fn own_claim(_: &View, node: &str, json: &[u8]) -> Option<Vec<String>> {
 fn own_volume(_: &View, node: &str, json: &[u8]) -> Option<Vec<String>> {
     let volume: PersistentVolume = serde_json::from_slice(json).ok()?;
     if folder_node(&volume) != Some(node) {
-        let has_left = annotation(&volume.metadata, FORMER_NODE) == Some(node);
+        let has_left = moved_from(&volume) == Some(node);
         return (has_left || is_pinned_to(&volume, node)).then(Vec::new);
     }
     let spec = volume.spec?;
