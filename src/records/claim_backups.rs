@@ -218,6 +218,30 @@ pub struct CurrentRepository {
     pub pruned_by: Option<String>,
 }
 
+/// The last mark that a folder is known to have on its disk. A folder gets one with each backup and each new pod, before
+/// the cluster hears of it. So only a disk that was rolled back has an earlier one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FolderMark {
+    /// The claim's UID.
+    pub claim_uid: String,
+    /// The folder's node.
+    pub node: String,
+    /// The folder's generation.
+    pub generation: u64,
+    /// The mark.
+    pub time: Timestamp,
+}
+
+impl FolderMark {
+    /// Whether this is a later mark of the same folder.
+    pub fn is_ahead_of(&self, other: &Self) -> bool {
+        (&self.claim_uid, &self.node, self.generation)
+            == (&other.claim_uid, &other.node, other.generation)
+            && self.time > other.time
+    }
+}
+
 /// The record about one namespace and name of a claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -246,6 +270,9 @@ pub struct ClaimBackups {
     /// no backup and gets no new pod until somebody decides.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ahead_of_folder: Option<Backup>,
+    /// Shows a rollback that no backup in the store shows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub folder_mark: Option<FolderMark>,
     /// Where the next backup goes.
     pub repository: Option<CurrentRepository>,
 }
@@ -326,7 +353,7 @@ impl ClaimBackups {
     /// Goes on without this backup and all before it.
     pub fn discard(&mut self, backup: &Backup) {
         if backup.is_after(self.discarded.as_ref()) {
-            self.discarded = Some(backup.clone());
+            (self.discarded, self.folder_mark) = (Some(backup.clone()), None);
         }
     }
 

@@ -1,11 +1,11 @@
-//! [`Loss`]: a claim has gone on without writes that its lost folder may have had.
+//! [`Loss`]: a claim has gone on without writes that its lost or rolled-back folder may have had.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_resource::cache::storage::annotation;
 use serde::{Deserialize, Serialize};
 
-/// Annotation of a claim, by the leader: a [`Loss`], as JSON. Whoever removes it acknowledges the loss.
+/// Annotation of a claim, by a member or by its node: a [`Loss`], as JSON. Whoever removes it acknowledges the loss.
 pub const LOST_WRITES: &str = "kagero.dev/lost-writes";
 /// Annotation of a claim, by its node: the name of a backup that was made after its pods had stopped at a departure. The
 /// leader removes it when a pod may write again. While it is there, that backup lacks nothing.
@@ -17,11 +17,11 @@ pub const CLOSING_BACKUP: &str = "kagero.dev/closing-backup";
 pub struct Loss {
     /// The UID of the claim, so that a copy of the claim has no loss.
     pub claim_uid: String,
-    /// The node of the folder that was last given up.
+    /// The node of the folder that was last given up or rolled back.
     pub node: String,
     /// The writes after this moment are missing; `None` if all are.
     pub after: Option<Timestamp>,
-    /// When that folder was given up.
+    /// When that folder was given up, or the rollback was noticed.
     pub until: Timestamp,
 }
 

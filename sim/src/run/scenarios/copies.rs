@@ -24,7 +24,7 @@ use super::operators::{readiness, wait_for};
 use super::restores;
 use super::shop::{NAME, Shop};
 use super::steps::wait_for_cluster;
-use crate::checkers::losses::Told;
+use crate::checkers::losses::{Rollback, Told};
 use crate::run::settle::wait_for_all_members;
 use crate::world::machine::Machine;
 use crate::world::{Plan, World};
@@ -39,6 +39,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "copies: restored whole after a notice",
     "copies: failed over",
     "copies: rolled back behind a backup",
+    "copies: rolled back behind a mark",
     "copies: a clone has joined",
     "copies: a twin has run",
     "copies: a twin with the same id has run",
@@ -93,12 +94,16 @@ struct Story {
     sort: Sort,
     /// The provider's last image of each machine's disk.
     images: BTreeMap<String, Machine>,
+    /// The result of [`Self::run_of_pod`] when those were taken.
+    imaged_run: Option<(String, String)>,
+    /// The number in the newest backup that was lost when the store was emptied.
+    emptied_backup: Option<u64>,
     /// Whether the present event takes the newest data away without a warning.
     may_lose: bool,
     /// During the present event.
     told: Told,
-    /// The claim's folder and its number, if the present event has rolled it back.
-    rolled_back: Option<(String, u64)>,
+    /// Set if the present event has rolled the claim's folder back.
+    rolled_back: Option<Rollback>,
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
@@ -117,6 +122,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         world: world.clone(),
         sort,
         images: BTreeMap::new(),
+        imaged_run: None,
+        emptied_backup: None,
         may_lose: false,
         told: Told::default(),
         rolled_back: None,
@@ -155,7 +162,14 @@ impl Story {
         self.world.count(&counter, 1);
     }
 
+    /// The boot of the machine on which the pod writes, and the pod's UID.
+    fn run_of_pod(&self) -> Option<(String, String)> {
+        let (name, writer) = self.world.volume_writers().pop()?;
+        Some((self.world.machine(name).boot_id(name), writer.pod.uid))
+    }
+
     fn take_images(&mut self) {
+        self.imaged_run = self.run_of_pod();
         for name in self.world.machines() {
             let image = self.images.entry(name.to_owned()).or_default();
             image.copy_disk_from(self.world.machine(name));

@@ -127,8 +127,11 @@ async fn perform(
 ) -> Outcome {
     match operation {
         Operation::WriteVolumes { pod, volumes } => {
-            if let Err(objection) = check_before_start(runtime, &volumes, outdated).await {
+            if let Err(objection) = check_before_start(runtime, &volumes, outdated.clone()).await {
                 return failed_outcome(Failure::Other, &objection);
+            }
+            if let Some(outdated) = outdated {
+                outdated.starts().add(&pod.uid, &volumes);
             }
             outcome_of(runtime.write_volumes(&pod, &volumes).await)
         }
@@ -169,7 +172,12 @@ async fn perform(
             }
         }
         Operation::RemoveContainer { id } => outcome_of(runtime.remove_container(&id).await),
-        Operation::RemovePod { uid } => outcome_of(runtime.remove_pod(&uid).await),
+        Operation::RemovePod { uid } => {
+            if let Some(outdated) = outdated {
+                outdated.starts().remove(&uid);
+            }
+            outcome_of(runtime.remove_pod(&uid).await)
+        }
     }
 }
 

@@ -6,11 +6,13 @@
 //! | when | `volumes/timing.rs` |
 //! | how | `volumes/attempt.rs`, `volumes/freezing.rs` |
 //! | whether a folder is older than its backups | `volumes/outdated.rs` |
+//! | how a rollback without a later backup shows | `volumes/starts.rs` |
 
 mod attempt;
 mod freezing;
 mod outdated;
 mod retired;
+mod starts;
 mod targets;
 mod timing;
 
@@ -35,6 +37,7 @@ use kagero_resource::cache::storage::annotation;
 pub use outdated::OutdatedFolders;
 pub use retired::VolumeBackups;
 use serde_json::json;
+pub use starts::Starts;
 use targets::{Newest, Target};
 use timing::{Cause, Progress};
 use tokio::sync::watch;
@@ -66,6 +69,7 @@ pub struct Uploader {
     /// By the claims' UIDs.
     progress: Rc<RefCell<BTreeMap<String, Progress>>>,
     outdated: watch::Sender<outdated::Objections>,
+    starts: Starts,
     /// The UIDs of the claims that are being uploaded.
     occupied: RefCell<Vec<Weak<BTreeSet<String>>>>,
 }
@@ -94,6 +98,7 @@ impl Uploader {
             newest: Newest::default(),
             progress: Rc::default(),
             outdated: watch::Sender::default(),
+            starts: Starts::default(),
             occupied: RefCell::default(),
         }
     }
@@ -141,7 +146,7 @@ impl Uploader {
 
     /// Serves one of two queues. Claims that fail over have their own, so that no long upload adds to what they lose.
     async fn work(&self, fail_over: bool) {
-        let mut targets = self.newest.targets.subscribe();
+        let (mut targets, mut starts) = (self.newest.targets.subscribe(), self.starts.subscribe());
         let is_queued =
             |target: &&Target| annotation(&target.claim, FAILOVER_AFTER).is_some() == fail_over;
         loop {
@@ -157,13 +162,18 @@ impl Uploader {
                 let target = targets.borrow().get(uid).cloned();
                 let is_ours = |target: &Target| target.folder.is_some() || (self.is_leading)();
                 if let Some(target) = target.filter(is_ours) {
+                    Box::pin(self.mark_start(&target)).await;
                     Box::pin(self.serve(&target)).await;
                     pause = target.departure.map(|_| DEPARTURE_CHECK_INTERVAL).or(pause);
                 }
             }
             // Neither can fail while `self` has the sender, and a timeout leads to the next check too.
             match pause {
-                Some(pause) => drop(timeout(pause, targets.changed()).await),
+                Some(pause) => tokio::select! {
+                    biased;
+                    _ = starts.changed() => {}
+                    _ = timeout(pause, targets.changed()) => {}
+                },
                 None => drop(targets.changed().await),
             }
         }

@@ -34,7 +34,12 @@ pub(crate) async fn record_empty_start(
     folder: &str,
     time: Timestamp,
 ) -> Result<(), String> {
-    write_last_backup(store, folder, LastBackup { after: 0, time }).await
+    let last = LastBackup {
+        after: 0,
+        time,
+        mark: time,
+    };
+    write_last_backup(store, folder, last).await
 }
 
 /// A folder that has been compared with the store.
@@ -88,6 +93,18 @@ impl<'a> FolderWriter<'a> {
         })
     }
 
+    /// Gives the folder a new mark without a backup, and then tells the cluster.
+    pub(crate) async fn mark(mut self, time: Timestamp) -> Result<(), Failure> {
+        let (Some(last), Comparison::Current(_)) = (&mut self.holding.last_backup, self.comparison)
+        else {
+            return Ok(());
+        };
+        last.mark = LastBackup::next_mark(Some(*last), time);
+        let recorded = write_last_backup(self.store, self.folder, *last).await;
+        recorded.map_err(Failure::Machine)?;
+        self.depot.compare(&self.holding).await.map(drop)
+    }
+
     /// Fails if the folder may add no backup.
     pub(crate) async fn capture(
         &mut self,
@@ -108,8 +125,10 @@ impl<'a> FolderWriter<'a> {
     ) -> Result<Backup, Failure> {
         let before = self.comparison.clone().current()?;
         let after = before.map_or(0, |before| before.sequence);
+        let mark = LastBackup::next_mark(self.holding.last_backup, time);
+        let last = LastBackup { after, time, mark };
         // A full disk must not prevent a backup.
-        let recorded = write_last_backup(self.store, self.folder, LastBackup { after, time }).await;
+        let recorded = write_last_backup(self.store, self.folder, last).await;
         if let Err(error) = &recorded {
             tracing::warn!(folder = self.folder, %error, "cannot record a backup beside its folder, so a rollback to before it would go unnoticed");
         }

@@ -1,7 +1,9 @@
 //! Tests that every upload is a backup, and that no older data passes for the newest.
 
+use std::collections::BTreeMap;
+
 use kagero_records::backups::INTERVAL;
-use kagero_records::losses::CLOSING_BACKUP;
+use kagero_records::losses::{CLOSING_BACKUP, Loss};
 use kagero_records::volume_leases::FAILOVER_AFTER;
 
 use super::*;
@@ -17,6 +19,19 @@ impl Machines {
     async fn delete_node(&self, name: &str) {
         let (client, path) = (self.client(), format!("/api/v1/nodes/{name}"));
         retry_until_ok(&path, || client.delete(&path)).await;
+    }
+
+    async fn loss(&self) -> Option<Loss> {
+        let metadata = self.get(CLAIM).await["metadata"].take();
+        Loss::of(&serde_json::from_value(metadata).unwrap())
+    }
+
+    /// Stops all machines, and boots the first with these records of its folders.
+    async fn boot_with_records(&mut self, records: BTreeMap<String, Vec<u8>>) {
+        futures::future::join_all(self.hosts.iter_mut().map(|host| host.node.stop())).await;
+        *self.disks[0].stored_records() = records;
+        self.boot().await;
+        sleep(SETTLE_TIME).await;
     }
 
     /// A cluster whose disk has `monday`, and whose store has `friday` too.
@@ -69,6 +84,36 @@ async fn a_folder_is_not_taken_for_rolled_back_after_a_power_cut() {
     })
     .await;
     assert_eq!(machines.request_backup(1).await.failure, None);
+    assert_eq!(machines.loss().await, None);
+}
+
+#[actix::test]
+async fn a_rollback_to_before_a_pod_is_a_loss_and_a_reboot_is_none() {
+    let (mut machines, _) = Machines::with_backups(&["monday"]).await;
+    let image = machines.disks[0].stored_records().clone();
+    let imaged = machines.stored_record().await.folder_mark.unwrap();
+    machines.create_pod().await;
+    sleep(SETTLE_TIME).await;
+    let present = machines.disks[0].stored_records().clone();
+    machines.boot_with_records(present).await;
+    assert_eq!(machines.loss().await, None);
+
+    machines.boot_with_records(image).await;
+    let loss = machines.loss().await.unwrap();
+    assert_eq!((&*loss.node, loss.after), ("n1", Some(imaged.time)));
+    assert_eq!(machines.request_backup(1).await.failure, None);
+}
+
+#[actix::test]
+async fn a_rollback_to_before_a_backup_that_the_store_has_lost_is_a_loss() {
+    let (mut machines, _) = Machines::with_backups(&["monday"]).await;
+    let image = machines.disks[0].stored_records().clone();
+    machines.write("friday").await;
+    machines.request_backup(1).await;
+    let is_kept = |name: &String, _: &mut _| !name.starts_with("backups/");
+    machines.bucket.objects.borrow_mut().retain(is_kept);
+    machines.boot_with_records(image).await;
+    assert!(machines.loss().await.unwrap().after.is_some());
 }
 
 #[actix::test]

@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::Story;
-use crate::checkers::losses::{self, Told};
+use crate::checkers::losses::{self, Rollback, Told, Verdict};
 use crate::run::scenarios::operators::wait_for;
 use crate::run::scenarios::shop::{CLAIMS, NAME, NAMESPACE, number_at, request};
 use crate::world::edges::EdgeBug;
@@ -22,6 +22,8 @@ const WAITING: [Reason; 2] = [Reason::ClaimWithoutData, Reason::ClaimPending];
 const SILENCE_MS_MAX: u64 = 300_000;
 /// The operator leaves the cluster this long to mend by itself what it has listed.
 const HESITATION: Duration = Duration::from_secs(20);
+/// A power cut too may lose the writes of this long, which the kernel has not stored yet.
+const WRITEBACK_MS: u64 = 30_000;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Story {
@@ -80,7 +82,7 @@ impl Story {
             return self.restore().await;
         }
         let backup = self.newest_backup();
-        if let Some((_, number)) = self.rolled_back.clone().filter(|_| is_outdated)
+        if let Some(Rollback { number, .. }) = self.rolled_back.clone().filter(|_| is_outdated)
             && (backup.is_none() || self.shop.rng.random())
         {
             self.world.choose_data(NAME, number);
@@ -236,6 +238,9 @@ impl Story {
         for setback in setbacks {
             let verdict = losses::check(&setback, &told, rolled_back.as_ref())?;
             self.count(&format!("a loss is {verdict:?}"));
+            if verdict == Verdict::Excused && setback.newest - setback.found > WRITEBACK_MS {
+                self.count("an excused loss is longer than a power cut's");
+            }
         }
         Ok(())
     }

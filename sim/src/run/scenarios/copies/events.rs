@@ -8,6 +8,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::{Sort, Story};
+use crate::checkers::losses::Rollback;
 use crate::run::scenarios::operators::wait_for;
 use crate::run::scenarios::shop::{NAME, NAMESPACE, WORKER};
 use crate::run::scenarios::steps::has_condition;
@@ -19,6 +20,8 @@ use crate::world::{TWIN, TWINS_NUMBER};
 const NOTICE: Duration = Duration::from_secs(30);
 /// Longer than a client's request may take.
 const BOOT_TIME: Duration = Duration::from_secs(5);
+/// How long a node may take to tell the cluster of a folder's new pod.
+const MARK_TIME: Duration = Duration::from_secs(2);
 /// The claims of epochs in the store.
 const EPOCHS_FOLDER: &str = "generations/";
 
@@ -162,6 +165,19 @@ impl Story {
         Ok(())
     }
 
+    /// Whether the pod has started since the images, long enough ago for another disk or the store to have heard of it.
+    fn is_new_pod_known(&self) -> bool {
+        let (machine, plan) = (self.world.machine(&self.shop.machine), self.world.plan());
+        // The state of a single machine leaves its disk only in a snapshot.
+        let upload_time = plan.snapshot_interval.filter(|_| self.is_single());
+        let delay = MARK_TIME + upload_time.map_or(Duration::ZERO, |time| time + MARK_TIME);
+        let start = machine.with(|it| it.start_times.get(it.writers.keys().next()?).copied());
+        let has_backups = self.sort != Sort::Follow || self.shop.machine != WORKER;
+        has_backups
+            && self.run_of_pod() != self.imaged_run
+            && start.is_some_and(|start| start + delay <= self.world.elapsed())
+    }
+
     /// The provider puts an image back. On another machine than the database's, that may revive an old folder.
     async fn roll_back(&mut self) -> turmoil::Result {
         let is_holder = self.is_single() || self.shop.rng.random_ratio(3, 4);
@@ -173,6 +189,7 @@ impl Story {
         if !self.images.contains_key(&name) {
             self.take_images();
         }
+        let is_new_pod_known = self.is_new_pod_known();
         self.inject(LoseMachine, &name).await;
         let (machine, image) = (self.world.machine(&name), &self.images[&name]);
         if self.world.plan().edge_bug == Some(EdgeBug::RollbackSparesRecords) {
@@ -183,11 +200,18 @@ impl Story {
             self.allow_loss();
             let folder = &self.shop.folder;
             let number = self.images[&name].folders().content(folder).ok();
-            self.rolled_back = number.map(|number| (folder.clone(), number));
+            let is_behind_backup = number < self.newest_backup();
+            let has_witness = is_behind_backup || is_new_pod_known || number < self.emptied_backup;
+            self.rolled_back = number.map(|number| Rollback {
+                folder: folder.clone(),
+                number,
+                has_witness,
+            });
             self.count(match number {
                 None => "rolled back to before the folder",
-                Some(_) if number < self.newest_backup() => "rolled back behind a backup",
-                Some(_) => "rolled back behind no backup",
+                Some(_) if is_behind_backup => "rolled back behind a backup",
+                Some(_) if has_witness => "rolled back behind a mark",
+                Some(_) => "rolled back without a witness",
             });
         }
         self.boot(&name).await;
@@ -270,6 +294,7 @@ impl Story {
 
     /// The next event may come before the cluster has noticed. A single machine needs the store to outlive that event.
     async fn empty_store(&mut self) -> turmoil::Result {
+        self.emptied_backup = self.emptied_backup.max(self.newest_backup());
         self.world.bucket().empty();
         if self.is_single() {
             self.shop.save_state().await?;

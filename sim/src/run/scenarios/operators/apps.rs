@@ -2,6 +2,7 @@
 //! `Recreate`. The pod, its volume and its claim are named after the application.
 
 use kagero_client::client::{Client, ClientError, Patch};
+use kagero_records::found_folders::GIVEN_UP;
 use kagero_resource::cache::storage::{FOUND_FOR, START_EMPTY, USE_FOLDER};
 use serde_json::{Value, json};
 
@@ -155,6 +156,7 @@ impl Operator {
         for volume in list_items(api, VOLUMES).await? {
             let found_for = &volume["metadata"]["annotations"][FOUND_FOR];
             let is_from_earlier_claim = found_for.is_string()
+                && volume["metadata"]["annotations"][GIVEN_UP].is_null()
                 && *found_for != claim["metadata"]["uid"]
                 && volume["spec"]["claimRef"]["name"] == app.name;
             if is_from_earlier_claim && self.abandoned_claims.contains(&text(found_for)) {

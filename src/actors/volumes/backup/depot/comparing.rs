@@ -1,10 +1,12 @@
 //! Finds out whether a folder is older than its claim's backups, as after a rollback of its disk, or on a clone.
+//! Where no backup shows a rollback, the folder's [`FolderMark`] may. Nothing is left to choose then, so it is a [`Loss`].
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kagero_control::volumes::refill::first_generation;
 use kagero_env::repositories::Failure;
-use kagero_records::claim_backups::{Backup, ClaimBackups, UNCHANGED_CONDITION};
+use kagero_records::claim_backups::{Backup, ClaimBackups, FolderMark, UNCHANGED_CONDITION};
+use kagero_records::losses::{LOST_WRITES, Loss};
 use kagero_resource::ObjectKey;
 use kagero_resource::request::time;
 use serde::{Deserialize, Serialize};
@@ -24,6 +26,17 @@ pub struct LastBackup {
     pub after: u64,
     /// The moment that it holds.
     pub time: Timestamp,
+    /// See [`FolderMark`]. The folder has all that was written before this moment.
+    #[serde(default)]
+    pub mark: Timestamp,
+}
+
+impl LastBackup {
+    /// The mark for something that happens at `time`. It is later than the last one, whatever the clock says.
+    pub(crate) fn next_mark(last: Option<Self>, time: Timestamp) -> Timestamp {
+        let least = last.and_then(|last| last.mark.checked_add(SignedDuration::from_nanos(1)).ok());
+        least.map_or(time, |least| least.max(time))
+    }
 }
 
 /// How a folder compares with the store.
@@ -88,9 +101,16 @@ impl MemberDepot {
         record.follow(&listed);
         let later = self.later_backup(holding, &record, &listed).await?;
         let is_news = record.ahead_of_folder != later;
-        record.ahead_of_folder.clone_from(&later);
-        if !self.swap(&view, &record).await? && is_news {
-            let note = |record: &mut ClaimBackups| record.ahead_of_folder.clone_from(&later);
+        let mark = match later {
+            None => self.new_mark(holding, &claim, &record).await?,
+            Some(_) => None,
+        };
+        let note = |record: &mut ClaimBackups| {
+            record.ahead_of_folder.clone_from(&later);
+            record.folder_mark = mark.clone().or(record.folder_mark.take());
+        };
+        note(&mut record);
+        if !self.swap(&view, &record).await? && (is_news || mark.is_some()) {
             self.update_held(holding, &note).await?;
         }
         let usable = listed.iter().filter(|backup| {
@@ -101,6 +121,46 @@ impl MemberDepot {
         let newest = record.choose(usable).cloned();
         let comparison = later.map_or(Comparison::Current(newest), Comparison::Behind);
         Ok((comparison, listed))
+    }
+
+    pub(super) fn folder_mark(&self, holding: &Holding, time: Timestamp) -> FolderMark {
+        FolderMark {
+            claim_uid: holding.claim.uid.clone(),
+            node: self.node.clone(),
+            generation: holding.generation,
+            time,
+        }
+    }
+
+    /// The folder's mark, if the record must take it. If it has gone back, the loss is noted first.
+    async fn new_mark(
+        &self,
+        holding: &Holding,
+        claim: &PersistentVolumeClaim,
+        record: &ClaimBackups,
+    ) -> Result<Option<FolderMark>, Failure> {
+        let Some(last) = holding.last_backup else {
+            return Ok(None);
+        };
+        let (own, known) = (self.folder_mark(holding, last.mark), &record.folder_mark);
+        let time = Some(own.time).filter(|time| *time != Timestamp::default());
+        if !known.as_ref().is_some_and(|known| known.is_ahead_of(&own)) {
+            return Ok(Some(own).filter(|own| time.is_some() && known.as_ref() != Some(own)));
+        }
+        let (key, now) = (holding.claim.key(), self.reporter.clock.wall_time());
+        tracing::warn!(claim = %key, node = self.node, "the disk of a claim's folder was rolled back");
+        let loss = Loss {
+            claim_uid: own.claim_uid.clone(),
+            node: own.node.clone(),
+            // A mark of a clock that was ahead vouches for nothing.
+            after: time.filter(|time| *time <= now),
+            until: now,
+        };
+        let annotations = json!({LOST_WRITES: loss.added_to(&claim.metadata)});
+        let patch = json!({"metadata": {"uid": own.claim_uid, "annotations": annotations}});
+        let request = WRITER.patch::<PersistentVolumeClaim>(&key, patch);
+        self.reporter.write(request).await.map_err(unreachable)?;
+        Ok(Some(own))
     }
 
     async fn later_backup(
@@ -159,6 +219,17 @@ mod tests {
     }
 
     #[test]
+    fn a_clock_that_goes_back_takes_no_mark_back() {
+        let [early, mark, late] = [1, 2, 3].map(|hour| backup(1, hour, 0).time);
+        let last = Some(LastBackup {
+            mark,
+            ..LastBackup::default()
+        });
+        assert!(LastBackup::next_mark(last, early) > mark);
+        assert_eq!(LastBackup::next_mark(last, late), late);
+    }
+
+    #[test]
     fn a_folder_lacks_only_backups_that_it_has_not_begun() {
         let holding = Holding {
             claim: ClaimId {
@@ -170,6 +241,7 @@ mod tests {
             last_backup: Some(LastBackup {
                 after: 3,
                 time: backup(4, 12, 5).time,
+                ..LastBackup::default()
             }),
         };
         let mut record = ClaimBackups::default();

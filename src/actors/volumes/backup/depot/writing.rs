@@ -16,7 +16,7 @@ use rand::RngCore;
 
 use super::files::ask;
 use super::manifest::{Manifest, Stored};
-use super::{Holding, MemberDepot, NewBackup, Occasion};
+use super::{Holding, LastBackup, MemberDepot, NewBackup, Occasion};
 use crate::backup::schedule::Schedule;
 use crate::backup::state::awaited_backups;
 use crate::backup::{CLAIM_KIND, metadata_of};
@@ -170,6 +170,10 @@ impl MemberDepot {
         }
         let add = |record: &mut ClaimBackups| {
             record.add(&backup, &earlier);
+            if new.is_recorded {
+                let mark = LastBackup::next_mark(holding.last_backup, new.time);
+                record.folder_mark = Some(self.folder_mark(holding, mark));
+            }
             if new.occasion != Occasion::Departure {
                 self.count_version(record, holding, schedule);
             }

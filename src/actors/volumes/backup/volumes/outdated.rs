@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use jiff::Timestamp;
 use kagero_env::repositories::Failure;
 use kagero_records::claim_backups::Backup;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::Uploader;
 use super::targets::Target;
-use crate::backup::depot::{Comparison, LastBackup};
+use super::{Starts, Uploader};
+use crate::backup::depot::Comparison;
 use crate::backup::writer::{FolderWriter, with_last_backup};
 
 /// How long the first comparison waits for the store. Then the state's record decides.
@@ -25,9 +26,14 @@ pub(super) type Objections = Option<BTreeMap<String, String>>;
 
 /// The folders of this node that are older than their claims' backups.
 #[derive(Clone, Debug)]
-pub struct OutdatedFolders(watch::Receiver<Objections>);
+pub struct OutdatedFolders(watch::Receiver<Objections>, Starts);
 
 impl OutdatedFolders {
+    /// Where the agent notes the pods to which it has given their folders.
+    pub fn starts(&self) -> &Starts {
+        &self.1
+    }
+
     /// Waits at most `patience` for the first comparison, which needs the cluster's state.
     pub(crate) async fn await_comparison(&self, patience: Duration) {
         let mut objections = self.0.clone();
@@ -43,7 +49,7 @@ impl OutdatedFolders {
 impl Uploader {
     /// What the node's agent asks before it gives a pod its folders.
     pub fn outdated_folders(&self) -> OutdatedFolders {
-        OutdatedFolders(self.outdated.subscribe())
+        OutdatedFolders(self.outdated.subscribe(), self.starts.clone())
     }
 
     pub(super) fn is_outdated(&self, target: &Target) -> bool {
@@ -111,7 +117,8 @@ impl Uploader {
             Ok(Err(_)) | Err(_) => {
                 let record = self.record(target);
                 // A folder without a record may be of a release that wrote none.
-                let keeps_record = holding.last_backup != Some(LastBackup::default());
+                let keeps_record =
+                    holding.last_backup.map(|it| it.time) != Some(Timestamp::default());
                 let newest = record.newest.clone().filter(|_| keeps_record);
                 let known = record.ahead_of_folder.clone().or(newest);
                 known.filter(|backup| holding.lacks(backup, &record))
