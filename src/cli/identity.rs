@@ -244,6 +244,12 @@ impl Identity {
         kept_cluster(&self.own.data_dir).is_some()
     }
 
+    /// Whether the node was last in its cluster on a machine with another UUID in its firmware.
+    pub fn has_other_firmware(&self) -> bool {
+        let earlier = self.earlier.as_ref();
+        earlier.is_some_and(|earlier| !earlier.machine.may_have_firmware_of(&self.own.machine))
+    }
+
     /// The objection, if the data directory indeed lacks the cluster.
     pub fn loss(&self) -> Option<String> {
         self.objection()

@@ -50,9 +50,16 @@ impl MachineIds {
     }
 
     pub fn may_be(&self, other: &Self) -> bool {
-        let agree = |one: &str, other: &str| one.is_empty() || other.is_empty() || one == other;
-        agree(&self.system, &other.system) && agree(&self.firmware, &other.firmware)
+        agree(&self.system, &other.system) && self.may_have_firmware_of(other)
     }
+
+    pub fn may_have_firmware_of(&self, other: &Self) -> bool {
+        agree(&self.firmware, &other.firmware)
+    }
+}
+
+fn agree(one: &str, other: &str) -> bool {
+    one.is_empty() || other.is_empty() || one == other
 }
 
 impl Record {

@@ -83,6 +83,19 @@ async fn a_clone_takes_its_hosts_name_and_founds_nothing() {
     }
 }
 
+#[actix::test]
+async fn another_firmware_counts_until_the_node_is_in_its_cluster_again() {
+    for (firmware, is_other) in [("b", false), ("", false), ("x", true)] {
+        let (_root, mut host) = machine();
+        run(&host, "").await;
+        host.ids.firmware = firmware.into();
+        identity(&host, "").record_start().await;
+        assert_eq!(identity(&host, "").has_other_firmware(), is_other);
+        run(&host, "").await;
+        assert!(!identity(&host, "").has_other_firmware());
+    }
+}
+
 #[test]
 fn without_a_record_the_address_tells_a_renamed_machine_from_a_clone() {
     let (_root, mut host) = machine();

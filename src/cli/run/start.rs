@@ -177,6 +177,8 @@ impl Run {
                 objection: identity.objection(),
                 // With `--require-init`, `init` is for one start only.
                 delays_init: self.config.is_some() && !self.require_init,
+                // A configured id stands for a machine that may change hosts.
+                has_other_firmware: self.machine_id.is_none() && identity.has_other_firmware(),
             },
             engine: Some(Rc::new(kagero_restic::Restic::default())),
             addresses: self.open_moving_addresses(&options.name)?,

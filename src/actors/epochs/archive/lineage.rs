@@ -54,6 +54,11 @@ pub(crate) fn write_moved(epoch: u64) -> Operation {
     }
 }
 
+/// Whether `live` stems from the epoch of `saved`, another state of its cluster.
+pub fn stems_from(live: &View, saved: &View) -> bool {
+    Lineage::of(live).continues(&Lineage::of(saved), 0)
+}
+
 /// The epochs that have led to a state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lineage {

@@ -106,13 +106,23 @@ impl Contender<'_> {
         Ok(verdict)
     }
 
+    /// A clone may keep its original's name and machine id, so the address counts too. Some claims have none.
     fn has_machine_of(&self, claim: &Claim) -> bool {
-        let record = self
-            .view
-            .as_ref()
-            .and_then(|view| view.get(&format!("nodes//{}", claim.node)));
-        let node = record.and_then(|record| decode_registered_node(&record.value));
-        is_by(claim, self.own) || node.is_some_and(|(_, _, contact)| is_by(claim, &contact))
+        let own = self.own;
+        let earlier = self.listed(&own.name);
+        if earlier.is_some_and(|earlier| earlier.address != own.address) {
+            // The state's Nodes may be the original's.
+            return is_by(claim, own) && claim.address == own.address;
+        }
+        let has_made = |node: &Contact| {
+            is_by(claim, node) && (claim.address.is_empty() || claim.address == node.address)
+        };
+        has_made(own) || self.listed(&claim.node).as_ref().is_some_and(has_made)
+    }
+
+    fn listed(&self, node: &str) -> Option<Contact> {
+        let record = self.view.as_ref()?.get(&format!("nodes//{node}"))?;
+        decode_registered_node(&record.value).map(|(_, _, contact)| contact)
     }
 }
 

@@ -7,6 +7,16 @@ impl Machines {
     pub(super) async fn boot_as(&mut self, number: u16, name: &str) {
         let mut options = options(number);
         name.clone_into(&mut options.name);
+        self.boot_with(number, options, Parts::default()).await;
+    }
+
+    /// Like [`Self::boot_as`], with any options.
+    pub(super) async fn boot_with(
+        &mut self,
+        number: u16,
+        mut options: crate::Options,
+        parts: Parts,
+    ) {
         self.starts += 1;
         let mut env = env(&self.net, self.starts);
         env.network = self.net.network_of(peer_address(number));
@@ -16,7 +26,7 @@ impl Machines {
         let parts = Parts {
             disk: Some(disk.as_objects()),
             reserved: Some(Rc::new(disk.clone())),
-            ..Parts::default()
+            ..parts
         };
         let host = Host::run(options.api.clone(), crate::start_parts(env, options, parts)).await;
         self.hosts.insert(number, host);

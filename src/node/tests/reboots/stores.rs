@@ -1,5 +1,6 @@
 //! Tests of machines with disks and an object store: the store fails, or another cluster reads or takes it.
 
+use kagero_client::backup::{LIST_PATH, RESTORE_PATH};
 use kagero_client::client::Patch;
 use kagero_epochs::archive::guard::Guarded;
 use kagero_epochs::archive::lineage::TAKE_STORE;
@@ -47,6 +48,32 @@ impl Machines {
         self.stop(&all).await;
         self.boot(&all).await;
         self.await_ready().await;
+    }
+
+    /// A copy of machine 1's disk in a network of its own, for machine `number`. It is not started.
+    fn clone_for(&self, number: u16) -> Self {
+        let mut clone = Self {
+            seeds: vec![number],
+            bucket: self.bucket.clone(),
+            starts: 100,
+            ..Self::default()
+        };
+        let files = self.disks[&1].objects.borrow().clone();
+        clone
+            .disks
+            .entry(number)
+            .or_default()
+            .objects
+            .replace(files);
+        clone
+    }
+
+    /// Starts machine `number` with the name and the machine id of machine 1.
+    async fn boot_as_first(&mut self, number: u16, has_other_firmware: bool) {
+        let (first, mut options, mut parts) = (options(1), options(number), Parts::default());
+        (options.name, options.machine_id) = (first.name, first.machine_id);
+        parts.precautions.has_other_firmware = has_other_firmware;
+        self.boot_with(number, options, parts).await;
     }
 
     /// Whether a backup of a volume could write and delete.
@@ -112,6 +139,64 @@ async fn a_clone_gets_the_store_only_on_the_operators_word() {
     client.patch(path, Patch::Merge, &word).await.unwrap();
     assert_eq!(clone.save("taken").await, "");
     assert_eq!(original.may_change_store().await, [false; 2]);
+}
+
+#[actix::test]
+async fn a_clone_with_the_same_machine_id_leaves_the_store_to_its_original() {
+    let (mut original, _) = with_store(1).await;
+    let mut clones = vec![(original.clone_for(9), 9), (original.clone_for(1), 1)];
+    original.stop(&[1]).await;
+    clones.push((original.clone_for(9), 9));
+    for (index, (mut clone, number)) in clones.into_iter().enumerate() {
+        // The first two find no later claim.
+        if index == 2 {
+            original.boot(&[1]).await;
+            original.await_ready().await;
+        }
+        for start in ["first", "second"] {
+            clone
+                .boot_as_first(number, number == 1 && start == "first")
+                .await;
+            let problem = clone.save(start).await;
+            assert!(problem.contains(TAKE_STORE), "{index}, {start}: {problem}");
+            assert_eq!(clone.may_change_store().await, [false; 2]);
+            clone.stop(&[number]).await;
+        }
+    }
+    assert_eq!(original.save("after").await, "");
+}
+
+#[actix::test]
+async fn a_machine_saves_on_after_a_power_cut_and_after_a_stop_for_a_new_address() {
+    let (mut machines, _) = with_store(1).await;
+    machines.cut_power(&[1]).await;
+    machines.boot(&[1]).await;
+    assert_eq!(machines.save("rebooted").await, "");
+    machines.stop(&[1]).await;
+    let mut readdressed = machines.clone_for(9);
+    readdressed.boot_as_first(9, false).await;
+    assert_eq!(readdressed.save("readdressed").await, "");
+    // If that was a clone, the original keeps its own state.
+    machines.boot(&[1]).await;
+    assert!(machines.save("back").await.contains(TAKE_STORE));
+    assert!(!machines.has("readdressed").await);
+}
+
+#[actix::test]
+async fn what_a_perfect_clone_has_saved_is_restored_only_by_name() {
+    let (original, _) = with_store(1).await;
+    let mut clone = original.clone_for(1);
+    clone.boot_as_first(1, false).await;
+    assert_eq!(clone.save("trial").await, "");
+    assert!(original.save("after").await.contains(TAKE_STORE));
+    let client = original.client();
+    let refusal = client.post(RESTORE_PATH, &json!({})).await.unwrap_err();
+    assert!(refusal.to_string().contains("another history"), "{refusal}");
+    assert!(!original.has("trial").await);
+    let list = client.get(LIST_PATH).await.unwrap();
+    let request = json!({"snapshot": list["snapshots"][0]["id"]});
+    client.post(RESTORE_PATH, &request).await.unwrap();
+    assert!(original.has("trial").await);
 }
 
 #[actix::test]
