@@ -88,7 +88,7 @@ const MUTANTS: [Mutant; 17] = [
     Mutant {
         name: "a namesake's own disk passes for a moved one",
         module: "death",
-        right: "is_same_place(other, process) && !is_same_node(other, node)",
+        right: "may_own(other) && !is_same_node(other, node)",
         wrong: "false",
         breaks: "NO_FORK",
         bounds: "voters=1 standbys=1 newcomers=1 shares=name faults=1 attempts=1 admissions=1",

@@ -213,7 +213,7 @@ impl NodeActors {
         let (cluster_id, exit_reason) = (joiner.subscribe(), joiner.exit_reason());
         let joiner = joiner.requiring_init(parts.settings.require_init).start();
         let keeper = disk.map(|disk| Keeper {
-            disk,
+            disk: disk.owned_by(contact.clone().into()),
             node: options.name.clone(),
             has_init: options.init,
             peer: peer.clone(),

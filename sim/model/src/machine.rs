@@ -36,6 +36,13 @@ pub struct Grant {
 /// The record of the members, by nodes.
 pub type Record = (End, Config);
 
+/// The nodes of `config`, with the others that may have this disk as standbys.
+fn with_owners(config: Config, owners: Processes) -> Config {
+    let mut nodes = config.nodes();
+    nodes.learners = nodes.learners.with(owners.nodes().without(nodes.members()));
+    nodes
+}
+
 /// How much a state has of what its process has acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Source {
@@ -130,7 +137,8 @@ impl Machine {
     pub fn take(&mut self, log: Log, rules: &Rules) {
         self.enter(log.end.epoch);
         self.journal = Some(log);
-        self.remembered.get_or_insert((log.end, log.config.nodes()));
+        let members = with_owners(log.config, Processes::of(self.id));
+        self.remembered.get_or_insert((log.end, members));
         let peer = self.peer_mut();
         (peer.log, peer.term, peer.acknowledged) = (log, log.end.term, None);
         let (must_sync, must_record) = self.duties(rules);
@@ -221,13 +229,14 @@ impl Machine {
         {
             return;
         }
+        let nodes = with_owners(config, Processes::of(self.id));
         let is_known = self.remembered.is_some_and(|(known, members)| {
             known.epoch == end.epoch
-                && members == config.nodes()
+                && members == nodes
                 && (known.term == end.term || !rules.duties(config, members).is_changing)
         });
         if !is_known {
-            self.remembered = Some((end, config.nodes()));
+            self.remembered = Some((end, nodes));
         }
         let promised = self
             .peer
@@ -266,7 +275,12 @@ impl Machine {
             .journal
             .filter(|log| Some(log.end) >= state.map(|(log, _)| log.end));
         self.inherited = journal.map(|log| (log, Source::Whole)).or(state);
-        self.remembered = record.max(journal.map(|log| (log.end, log.config.nodes())));
+        let name = |id| &rules.nodes.contact(id).name;
+        let known = record.iter().flat_map(|(_, it)| it.members().iter());
+        let writers = known.filter(|it| name(*it) == name(id)).collect();
+        let newer = journal.filter(|log| Some(log.end) >= record.map(|(end, _)| end));
+        let newer = newer.map(|log| (log.end, with_owners(log.config, writers)));
+        self.remembered = newer.or(record);
         if let Some(log) = journal.filter(|log| !self.has_recorded(log.end.epoch)) {
             (self.disk.state, self.disk.record) = (Some((log, Source::Periodic)), self.remembered);
         }

@@ -15,6 +15,7 @@ use kagero_epochs::membership::joiner::reunion::{self, Reunion};
 use kagero_epochs::recovery::continuation::{self, Testimony, Verdict};
 use kagero_protocol::recovery::Promise;
 use kagero_protocol::standing::Remembered;
+use kagero_protocol::wire::Identity;
 use kagero_raft::{PeerId, Position, plan_recovery};
 
 use crate::bounds::Setting;
@@ -33,7 +34,7 @@ pub const PRODUCT: Product = Product {
 
 /// The time between two rounds of a joiner. It outlasts each delay, so no timer is trusted.
 const ROUND_PAUSE: Duration = Duration::from_secs(45);
-/// One round begins the delay, one loads the copy, and one leads to the survey.
+/// One round begins the delay, one loads the copy, and one leads to the survey. An exit needs an admission, and two rounds.
 const ROUNDS_MAX: u32 = 3;
 
 /// What a joiner has loaded. `attempts.rs` takes the state from the founder's disk when the epoch begins.
@@ -59,8 +60,8 @@ fn decide(nodes: &Nodes, answers: &Answers) -> Option<Decision> {
     }
 }
 
-/// Steps the joiner of this process while it keeps getting these answers. Returns the restore that it claims an epoch for.
-fn run_joiner(nodes: &Nodes, own: &Answer, identities: &Identities) -> Option<Reunion> {
+/// Steps the joiner of this process while it keeps getting these answers. Returns its claim of an epoch, or its exit.
+fn run_joiner(nodes: &Nodes, own: &Answer, identities: &Identities) -> Option<Effect<OwnCopy>> {
     let config = JoinerConfig {
         id: peer(own.id),
         contact: nodes.contact(own.id).clone(),
@@ -74,6 +75,8 @@ fn run_joiner(nodes: &Nodes, own: &Answer, identities: &Identities) -> Option<Re
     };
     let mut joiner = JoinerCore::new(config, setup);
     let memory = own.memory.map(|it| nodes.memory(it));
+    // A process that is in an epoch spends its first round on being admitted to it.
+    let mut admission = nodes.identity(own).cluster;
     for round in 0..ROUNDS_MAX {
         let facts = Facts {
             now: ROUND_PAUSE * round,
@@ -83,19 +86,34 @@ fn run_joiner(nodes: &Nodes, own: &Answer, identities: &Identities) -> Option<Re
         let mut input = Input::Tick;
         while let Some(effect) = joiner.step(input, facts, &mut || 0).pop() {
             input = Input::Ended(match effect {
-                Effect::Ask => Outcome::Asked(phases::Answers {
-                    identities: identities.clone(),
-                    ..phases::Answers::default()
-                }),
+                Effect::Ask if admission.is_some() => {
+                    let leader = Identity {
+                        leader: Some(String::new()),
+                        peer_addresses: vec![String::new()],
+                        ..nodes.identity(own)
+                    };
+                    asked([(String::new(), leader)].into())
+                }
+                Effect::Ask => asked(identities.clone()),
+                // Further admissions are steps of `raft.rs`.
+                Effect::Join { .. } => Outcome::Joined(Ok(admission.take()?)),
+                Effect::Enter(..) => break,
                 Effect::Load(_) => Outcome::Loaded(Ok(OwnCopy)),
                 Effect::Survey(copy) => Outcome::Surveyed(copy, Ok(identities.clone())),
-                Effect::Claim(_, _, reunion) => return reunion,
-                // Admissions are steps of `raft.rs`, and an empty cluster is outside the model.
+                Effect::Claim(..) | Effect::Exit(_) => return Some(effect),
+                // An empty cluster is outside the model.
                 _ => return None,
             });
         }
     }
     None
+}
+
+fn asked(identities: Identities) -> Outcome<OwnCopy> {
+    Outcome::Asked(phases::Answers {
+        identities,
+        ..phases::Answers::default()
+    })
 }
 
 fn restore(nodes: &Nodes, answers: &[Answer]) -> Option<Decision> {
@@ -107,7 +125,13 @@ fn restore(nodes: &Nodes, answers: &[Answer]) -> Option<Decision> {
     let mut idle = answers
         .iter()
         .filter(|it| backers.has(it.id) && !it.is_founding);
-    let reunion = idle.find_map(|own| run_joiner(nodes, own, &identities))?;
+    let run = |own: &Answer| run_joiner(nodes, own, &identities);
+    let Some(Effect::Claim(_, _, Some(reunion))) = idle.find_map(run) else {
+        let bystanders = answers.iter().filter(|it| !backers.has(it.id));
+        let ending = bystanders.filter(|it| matches!(run(it), Some(Effect::Exit(_))));
+        let ending: Processes = ending.map(|it| it.id).collect();
+        return (!ending.is_empty()).then_some(Decision::StepAside(ending));
+    };
     let (founder, _) = reunion.founder;
     let end = end(reunion.newest_copy.unwrap_or_default());
     Some(Decision::Begin(Plan {

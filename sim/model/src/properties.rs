@@ -113,12 +113,13 @@ fn must_go_on(world: &World) -> bool {
     !world.ledger.has_lost_power || were_off || has_witnesses(world)
 }
 
-/// Whether each disk that has moved knows the newest members. Another one cannot be told from an old clone.
+/// Whether each disk that has moved knows the newest voters. Another one cannot be told from an old clone.
 fn have_moved_disks_kept_up(world: &World) -> bool {
-    let members = |record: Option<Record>| record.map(|(end, config)| (end.epoch, config));
+    let voters =
+        |record: Option<Record>| record.map(|(end, it)| (end.epoch, it.voters, it.outgoing));
     let newest = world.machines().filter_map(|it| it.remembered).max();
     let mut moved = world.machines().filter(|it| it.id.has_moved());
-    moved.all(|it| members(it.remembered) == members(newest))
+    moved.all(|it| voters(it.remembered) == voters(newest))
 }
 
 fn has_witnesses(world: &World) -> bool {

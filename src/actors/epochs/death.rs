@@ -33,9 +33,9 @@ pub fn proof_of_death(
     let disk = disk?;
     let members = || disk.members.iter().flat_map(Members::all);
     let mut listed = members().chain(disk.backing.iter().map(|backing| &backing.node));
-    // A disk does not say whose it is. But it lists its node, so it is not this one's if it lists the process as another.
-    let is_of_another =
-        members().any(|other| is_same_place(other, process) && !is_same_node(other, node));
+    // A disk lists its node (`disk/owners.rs`), but does not say which one that is. Any that looks like the process may be.
+    let may_own = |other: &ListedNode| is_same_place(other, process) || other.name == node.name;
+    let is_of_another = members().any(|other| may_own(other) && !is_same_node(other, node));
     if is_of_another || !listed.any(|other| is_same_node(other, node)) {
         None
     } else if process.name == node.name {

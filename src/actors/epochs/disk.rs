@@ -25,6 +25,7 @@ use kagero_protocol::standing::{Backing, CopyInfo, Members, Memory, Remembered};
 use kagero_raft::Position;
 use tokio::sync::Mutex;
 
+use self::owners::{journal_writers, with_owners};
 use self::reading::{Found, Source};
 use self::writing::StateWriter;
 use crate::archive::lineage::Lineage;
@@ -35,6 +36,7 @@ pub mod changes;
 mod forsaken;
 pub mod keeper;
 mod marks;
+pub(crate) mod owners;
 mod pace;
 pub(crate) mod reading;
 pub mod risk;
@@ -75,6 +77,8 @@ pub struct Disk {
     link: Arc<DiskLink>,
     /// `None` if the node writes only whole copies.
     parts: Option<Rc<Parts>>,
+    /// The node whose process records the members.
+    owner: Option<ListedNode>,
 }
 
 /// What a node needs for its journal, and to append changes.
@@ -184,6 +188,7 @@ impl Disk {
             seen: Rc::default(),
             link: Arc::default(),
             parts: parts.map(Rc::new),
+            owner: None,
         };
         let (found, skipped) = disk.read_newest().await?;
         disk.note_found(found.as_ref(), skipped.lines);
@@ -201,6 +206,14 @@ impl Disk {
             tracing::warn!(%error, "cannot record that --init was removed");
         }
         Ok(disk)
+    }
+
+    /// Makes each record of the members that this handle writes list `owner`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn owned_by(self, owner: ListedNode) -> Self {
+        let owner = Some(owner);
+        Self { owner, ..self }
     }
 
     /// Writes a journal's state if the disk does not know its epoch. Whoever backs this node forgets that epoch's founder,
@@ -277,7 +290,10 @@ impl Disk {
             remembered
                 .addresses
                 .extend(members.all().map(|node| node.address.clone()));
-            remembered.members = Some(members.clone());
+            let writers = remembered.members.iter().zip(&self.parts);
+            let writers =
+                writers.flat_map(|(known, it)| journal_writers(known, &it.node, &it.boot_id));
+            remembered.members = Some(with_owners(members.clone(), writers));
         }
         let copy = found.map(|found| &found.snapshot);
         let lineage = copy.map(|copy| Lineage::of(&copy.store.view()));

@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::Disk;
+use super::owners::with_owners;
 use super::pace::Pace;
 use crate::membership::joiner::apis::FindReplicas;
 
@@ -145,6 +146,7 @@ impl Keeper {
             return Ok(());
         };
         let members = Members::of(&summary.configuration, summary.position);
+        let members = with_owners(members, &self.disk.owner);
         let is_changing = VotingNodes::of(&summary.configuration).is_changing();
         self.remember(|remembered| {
             let epoch = members.position.epoch;

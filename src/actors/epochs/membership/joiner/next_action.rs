@@ -33,6 +33,8 @@ pub(super) enum Action {
     Refuse(String),
     /// Restore the cluster that the nodes remember, or wait for its founder to do so.
     Restore(Reunion),
+    /// End this process, which is in a cluster without a replica or a leader, so that the next one takes part in a restore.
+    StepAside,
     /// Ask again later.
     Wait,
 }
@@ -43,6 +45,9 @@ impl<L: Loaded> JoinerCore<L> {
         let own = self.config.id;
         let cluster_of = |identity: &Identity| identity.cluster.map(|cluster| cluster.id);
         if let Some(cluster) = self.cluster {
+            if self.holds_up_restore(identities, facts) {
+                return Action::StepAside;
+            }
             // Ask the leader of this node's cluster, which may be this node itself. Never join another cluster.
             let is_ours = |identity: &Identity| {
                 identity.id != own && cluster_of(identity) == Some(cluster.id)
@@ -157,22 +162,15 @@ impl<L: Loaded> JoinerCore<L> {
         if let Some(reason) = own.and_then(|own| reunion::other_cluster(own, identities)) {
             return Some(Action::Refuse(reason));
         }
-        let is_running =
-            |identity: &Identity| identity.cluster.is_some() && !reunion::is_bystander(identity);
         if identities.values().any(is_running) {
             return None;
         }
-        let seeds: &[String] = if self.config.init {
-            &[]
-        } else {
-            &self.config.seeds
-        };
-        let has_archive = self.setup.stores.is_some_and(|it| it.has_archive);
-        let Some(verdict) = reunion::judge(identities, seeds, self.config.id, has_archive) else {
+        let Some(verdict) = self.judge(identities) else {
             // Without an archive, the new cluster would be empty.
             let own = own.filter(|_| self.config.contact.may_vote);
             let own = own.map(|own| (&*self.config.contact.name, own));
-            let reason = reunion::members_are_silent(own, identities).filter(|_| !has_archive);
+            let reason =
+                reunion::members_are_silent(own, identities).filter(|_| !self.has_archive());
             return reason.map(Action::Refuse);
         };
         if self.is_leader_calling(identities, facts.now)
@@ -181,6 +179,29 @@ impl<L: Loaded> JoinerCore<L> {
             return Some(Action::Wait);
         }
         Some(verdict.map_or_else(Action::Refuse, Action::Restore))
+    }
+
+    fn has_archive(&self) -> bool {
+        self.setup.stores.is_some_and(|it| it.has_archive)
+    }
+
+    fn judge(&self, identities: &Identities) -> Option<Result<Reunion, String>> {
+        let seeds: &[String] = if self.config.init {
+            &[]
+        } else {
+            &self.config.seeds
+        };
+        reunion::judge(identities, seeds, self.config.id, self.has_archive())
+    }
+
+    /// Whether this process was admitted by a leader that is gone, has no replica, and keeps a restore waiting.
+    fn holds_up_restore(&self, identities: &Identities, facts: Facts) -> bool {
+        self.admission.is_granted
+            && self.config.contact.may_vote
+            && !facts.has_commits
+            && !identities.values().any(is_running)
+            && !self.is_leader_calling(identities, facts.now)
+            && reunion::needs_bystanders(identities, |answers| self.judge(answers))
     }
 
     /// Other seeds that are about to bootstrap a cluster.
@@ -199,4 +220,9 @@ impl<L: Loaded> JoinerCore<L> {
         self.contacting_leader(now).is_some()
             || identities.values().any(|seed| seed.contacted_by_leader)
     }
+}
+
+/// Whether a process has a replica or a leader.
+fn is_running(identity: &Identity) -> bool {
+    identity.cluster.is_some() && !reunion::is_bystander(identity)
 }

@@ -239,7 +239,7 @@ pub struct JoinerCore<L> {
 /// How far this process is with being registered.
 #[derive(Debug, Default)]
 pub(super) struct Admission {
-    is_granted: bool,
+    pub(super) is_granted: bool,
     /// When the last session with a leader closed; `None` while one is open.
     disconnected_at: Option<Duration>,
     /// The number of attempts so far. Each attempt asks a different seed.
@@ -433,6 +433,11 @@ impl<L: Loaded> JoinerCore<L> {
                 self.new_cluster = None;
                 Phase::Idle
             }
+            Action::StepAside => {
+                let reason = "its cluster has ended before it got the state, and a restore needs this node: it must be started again";
+                turn.effects.push(Effect::Exit(reason.to_owned()));
+                Phase::Idle
+            }
             Action::Bootstrap => self.bootstrap(Some(identities), turn),
             Action::BootstrapAlone => self.bootstrap(None, turn),
             Action::Refuse(conflict) => {
@@ -461,6 +466,8 @@ impl<L: Loaded> JoinerCore<L> {
             Action::Bootstrap if self.new_cluster.is_none() => Some(usual),
             Action::BootstrapAlone if self.setup.precautions.delays_init => Some(usual),
             Action::Restore(reunion) => Some(reunion.delay),
+            // A process that is beginning an epoch has no replica either, for a moment.
+            Action::StepAside => Some(LEADER_CONTACT_TTL),
             _ => None,
         }
     }

@@ -13,6 +13,8 @@ pub struct Precautions {
     pub objection: Option<String>,
     /// Whether `--init` first gives a leader the time to call. The setting may be older than the machine's disk.
     pub delays_init: bool,
+    /// Whether the firmware shows that the disk was last used on another machine, whatever the machine id says.
+    pub has_other_firmware: bool,
 }
 
 impl Joiner {

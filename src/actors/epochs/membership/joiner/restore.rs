@@ -150,6 +150,7 @@ impl Joiner {
                 .clone()
                 .filter(|_| self.core.objection().is_none()),
             disk: self.disk.clone(),
+            has_other_firmware: self.core.setup.precautions.has_other_firmware,
             cloud: restore_state.cloud.clone(),
             clock: restore_state.clock.clone(),
             entropy: self.entropy.clone(),

@@ -197,6 +197,7 @@ pub(super) struct RestorePlanner {
     pub(super) archive: Option<Archive>,
     pub(super) restore_from: Option<Archive>,
     pub(super) disk: Option<Disk>,
+    pub(super) has_other_firmware: bool,
     pub(super) cloud: Option<Rc<dyn Cloud>>,
     pub(super) clock: Rc<dyn Clock>,
     pub(super) entropy: Entropy,
@@ -269,7 +270,8 @@ impl RestorePlanner {
         }
         // A clone must not take the archive from its original.
         let moved = reunion.map_or(&[][..], |reunion| &reunion.moved);
-        let may_be_clone = loaded.has_majority && !self.not_gone(moved).await.is_empty();
+        let may_be_clone = loaded.has_majority
+            && (self.is_only_voter_on_other_firmware() || !self.not_gone(moved).await.is_empty());
         if let Some(archive) = self.archive_for(&loaded).filter(|_| !may_be_clone) {
             let latest = loaded.latest_claim.as_ref().map(|claim| claim.epoch);
             loaded.tolerate(Self::claim_in(&archive, latest, &claim).await)?;
@@ -284,6 +286,15 @@ impl RestorePlanner {
                 .extend(may_be_clone.then(|| write_moved(claim.epoch)));
             NewEpoch::Later(Box::new(start))
         })
+    }
+
+    /// Whether the only voter's disk has changed machines, and the operator has not given the former one up.
+    fn is_only_voter_on_other_firmware(&self) -> bool {
+        let disk = self.disk.as_ref().filter(|_| self.has_other_firmware);
+        let memory = disk.map(Disk::memory).filter(|memory| !memory.is_forced);
+        let is_own = |voter: &ListedNode| voter.name == self.config.contact.name;
+        let members = memory.and_then(|memory| memory.remembered.members);
+        members.is_some_and(|members| members.all_voters().all(is_own))
     }
 
     /// Those of `voters` whose machines no cloud reports as gone.
@@ -500,6 +511,7 @@ mod tests {
             archive: Some(Archive::new(bucket.as_objects())),
             restore_from: None,
             disk: None,
+            has_other_firmware: false,
             cloud: None,
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),

@@ -112,9 +112,15 @@ impl<'a> Newcomer<'a> {
     fn has_stayed(&self, node: &ListedNode) -> bool {
         // A machine whose metadata service is late has a local id instead of the cloud's.
         let is_comparable = is_cloud_id(&node.machine_id) == is_cloud_id(&self.node.machine_id);
-        self.proof(node).is_some()
-            && (is_same_machine(node, &self.node)
-                || !is_comparable && node.address == self.node.address)
+        let is_same = is_same_machine(node, &self.node);
+        // A clone may keep the machine id. But a copy of a running machine's disk shows no clean stop.
+        let copy = self.memory.and_then(|memory| memory.copy);
+        let is_in_place = if node.address == self.node.address {
+            is_same || !is_comparable
+        } else {
+            is_same && copy.is_some_and(|copy| copy.is_final)
+        };
+        is_in_place && self.proof(node).is_some()
     }
 }
 
@@ -266,6 +272,19 @@ pub fn judge(
             .flat_map(|(_, memory)| memory.unreadable.clone())
             .collect(),
     }))
+}
+
+/// Whether a restore gets further if the bystanders start again. Only then do their disks count, and their addresses.
+pub(super) fn needs_bystanders(
+    answers: &BTreeMap<String, Identity>,
+    judge: impl Fn(&BTreeMap<String, Identity>) -> Option<Result<Reunion, String>>,
+) -> bool {
+    let progress = |answers| Some(judge(answers)?.ok()?.unproven.is_empty());
+    let mut restarted = answers.clone();
+    for identity in restarted.values_mut().filter(|it| is_bystander(it)) {
+        identity.cluster = None;
+    }
+    progress(&restarted) > progress(answers)
 }
 
 /// See [`Reunion::moved`].

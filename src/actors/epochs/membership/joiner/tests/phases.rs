@@ -1,8 +1,11 @@
 //! Tests of `JoinerCore::step`, without an actor and without a clock.
 
+use kagero_protocol::standing::{Memory, Standing};
+
 use super::super::founding::{Failure, Loaded, NewEpoch};
 use super::super::phases::{Answers, NotAdmitted, Stores};
 use super::super::reunion::Reunion;
+use super::successors::disk;
 use super::*;
 
 struct Snapshot;
@@ -197,4 +200,53 @@ fn an_admitted_node_asks_again_only_after_a_while_without_a_leader() {
 #[should_panic(expected = "an outcome must belong to the present phase")]
 fn an_outcome_of_another_phase_is_a_bug() {
     Seed::inviting().end(Outcome::Loaded(Ok(Snapshot)));
+}
+
+/// Whether node 1 ends its process. It was a voter beside node 2, and was admitted again, but has got no state.
+fn steps_aside(change: impl Fn(&mut Identity)) -> bool {
+    let mut seed = Seed::new(false);
+    seed.round(0, answers(&[(2, 2, Some(OUR_CLUSTER), true)]));
+    seed.end(Outcome::Joined(Ok(cluster(OUR_CLUSTER))));
+    let mut identities = answers(&[(1, 1, Some(OUR_CLUSTER), false), (2, 22, None, false)]);
+    let memories = [voters_disk(), Memory::default()];
+    for (identity, memory) in identities.values_mut().zip(memories) {
+        keep(identity, memory);
+    }
+    change(identities.get_mut(&contact(2).address).unwrap());
+    let mut ends_after = |seconds| match seed.round(seconds, identities.clone())[..] {
+        [Effect::Exit(_)] => true,
+        [Effect::Join { .. }] => {
+            let refusal = NotAdmitted::Temporary("no leader".into());
+            seed.end(Outcome::Joined(Err(refusal)));
+            false
+        }
+        _ => false,
+    };
+    assert!(!ends_after(5), "a leader gets the time to call");
+    ends_after(LEADER_CONTACT_TTL.as_secs())
+}
+
+fn voters_disk() -> Memory {
+    disk((0, 9), &[[1, 1, 1], [2, 2, 2]], &[])
+}
+
+fn keep(identity: &mut Identity, memory: Memory) {
+    identity.standing = Some(Box::new(Standing {
+        memory: Some(memory),
+        ..Standing::default()
+    }));
+}
+
+#[test]
+fn a_process_without_a_replica_ends_only_if_that_lets_a_restore_begin() {
+    assert!(steps_aside(|_| {}), "the leader has lost its disk");
+    let restores_alone = |it: &mut Identity| keep(it, disk((1, 9), &[[2, 2, 2]], &[]));
+    assert!(!steps_aside(restores_alone));
+    let is_stranger = |it: &mut Identity| it.contact = contact(4);
+    assert!(!steps_aside(is_stranger));
+    let has_replica = |it: &mut Identity| {
+        it.cluster = Some(cluster(OUR_CLUSTER));
+        it.peer_addresses = vec![contact(2).address];
+    };
+    assert!(!steps_aside(has_replica));
 }

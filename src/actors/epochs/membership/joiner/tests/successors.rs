@@ -5,6 +5,7 @@ use kagero_raft::Position;
 
 use super::super::reunion::{Reunion, judge};
 use super::*;
+use crate::disk::owners::{journal_writers, with_owners};
 
 /// The numbers of a node's name, address and machine.
 type Numbers = [u16; 3];
@@ -21,7 +22,7 @@ fn mixed([name, address, machine]: Numbers) -> Contact {
 }
 
 /// A disk whose copy and record are from this index of this epoch.
-fn disk((epoch, index): (u64, u64), voters: &[Numbers], learners: &[Numbers]) -> Memory {
+pub(super) fn disk((epoch, index): (u64, u64), voters: &[Numbers], learners: &[Numbers]) -> Memory {
     let nodes = |all: &[Numbers]| all.iter().map(|it| ListedNode::from(mixed(*it))).collect();
     let position = Position {
         epoch,
@@ -124,6 +125,23 @@ fn a_disk_that_is_not_the_voters_latest_proves_nothing() {
 }
 
 #[test]
+fn a_former_members_disk_does_not_pass_for_that_of_the_voter_with_its_name() {
+    let (former, elsewhere) = ([1, 3, 3], [1, 4, 4]);
+    let earlier = disk((1, 5), &[former], &[N2]).remembered.members.unwrap();
+    let by_name = journal_writers(&earlier, "n1", "").cloned().collect();
+    let recorder = vec![ListedNode::from(mixed(former))];
+    for owners in [recorder, by_name] {
+        let mut memory = disk((1, 9), &[N1], &[N2]);
+        let members = &mut memory.remembered.members;
+        *members = members.take().map(|it| with_owners(it, &owners));
+        for process in [former, elsewhere] {
+            let reason = standby_meets(process, memory.clone()).unwrap_err();
+            assert!(reason.contains("only a namesake"), "{process:?}: {reason}");
+        }
+    }
+}
+
+#[test]
 fn the_original_goes_before_its_clone() {
     let mut original = disk((1, 9), &[N1], &[]);
     let clone = original.clone();
@@ -137,6 +155,12 @@ fn disks_may_be_clones_if_a_majority_may_run_on_their_former_machines() {
     let alone = || disk((1, 9), &[N1], &[]);
     for (process, count) in [(N1, 0), ([1, 3, 1], 0), ([1, 1, 3], 1), ([1, 3, 3], 1)] {
         let reunion = verdict(vec![(process, alone())]).unwrap();
+        assert_eq!(reunion.moved.len(), count, "{process:?}");
+    }
+    for (process, count) in [(N1, 0), ([1, 3, 1], 1)] {
+        let mut running = alone();
+        running.copy.as_mut().unwrap().is_final = false;
+        let reunion = verdict(vec![(process, running)]).unwrap();
         assert_eq!(reunion.moved.len(), count, "{process:?}");
     }
     let of_three = || disk((1, 9), &[N1, N2, [3, 3, 3]], &[]);
