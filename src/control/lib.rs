@@ -92,7 +92,7 @@ pub use roles::Roles;
 pub use root_ca::RootCa;
 pub use stateful_set::StatefulSets;
 pub use version_setting::VersionSetting;
-use volumes::{EphemeralVolumes, VolumeClaims, Volumes};
+use volumes::{DrainedPods, EphemeralVolumes, VolumeClaims, Volumes};
 
 /// All controllers of a cluster. The first one creates the objects that a new cluster begins with.
 pub fn controllers(bootstrap: Bootstrap) -> Vec<Box<dyn Controller>> {
@@ -118,6 +118,7 @@ pub fn controllers(bootstrap: Bootstrap) -> Vec<Box<dyn Controller>> {
         Box::new(Ingresses),
         Box::new(VolumeClaims),
         Box::new(Volumes),
+        Box::new(DrainedPods),
         Box::new(volumes::failover::Failovers),
         Box::new(EphemeralVolumes),
         Box::new(volumes::drivers::Attacher),

@@ -13,6 +13,7 @@ pub mod budgets;
 pub mod claim_phase;
 pub mod crossings;
 mod custom;
+pub mod drain;
 mod entry;
 mod filling;
 mod index;

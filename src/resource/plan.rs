@@ -42,6 +42,7 @@ mod decode;
 mod definitions;
 mod delete;
 mod deleted_list;
+mod drain;
 mod escalation;
 mod eviction;
 mod host_places;

@@ -14,6 +14,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use kagero_records::found_folders::Rank;
 use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::nodes::{is_ready, join_token};
 use kagero_resource::cache::pods::{is_terminated, is_terminating, is_tied, node_name};
@@ -30,7 +31,7 @@ use super::found::{
     Attachment, COPIED_FROM, FoundFolder, NAME_PREFIX, claim_generation, generation_after,
     is_first_folder, volume_generation,
 };
-use super::refill::named_backup;
+use super::refill::{GIVEN_UP_ON, named_backup, with_former_node};
 use super::{WRITER, local_path};
 
 /// How often to check whether the pods of the replaced volume have ended.
@@ -83,14 +84,18 @@ impl<'a> ClaimReconciler<'a> {
 
         let generation = claim_generation(claim, volume);
         let choice = annotation(meta, USE_FOLDER);
-        let mut folders = candidates.iter().map(|(_, found)| found);
+        let folders = candidates.iter().map(|(_, found)| found);
         if let Some(chosen) = folders.clone().find(|found| choice == Some(&*found.folder)) {
             // The operator's choice also counts more than folders on nodes that are away.
             let newest = folders.fold(generation, |newest, found| newest.max(found.generation));
             self.begin_attaching(chosen, generation_after(newest, self.events.now), volume);
             return true;
         }
-        if let Some(newer) = folders.find(|found| self.is_newer(found, generation, volume)) {
+        let mut contenders = candidates
+            .iter()
+            .filter(|(announcement, _)| Rank::of(announcement) == Rank::MayBeNewest);
+        let is_newer = |(_, found): &&(_, FoundFolder)| self.is_newer(found, generation, volume);
+        if let Some((_, newer)) = contenders.clone().find(is_newer) {
             self.begin_attaching(newer, newer.generation.saturating_add(1), volume);
             return true;
         }
@@ -104,7 +109,7 @@ impl<'a> ClaimReconciler<'a> {
         }
         let is_new = volume.is_none() && is_first_folder(claim);
         let is_decided = choice.is_some() || named_backup(claim).is_some();
-        match candidates.first() {
+        match contenders.next() {
             Some((announcement, found)) if is_new && !is_decided => {
                 if DeletedClaims::of(cache).has(&found.claim_uid) {
                     self.pass_over(announcement, found);
@@ -181,7 +186,11 @@ impl<'a> ClaimReconciler<'a> {
     ) {
         let folder = found.folder.clone();
         let attaching = Phase::Attaching(Attachment { folder, generation }, found.node.clone());
-        self.enter(&attaching, volume);
+        let mut entry = attaching.entry(self.claim, volume);
+        if let Some(node) = volume.and_then(folder_node) {
+            entry.annotations[GIVEN_UP_ON] = with_former_node(&self.claim.metadata, Some(node));
+        }
+        self.outcome.write(entry.request(&WRITER));
     }
 
     /// Returns false once the claim may be bound to `volume`.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::found::{Attachment, FoundFolder};
 use super::local_path::{create_annotated_volume_request, mark_in_snapshot_request, volume_name};
-use super::refill::backup_for;
+use super::refill::{GIVEN_UP_ON, backup_for};
 use super::tests::{
     CLAIM_KEY, claim, phase, run_pod_with_claim, select_node, settle, world, world_with_bound_claim,
 };
@@ -79,6 +79,7 @@ fn a_newer_folder_of_the_same_claim_replaces_its_volume_once_its_pods_have_ended
     let folder = announce(&mut world, &uid, 70);
     assert_eq!(phase(&world, CLAIM_KEY), "Pending");
     assert_eq!(annotation(&world, SELECTED_NODE), "n2");
+    assert_eq!(annotation(&world, GIVEN_UP_ON), "n1");
     assert!(world.get(&volume_key).is_some(), "the pod has not ended");
     world.remove_terminating_pods();
     settle_leader(&mut world);

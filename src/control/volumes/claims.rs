@@ -14,6 +14,7 @@ use kagero_records::losses::LOST_WRITES;
 use kagero_resource::cache::claim_phase::{
     Phase, is_copy, sign_named_backup, without_copied_orders,
 };
+use kagero_resource::cache::drain::is_held;
 use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
 use kagero_resource::cache::pods::{is_active, node_name};
 use kagero_resource::cache::storage::{
@@ -99,7 +100,7 @@ impl Controller for VolumeClaims {
                 let is_concerned = |key: &ObjectKey| {
                     let claim = cache.get::<PersistentVolumeClaim>(key);
                     claim.is_some_and(|claim| match node_name(pod) {
-                        Some(_) => phase(claim) == "Pending",
+                        Some(_) => phase(claim) == "Pending" || is_held(pod),
                         None => may_have_to_move(cache, claim),
                     })
                 };

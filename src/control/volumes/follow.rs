@@ -6,7 +6,7 @@
 //!
 //! | step | done by | resulting [`Phase`] |
 //! |---|---|---|
-//! | the last pod that uses the volume has ended | `node_lifecycle/notice.rs`, or `kubectl drain` | |
+//! | the last pod that uses the volume has ended | `node_lifecycle/notice.rs`, or `kubectl drain`, which `drained.rs` keeps waiting | |
 //! | no pod may use the volume | this file | `Leaving` |
 //! | the volume's folder is in the object store | the old node (`actors/volumes/moves.rs`) | `Saved` |
 //! | the saved copy is the only valid copy | this file | `HandedOver` |
@@ -20,15 +20,16 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Taint};
-use kagero_resource::cache::PodSummary;
-use kagero_resource::cache::claim_phase::Phase;
+use kagero_resource::cache::claim_phase::{Phase, moved_in};
+use kagero_resource::cache::drain::is_held;
 use kagero_resource::cache::nodes::{is_ready, join_token, termination_notice_of};
 use kagero_resource::cache::pods::{is_active, is_terminated, node_name};
 use kagero_resource::cache::storage::{
-    AWAITS_SNAPSHOT, RESTORE, annotation, claims_of, class_of, folder_node, is_usable_on,
-    parse_move_id, phase, pods_using_claim, volume_name, will_move,
+    AWAITS_SNAPSHOT, annotation, claims_of, class_of, folder_node, is_usable_on, phase,
+    pods_using_claim, volume_name, will_move,
 };
 use kagero_resource::cache::taints::{UNSCHEDULABLE, tolerates};
+use kagero_resource::cache::{PodSummary, controller_of};
 use kagero_resource::{Cache, ObjectKey};
 
 use super::super::Level;
@@ -49,7 +50,7 @@ pub(super) fn sheds_volumes(node: &Node) -> bool {
     termination_notice_of(node).is_some() || is_cordoned(node)
 }
 
-fn moves_from(
+pub(super) fn moves_from(
     cache: &Cache,
     node: &Node,
     claim: &PersistentVolumeClaim,
@@ -75,6 +76,29 @@ fn has_other_home(cache: &Cache, node: &Node, namespace: &str, pod: &Pod) -> boo
     })
 }
 
+/// Whether a pod of the claim that cannot start on this cordoned node could start on another; `None` if no pod is in that
+/// need. A held pod stands for its successor, which a StatefulSet makes only afterwards.
+pub(super) fn is_drained_from(cache: &Cache, node: &Node, claim: &ObjectKey) -> Option<bool> {
+    let cordon = Taint {
+        key: UNSCHEDULABLE.to_owned(),
+        effect: "NoSchedule".to_owned(),
+        ..Taint::default()
+    };
+    let pods = cache.pods_matching(&claim.namespace, PodSummary::has_claims);
+    let waiting = pods.map(|(_, pod)| pod).filter(|pod| {
+        let needs_node = node_name(pod).is_none() && is_active(pod)
+            || is_held(pod) && controller_of(&pod.metadata).is_some();
+        needs_node
+            && is_ready(node)
+            && !tolerates(pod, &cordon)
+            && claims_of(pod)
+                .any(|used| used.claim == claim.name && !(used.ephemeral && is_held(pod)))
+    });
+    waiting
+        .map(|pod| has_other_home(cache, node, &claim.namespace, pod))
+        .max()
+}
+
 impl ClaimReconciler<'_> {
     /// Begins a move once the volume must leave its node, and no pod uses it.
     pub(super) fn begin_move_if_due(&mut self, volume: &PersistentVolume) {
@@ -83,36 +107,18 @@ impl ClaimReconciler<'_> {
         let Some(node) = node.filter(|node| moves_from(cache, node, self.claim, volume)) else {
             return;
         };
-        if termination_notice_of(node).is_none() && !self.is_drained_from(node) {
-            return;
+        if termination_notice_of(node).is_none() {
+            match is_drained_from(cache, node, self.key) {
+                None => return,
+                Some(false) => return self.outcome.requeue_within(DRAIN_RETRY_DELAY),
+                Some(true) => {}
+            }
         }
         if pods_using_claim(cache, self.key).any(|pod| !is_terminated(pod)) {
             return self.outcome.requeue_within(IN_USE_RETRY_DELAY);
         }
         let move_id = generation_after(volume_generation(volume), self.events.now);
         self.enter(&Phase::Leaving(move_id), Some(volume));
-    }
-
-    /// Whether a pod of the claim cannot start on this cordoned node, and could on another.
-    fn is_drained_from(&mut self, node: &Node) -> bool {
-        let (cache, key) = (self.cache, self.key);
-        let cordon = Taint {
-            key: UNSCHEDULABLE.to_owned(),
-            effect: "NoSchedule".to_owned(),
-            ..Taint::default()
-        };
-        let pods = cache.pods_matching(&key.namespace, PodSummary::has_claims);
-        let mut waiting = pods.map(|(_, pod)| pod).filter(|pod| {
-            node_name(pod).is_none()
-                && is_active(pod)
-                && !tolerates(pod, &cordon)
-                && claims_of(pod).any(|used| used.claim == key.name)
-        });
-        is_ready(node)
-            && waiting.any(|pod| {
-                self.outcome.requeue_within(DRAIN_RETRY_DELAY);
-                has_other_home(cache, node, &key.namespace, pod)
-            })
     }
 
     /// Waits for the node to save the volume, or cancels the move if the node stays.
@@ -159,7 +165,7 @@ impl ClaimReconciler<'_> {
         let node_stays = node.is_some_and(|node| termination_notice_of(node).is_none());
         if phase(self.claim) == "Bound" {
             self.enter(&Phase::Settled, Some(volume));
-        } else if !node_stays || parse_move_id(&volume.metadata, RESTORE) != Some(move_id) {
+        } else if !node_stays || moved_in(volume) != Some(move_id) {
             // Either the new machine will be terminated too, or a node that was unreachable for a long time has created
             // the volume from an outdated version of the claim. The object store still has the data.
             self.force_delete_volume(volume);

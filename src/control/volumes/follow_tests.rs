@@ -197,7 +197,7 @@ fn is_leaving(world: &World, volume_key: &str) -> bool {
     pending_move_id(&read_volume(world, volume_key), "n1").is_some()
 }
 
-fn make_worker(world: &mut World, node: &str) {
+pub(super) fn make_worker(world: &mut World, node: &str) {
     let contact = json!({"api": "", "token": "t"}).to_string();
     let patch = json!({"metadata": {"annotations": {CONTACT: contact}}});
     world.merge(&format!("nodes//{node}"), patch);
@@ -233,7 +233,7 @@ fn only_a_claim_that_asks_to_follow_moves_at_a_reboot() {
     }
 }
 
-fn cordon(world: &mut World, node: &str, is_cordoned: bool) {
+pub(super) fn cordon(world: &mut World, node: &str, is_cordoned: bool) {
     let patch = json!({"spec": {"unschedulable": is_cordoned}});
     world.patch(&format!("nodes//{node}"), patch);
     settle(world);

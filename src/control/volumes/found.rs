@@ -7,9 +7,10 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 pub use kagero_resource::cache::claim_phase::{Attachment, parse_folder_name, volume_generation};
+use kagero_resource::cache::claim_phase::{Phase, refilled_generation};
 use kagero_resource::cache::storage::{
-    FOLDER_FINALIZER, FOUND_FOR, GENERATION, LOCAL_PATH, PROVISIONED_BY, RECREATED_AT, RESTORE,
-    START_EMPTY, USE_FOLDER, annotation, folder_name_of, folder_node, parse_move_id, volume_name,
+    FOLDER_FINALIZER, FOUND_FOR, GENERATION, LOCAL_PATH, PROVISIONED_BY, START_EMPTY, USE_FOLDER,
+    annotation, folder_name_of, folder_node, parse_move_id, volume_name,
 };
 use kagero_resource::{ObjectKey, Request, ResourceName};
 use serde_json::json;
@@ -112,13 +113,12 @@ impl FoundFolder {
 
 /// The generation of the folder that a claim has in `volume`, or is about to get.
 pub fn claim_generation(claim: &PersistentVolumeClaim, volume: Option<&PersistentVolume>) -> u64 {
-    let meta = &claim.metadata;
-    let generations = [
-        parse_move_id(meta, RESTORE),
-        parse_move_id(meta, RECREATED_AT),
-        Attachment::of(meta).map(|attachment| attachment.generation),
-        volume.map(volume_generation),
-    ];
+    let awaited = match Phase::of(claim, None) {
+        Phase::Attaching(attachment, _) => Some(attachment.generation),
+        other => other.move_id(),
+    };
+    let refilled = Some(refilled_generation(&claim.metadata));
+    let generations = [awaited, refilled, volume.map(volume_generation)];
     generations.into_iter().flatten().max().unwrap_or_default()
 }
 

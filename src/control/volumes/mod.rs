@@ -15,6 +15,9 @@ pub mod deleted;
 mod deletion;
 #[cfg(test)]
 mod deletion_tests;
+mod drained;
+#[cfg(test)]
+mod drained_tests;
 pub(crate) mod drivers;
 mod ephemeral;
 pub mod failover;
@@ -34,6 +37,7 @@ mod tie_tests;
 mod volume;
 
 pub use claims::VolumeClaims;
+pub use drained::DrainedPods;
 pub use ephemeral::EphemeralVolumes;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};

@@ -17,14 +17,13 @@ use kagero_records::losses::{CLOSING_BACKUP, LOST_WRITES, Loss};
 use kagero_records::volume_leases::VolumeLease;
 use kagero_resource::cache::Partial;
 use kagero_resource::cache::claim_phase::{
-    Entry, FillAhead, Phase, Progress, REFILL_FROM, Refill, is_copy,
+    Entry, FillAhead, Phase, Progress, REFILL_FROM, Refill, is_copy, moved_in, refilled_generation,
 };
 use kagero_resource::cache::nodes::{is_ready, takes_visitors};
 use kagero_resource::cache::pods::is_active;
 use kagero_resource::cache::shutdown::shuts_down;
 use kagero_resource::cache::storage::{
-    RECREATED_AT, RESTORE, RESTORE_FROM, annotation, folder_node, parse_move_id, phase,
-    pods_using_claim,
+    RESTORE_FROM, annotation, folder_node, phase, pods_using_claim,
 };
 use kagero_resource::{Cache, ObjectKey, Request};
 use serde_json::{Value, json};
@@ -49,6 +48,13 @@ const FORMER_NODES_MAX: usize = 16;
 pub fn former_nodes(claim: &ObjectMeta) -> std::str::SplitWhitespace<'_> {
     let names = annotation(claim, GIVEN_UP_ON).unwrap_or_default();
     names.split_whitespace()
+}
+
+/// The value of [`GIVEN_UP_ON`] once the claim has given up a folder on this node too.
+pub(super) fn with_former_node(claim: &ObjectMeta, node: Option<&str>) -> Value {
+    let earlier = former_nodes(claim).filter(|name| Some(*name) != node);
+    let nodes = node.into_iter().chain(earlier).take(FORMER_NODES_MAX);
+    nodes.collect::<Vec<_>>().join(" ").into()
 }
 
 /// The name of the backup that the claim's next folder must be filled from.
@@ -95,7 +101,7 @@ pub fn backup_for(
         return newest.cloned().or_else(|| Backup::parse(first?));
     };
     let is_later = |newest: &&Backup| {
-        newest.is_since(parse_move_id(claim, RECREATED_AT).unwrap_or_default())
+        newest.is_since(refilled_generation(claim))
             && (!is_own(&origin) || newest.is_since(origin.generation + 1))
     };
     newest.filter(is_later).cloned().or(Some(origin))
@@ -104,8 +110,8 @@ pub fn backup_for(
 /// The generation with which a volume's data began. Only a move continues an earlier folder. A filled or empty one, or
 /// one that an operator has chosen, supersedes it.
 pub fn first_generation(claim: &ObjectMeta, volume: &PersistentVolume) -> u64 {
-    match annotation(&volume.metadata, RESTORE) {
-        Some(_) => parse_move_id(claim, RECREATED_AT).unwrap_or_default(),
+    match moved_in(volume) {
+        Some(_) => refilled_generation(claim),
         None => volume_generation(volume),
     }
 }
@@ -180,9 +186,7 @@ impl<'a> ClaimReconciler<'a> {
             },
         };
         let mut entry = Phase::Vacating(refill).entry(claim, Some(volume));
-        let earlier = former_nodes(&claim.metadata).filter(|name| Some(*name) != node);
-        let nodes = node.into_iter().chain(earlier).take(FORMER_NODES_MAX);
-        entry.annotations[GIVEN_UP_ON] = nodes.collect::<Vec<_>>().join(" ").into();
+        entry.annotations[GIVEN_UP_ON] = with_former_node(&claim.metadata, node);
         entry.annotations[CLOSING_BACKUP] = Value::Null;
         if is_lost && !is_closed && !is_disposable {
             let after = parsed.map(|backup| current_until(claim, &backup));

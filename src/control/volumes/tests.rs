@@ -11,7 +11,7 @@ use kagero_resource::cache::storage::{
 use serde_json::{Value, json};
 
 use super::local_path::{self, FolderAction, folder_action, should_provision};
-use super::{EphemeralVolumes, VolumeClaims, Volumes};
+use super::{DrainedPods, EphemeralVolumes, VolumeClaims, Volumes};
 use crate::Bootstrap;
 use crate::world::{Reconcile, World, key};
 
@@ -62,7 +62,7 @@ fn host_path_volume(name: &str, size: &str, overrides: Value) -> Value {
 pub(super) fn settle(world: &mut World) -> Vec<String> {
     let mut removed = Vec::new();
     loop {
-        world.settle(&[&VolumeClaims, &Volumes, &EphemeralVolumes]);
+        world.settle(&[&VolumeClaims, &Volumes, &EphemeralVolumes, &DrainedPods]);
         let cache = world.cache.clone();
         let mut requests = Vec::new();
         let nodes: Vec<String> = cache

@@ -6,6 +6,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use crate::cache::drain::AWAITS_BACKUP;
 use crate::kinds::table::{NONE, age, name, since, text_or};
 use crate::schema::json::items;
 
@@ -97,9 +98,10 @@ fn summarize(object: &Value) -> Summary {
     }
     if !object["metadata"]["deletionTimestamp"].is_null() {
         let is_finished = matches!(str_or_empty(&status["phase"]), "Succeeded" | "Failed");
+        let mut conditions = status["conditions"].as_array().into_iter().flatten();
         if status["reason"] == "NodeLost" {
             summary.reason = "Unknown".into();
-        } else if !is_finished {
+        } else if !is_finished || conditions.any(|it| it["type"] == AWAITS_BACKUP) {
             summary.reason = "Terminating".into();
         }
     }

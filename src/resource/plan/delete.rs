@@ -22,6 +22,7 @@ use super::conditions::mark_evicted;
 use super::conversion;
 use super::definitions;
 use super::deleted_list;
+use super::drain;
 use super::update::has_finalizers;
 use super::webhooks;
 
@@ -255,7 +256,8 @@ fn choose_removal(
     }
     let is_deleting = !object["metadata"]["deletionTimestamp"].is_null();
     let grace_seconds = if ctx.kind.built_in_kind() == "Pod" {
-        pod_grace_seconds(object, deletion)
+        let is_kept = drain::keeps(ctx, &mut marked, deletion, now);
+        pod_grace_seconds(object, deletion).max(is_kept.into())
     } else {
         0
     };

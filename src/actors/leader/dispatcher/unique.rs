@@ -17,6 +17,7 @@ use kagero_protocol::errors::{not_leader, too_early_to_delete};
 use kagero_protocol::messages::Submit;
 use kagero_protocol::node_messages::{WireMap, WirePod};
 use kagero_raft::Term;
+use kagero_resource::cache::drain::is_held;
 use kagero_resource::cache::pods::{is_unique, node_name};
 use kagero_resource::{Cache, ObjectKey, Reply, Request, Status, Verb};
 
@@ -103,7 +104,8 @@ pub(crate) fn is_forced_pod_deletion(request: &Request) -> bool {
         && request.subresource.is_none()
 }
 
-/// If this request deletes a unique pod without waiting for its node, returns the pod and the node.
+/// If this request deletes a unique pod without waiting for its node, returns the pod and the node. The node of a
+/// held pod has already reported it gone.
 fn forced_deletion(cache: &Cache, request: &Request) -> Option<(ObjectKey, String)> {
     if !is_forced_pod_deletion(request) {
         return None;
@@ -112,7 +114,9 @@ fn forced_deletion(cache: &Cache, request: &Request) -> Option<(ObjectKey, Strin
         request.namespace.clone().unwrap_or_default(),
         request.name.clone().unwrap_or_default(),
     );
-    let pod = cache.get::<Pod>(&key).filter(|pod| is_unique(pod))?;
+    let pod = cache
+        .get::<Pod>(&key)
+        .filter(|pod| is_unique(pod) && !is_held(pod))?;
     let node = node_name(pod)?.to_owned();
     Some((key, node))
 }
