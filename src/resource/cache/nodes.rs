@@ -62,6 +62,14 @@ impl TerminationNotice {
         serde_json::to_string(self).expect("strings and timestamps always serialize")
     }
 
+    /// Decodes a value of [`TERMINATION_NOTICE`]; `None` if it is unreadable or has implausible times.
+    pub(crate) fn decode(text: &str) -> Option<Self> {
+        let text = Some(text).filter(|text| text.len() <= TERMINATION_NOTICE_BYTES_MAX)?;
+        let notice: Self = serde_json::from_str(text).ok()?;
+        let is_plausible = |time: Timestamp| PLAUSIBLE_SECONDS.contains(&time.as_second());
+        (is_plausible(notice.since) && is_plausible(notice.deadline)).then_some(notice)
+    }
+
     /// Whether the node is to be drained. A notice that was given more than [`DRAIN_PERIOD_MAX`] ahead is not in force
     /// until the node controller has moved its `since` forward. So readers need no clock, and all of them agree.
     pub fn is_in_force(&self) -> bool {
@@ -85,13 +93,8 @@ pub fn termination_notice_of(node: &Node) -> Option<TerminationNotice> {
 /// could overflow the leader's calculations.
 pub fn announced_termination_of(node: &Node) -> Option<TerminationNotice> {
     let annotations = node.metadata.annotations.as_ref()?;
-    let text = annotations.get(TERMINATION_NOTICE)?;
-    let text = Some(text).filter(|text| text.len() <= TERMINATION_NOTICE_BYTES_MAX)?;
-    let notice: TerminationNotice = serde_json::from_str(text).ok()?;
-    let is_plausible = |time: Timestamp| PLAUSIBLE_SECONDS.contains(&time.as_second());
-    let is_current = annotations.get(INCARNATION) == Some(&notice.incarnation);
-    let has_plausible_times = is_plausible(notice.since) && is_plausible(notice.deadline);
-    (is_current && has_plausible_times).then_some(notice)
+    let notice = TerminationNotice::decode(annotations.get(TERMINATION_NOTICE)?)?;
+    (annotations.get(INCARNATION) == Some(&notice.incarnation)).then_some(notice)
 }
 
 /// Whether the node can run pods. See [`NO_RUNTIME`].

@@ -121,3 +121,36 @@ fn a_controller_creates_a_pod_from_a_template_with_a_mistake_and_a_client_can_re
     let refusal = cluster.send(&sent_by(&controller, post("pods", object)));
     assert_eq!(refusal.unwrap_err().code, 422);
 }
+
+#[test]
+fn a_malformed_termination_notice_is_refused_with_a_remedy() {
+    let mut cluster = Cluster::new();
+    cluster.create("nodes", json!({"metadata": {"name": "n1"}}));
+    let annotate = |text: &str| {
+        let annotations = json!({"kagero.dev/eviction": text});
+        merge(
+            "nodes",
+            "n1",
+            json!({"metadata": {"annotations": annotations}}),
+        )
+    };
+    let notice = |deadline: &str| {
+        json!({"incarnation": "0a", "since": "2026-01-01T00:00:00Z", "deadline": deadline})
+            .to_string()
+    };
+    for text in [
+        "",
+        "true",
+        "2026-01-01T00:00:00Z",
+        "{}",
+        &notice("9000-01-01T00:00:00Z"),
+    ] {
+        let message = cluster.plan(&annotate(text)).err().unwrap().message;
+        assert!(message.contains("kagero evict n1"), "{message}");
+    }
+    assert!(
+        cluster
+            .plan(&annotate(&notice("2026-01-01T00:00:30Z")))
+            .is_ok()
+    );
+}

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::container::check_amounts;
 use super::table::Rule::{LabelMap, NotNegative, OneOf, Required, Selector, Text, Unique, With};
 use super::table::{Entry, WHOLE, quantity};
+use crate::cache::nodes::{TERMINATION_NOTICE, TerminationNotice};
 use crate::external_calls::decode_base64;
 use crate::request::names::{self, NameError};
 use crate::schema::quantity::Quantity;
@@ -15,6 +16,7 @@ use crate::validate::{Causes, flow_control, pod};
 pub(super) const RULES: &[Entry] = &[
     ("Secret", &[(WHOLE, With(check_secret_data))]),
     ("core.v1.Event", &[(WHOLE, With(check_event_namespace))]),
+    ("Node", &[(WHOLE, With(check_termination_notice))]),
     ("LimitRangeItem", &[(WHOLE, With(check_limit_ratios))]),
     (
         "NamespaceSpec",
@@ -109,6 +111,24 @@ const KEY_USAGES: [&str; 23] = [
     "signing",
     "timestamping",
 ];
+
+fn check_termination_notice(node: &Value, _: &str, causes: &mut Causes) {
+    let value = &node["metadata"]["annotations"][TERMINATION_NOTICE];
+    if value
+        .as_str()
+        .is_some_and(|text| TerminationNotice::decode(text).is_none())
+    {
+        let name = node["metadata"]["name"].as_str().unwrap_or_default();
+        let detail = format!(
+            "is no termination notice. Give one with `kagero evict {name} --in 30s`, or remove the annotation"
+        );
+        causes.invalid(
+            format!("metadata.annotations[{TERMINATION_NOTICE}]"),
+            value,
+            &detail,
+        );
+    }
+}
 
 fn check_secret_data(secret: &Value, _: &str, causes: &mut Causes) {
     let data = &secret["data"];
