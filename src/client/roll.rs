@@ -222,6 +222,13 @@ pub async fn restart_node(
     wait_for_place(&cluster, name).await
 }
 
+/// Waits until the cluster can spare the node `name`, apart from its pods.
+#[doc(hidden)]
+pub async fn await_sparing(client: &Client, name: &str, deadline: Deadline) -> anyhow::Result<()> {
+    let cluster = Cluster::connect(client.clone(), deadline).await?;
+    wait_at_gate(&cluster, name, Stop::Process).await
+}
+
 /// Drains the node `name`, and lets `removal` take it out of the cluster.
 #[doc(hidden)]
 pub async fn remove_node(

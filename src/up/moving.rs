@@ -4,9 +4,11 @@
 //! | step | done by | if the command fails here |
 //! |---|---|---|
 //! | each volume gets a machine with room | `moving/plan.rs` | nothing has changed |
+//! | the gate says that the cluster can spare the machine | this file | nothing has changed |
 //! | the claims of a pod await a new folder there; the cluster ends their pods | `moving/order.rs` | they go back |
 //! | the folders are copied and compared | `moving/disk.rs` | they go back |
 //! | the copies get the awaited names, and the claims are bound | their node | the next run goes on |
+//! | those with backups get one of their new folders | their node | the next run goes on |
 //!
 //! Once a claim has its order, no pod can use the old folder, so no copy is ever outdated. The order also lets the next run
 //! finish one that was killed. The old folder stays until its machine is erased.
@@ -23,7 +25,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kagero_client::client::{Client, Patch};
 use kagero_client::outcome::Outcome;
 use kagero_client::output::print_stderr;
-use kagero_client::roll::Interruptions;
+use kagero_client::roll::{self, Interruptions};
 use kagero_client::wait::{self, Deadline, Unmet, not_yet};
 use kagero_io::clock::{Clock, SystemClock};
 use kagero_records::claim_backups::ClaimBackups;
@@ -38,7 +40,7 @@ use serde_json::{Value, json};
 use crate::cluster::{self, PATIENCE};
 use crate::home::Entry;
 use crate::machine::Machine;
-use crate::volumes::{SAVE_PATIENCE, key};
+use crate::volumes::{SAVE_PATIENCE, key, save_moved};
 
 /// A claim with the move that it has, or is to get.
 struct Cargo<'a> {
@@ -56,8 +58,10 @@ pub struct Mover<'a> {
 }
 
 impl Mover<'_> {
-    /// Finishes the moves that have begun. If `takes_all`, moves the other volumes too.
-    pub async fn run(&mut self, all: &Inventory, takes_all: bool) -> anyhow::Result<()> {
+    /// Finishes the moves that have begun. If `takes_all`, moves the other volumes too. The result lists the backups
+    /// that have failed.
+    pub async fn run(&mut self, all: &Inventory, takes_all: bool) -> anyhow::Result<Outcome> {
+        let (client, deadline, mut outcome) = (self.client, self.deadline, Outcome::default());
         let (holdings, mut cargos) = (all.holdings(self.node), Vec::new());
         for (claim, order, stage) in holdings.moves.iter().cloned() {
             match stage {
@@ -75,14 +79,24 @@ impl Mover<'_> {
             &[]
         };
         if cargos.is_empty() && movable.is_empty() {
-            return Ok(());
+            return Ok(outcome);
         }
         let planning = Box::pin(self.plan(all, movable, &holdings.moves));
         let (planned, mut machines) = planning.await?;
+        let begun: Vec<_> = cargos.iter().map(|it| it.claim).collect();
         cargos.extend(planned);
         let claims: Vec<_> = cargos.iter().map(|it| it.claim).collect();
         let mut interruptions = Interruptions::listen()?;
-        for claims in all.groups(&claims) {
+        // The pods of a move that has begun are down, so it comes first, and waits for no gate.
+        let is_new =
+            |claims: &[&PersistentVolumeClaim]| !begun.iter().any(|it| claims.contains(it));
+        let mut groups = all.groups(&claims);
+        groups.sort_by_key(|claims| is_new(claims));
+        for claims in groups {
+            if is_new(&claims) {
+                let gate = Box::pin(roll::await_sparing(client, self.node, deadline));
+                interruptions.race(gate).await?;
+            }
             let group = cargos.iter().filter(|it| claims.contains(&it.claim));
             let group: Vec<_> = group.collect();
             let to_node = &group[0].order.to_node;
@@ -96,8 +110,10 @@ impl Mover<'_> {
             })?;
             let pods = all.pods_of(&claims);
             Box::pin(self.move_group(&group, &pods, target, &mut interruptions)).await?;
+            let saving = Box::pin(save_moved(client, &claims, deadline));
+            outcome.extend(interruptions.race(saving).await?);
         }
-        Ok(())
+        Ok(outcome)
     }
 
     /// Changes nothing. Also returns the machines that answer, by their nodes' names.

@@ -24,7 +24,7 @@ use crate::machine::Machine;
 use crate::moving::{self, Inventory, Mover, Stage};
 use crate::plan::{self, Action, Step};
 use crate::settings;
-use crate::volumes::{Claims, key, save_now};
+use crate::volumes::{Claims, key, save_moved, save_now};
 
 /// The end of the command's `--help`.
 pub const REMOVE_EXAMPLES: &str = "Examples:
@@ -170,6 +170,7 @@ impl RemoveArgs {
         );
         let is_running = machine.as_ref().is_some_and(|it| it.facts.is_running());
         let (holdings, can_act) = (all.holdings(name), is_running && is_ready(node));
+        let mut outcome = Outcome::default();
         if let Some(source) = machine.as_mut().filter(|_| can_act) {
             self.refuse_for(
                 &holdings.fixed,
@@ -183,14 +184,16 @@ impl RemoveArgs {
                 others,
                 deadline,
             };
-            Box::pin(mover.run(&all, !self.with_volumes)).await?;
+            outcome = Box::pin(mover.run(&all, !self.with_volumes)).await?;
         } else {
             let remedy = "They can move only while its node runs and is ready. Start it";
             self.refuse_for(&holdings.at_stake(), remedy)?;
         }
-        let mut outcome = Outcome::default();
+        // An earlier run may have ended before their backups.
+        let arrived = holdings.moves.iter().filter(|it| it.2 == Stage::Arrived);
+        let arrived: Vec<_> = arrived.map(|it| it.0).collect();
         let removal = Box::pin(async {
-            outcome = save_the_moved(client, name, deadline).await?;
+            outcome.extend(save_moved(client, &arrived, deadline).await?);
             if can_act && self.with_volumes {
                 save_the_rest(client, name, deadline).await?;
             } else if can_act && !holdings.ending.is_empty() {
@@ -265,33 +268,6 @@ impl RemoveArgs {
             .await?;
         Ok(())
     }
-}
-
-/// The backups of an old folder do not continue the new one, so a failover needs a new backup.
-async fn save_the_moved(
-    client: &Client,
-    node: &str,
-    deadline: Deadline,
-) -> anyhow::Result<Outcome> {
-    let (all, mut outcome) = (Inventory::read(client).await?, Outcome::default());
-    let moves = all.holdings(node).moves.into_iter();
-    let arrived = moves.filter(|(.., stage)| *stage == Stage::Arrived);
-    let names = arrived
-        .map(|(claim, ..)| key(claim).join("/"))
-        .collect::<Vec<_>>();
-    if names.is_empty() {
-        return Ok(outcome);
-    }
-    let names = Claims::read(client).await?.with_backups(names);
-    for (what, cause) in save_now(client, &names, deadline).await? {
-        let remedy = "Mend that, and run `kagero backup save`";
-        outcome.undone(
-            format!("{what} has no backup since the move"),
-            cause,
-            remedy,
-        );
-    }
-    Ok(outcome)
 }
 
 /// Ends the node's pods that use these claims. A drain leaves those that can run nowhere else.

@@ -167,6 +167,30 @@ pub async fn save_now(
         .collect::<Vec<_>>())
 }
 
+/// Backs up those of these claims that have backups. The backups of an old folder do not continue the new one, so a
+/// failover needs this one.
+pub async fn save_moved(
+    client: &Client,
+    claims: &[&PersistentVolumeClaim],
+    deadline: Deadline,
+) -> anyhow::Result<Outcome> {
+    // Not `Claims::with_backups`: the list of problems may still say that they lack their data.
+    let wanted = claims
+        .iter()
+        .filter(|it| interval_of(&it.metadata).is_some());
+    let names: Vec<_> = wanted.map(|it| key(it).join("/")).collect();
+    let mut outcome = Outcome::default();
+    for (what, cause) in save_now(client, &names, deadline).await? {
+        let remedy = "Mend that, and run `kagero backup save`";
+        outcome.undone(
+            format!("{what} has no backup since the move"),
+            cause,
+            remedy,
+        );
+    }
+    Ok(outcome)
+}
+
 /// The claim's namespace and name.
 pub fn key(claim: &PersistentVolumeClaim) -> [&str; 2] {
     [&claim.metadata.namespace, &claim.metadata.name].map(|it| it.as_deref().unwrap_or_default())
