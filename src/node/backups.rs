@@ -17,7 +17,7 @@ use kagero_volumes::backup::images::ImageCopies;
 use kagero_volumes::backup::remote::{Lender, Members, RemoteDepot};
 use kagero_volumes::backup::state::{StateBackups, refuse_requests};
 use kagero_volumes::backup::volumes::Uploader;
-use kagero_volumes::backup::{Backups, Reporter, defaults, metrics};
+use kagero_volumes::backup::{Backups, Reporter, defaults, disk_mark, metrics, place_keeper};
 
 use super::{NodeActors, Options};
 
@@ -86,6 +86,10 @@ pub(super) fn start_uploader(
         submit,
         ..reporter(actors, env, options)
     };
+    if let Some(store) = env.runtime.volume_store() {
+        let (replica, reporter) = (replica.clone(), as_node.clone());
+        spawn(disk_mark::answer(replica, id, store.disk(), reporter));
+    }
     let uploader = Uploader::new(depots, env.runtime.clone(), is_leading, as_node);
     actors
         .agent
@@ -108,6 +112,12 @@ pub(super) fn start(
     let reporter = reporter(actors, env, options);
     let depot = depots.own?;
     spawn(depot.clone().keep_up(actors.cluster_view.clone()));
+    let (cluster_view, workers) = (actors.cluster_view.clone(), env.workers.clone());
+    spawn(place_keeper::follow(
+        cluster_view,
+        reporter.clone(),
+        workers,
+    ));
     let archive = depot.archive().clone();
     if let Some(save_now) = actors.save_now.clone() {
         let state = StateBackups {
@@ -136,8 +146,10 @@ pub(super) fn start(
             reporter.clone(),
         ));
     }
+    let cluster = actors.cluster_id.clone();
     Some(
         Backups::new(archive, reporter, env.workers.clone())
+            .with_cluster(move || cluster.borrow().map(|cluster| cluster.id))
             .with_depot(depot)
             .with_images(copies),
     )

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use kagero_records::backup_tasks::ClaimData;
 use kagero_records::machines::{Machine, MachineOptions, Power};
-use kagero_records::problems::Risk;
+use kagero_records::problems::{Object, Risk};
 use kagero_records::vitals::Vitals;
 use kagero_resource::{Cache, ObjectKey, PodSecurity};
 use kagero_store::View;
@@ -24,6 +24,8 @@ pub struct Facts {
     pub claims: Vec<ClaimData>,
     /// The claims whose folder is older than their backup, each with the way to decide.
     pub outdated: BTreeMap<ObjectKey, String>,
+    /// The claims and workloads that have lost a host path, each with the cause.
+    pub lost_paths: BTreeMap<Object, String>,
     /// What would go with each machine, the worst first.
     pub risks: Vec<Risk>,
     /// What each node has last answered. One that was not asked yet is absent.

@@ -97,6 +97,7 @@ pub(super) fn check(findings: &mut Findings<'_>) -> Vec<Volume> {
             findings.add(Some(&volume.metadata), finding);
         }
     }
+    folders::lost_paths(findings);
     volumes
 }
 

@@ -37,10 +37,10 @@ impl Check<'_> {
         let finding = self
             .about(Reason::WritesLost, "may have lost writes")
             .cause(format!(
-                "it gave up its folder on node {node} at {until:.0}, and went on without {writes}"
+                "its folder on node {node} was given up or found rolled back at {until:.0}, so it may lack {writes}"
             ))
             .remedy(format!(
-                "if that disk returns, `kubectl get pv` lists the folder as found. To accept the loss: `kubectl -n \
+                "if a lost disk returns, `kubectl get pv` lists the folder as found. To accept the loss: `kubectl -n \
                  {namespace} annotate pvc {name} {LOST_WRITES}-`"
             ));
         Some(finding.since(Some(until)).critical())
@@ -84,6 +84,21 @@ impl Check<'_> {
                 "{remedy}, or give the claim the annotation `{FOLLOW_PODS}: \"false\"`"
             ));
         Some(finding.patience(minutes(1)).because(because))
+    }
+}
+
+/// The pods go on with an empty path, so nothing else shows this loss.
+pub(super) fn lost_paths(findings: &mut Findings<'_>) {
+    for (object, cause) in &findings.facts.lost_paths {
+        let summary = format!("{object} has lost the data in a host path");
+        let finding = Finding::new(object.clone(), Reason::WritesLost, summary)
+            .cause(cause)
+            .remedy(format!(
+                "bring that disk back, or copy the files by hand. To accept the loss: `kagero backup restore -n {} \
+                 --allow-empty-volumes`",
+                object.namespace
+            ));
+        findings.add(None, finding.critical());
     }
 }
 

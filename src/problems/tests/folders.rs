@@ -61,6 +61,15 @@ fn a_loss_stays_until_it_is_acknowledged_and_a_copy_of_the_claim_has_none() {
 }
 
 #[test]
+fn a_lost_host_path_is_a_problem_at_once() {
+    let (mut lab, _) = with_claim();
+    let object = kagero_records::problems::Object::new("Deployment", "shop", "web");
+    lab.facts.lost_paths = [(object, "gone".into())].into();
+    let remedy = &lab.expect(0, &["WritesLost"]).remedy;
+    assert!(remedy.contains("-n shop --allow-empty-volumes"), "{remedy}");
+}
+
+#[test]
 fn an_outdated_folder_is_a_problem_at_once() {
     let (mut lab, _) = with_claim();
     lab.facts.outdated = [(ObjectKey::new("default", "db"), "decide".into())].into();

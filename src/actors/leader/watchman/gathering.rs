@@ -10,6 +10,7 @@ use kagero_protocol::messages::{ClusterStatus, DescribeCluster};
 use kagero_resource::{Cache, Status};
 use kagero_volumes::backup::overview;
 use kagero_volumes::backup::risks::{self, StoreHealth};
+use kagero_volumes::backup::stranded;
 
 use super::Dependencies;
 use super::polling::contact_of;
@@ -76,6 +77,7 @@ pub(super) fn add_from_state(facts: &mut Facts) {
         Some(Ok(_)) => StoreHealth::Working,
     };
     facts.risks = risks::all(&facts.view, store, facts.now);
+    facts.lost_paths = stranded::losses(&facts.view);
     facts.outdated = risks::outdated(&facts.view);
     if let Some(record) = Record::find(&facts.view) {
         facts.are_manifests_paused = record.paused;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::{HostPathVolumeSource, Node, PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{HostPathVolumeSource, Node, PersistentVolume, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_records::problems::Object;
 use kagero_resource::cache::pods::node_name;
@@ -12,10 +12,13 @@ use kagero_resource::cache::storage::{
 use kagero_resource::cache::{controller_of, hide_managed_fields};
 use kagero_resource::limits::without_middle;
 use kagero_store::View;
-use memchr::memmem::Finder;
+use memchr::memmem::{self, Finder};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::{CLAIM_KIND, metadata_of};
+use crate::moves::read_object;
 
 /// What is at or below these paths is made anew on each machine.
 const SYSTEM_PATHS: [&str; 9] = [
@@ -33,7 +36,7 @@ const SYSTEM_PATHS: [&str; 9] = [
 const PATH_BYTES_MAX: usize = 200;
 
 /// A path of a machine, and who keeps data there.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct HostData {
     /// A claim, or else a workload or a pod.
     pub(super) object: Object,
@@ -57,18 +60,26 @@ impl HostData {
     }
 }
 
-/// All such data, each with the nodes that have it as far as this state tells. Decodes only the objects that may have some.
-pub(super) fn find(view: &View) -> BTreeMap<HostData, BTreeSet<String>> {
-    let [host_path, own, claim] = ["\"hostPath\"", LOCAL_PATH, "\"claimName\""].map(Finder::new);
+/// Data, each with the nodes that have it as far as one state tells.
+pub(super) type Found = BTreeMap<HostData, BTreeSet<String>>;
+
+/// Whether the PersistentVolume with this JSON may be a path that is none of Kagero's folders.
+pub(super) fn may_be_on_host(volume: &[u8]) -> bool {
+    let has = |text: &str| memmem::find(volume, text.as_bytes()).is_some();
+    has("\"hostPath\"") || !has(LOCAL_PATH)
+}
+
+/// All such data. Decodes only the objects that may have some.
+pub(super) fn find(view: &View) -> Found {
+    let [host_path, claim] = ["\"hostPath\"", "\"claimName\""].map(Finder::new);
     let has = |finder: &Finder<'_>, json: &[u8]| finder.find(json).is_some();
-    let is_foreign = |json: &[u8]| has(&host_path, json) || !has(&own, json);
-    let volumes: BTreeMap<_, _> = decoded(view, "persistentvolumes/", is_foreign)
+    let volumes: BTreeMap<_, _> = decoded(view, "persistentvolumes/", may_be_on_host)
         .filter_map(|volume: PersistentVolume| {
             let data = of_volume(&volume)?;
             Some((data.object.clone(), (data, volume)))
         })
         .collect();
-    let mut found: BTreeMap<HostData, BTreeSet<String>> = BTreeMap::new();
+    let mut found = Found::new();
     let may_have = |json: &[u8]| has(&host_path, json) || !volumes.is_empty() && has(&claim, json);
     for pod in decoded::<Pod>(view, "pods/", may_have) {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
@@ -76,7 +87,8 @@ pub(super) fn find(view: &View) -> BTreeMap<HostData, BTreeSet<String>> {
             let (data, _) = volumes.get(&Object::new(CLAIM_KIND, namespace, &used.claim))?;
             Some(data.clone())
         });
-        let own = written_paths(&pod).map(|path| HostData::new(owner(view, &pod.metadata), path));
+        let own = written_paths(pod.spec.as_ref())
+            .map(|path| HostData::new(owner(view, &pod.metadata), path));
         for data in in_claims.chain(own) {
             let nodes = found.entry(data).or_default();
             nodes.extend(node_name(&pod).map(str::to_owned));
@@ -92,6 +104,29 @@ pub(super) fn find(view: &View) -> BTreeMap<HostData, BTreeSet<String>> {
         }
     }
     found
+}
+
+/// Whether a claim or a pod has the data, or a workload's next pod will.
+pub(super) fn is_used(view: &View, found: &Found, data: &HostData) -> bool {
+    found.contains_key(data)
+        || written_paths(template(view, &data.object).as_ref())
+            .any(|path| HostData::new(data.object.clone(), path) == *data)
+}
+
+/// The spec of a workload's pods.
+fn template(view: &View, workload: &Object) -> Option<PodSpec> {
+    let (resource, inside) = match &*workload.kind {
+        "CronJob" => ("cronjobs.batch", "/spec/jobTemplate"),
+        "Deployment" => ("deployments.apps", ""),
+        "Job" => ("jobs.batch", ""),
+        "ReplicaSet" => ("replicasets.apps", ""),
+        "ReplicationController" => ("replicationcontrollers", ""),
+        "StatefulSet" => ("statefulsets.apps", ""),
+        _ => return None,
+    };
+    let key = format!("{resource}/{}/{}", workload.namespace, workload.name);
+    let object: Value = read_object(view, &key)?;
+    PodSpec::deserialize(object.pointer(&format!("{inside}/spec/template/spec"))?).ok()
 }
 
 fn decoded<'a, T: DeserializeOwned>(
@@ -125,8 +160,8 @@ fn data_path(source: &HostPathVolumeSource) -> Option<&str> {
     (is_disk || !is_special && !SYSTEM_PATHS.iter().any(is_inside)).then_some(&source.path)
 }
 
-fn written_paths(pod: &Pod) -> impl Iterator<Item = &str> {
-    pod.spec.iter().flat_map(|spec| {
+fn written_paths(pod: Option<&PodSpec>) -> impl Iterator<Item = &str> {
+    pod.into_iter().flat_map(|spec| {
         spec.volumes.iter().flatten().filter_map(move |volume| {
             let containers = spec.init_containers.iter().flatten();
             let mut mounts = containers

@@ -9,6 +9,7 @@ use kagero_control::volumes::refill::{GIVEN_UP_ON, NEWEST, named_backup, origin}
 use kagero_records::backups::{ANSWER, REQUEST, STATE_NAMESPACE};
 use kagero_records::claim_backups::{Backup, ClaimBackups, DEFAULT_INTERVAL, REFILL_FROM};
 use kagero_resource::cache::addresses::{ADDRESS, FORMER_ADDRESS, has_range_in};
+use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::split_key;
 use kagero_resource::cache::storage::{
     FOUND_FOR, LOCAL_PATH, PROVISIONED_BY, SELECTED_NODE, USE_FOLDER, annotation,
@@ -333,7 +334,12 @@ impl Planner<'_> {
         let claim = key.and_then(|key| read_object::<PersistentVolumeClaim>(self.live, &key));
         claim.is_some_and(|claim| {
             let volume = volume_of(self.live, &claim);
-            named_backup(&claim).is_some() || volume.as_ref().and_then(origin).is_some()
+            match Phase::of(&claim, volume.as_ref()) {
+                Phase::GivenUp(backup) => backup.is_some(),
+                Phase::Vacating(refill) | Phase::Refilling(refill) => refill.backup.is_some(),
+                // Its user may have named one.
+                _ => named_backup(&claim).is_some() || volume.as_ref().and_then(origin).is_some(),
+            }
         })
     }
 

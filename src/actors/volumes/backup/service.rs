@@ -18,13 +18,14 @@ use kagero_store::{Store, View};
 use tokio::sync::Mutex;
 
 use super::depot::MemberDepot;
+use super::disk_mark::await_answers;
 use super::images::ImageCopies;
 use super::refill::Refill;
 use super::restore::{self, Outcome, RestoreReport, RestoreRequest};
 use super::source::{belongs_to_namespace, namespace_of};
-use super::stranded::Stranded;
 use super::tasks::{Progress, Tasks};
-use super::{Reporter, claims, metadata_of, plan, risks};
+use super::{Reporter, claims, metadata_of, plan, risks, stranded};
+use kagero_epochs::archive::lineage::stems_from;
 use kagero_epochs::archive::{Archive, ArchiveError, Header};
 
 /// A namespace that has lived this long was meant to replace its predecessor, unless that has left data.
@@ -39,6 +40,8 @@ pub struct Backups {
     pub(super) tasks: Tasks,
     workers: WorkerThreads,
     pub(super) images: Option<Rc<dyn ImageCopies>>,
+    /// Tells the id of this node's cluster.
+    cluster: Rc<dyn Fn() -> Option<u64>>,
     /// Held by the one request that has a snapshot in memory.
     turn: Rc<Mutex<()>>,
 }
@@ -106,6 +109,7 @@ impl Backups {
             images: None,
             depot: None,
             tasks: Tasks::default(),
+            cluster: Rc::new(|| None),
             turn: Rc::default(),
         }
     }
@@ -123,6 +127,16 @@ impl Backups {
     pub fn with_depot(self, depot: MemberDepot) -> Self {
         Self {
             depot: Some(depot),
+            ..self
+        }
+    }
+
+    /// Lets it tell the snapshots of this cluster's other histories. `cluster` returns the cluster's id.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_cluster(self, cluster: impl Fn() -> Option<u64> + 'static) -> Self {
+        Self {
+            cluster: Rc::new(cluster),
             ..self
         }
     }
@@ -182,7 +196,8 @@ impl Backups {
             request,
             progress,
         };
-        let live = refill.prepare().await?;
+        let live = await_answers(depot, refill.prepare().await?).await;
+        let live = live.map_err(failed)?;
         let (mut report, namespaces) = Box::pin(self.restore_objects(request, live)).await?;
         Box::pin(refill.all(&namespaces, &mut report)).await?;
         for (claim, note) in risks::outdated(&depot.view().await.map_err(failed)?) {
@@ -204,6 +219,9 @@ impl Backups {
         let _turn = self.turn.lock().await;
         let (id, namespace) = (request.snapshot.as_deref(), request.namespace.as_deref());
         let mut opened = self.choose(id, namespace, &live).await?;
+        if id.is_none() {
+            self.ensure_own_history(&opened, &live)?;
+        }
         let names = opened
             .view
             .range("namespaces//")
@@ -215,16 +233,18 @@ impl Backups {
         let backups = self.archive.backups(None).await.map_err(unavailable)?;
         let (view, arguments) = (opened.view.clone(), request.clone());
         let make_plan = move || {
-            let stranded = Stranded::new(&view, &live, arguments.namespace.as_deref());
-            (plan::make(&view, &live, &backups, &arguments), stranded)
+            let mut plan = plan::make(&view, &live, &backups, &arguments);
+            let acceptance = stranded::add_to(&mut plan, (&view, &live), &arguments);
+            (plan, acceptance)
         };
-        let (mut plan, stranded) = self.compute(opened.body.len(), make_plan).await?;
-        match Box::pin(self.trace(stranded)).await {
-            Ok(stranded) => stranded.add_to(&mut plan.report, request),
-            Err(status) => plan.report.failed.push(Outcome {
+        let (mut plan, acceptance) = self.compute(opened.body.len(), make_plan).await?;
+        if let Some(acceptance) = acceptance
+            && let Err(status) = self.reporter.write(acceptance).await
+        {
+            plan.report.failed.push(Outcome {
                 object: "the data in host paths".to_owned(),
-                note: format!("it is not known whether their machines are there: {status}"),
-            }),
+                note: format!("its loss cannot be recorded as accepted: {status}"),
+            });
         }
         let has_work = !plan.steps.is_empty() || !plan.report.failed.is_empty();
         if has_work && !request.dry_run && opened.snapshot.kind == SnapshotKind::Latest {
@@ -245,21 +265,17 @@ impl Backups {
         Ok((report, namespaces))
     }
 
-    /// Follows host paths through the snapshots. Without any, it reads none.
-    async fn trace(&self, mut stranded: Stranded) -> Result<Stranded, Status> {
-        if !stranded.is_open() {
-            return Ok(stranded);
+    /// A clone that nothing tells from a reboot gets the store. Only the operator may choose what it has saved.
+    fn ensure_own_history(&self, opened: &Opened, live: &View) -> Result<(), Status> {
+        if (self.cluster)() != Some(opened.header.cluster) || stems_from(live, &opened.view) {
+            return Ok(());
         }
-        for snapshot in self.archive.list_snapshots().await.map_err(unavailable)? {
-            // A damaged snapshot tells nothing, and must not stop a restore from another.
-            if stranded.is_open()
-                && let Ok((_, body, view)) = self.read(&snapshot).await?
-            {
-                let follow = move || stranded.after(&view);
-                stranded = self.compute(body.len(), follow).await?;
-            }
-        }
-        Ok(stranded)
+        let message = format!(
+            "the snapshot {} is of another history of this cluster, such as a clone's, and the newest backups of volumes may \
+             be too. Choose from `kagero backup list`: a snapshot with --from, then each volume's data with --claim and --backup",
+            opened.snapshot.id
+        );
+        Err(Status::new(409, "Conflict", message))
     }
 
     /// Reads the snapshot `id` back, or else the newest.
