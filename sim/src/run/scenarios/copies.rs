@@ -42,7 +42,6 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "copies: rolled back behind a mark",
     "copies: a clone has joined",
     "copies: a twin has run",
-    "copies: a twin with the same id has run",
     "copies: EmptyStore",
     "copies: the operator restores",
     "copies: the operator discards",

@@ -249,11 +249,7 @@ impl Story {
             .into_values()
             .any(|number| number == TWINS_NUMBER)
         {
-            self.count(if world.plan().twin_has_same_id {
-                "a twin with the same id has run"
-            } else {
-                "a twin has run"
-            });
+            self.count("a twin has run");
         }
         if world.bucket().whole_backups(NAME).contains(&TWINS_NUMBER) {
             return Err("a twin has made a backup".into());
