@@ -5,9 +5,9 @@
 //! |---|---|
 //! | PersistentVolume | create it on the worker, for a claim that waits for a volume there; it may name only the backup that the claim asks for |
 //! | PersistentVolume on the worker | set its generation; say whether its folder is missing; remove its folder's finalizer |
-//! | announcement of a found folder | create it for one of the worker's claims; delete it |
-//! | one of the worker's claims | ask for another node; remove the operator's choice of a folder; answer a request for a backup |
-//! | the worker's Node | report its storage drivers; list the resources of its device plug-ins; say whether it serves Ingresses, and offer to hold moving addresses, if its token allows that |
+//! | announcement of a found folder | create it for one of the worker's claims; set its rank; delete it |
+//! | one of the worker's claims | ask for another node; remove the operator's choice of a folder; answer a request for a backup; note the loss of all its data |
+//! | the worker's Node | report its storage drivers and its disk; list the resources of its device plug-ins; say whether it serves Ingresses, and offer to hold moving addresses, if its token allows that |
 //! | the status of the worker's Node | set and remove the counts of its device plug-ins |
 //! | Event | create it about the worker's Node, volumes or claims |
 //!
@@ -26,7 +26,8 @@ use kagero_control::{EventSource, Level, event};
 use kagero_csi::report::{REPORT, REPORT_BYTES_MAX};
 use kagero_records::claim_backups::{Backup, ClaimBackups};
 use kagero_records::devices::PLUGIN_RESOURCES;
-use kagero_records::losses::CLOSING_BACKUP;
+use kagero_records::found_folders::{GIVEN_UP, Rank};
+use kagero_records::losses::{CLOSING_BACKUP, LOST_WRITES, Loss};
 use kagero_resource::cache::addresses::{OFFER, OFFER_BYTES_MAX};
 use kagero_resource::cache::claim_phase::FILL_PROGRESS;
 use kagero_resource::cache::ingresses::{SERVES_INGRESS, SERVES_OWN_ADDRESSES};
@@ -47,6 +48,7 @@ use serde_json::{Value, json};
 use super::selection::{CLAIMS_PREFIX, VOLUMES_PREFIX};
 use kagero_epochs::membership::workers::owns_node_name;
 use kagero_volumes::backup;
+use kagero_volumes::backup::disk_mark::{DISK, DISK_BYTES_MAX};
 use kagero_volumes::backup::source::{Source, decide};
 use kagero_volumes::folders::state::key_of;
 
@@ -123,6 +125,7 @@ pub(super) fn rebuild(
                 SELECTED_NODE => value.is_null() && should_provision(&claim, node),
                 USE_FOLDER => value.is_null(),
                 CLOSING_BACKUP => value.is_null() || Backup::parse(text(value)).is_some(),
+                LOST_WRITES => is_total_loss(value, &claim.metadata, node),
                 _ => name == backup::ANSWER,
             })?;
             (patch, revision)
@@ -133,6 +136,7 @@ pub(super) fn rebuild(
             check_patch(patch, &[], |name, value| {
                 let bytes_max = match name {
                     PLUGIN_RESOURCES => return devices::is_list_of_resources(value),
+                    DISK => return value.as_str().is_some_and(|it| it.len() <= DISK_BYTES_MAX),
                     REPORT => REPORT_BYTES_MAX,
                     SERVES_INGRESS | SERVES_OWN_ADDRESSES => 16,
                     OFFER => OFFER_BYTES_MAX,
@@ -226,6 +230,15 @@ fn is_generation(value: &Value, now: Timestamp) -> bool {
         .is_ok_and(|generation| generation <= latest)
 }
 
+/// Any other value could hide a loss that nobody has acknowledged.
+fn is_total_loss(value: &Value, claim: &ObjectMeta, node: &str) -> bool {
+    let loss = serde_json::from_str::<Loss>(text(value));
+    text(value).len() <= PATH_BYTES_MAX
+        && loss.is_ok_and(|loss| {
+            loss.after.is_none() && loss.node == node && claim.uid == Some(loss.claim_uid)
+        })
+}
+
 fn own_volume(view: &View, node: &str, name: &str) -> Option<PersistentVolume> {
     read(view, &format!("{VOLUMES_PREFIX}/{name}"))
         .filter(|volume| folder_node(volume) == Some(node))
@@ -260,7 +273,7 @@ fn check_volume_patch(
         FILL_PROGRESS => value
             .as_str()
             .is_some_and(|text| text.len() <= PATH_BYTES_MAX),
-        FOLDER_MISSING => value.is_null() || value == "true",
+        FOLDER_MISSING | GIVEN_UP => value.is_null() || value == "true",
         _ => false,
     })?;
     let Some(finalizers) = patch["metadata"].get("finalizers") else {
@@ -317,13 +330,11 @@ fn new_volume(view: &View, node: &str, object: &Value, now: Timestamp) -> Result
         "announce any more found folders",
     )?;
     let volume = PersistentVolume::deserialize(object).ok();
-    let found = volume
-        .as_ref()
-        .and_then(FoundFolder::of)
-        .filter(|found| found.node == node);
-    Ok(found
-        .ok_or_else(|| forbidden("announce another node's folder"))?
-        .announce_request(path))
+    let (found, rank) = volume
+        .and_then(|volume| Some((FoundFolder::of(&volume)?, Rank::of(&volume))))
+        .filter(|(found, _)| found.node == node)
+        .ok_or_else(|| forbidden("announce another node's folder"))?;
+    Ok(rank.added_to(found.announce_request(path)))
 }
 
 /// A lost volume is refilled from its origin, so a false one would bring the worker another claim's data.

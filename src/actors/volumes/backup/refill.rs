@@ -9,18 +9,18 @@ use kagero_cluster::task_budget::spend;
 use kagero_control::volumes::found::volume_generation;
 use kagero_control::volumes::refill::{backup_for, named_backup, refill_generation};
 use kagero_csi::attachment::Attachment;
-use kagero_records::claim_backups::{Backup, ClaimBackups, REFILL_FROM};
+use kagero_records::claim_backups::{Backup, ClaimBackups};
 use kagero_records::losses::{LOST_WRITES, Loss};
 use kagero_records::volume_leases::FAILOVER_AFTER;
 use kagero_resource::cache::claim_phase::{self, Phase};
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::storage::{
-    NODE_LOST_POLICY, RECREATE_EMPTY, RECREATED_AT, RESTORE_FROM, SELECTED_NODE, START_EMPTY,
-    USE_FOLDER, annotation, folder_node, parse_move_id, phase,
+    NODE_LOST_POLICY, RECREATE_EMPTY, RESTORE_FROM, SELECTED_NODE, START_EMPTY, USE_FOLDER,
+    annotation, folder_node, phase,
 };
 use kagero_resource::{ObjectKey, Status};
 use kagero_store::View;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::arrival::{Awaited, POLL_INTERVAL};
@@ -320,7 +320,7 @@ impl Refill<'_> {
         let meta = &claim.metadata;
         let mut refill = claim_phase::Refill {
             backup: backup.map(Backup::object),
-            generation: parse_move_id(meta, RECREATED_AT).unwrap_or_default(),
+            generation: claim_phase::refilled_generation(meta),
             node: annotation(meta, SELECTED_NODE).map(str::to_owned),
         };
         if matches!(
@@ -414,8 +414,12 @@ pub(super) async fn discard(
         };
         depot.update(&key, &give_up).await.map_err(failed)?;
         if let Some(claim) = claim.filter(|claim| phase(claim) != "Bound") {
-            let mut annotations =
-                json!({REFILL_FROM: null, RESTORE_FROM: null, USE_FOLDER: START_EMPTY});
+            let mut annotations = match Phase::of(&claim, None) {
+                Phase::Refilling(_) => Phase::Settled.entry(&claim, None).annotations,
+                _ => json!({}),
+            };
+            annotations[RESTORE_FROM] = Value::Null;
+            annotations[USE_FOLDER] = START_EMPTY.into();
             // The loss has counted on the backup.
             if let Some(loss) = Loss::of(&claim.metadata) {
                 let total = Loss {

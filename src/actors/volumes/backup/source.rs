@@ -11,6 +11,7 @@ use kagero_control::volumes::local_path;
 use kagero_control::volumes::refill::{FOLDER_MISSING, NEWEST, backup_for, named_backup};
 use kagero_protocol::messages::RestoreRecord;
 use kagero_records::claim_backups::{Backup, ClaimBackups, namespace_mark};
+use kagero_records::found_folders::Rank;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::nodes::{condition, is_ready};
@@ -185,12 +186,14 @@ pub(super) fn can_get_folder(view: &View, claim: &PersistentVolumeClaim) -> bool
         && volume_name(claim).is_none_or(|name| name == local_path::volume_name(&claim.metadata))
 }
 
-/// The folders that nodes have announced.
+/// The announced folders that may have their claims' newest data.
 pub(super) fn found_folders(view: &View) -> impl Iterator<Item = FoundFolder> {
     view.range("persistentvolumes//found-")
         .filter_map(|(_, stored)| {
             let volume: PersistentVolume = serde_json::from_slice(&stored.value).ok()?;
-            FoundFolder::of(&volume).filter(|_| volume.metadata.deletion_timestamp.is_none())
+            let counts = volume.metadata.deletion_timestamp.is_none()
+                && Rank::of(&volume) == Rank::MayBeNewest;
+            FoundFolder::of(&volume).filter(|_| counts)
         })
 }
 

@@ -14,7 +14,8 @@ use kagero_cluster::raft::peer::snapshot::encode;
 use kagero_cluster::replica::StoreHandle;
 use kagero_cluster::task_budget::spend;
 use kagero_records::backups::{STATE_NAMESPACE, VolumeBackup};
-use kagero_records::claim_backups::{ClaimBackups, REFILL_FROM};
+use kagero_records::claim_backups::ClaimBackups;
+use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::storage::{annotation, phase};
 use kagero_store::View;
 use tokio::sync::watch;
@@ -207,8 +208,10 @@ pub(super) async fn awaited_backups(view: &View, prefix: &str) -> BTreeSet<Strin
         spend(record.value.len()).await;
         let claim = serde_json::from_slice::<PersistentVolumeClaim>(&record.value);
         if let Some(claim) = claim.ok().filter(|claim| phase(claim) != "Bound") {
-            let named = [RESTORE_FROM, REFILL_FROM].map(|name| annotation(&claim.metadata, name));
-            awaited.extend(named.into_iter().flatten().map(str::to_owned));
+            awaited.extend(annotation(&claim.metadata, RESTORE_FROM).map(str::to_owned));
+            if let Phase::Refilling(refill) = Phase::of(&claim, None) {
+                awaited.extend(refill.backup);
+            }
             let record = ClaimBackups::of(view, &key_of(&claim.metadata));
             awaited.extend(record.newest.map(String::from));
         }

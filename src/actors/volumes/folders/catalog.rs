@@ -13,6 +13,7 @@ use kagero_agent::{Volume, VolumeContent};
 use kagero_control::volumes::found::parse_folder_name;
 use kagero_env::runtime::ContainerRuntime;
 use kagero_env::volumes::{FolderDisk, VolumeStore};
+use kagero_records::found_folders::Rank;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::storage::USE_FOLDER;
 use serde::{Deserialize, Serialize};
@@ -64,6 +65,9 @@ pub(crate) struct FolderRecord {
     /// The node in that PersistentVolume, if one has named the folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<String>,
+    /// Whether a [`Standing::Replaced`] folder may have writes that are nowhere else, and nobody has dismissed it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_listed: bool,
 }
 
 impl FolderRecord {
@@ -82,6 +86,7 @@ impl FolderRecord {
             generation,
             standing,
             node: None,
+            is_listed: false,
         })
     }
 
@@ -103,6 +108,14 @@ impl FolderRecord {
                 claim_uid != Some(&self.claim_uid)
             }
             Standing::Prepared | Standing::Replaced | Standing::Released => false,
+        }
+    }
+
+    /// The rank with which the folder is announced.
+    pub(crate) fn rank(&self) -> Rank {
+        match self.standing {
+            Standing::Replaced => Rank::GivenUp,
+            _ => Rank::MayBeNewest,
         }
     }
 

@@ -6,13 +6,17 @@ use kagero_control::Level;
 use kagero_control::volumes::found::volume_generation;
 use kagero_control::volumes::local_path::{self, FolderAction, folder_action};
 use kagero_control::volumes::refill::mark_missing_request;
+use kagero_records::claim_backups::interval_of;
+use kagero_records::losses::{LOST_WRITES, Loss};
 use kagero_records::volume_leases::FAILOVER_AFTER;
+use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::storage::{
-    FOLLOW_PODS, LEAVING, SAVED, START_EMPTY, USE_FOLDER, annotation, folder_node, follows_pods,
-    parse_move_id, phase,
+    FOLLOW_PODS, START_EMPTY, USE_FOLDER, annotation, folder_node, follows_pods, phase,
 };
+use serde_json::json;
 use tokio::time::sleep;
 
+use super::super::backup::WRITER;
 use super::super::backup::writer::record_empty_start;
 use super::super::volume_support::NodeVolumes;
 use super::RETRY_DELAY;
@@ -29,7 +33,20 @@ fn record_from_volume(volume: &PersistentVolume) -> FolderRecord {
         generation: volume_generation(volume),
         standing: Standing::Current,
         node: folder_node(volume).map(str::to_owned),
+        is_listed: false,
     }
+}
+
+/// Whether the volume's class says `recreate-empty`. The claim's own wish for a failover overrides that.
+fn is_recreated(claim: Option<&PersistentVolumeClaim>, volume: &PersistentVolume) -> bool {
+    let node = folder_node(volume).unwrap_or_default();
+    local_path::may_recreate_local_folder(volume, node) == Some(true)
+        && claim.is_none_or(|claim| annotation(&claim.metadata, FAILOVER_AFTER).is_none())
+}
+
+/// Whether nobody misses the claim's data, as with a cache.
+pub(super) fn is_disposable(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> bool {
+    is_recreated(Some(claim), volume) && interval_of(&claim.metadata).is_none()
 }
 
 impl NodeVolumes {
@@ -47,11 +64,8 @@ impl NodeVolumes {
             .as_ref()
             .and_then(|claim| annotation(&claim.metadata, USE_FOLDER));
         if !self.deps.runtime.has_folder(folder) {
-            let fails_over = claim
-                .as_ref()
-                .is_some_and(|claim| annotation(&claim.metadata, FAILOVER_AFTER).is_some());
             return self
-                .on_missing_folder(volume, folder, choice, fails_over)
+                .on_missing_folder(volume, folder, choice, claim.as_deref())
                 .await;
         }
         // Even if the record cannot be written, because the disk is full.
@@ -64,9 +78,9 @@ impl NodeVolumes {
         };
         self.check_follow_works(state, claim, volume).await;
         let chosen_at = (choice == Some(folder)).then(|| self.now_seconds());
-        let saved_move_id = parse_move_id(&volume.metadata, SAVED);
+        let own_phase = Phase::of_volume(volume);
         let updated = self.catalog.replace(folder, |record| {
-            Some(updated_record(record, expected, saved_move_id, chosen_at))
+            Some(updated_record(record, expected, &own_phase, chosen_at))
         });
         updated.await?;
         let Some(record) = self.catalog.get(folder) else {
@@ -85,8 +99,7 @@ impl NodeVolumes {
                 self.start_taking(folder, &record);
             }
             Standing::HandedOver { move_id }
-                if saved_move_id.is_none()
-                    && parse_move_id(&volume.metadata, LEAVING) != Some(move_id) =>
+                if !own_phase.is_between_folders() && own_phase != Phase::Leaving(move_id) =>
             {
                 // The move was cancelled or forgotten. The conditional write proves that it is over, and its id is not
                 // used again.
@@ -132,7 +145,7 @@ impl NodeVolumes {
         let announced = state.announced_folders(&key_of(meta)).await;
         if announced
             .iter()
-            .any(|found| choice == START_EMPTY || choice == found.folder)
+            .any(|(found, _)| choice == START_EMPTY || choice == found.folder)
         {
             // The leader has yet to act on it.
             return Ok(());
@@ -177,21 +190,19 @@ impl NodeVolumes {
         volume: &PersistentVolume,
         folder: &str,
         choice: Option<&str>,
-        fails_over: bool,
+        claim: Option<&PersistentVolumeClaim>,
     ) -> Result<(), String> {
         let standing = self.catalog.get(folder).map(|record| record.standing);
         let has_moved = matches!(
             standing,
             Some(Standing::HandedOver { .. } | Standing::Replaced)
         );
-        let class_recreates =
-            local_path::may_recreate_local_folder(volume, &self.deps.node) == Some(true);
         let mut record = record_from_volume(volume);
         let meta = &volume.metadata;
         let message = if choice == Some(START_EMPTY) {
             record.generation = self.now_seconds().max(record.generation.saturating_add(1));
             "its folder was gone. As its claim's annotation asks, it has a new, empty one"
-        } else if class_recreates && !has_moved && !fails_over {
+        } else if is_recreated(claim, volume) && !has_moved {
             record_empty_start(self.volume_store()?, folder, self.deps.clock.wall_time()).await?;
             "its folder was gone, perhaps with the disk. Its class says recreate-empty, so it has a new, empty one"
         } else {
@@ -217,6 +228,14 @@ impl NodeVolumes {
             self.spawn_once("missing folders".to_owned(), sleep(RETRY_DELAY));
             return self.mark_missing(volume, true).await;
         };
+        // First, because nothing shows the loss once the new folder is there.
+        if let Some(claim) = claim.filter(|claim| !is_disposable(claim, volume))
+            && !self.note_total_loss(claim).await?
+        {
+            return Err(format!(
+                "folder {folder} is gone, and its claim has yet to note that loss"
+            ));
+        }
         self.catalog.replace(folder, |_| Some(record)).await?;
         self.make_folder(folder, local_path::enforced_size(volume))
             .await?;
@@ -228,6 +247,27 @@ impl NodeVolumes {
             message,
         );
         Ok(())
+    }
+
+    /// Notes that the claim goes on without any of its data. Returns false if that must be repeated.
+    async fn note_total_loss(&self, claim: &PersistentVolumeClaim) -> Result<bool, String> {
+        let (meta, node) = (&claim.metadata, &self.deps.node);
+        if Loss::of(meta).is_some_and(|loss| loss.after.is_none() && loss.node == *node) {
+            return Ok(true);
+        }
+        let loss = Loss {
+            claim_uid: meta.uid.clone().unwrap_or_default(),
+            node: node.clone(),
+            after: None,
+            until: self.deps.clock.wall_time(),
+        };
+        let patch = json!({"metadata": {
+            "uid": meta.uid,
+            "resourceVersion": meta.resource_version,
+            "annotations": {LOST_WRITES: loss.added_to(meta)},
+        }});
+        let request = WRITER.patch::<PersistentVolumeClaim>(&key_of(meta), patch);
+        self.deps.submit(request).await
     }
 
     /// Handles a volume that is being deleted: removes the folder if the reclaim policy requires it, and then removes
@@ -254,6 +294,12 @@ impl NodeVolumes {
 
     /// Records that a folder was kept on purpose, without a volume.
     pub(super) async fn release(&self, folder: &str) -> Result<(), String> {
+        let dismiss = |record: &mut FolderRecord| record.is_listed = false;
+        if self.catalog.get(folder).is_some_and(|it| it.is_listed) {
+            self.catalog
+                .update(folder, Standing::Replaced, dismiss)
+                .await?;
+        }
         let release = |record: &mut FolderRecord| record.standing = Standing::Released;
         let record = self
             .catalog
@@ -269,7 +315,7 @@ impl NodeVolumes {
 fn updated_record(
     record: Option<FolderRecord>,
     expected: FolderRecord,
-    saved_move_id: Option<u64>,
+    phase: &Phase,
     chosen_at: Option<u64>,
 ) -> FolderRecord {
     let Some(record) = record else {
@@ -278,12 +324,12 @@ fn updated_record(
     let newest = record.generation.max(expected.generation);
     let (standing, generation) = match (record.standing, chosen_at) {
         // A release without records has saved the folder, or the disk was full then.
-        (Standing::Current | Standing::Released, _) => match saved_move_id {
-            Some(move_id) if move_id > newest => (Standing::HandedOver { move_id }, newest),
+        (Standing::Current | Standing::Released, _) => match *phase {
+            Phase::Saved(move_id) if move_id > newest => (Standing::HandedOver { move_id }, newest),
             _ => (Standing::Current, newest),
         },
-        // A move that is in progress is not disturbed.
-        (_, Some(now)) if saved_move_id.is_none() => {
+        // A move or a refill that is in progress is not disturbed.
+        (_, Some(now)) if !phase.is_between_folders() => {
             (Standing::Current, now.max(newest.saturating_add(1)))
         }
         (standing, _) => (standing, record.generation),
@@ -295,6 +341,7 @@ fn updated_record(
     FolderRecord {
         generation,
         standing,
+        is_listed: record.is_listed && standing == Standing::Replaced,
         ..expected
     }
 }

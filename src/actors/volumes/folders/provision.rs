@@ -9,14 +9,14 @@ use kagero_control::volumes::local_path::{self, should_provision};
 use kagero_control::volumes::refill::named_backup;
 use kagero_env::repositories::Content;
 use kagero_records::claim_backups::interval_of;
-use kagero_resource::cache::claim_phase::{Attachment, Phase};
+use kagero_records::found_folders::Rank;
+use kagero_resource::cache::claim_phase::{Attachment, Phase, refilled_generation};
 use kagero_resource::cache::storage::{GENERATION, START_EMPTY, USE_FOLDER, annotation};
 
 use super::super::volume_support::NodeVolumes;
 use super::catalog::{FolderRecord, Standing};
 use super::fill;
 use super::state::{State, key_of, volume_key};
-use super::unnamed::is_given_up;
 
 /// The name of the folder that a claim gets next.
 pub(crate) fn next_folder(claim: &ObjectMeta) -> String {
@@ -32,6 +32,7 @@ pub(crate) fn new_record(claim: &PersistentVolumeClaim, standing: Standing) -> F
         generation: claim_generation(claim, None),
         standing,
         node: None,
+        is_listed: false,
     }
 }
 
@@ -140,7 +141,7 @@ impl NodeVolumes {
                 Ok(true)
             }
             // The leader attaches it.
-            Some(choice) if announced.iter().any(|found| found.folder == choice) => Ok(false),
+            Some(choice) if announced.iter().any(|(found, _)| found.folder == choice) => Ok(false),
             Some(choice) => {
                 let found = local.iter().find(|found| found.folder == choice);
                 let found = found.ok_or_else(|| {
@@ -153,7 +154,10 @@ impl NodeVolumes {
                 Ok(false)
             }
             None => {
-                let Some(found) = local.first().or(announced.first()) else {
+                let newest = announced
+                    .iter()
+                    .find(|(_, rank)| *rank == Rank::MayBeNewest);
+                let Some(found) = local.first().or(newest.map(|(found, _)| found)) else {
                     return Ok(true);
                 };
                 self.warn_on_claim(meta, "FolderFound", &found.question());
@@ -178,9 +182,15 @@ impl NodeVolumes {
         if exists {
             self.catalog.take_in(folder);
         }
+        let announced = state.announced_folders(&attached.claim).await;
         // Users can write any annotation, so the record decides whose folder this is.
         let is_found = |record: &FolderRecord| {
-            let is_chosen_anew = is_given_up(record, claim) && generation > record.generation;
+            // The order for a given-up folder may stem from a state in which that folder was the newest.
+            let is_known = announced.contains(&(self.as_found(folder, record), Rank::GivenUp))
+                || record.claim_uid == attached.claim_uid
+                    && refilled_generation(&claim.metadata) > record.generation;
+            let is_chosen_anew =
+                record.rank() == Rank::GivenUp && is_known && generation > record.generation;
             record.claim == attached.claim
                 && (record.may_be_newest(Some(&attached.claim_uid)) || is_chosen_anew)
                 && exists

@@ -9,6 +9,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_cluster::task_budget::spend;
 use kagero_control::volumes::found::{FoundFolder, NAME_PREFIX};
+use kagero_records::found_folders::Rank;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::storage::{
     FOUND_FOR, annotation, class_name, folder_name_of, folder_node,
@@ -127,14 +128,15 @@ impl State {
     }
 
     /// The found folders that any node has announced for claims with this name.
-    pub(crate) async fn announced_folders(&self, claim: &ObjectKey) -> Vec<FoundFolder> {
+    pub(crate) async fn announced_folders(&self, claim: &ObjectKey) -> Vec<(FoundFolder, Rank)> {
         let (prefix, mut folders) = (volume_key(NAME_PREFIX), Vec::new());
         for (key, record) in self.view.range(&prefix) {
             if memmem::find(&record.value, claim.name.as_bytes()).is_some()
                 && let Some(volume) = self.read::<PersistentVolume>(key).await
                 && volume.metadata.deletion_timestamp.is_none()
             {
-                folders.extend(FoundFolder::of(&volume).filter(|found| found.claim == *claim));
+                let found = FoundFolder::of(&volume).filter(|found| found.claim == *claim);
+                folders.extend(found.map(|found| (found, Rank::of(&volume))));
             }
         }
         folders

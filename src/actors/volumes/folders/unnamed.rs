@@ -1,24 +1,39 @@
 //! Looks after the folders that no PersistentVolume names. An old copy of a moved volume is removed. A folder that may
-//! have a claim's newest data is announced (`control/volumes/found.rs`), and is never removed unasked.
+//! have writes that are nowhere else is announced (`control/volumes/found.rs`), and is never removed unasked.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kagero_control::volumes::found::{FoundFolder, claim_generation};
+use kagero_control::volumes::found::{
+    FoundFolder, claim_generation, parse_folder_name, volume_generation,
+};
 use kagero_control::volumes::local_path::{self, should_provision};
 use kagero_control::volumes::refill::origin;
-use kagero_resource::cache::claim_phase::Phase;
-use kagero_resource::cache::storage::{
-    FORMER_NODE, RECREATED_AT, RESTORE, USE_FOLDER, annotation, parse_move_id, phase,
-};
+use kagero_records::found_folders::{GIVEN_UP, Rank};
+use kagero_resource::cache::claim_phase::{Phase, moved_from, moved_in, refilled_generation};
+use kagero_resource::cache::storage::{USE_FOLDER, annotation, folder_name_of, phase};
+use serde_json::json;
 
+use super::super::backup::WRITER;
 use super::super::volume_support::NodeVolumes;
 use super::catalog::{FolderRecord, Standing};
-use super::state::{State, volume_key};
+use super::named::is_disposable;
+use super::state::{State, key_of, volume_key};
 
-/// Whether the claim has gone on without this folder, which may have data that the present one never had.
-pub(super) fn is_given_up(record: &FolderRecord, claim: &PersistentVolumeClaim) -> bool {
-    record.standing == Standing::Replaced
-        && claim.metadata.uid.as_ref() == Some(&record.claim_uid)
-        && parse_move_id(&claim.metadata, RECREATED_AT) > Some(record.generation)
+/// Whether a folder may have writes that its claim wants, and that the claim's present `volume` never had.
+fn may_have_lost_writes(
+    record: &FolderRecord,
+    claim: &PersistentVolumeClaim,
+    volume: &PersistentVolume,
+) -> bool {
+    if refilled_generation(&claim.metadata) > record.generation {
+        return origin(volume).is_some() || !is_disposable(claim, volume);
+    }
+    let generation = volume_generation(volume);
+    // `kagero remove` copies the folder to one that is named for its generation. A found folder keeps its name.
+    let in_name = folder_name_of(volume).and_then(parse_folder_name);
+    let is_copied =
+        moved_in(volume).is_none() && in_name.is_some_and(|(_, _, named)| named == generation);
+    let is_uploaded = matches!(record.standing, Standing::HandedOver { .. });
+    generation > record.generation && !is_copied && !is_uploaded
 }
 
 impl NodeVolumes {
@@ -47,7 +62,17 @@ impl NodeVolumes {
         if choice == Some(folder) && record.standing != Standing::Released {
             let choose = |record: &mut FolderRecord| record.standing = Standing::Current;
             self.catalog.update(folder, record.standing, choose).await?;
-            return self.announce(state, folder, &record).await;
+            let chosen = FolderRecord {
+                standing: Standing::Current,
+                ..record
+            };
+            return self.announce(state, folder, &chosen).await;
+        }
+        if record.rank() == Rank::GivenUp {
+            if record.is_listed && self.has_gone_on(state, folder, &record).await {
+                self.announce(state, folder, &record).await?;
+            }
+            return Ok(());
         }
         match claim {
             Some(claim) => self.compare_with_claim(state, claim, folder, &record).await,
@@ -56,6 +81,19 @@ impl NodeVolumes {
             }
             None => Ok(()),
         }
+    }
+
+    /// Whether the state knows that the folder's claim has a later folder, or is gone.
+    async fn has_gone_on(&self, state: &State, folder: &str, record: &FolderRecord) -> bool {
+        let claim = state.claim(&record.claim).await;
+        let Some(claim) = claim.filter(|it| it.metadata.uid.as_ref() == Some(&record.claim_uid))
+        else {
+            return true;
+        };
+        let key = volume_key(&local_path::volume_name(&claim.metadata));
+        let volume = state.read::<PersistentVolume>(&key).await;
+        claim_generation(&claim, volume.as_deref()) > record.generation
+            && !self.is_meant_for(&claim, folder)
     }
 
     /// Whether the claim's volume is about to be created with this folder.
@@ -120,9 +158,9 @@ impl NodeVolumes {
         let Some(volume) = volume.filter(|_| is_settled) else {
             return Ok(());
         };
-        let moved_in = parse_move_id(&volume.metadata, RESTORE);
+        let moved_in = moved_in(&volume);
         let was_sent = self.catalog.is_unrecorded(folder)
-            && annotation(&volume.metadata, FORMER_NODE) == Some(self.deps.node.as_str())
+            && moved_from(&volume) == Some(self.deps.node.as_str())
             && moved_in > Some(own_generation);
         let is_unfinished = folder.contains('~');
         if was_sent || is_unfinished || is_copy_of_move && moved_in >= Some(own_generation) {
@@ -137,16 +175,16 @@ impl NodeVolumes {
             tracing::info!(folder, "removed the copy of a volume that is elsewhere");
         } else if is_copy_of_move || record.standing == Standing::Current {
             // The claim's data does not stem from this copy, or that is not certain.
-            if origin(&volume).is_some()
-                && parse_move_id(meta, RECREATED_AT) > Some(record.generation)
-            {
-                // It has what was written after the backup. It is offered once, and its generation never wins.
-                self.announce(state, folder, record).await?;
-            }
-            let replace = |record: &mut FolderRecord| record.standing = Standing::Replaced;
+            let is_listed = may_have_lost_writes(record, claim, &volume)
+                && !self.catalog.is_empty(folder).await?;
+            let replace = |record: &mut FolderRecord| {
+                (record.standing, record.is_listed) = (Standing::Replaced, is_listed);
+            };
             self.catalog
                 .update(folder, record.standing, replace)
                 .await?;
+            // The next comparison announces it.
+            self.changed.notify_one();
             let message = format!(
                 "The claim has a newer folder than {folder}, which stays on this node's disk. {}",
                 record.override_advice(folder)
@@ -188,7 +226,10 @@ impl NodeVolumes {
         }
         let path = self.make_folder(folder, None).await?;
         let request = found.announce_copy_request(&path, record.other_node(&self.deps.node));
-        self.deps.submit(request).await.map(drop)
+        self.deps
+            .submit(record.rank().added_to(request))
+            .await
+            .map(drop)
     }
 
     /// Handles the volume that announces a found folder of this node.
@@ -202,20 +243,34 @@ impl NodeVolumes {
         let record = self.catalog.get(folder);
         let claim = state.claim(&found.claim).await;
         let claim_uid = claim.as_ref().and_then(|claim| claim.metadata.uid.clone());
-        let is_true = self.deps.runtime.has_folder(folder)
-            && !state.named_folders(&self.deps.node).contains(folder)
-            && record.is_some_and(|record| {
-                let is_offered = claim
-                    .as_ref()
-                    .is_some_and(|claim| is_given_up(&record, claim));
-                (is_offered || record.may_be_newest(claim_uid.as_deref()))
-                    && self.as_found(folder, &record) == *found
-            });
+        let record = record.filter(|record| {
+            self.deps.runtime.has_folder(folder)
+                && !state.named_folders(&self.deps.node).contains(folder)
+                && self.as_found(folder, record) == *found
+        });
+        let shown = Rank::of(volume);
+        let (rank, is_true) = match &record {
+            Some(record) if record.rank() == Rank::GivenUp => (
+                Rank::GivenUp,
+                shown == Rank::GivenUp || self.has_gone_on(state, folder, record).await,
+            ),
+            Some(record) => (record.rank(), record.may_be_newest(claim_uid.as_deref())),
+            None => (shown, false),
+        };
         if volume.metadata.deletion_timestamp.is_some() {
             let is_wanted = claim.is_some_and(|claim| self.is_meant_for(&claim, folder));
             self.reclaim(volume, folder, is_true && !is_wanted).await?;
         } else if !is_true {
             let request = local_path::delete_volume_request(&volume.metadata);
+            self.deps.submit(request).await?;
+        } else if rank != shown {
+            let meta = &volume.metadata;
+            let patch = json!({"metadata": {
+                "uid": meta.uid,
+                "resourceVersion": meta.resource_version,
+                "annotations": {GIVEN_UP: rank.value()},
+            }});
+            let request = WRITER.patch::<PersistentVolume>(&key_of(meta), patch);
             self.deps.submit(request).await?;
         }
         Ok(())

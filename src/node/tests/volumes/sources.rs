@@ -5,6 +5,9 @@ use kagero_client::backup::{LIST_PATH, RESTORE_PATH, tasks};
 use kagero_client::wait::Deadline;
 use kagero_records::backup_tasks::CLAIMS_PATH;
 use kagero_records::backups::INTERVAL;
+use kagero_records::found_folders::GIVEN_UP;
+use kagero_records::losses::Loss;
+use kagero_resource::cache::storage::{LOCAL_PATH, NODE_LOST_POLICY, RECREATE_EMPTY, START_EMPTY};
 
 use super::*;
 
@@ -76,6 +79,22 @@ impl Machines {
         assert_eq!(report["failed"], json!([]));
         assert_eq!(self.get(CLAIM).await["status"]["phase"], "Bound");
         report["restored"].to_string()
+    }
+
+    /// The volumes that announce given-up folders.
+    async fn given_up(&self) -> Vec<Value> {
+        let mut volumes: Vec<Value> =
+            serde_json::from_value(self.get(VOLUMES).await["items"].take()).unwrap();
+        volumes.retain(|volume| volume["metadata"]["annotations"][GIVEN_UP].is_string());
+        volumes
+    }
+
+    async fn given_up_folders(&self) -> Vec<String> {
+        let volumes = self.given_up().await;
+        let paths = volumes.iter().map(|it| &it["spec"]["local"]["path"]);
+        paths
+            .map(|path| path.as_str().unwrap().replace("/storage/", ""))
+            .collect()
     }
 
     async fn expect_waiting(&self, text: &str) {
@@ -153,8 +172,83 @@ async fn a_lost_volume_is_refilled_and_its_folder_is_offered_when_the_machine_re
             .contains(&format!("{folder}\""))
     );
     assert_eq!(machines.data_on(1).await, "first");
+    let (_, displaced) = machines.bound_on(1).await;
     machines.annotate(USE_FOLDER, &folder).await;
     assert_eq!(machines.data_on(0).await, "unsaved");
+    sleep(SETTLE_TIME).await;
+    assert_eq!(machines.given_up_folders().await, [displaced.as_str()]);
+    machines.annotate(USE_FOLDER, &displaced).await;
+    assert_eq!(machines.data_on(1).await, "first");
+}
+
+#[actix::test]
+async fn a_folder_that_was_given_up_stays_listed_after_its_claim() {
+    let (mut machines, _) = Machines::with_backups(&["saved"]).await;
+    let folder = machines.write("unsaved").await;
+    let refill = json!({"refill": {"request": {"namespace": "default"}, "claim": "db"}});
+    assert_eq!(machines.task(refill).await["failed"], json!([]));
+    machines.expect_event("FolderFound", &folder).await;
+    machines.lose_claim().await;
+    assert_eq!(machines.given_up_folders().await, [folder.as_str()]);
+    // It is not newer than the backup.
+    machines.create_claim(json!({RESTORE_FROM: "newest"})).await;
+    assert_eq!(machines.data_on(0).await, "saved");
+    assert_eq!(machines.given_up_folders().await, [folder.as_str()]);
+    let (_, displaced) = machines.bound_on(0).await;
+    machines.annotate(USE_FOLDER, &folder).await;
+    sleep(SETTLE_TIME).await;
+    assert_eq!(machines.data_on(0).await, "unsaved");
+    assert_eq!(machines.given_up_folders().await, [displaced.as_str()]);
+
+    // The disk remembers it for a state that does not, until somebody dismisses it.
+    machines.hosts.clear();
+    machines.bucket = MemoryObjectStore::default();
+    machines.boot().await;
+    assert_eq!(machines.given_up_folders().await, [displaced.as_str()]);
+    let name = machines.given_up().await[0]["metadata"]["name"].clone();
+    let path = format!("{VOLUMES}/{}", name.as_str().unwrap());
+    machines.client().delete(&path).await.unwrap();
+    sleep(SETTLE_TIME).await;
+    assert!(machines.given_up().await.is_empty());
+    assert_eq!(machines.disks[0].folders()[&displaced], "saved");
+}
+
+#[actix::test]
+async fn an_empty_folder_in_place_of_a_missing_one_is_a_loss_unless_the_claim_is_a_cache() {
+    tokio::time::pause();
+    let mut machines = Machines::default();
+    machines.boot().await;
+    let class = json!({
+        "metadata": {"name": "cache"}, "provisioner": LOCAL_PATH, "volumeBindingMode": "WaitForFirstConsumer",
+        "parameters": {NODE_LOST_POLICY: RECREATE_EMPTY},
+    });
+    let classes = "/apis/storage.k8s.io/v1/storageclasses";
+    machines.client().post(classes, &class).await.unwrap();
+    for (class, interval, is_loss) in [
+        ("cache", "never", false),
+        ("cache", "1d", true),
+        ("local-path", "never", true),
+    ] {
+        let annotations = json!({SELECTED_NODE: "n1", INTERVAL: interval});
+        let claim = json!({"metadata": {"name": "db", "annotations": annotations}, "spec": {
+            "storageClassName": class, "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}},
+        }});
+        machines.client().post(CLAIMS, &claim).await.unwrap();
+        machines.write("rows").await;
+        sleep(SETTLE_TIME).await;
+        machines.disks[0].folders().clear();
+        // Any change of the claim makes the node look.
+        let name = if class == "cache" { "note" } else { USE_FOLDER };
+        machines.annotate(name, START_EMPTY).await;
+        sleep(SETTLE_TIME).await;
+        assert_eq!(machines.data_on(0).await, "");
+        let meta = serde_json::from_value(machines.get(CLAIM).await["metadata"].take()).unwrap();
+        let loss = Loss::of(&meta).map(|loss| (loss.node, loss.after));
+        let expected = is_loss.then(|| ("n1".to_owned(), None));
+        assert_eq!(loss, expected, "{class} {interval}");
+        machines.client().delete(CLAIM).await.unwrap();
+        sleep(SETTLE_TIME).await;
+    }
 }
 
 #[actix::test]

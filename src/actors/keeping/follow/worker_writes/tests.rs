@@ -219,6 +219,9 @@ fn a_worker_announces_folders_only_for_its_own_claims() {
     let allowed = announce("own", "n4");
     let bindable = changed(&allowed, &json!({"spec": {"claimRef": {"uid": "own"}}}));
     assert_eq!(cluster.rebuild(&bindable), Ok(allowed.clone()));
+    let given_up = Rank::GivenUp.added_to(allowed.clone());
+    assert_ne!(given_up, allowed);
+    assert_eq!(cluster.rebuild(&given_up), Ok(given_up));
     let refused = [
         announce("own", "n1"),
         announce("other", "n4"),
@@ -259,6 +262,28 @@ fn a_worker_cannot_draw_a_claim_or_a_backup_to_itself() {
             annotations(json!({REFILL_FROM: "backups/volumes/a/other/1"})),
             annotations(json!({GIVEN_UP_ON: "n4"})),
             json!({"spec": {"volumeName": "pvc-other"}}),
+        ],
+    );
+    let loss = |claim: &str, node: &str, after: Option<Timestamp>| {
+        let loss = Loss {
+            claim_uid: cluster.claim(claim).metadata.uid.unwrap(),
+            node: node.to_owned(),
+            after,
+            until: Timestamp::UNIX_EPOCH,
+        };
+        annotations(json!({LOST_WRITES: json!(loss).to_string()}))
+    };
+    assert_eq!(
+        cluster.code(&changed(&allowed, &loss("own", "n4", None))),
+        0
+    );
+    cluster.assert_forbidden(
+        &allowed,
+        &[
+            loss("other", "n4", None),
+            loss("own", "n1", None),
+            loss("own", "n4", Some(Timestamp::UNIX_EPOCH)),
+            annotations(json!({LOST_WRITES: ""})),
         ],
     );
     let answer = annotations(json!({backup::ANSWER: "{}"}));
@@ -328,6 +353,18 @@ fn only_a_trusted_worker_appears_in_the_status_of_ingresses() {
         &[json!({"metadata": {"labels": {"a": "b"}}})],
     );
     assert_eq!(cluster.code(&serves("n1")), 403);
+}
+
+#[test]
+fn any_worker_tells_the_disk_of_its_own_node() {
+    let cluster = Cluster::new();
+    let tells = |node: &str, value: &str| {
+        WRITER.patch::<Node>(&ObjectKey::new("", node), annotations(json!({DISK: value})))
+    };
+    let answer = format!("{0} {0}", PeerId(4));
+    cluster.rebuild(&tells("n4", &answer)).unwrap();
+    assert_eq!(cluster.code(&tells("n1", &answer)), 403);
+    assert_eq!(cluster.code(&tells("n4", &answer.repeat(2))), 403);
 }
 
 #[test]

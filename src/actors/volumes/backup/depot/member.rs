@@ -13,8 +13,9 @@ use kagero_control::volumes::local_path::should_provision;
 use kagero_env::objects::Objects;
 use kagero_env::repositories::{Engine, Failure, Repository};
 use kagero_protocol::messages::{Consistency, GetView};
-use kagero_records::claim_backups::{Backup, ClaimBackups, ENTRY, Problem, REFILL_FROM};
-use kagero_resource::cache::storage::{annotation, folder_node, volume_name};
+use kagero_records::claim_backups::{Backup, ClaimBackups, ENTRY, Problem};
+use kagero_resource::cache::claim_phase::Phase;
+use kagero_resource::cache::storage::{folder_node, volume_name};
 use kagero_resource::{ObjectKey, ResourceName, Status, Verb};
 use kagero_store::View;
 use serde_json::json;
@@ -223,7 +224,7 @@ impl MemberDepot {
             folder_node(&volume) == Some(&self.node)
                 && claim_of(&volume).is_some_and(|claim| ClaimId::of(&claim) == holding.claim)
                 && volume_generation(&volume) == holding.generation
-                && annotation(&volume.metadata, REFILL_FROM).is_none()
+                && !matches!(Phase::of_volume(&volume), Phase::GivenUp(_))
         };
         let claim = read_claim(view, &holding.claim).filter(|claim| {
             let volume = volume_name(claim).and_then(|name| read_object(view, &volume_key(name)));
@@ -287,7 +288,10 @@ impl Depot for MemberDepot {
             let (mut record, mut gone) = (ClaimBackups::of(&view, &id.key()), None);
             if let Some(listed) = self.listed_soon(&id.key()).await {
                 record.follow(&listed);
-                let ordered = annotation(&claim.metadata, REFILL_FROM).and_then(Backup::parse);
+                let ordered = match Phase::of(&claim, None) {
+                    Phase::Refilling(refill) => refill.backup.as_deref().and_then(Backup::parse),
+                    _ => None,
+                };
                 gone =
                     ordered.filter(|backup| backup.claim == id.key() && !listed.contains(backup));
             }
