@@ -12,9 +12,9 @@ use serde_json::Value;
 
 use crate::json::{is_terminating, items, key, kind, shown, text};
 use crate::namespace::{CLAIM, Namespace, Standing};
+use crate::stages::{print_changes, print_remarks};
 use crate::state::{self, State};
 use crate::translate::bound_path;
-use crate::up::{print_changes, print_remarks};
 use crate::{Options, helper, removal};
 
 #[derive(Args, Debug)]

@@ -33,6 +33,10 @@ pub struct Given {
     /// The images that were pushed, by service.
     pub pushed: BTreeMap<String, String>,
     pub claims: BTreeMap<String, String>,
+    /// The hosts that the project serves now without a redirect to HTTPS.
+    pub plain_hosts: BTreeSet<String>,
+    /// The registries for which the project has a login.
+    pub logins: BTreeSet<String>,
     pub may_use_home: bool,
     /// Whether this command moves the data of the home's folders into claims.
     pub leaves_folders: bool,
@@ -78,6 +82,8 @@ impl File {
             facts: &given.state.images,
             home: &given.state.home,
             claims: &given.claims,
+            plain_hosts: &given.plain_hosts,
+            logins: &given.logins,
             may_use_home: given.may_use_home,
             leaves_folders: given.leaves_folders,
             helper_image: crate::helper::IMAGE,

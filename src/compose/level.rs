@@ -1,7 +1,5 @@
 //! The namespace's Pod Security level: whether it admits a project, and raising it if the user agrees and may.
 
-use std::io::{self, IsTerminal, Write};
-
 use anyhow::{Context, bail};
 use kagero_client::client::{ClientError, Patch};
 use kagero_client::output::print_stderr;
@@ -11,7 +9,7 @@ use serde_json::json;
 
 use crate::json::{is_workload, name, service};
 use crate::namespace::Namespace;
-use crate::session::aside;
+use crate::question;
 use crate::translate::Project;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -40,8 +38,16 @@ pub async fn raise_if_needed(
         return Ok(!is_refused);
     }
     print_stderr(needs(project));
-    if *answer == Answer::Open && io::stdin().is_terminal() && io::stderr().is_terminal() {
-        *answer = ask(&namespace.name).await?;
+    if *answer == Answer::Open && question::can_ask() {
+        let name = &namespace.name;
+        let is_yes = question::ask(format!(
+            "Raise the namespace {name} to `privileged`, so that whoever may create pods there can take over the nodes"
+        ));
+        *answer = if is_yes.await? {
+            Answer::Yes
+        } else {
+            Answer::No
+        };
     }
     if *answer != Answer::Yes {
         return Ok(false);
@@ -89,14 +95,4 @@ async fn refusal(namespace: &Namespace, project: &Project) -> anyhow::Result<Opt
         }
     }
     Ok(None)
-}
-
-async fn ask(namespace: &str) -> anyhow::Result<Answer> {
-    write!(
-        io::stderr(),
-        "Raise the namespace {namespace} to `privileged`? Whoever may create pods there can then take over the nodes. [y/N] "
-    )?;
-    let line = aside(|| io::stdin().lines().next().transpose())?.await??;
-    let is_yes = line.is_some_and(|line| matches!(&*line.trim().to_lowercase(), "y" | "yes"));
-    Ok(if is_yes { Answer::Yes } else { Answer::No })
 }

@@ -19,7 +19,7 @@ use crate::program::Compose;
 use crate::pull::{Policy, Pull};
 use crate::state::State;
 use crate::translate::{self, Project};
-use crate::{dormant, helper, home, images, own_folders, up};
+use crate::{dormant, helper, home, images, logins, own_folders, stages};
 
 /// How long the images may take, and then the services.
 pub const WAIT_SECONDS: u64 = 600;
@@ -50,6 +50,8 @@ pub struct PlanArgs {
     /// `down`, this copies the folders of an existing project
     #[arg(long)]
     in_claims: bool,
+    #[command(flatten)]
+    logins: logins::Consent,
     #[command(flatten)]
     pub leave_out: LeaveOut,
     #[command(flatten)]
@@ -102,6 +104,8 @@ impl Plan {
             claims: claims
                 .map(|it| (name(it).to_owned(), translate::claim_source(it).to_owned()))
                 .collect(),
+            plain_hosts: translate::plain_hosts(&contents),
+            logins: logins::registries(&contents)?,
             may_use_home: true,
             ..Given::default()
         };
@@ -138,7 +142,7 @@ impl Plan {
             &plan.project.objects,
         )?;
         plan.given.pushed = images::push(&built, namespace).await?;
-        plan.pull(namespace, file, arguments.pull, &keys).await?;
+        plan.pull(namespace, file, arguments, &keys).await?;
         let (project, home) = (file.translate(&plan.given)?, &mut plan.given.state.home);
         ensure!(
             !project.is_tied || home.node.is_some(),
@@ -186,7 +190,7 @@ impl Plan {
             |object: &Value| kind(object) != "Namespace" || standing == Standing::Missing;
         kagero_apply::check(
             &namespace.client,
-            &up::set(namespace, &self.project, is_included)?,
+            &stages::set(namespace, &self.project, is_included)?,
         )
         .await?;
         Ok(())
@@ -307,14 +311,15 @@ impl Plan {
         &mut self,
         namespace: &Namespace,
         file: &File,
-        policy: Option<Policy>,
+        arguments: &PlanArgs,
         keys: &[String],
     ) -> anyhow::Result<()> {
         let pull = Pull {
             namespace,
             file,
             project: &self.project,
-            policy,
+            policy: arguments.pull,
+            consent: arguments.logins,
             step_limit: self.step_limit,
         };
         let failures = pull.services(keys, &mut self.given).await?;

@@ -5,11 +5,11 @@ use std::io::{self, Write};
 use std::path::{Component, Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use crate::Options;
 use crate::json::entries;
+use crate::{Options, download};
 
 /// The plugin, and the program on its own.
 const PROGRAMS: [&[&str]; 2] = [&["docker", "compose"], &["docker-compose"]];
@@ -25,7 +25,7 @@ const FILE_NAMES: [&str; 4] = [
 const STANDARD_INPUT: &str = "-";
 
 pub struct Compose<'a> {
-    program: &'static [&'static str],
+    program: Vec<String>,
     options: &'a Options,
     /// The content of `-f -`, which each call needs again.
     input: String,
@@ -133,7 +133,7 @@ impl<'a> Compose<'a> {
     }
 
     fn command(&self, files: &[PathBuf]) -> Command {
-        let mut command = Command::new(self.program[0]);
+        let mut command = Command::new(&self.program[0]);
         command.args(&self.program[1..]).stdout(Stdio::piped());
         // Go prefers this variable, whose path may have links. The paths in `config` must begin with `folder`.
         command.env_remove("PWD");
@@ -191,7 +191,7 @@ impl<'a> Compose<'a> {
     }
 }
 
-fn find_program() -> anyhow::Result<&'static [&'static str]> {
+fn find_program() -> anyhow::Result<Vec<String>> {
     let mut problem = "neither `docker compose` nor `docker-compose` runs here".to_owned();
     for program in PROGRAMS {
         let answer = Command::new(program[0])
@@ -204,11 +204,13 @@ fn find_program() -> anyhow::Result<&'static [&'static str]> {
         // Not always a number: some distributions' builds say `dev`.
         let version = String::from_utf8_lossy(&answer.stdout);
         if !version.starts_with("1.") {
-            return Ok(program);
+            return Ok(program.iter().map(|&word| word.to_owned()).collect());
         }
         problem = format!("`{}` is version {}", program.join(" "), version.trim());
     }
-    bail!("Compose reads the file, but {problem}: {REMEDY}")
+    let fetched = download::find_or_offer(&problem)
+        .with_context(|| format!("Compose reads the file, but {problem}: {REMEDY}"))?;
+    Ok(vec![fetched])
 }
 
 /// Removes `.` and `..` as Compose does, which follows no links.
@@ -235,7 +237,7 @@ mod tests {
             ..Options::default()
         };
         let compose = Compose {
-            program: PROGRAMS[0],
+            program: Vec::new(),
             options: &options,
             input: String::new(),
             profiles: Vec::new(),

@@ -1,6 +1,6 @@
 //! Has the nodes pull images before any service stops, and learns what they are. Also `kagero compose pull`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::file::{File, Given, LeaveOut};
 use crate::helper::{self, Helper};
 use crate::json::{containers, is_terminating, service, text};
+use crate::logins::{self, Consent, Offers};
 use crate::namespace::Namespace;
 use crate::program::Compose;
 use crate::state::State;
@@ -32,6 +33,8 @@ pub struct PullArgs {
     /// Has no effect: `pull` prints one line for each image
     #[arg(short, long, alias = "ignore-buildable")]
     quiet: bool,
+    #[command(flatten)]
+    logins: Consent,
     #[command(flatten)]
     leave_out: LeaveOut,
     #[command(flatten)]
@@ -73,6 +76,7 @@ pub async fn execute(
     let contents = namespace.contents().await?;
     let mut given = Given {
         state: State::read(&contents)?,
+        logins: logins::registries(&contents)?,
         ..Given::default()
     };
     let project = file.translate(&given)?;
@@ -89,6 +93,7 @@ pub async fn execute(
         file: &file,
         project: &project,
         policy: Some(Policy::Always),
+        consent: arguments.logins,
         step_limit: Duration::MAX,
     };
     let keys = keys.cloned().collect::<Vec<_>>();
@@ -109,6 +114,7 @@ pub struct Pull<'a> {
     pub project: &'a Project,
     /// Replaces each service's own.
     pub policy: Option<Policy>,
+    pub consent: Consent,
     pub step_limit: Duration,
 }
 
@@ -136,11 +142,22 @@ impl Pull<'_> {
             }
         }
         let pods = self.namespace.pods().await?;
-        let pulls = wanted
-            .iter()
-            .map(|(image, (policy, key))| self.image(image, *policy, key, &pods));
+        let pull = async |image: &String, logins: &BTreeSet<String>| {
+            let (policy, key) = wanted[image];
+            self.image(image, policy, key, &pods, logins).await
+        };
+        let mut results = join_all(wanted.keys().map(|image| pull(image, &given.logins))).await;
+        let mut offers = Offers::new(self.namespace, self.consent);
+        for (image, result) in wanted.keys().zip(&mut results) {
+            if let Err(failure) = result
+                && wanted[image].0 != Policy::Never
+                && offers.make(image, failure, &mut given.logins).await?
+            {
+                *result = pull(image, &given.logins).await;
+            }
+        }
         let mut failures = Vec::new();
-        for ((image, (policy, _)), pulled) in wanted.iter().zip(join_all(pulls).await) {
+        for ((image, (policy, _)), pulled) in wanted.iter().zip(results) {
             match pulled {
                 Ok(Ok(facts)) => {
                     let old = given.state.images.insert(image.clone(), facts.clone());
@@ -176,6 +193,7 @@ impl Pull<'_> {
         policy: Policy,
         key: &str,
         pods: &[Value],
+        logins: &BTreeSet<String>,
     ) -> anyhow::Result<Result<ImageFacts, String>> {
         let policy = match policy {
             Policy::Never => "Never",
@@ -184,6 +202,7 @@ impl Pull<'_> {
         };
         let mut spec = self.placement(key, pods);
         spec["containers"] = json!([{"name": "pull", "image": image, "imagePullPolicy": policy, "command": [DESCRIBE_COMMAND]}]);
+        spec["imagePullSecrets"] = logins::pull_secrets(image, logins).into();
         let helper = match Helper::create(self.namespace, "pull", json!({"spec": spec})).await {
             // A quota may have room for the services, and not for this pod.
             Err(error) if error.code() == Some(403) => return Ok(Err(error.to_string())),

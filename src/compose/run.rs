@@ -17,7 +17,7 @@ use crate::namespace::Namespace;
 use crate::plan::{Plan, PlanArgs};
 use crate::program::Compose;
 use crate::translate::{self, object_name};
-use crate::{Options, up};
+use crate::{Options, stages, up};
 
 /// What only the service itself has.
 const OWN_KEYS: [&str; 13] = [
@@ -90,7 +90,7 @@ pub async fn execute(
         let mut objects = plan.project.objects.iter();
         let job = objects.position(|it| kind(it) == "Job" && service(it) == name);
         let job = plan.project.objects.remove(job.expect("the twin is a Job"));
-        up::roll_out(&namespace, &plan, &[]).await?;
+        stages::roll_out(&namespace, &plan, &[]).await?;
         let mut pod = idling(job["spec"]["template"].clone());
         if let Some(node) = plan.given.state.home.strays.get(&object_name(key)) {
             (pod["spec"]["nodeName"], pod["spec"]["affinity"]) = (json!(node), Value::Null);

@@ -11,6 +11,7 @@ mod files;
 mod home;
 mod image;
 mod keys;
+mod labels;
 mod machine;
 mod names;
 mod networks;
@@ -25,6 +26,7 @@ mod sites;
 mod tests;
 mod traefik;
 pub(crate) mod tree;
+mod update;
 mod volumes;
 mod workload;
 
@@ -46,6 +48,7 @@ pub(crate) use names::object_name;
 use output::Output;
 pub(crate) use output::push;
 use pod::Pod;
+pub(crate) use sites::plain_hosts;
 pub(crate) use traefik::LEFT_OUT;
 pub use tree::{Content, Entry, Tree};
 pub(crate) use volumes::{anonymous_path, claim_source};
@@ -74,6 +77,10 @@ pub struct Input<'a> {
     pub may_use_home: bool,
     /// Whether claims take the place of the home's folders, which this machine has.
     pub leaves_folders: bool,
+    /// The hosts that the project serves now without a redirect to HTTPS.
+    pub plain_hosts: &'a BTreeSet<String>,
+    /// The registries for which the project has a login.
+    pub logins: &'a BTreeSet<String>,
     /// The image of the init containers, which holds this program.
     pub helper_image: &'a str,
     /// Compose's variables, including those of `.env`.
@@ -212,7 +219,12 @@ pub fn translate(input: &Input<'_>) -> Result<Project, Refusals> {
             volumes::translate(service, &binds, &mut pod, &mut output);
             files::translate(input, &service.field, &mut pod, &mut output);
             open_ports.extend(published.translate(service, &mut pod, &mut output));
-            open_ports.extend(sites::translate(service, &mut published, &mut output));
+            open_ports.extend(sites::translate(
+                input,
+                service,
+                &mut published,
+                &mut output,
+            ));
         }
         placement::keep_claims_together(&mut pod);
         networks::translate(&members[0], &open_ports, &mut pod, &mut output);
@@ -225,6 +237,7 @@ pub fn translate(input: &Input<'_>) -> Result<Project, Refusals> {
     let mut order = order::Order::default();
     let add = |(members, pod)| order.add_workload(members, pod, &mut output);
     let workloads = pods.into_iter().map(add).collect();
+    labels::check(&root);
     keys::judge_unread(&root);
     let refusals = notes.refusals.take();
     if !refusals.is_empty() {

@@ -2,31 +2,25 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::Context;
 use clap::Args;
-use kagero_apply::{Action, Object, Reference, Report, Set};
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::{visit, yaml};
 use kagero_resource::admission::POD_SECURITY_LABEL;
 use serde_json::Value;
 
-use crate::dormant::{self, Keys};
 use crate::file::{File, Given};
 use crate::init_words::{FILL_SUBCOMMAND, FROM_ARCHIVE};
 use crate::json::{
-    claims, condition, containers, has_node_path, is_among, is_terminating, items, key, kind, name,
-    runs_any, service, shown, text,
+    claims, containers, is_among, is_terminating, items, kind, name, runs_any, service, text,
 };
 use crate::namespace::{CLAIM, Namespace};
 use crate::plan::{Plan, PlanArgs};
 use crate::program::Compose;
-use crate::rollout::{Rollout, SETTLING_TIME};
+use crate::stages::{delete, print_changes, roll_out, set};
 use crate::translate::tree::ROOT;
-use crate::translate::{self, Project, REVISION_LABEL};
-use crate::{
-    Options, addresses, certificates, helper, images, level, own_folders, power, removal, transfer,
-};
+use crate::translate::{self, Project};
+use crate::{Options, addresses, certificates, helper, images, level, own_folders, transfer};
 
 #[derive(Args, Debug)]
 pub struct UpArgs {
@@ -238,179 +232,5 @@ async fn name_unsent_files(namespace: &Namespace, plan: &Plan) {
         print_stderr(format_args!(
             "warning: cannot tell which of your files were not updated: {error}"
         ));
-    }
-}
-
-/// Deletes the workloads that cannot wait for the pruning, and awaits the end of their pods.
-async fn make_way(namespace: &Namespace, plan: &Plan) -> anyhow::Result<()> {
-    for old in namespace
-        .list_kinds(|kind| matches!(kind, "Job" | "Deployment"))
-        .await?
-    {
-        let is_wanted = plan.workloads().any(|object| key(object) == key(&old));
-        if namespace.owns(&old)
-            && !plan.untouched.contains(service(&old))
-            && is_in_the_way(&old, is_wanted)
-        {
-            delete(namespace, &old).await?;
-        }
-    }
-    Ok(())
-}
-
-async fn delete(namespace: &Namespace, object: &Value) -> anyhow::Result<()> {
-    let path = namespace.path_of(object);
-    let deleted = namespace
-        .client
-        .delete(&format!("{path}?propagationPolicy=Foreground"))
-        .await;
-    deleted.with_context(|| format!("deleting the {}", shown(object)))?;
-    let (kind, name) = key(object);
-    print_stderr(format_args!("{kind} {}/{name} deleted", namespace.name));
-    removal::await_object(namespace, &path).await
-}
-
-/// A failed Job runs again only as a new object. An outdated Job, or a database under its old name, must not write
-/// beside its successor.
-fn is_in_the_way(workload: &Value, is_wanted: bool) -> bool {
-    let may_write =
-        kind(workload) == "Job" || claims(workload).next().is_some() || has_node_path(workload);
-    condition(workload, "Failed", "True").is_some() || may_write && !is_wanted
-}
-
-/// Applies each service once the Jobs that it depends on are complete. Returns the objects when all are ready.
-/// The workloads in `renewed` get new pods even if they are unchanged.
-pub async fn roll_out(
-    namespace: &Namespace,
-    plan: &Plan,
-    renewed: &[&Value],
-) -> anyhow::Result<Vec<Value>> {
-    let (project, contents, dormant) = (&plan.project, &plan.contents, &plan.untouched);
-    make_way(namespace, plan).await?;
-    dormant::unpin_dependencies(namespace, project, dormant, contents).await?;
-    let deadline = namespace
-        .deadline
-        .or_after(plan.step_limit.saturating_add(SETTLING_TIME));
-    let mut rollout = Rollout::new(namespace, deadline);
-    let (others, chosen): (Vec<_>, Vec<_>) =
-        (project.workloads.iter()).partition(|workload| dormant.contains(&workload.service));
-    let mut complete = others
-        .iter()
-        .map(|workload| &workload.name)
-        .collect::<BTreeSet<_>>();
-    let awaited: BTreeSet<_> = chosen.iter().flat_map(|workload| &workload.after).collect();
-    let mut woken = BTreeSet::new();
-    loop {
-        let (due, held): (Vec<&&translate::Workload>, Vec<_>) = chosen
-            .iter()
-            .partition(|workload| workload.after.iter().all(|job| complete.contains(job)));
-        let mut untouched = dormant.clone();
-        untouched.extend(held.iter().map(|workload| workload.service.clone()));
-        let is_due =
-            |object: &Value| kind(object) != "Namespace" && !untouched.contains(service(object));
-        let spared = dormant::objects_of(&untouched, contents);
-        // Until the new pods are ready, an old one may have to start again with its old files.
-        let stage = set(namespace, project, is_due)?.sparing(move |object| {
-            is_listed(&spared, object) || matches!(&*object.kind, "ConfigMap" | "Secret")
-        });
-        print_changes(&kagero_apply::apply(&namespace.client, &stage).await?);
-        for workload in plan
-            .workloads()
-            .filter(|it| is_due(it) && woken.insert(name(it)))
-        {
-            wake(namespace, plan, workload, renewed.contains(&workload)).await?;
-        }
-
-        let objects: Vec<_> = project
-            .objects
-            .iter()
-            .filter(|object| is_due(object))
-            .collect();
-        if held.is_empty() {
-            let ready = rollout.await_all(&objects).await?;
-            let spared = dormant::objects_of(dormant, contents);
-            let last =
-                set(namespace, project, is_due)?.sparing(move |object| is_listed(&spared, object));
-            let report = kagero_apply::apply(&namespace.client, &last).await?;
-            print_changes(&report);
-            print_remarks(&report);
-            return Ok(ready);
-        }
-        let jobs: Vec<_> = due
-            .iter()
-            .map(|workload| &workload.name)
-            .filter(|name| awaited.contains(name) && !complete.contains(name))
-            .collect();
-        assert!(!jobs.is_empty(), "the translation refuses cycles");
-        rollout.await_jobs(&objects, &jobs).await?;
-        complete.extend(jobs);
-    }
-}
-
-/// Starts a workload that `stop` has stopped, and renews one whose pods would stay.
-async fn wake(
-    namespace: &Namespace,
-    plan: &Plan,
-    workload: &Value,
-    renews: bool,
-) -> anyhow::Result<()> {
-    let revision =
-        |it: &Value| it["spec"]["template"]["metadata"]["labels"][REVISION_LABEL].clone();
-    match plan.live(workload) {
-        Some(live) if power::is_stopped(live) => {
-            power::resume(namespace, live, workload["spec"]["replicas"].as_u64()).await
-        }
-        Some(live) if renews && kind(live) != "Job" && revision(live) == revision(workload) => {
-            power::renew(namespace, live).await
-        }
-        _ => Ok(()),
-    }
-}
-
-fn is_listed(keys: &Keys, object: &Reference) -> bool {
-    keys.contains(&(object.kind.clone(), object.name.clone()))
-}
-
-pub fn set(
-    namespace: &Namespace,
-    project: &Project,
-    is_included: impl Fn(&Value) -> bool,
-) -> anyhow::Result<Set> {
-    let objects = project
-        .objects
-        .iter()
-        .filter(|object| is_included(object))
-        .map(|object| {
-            let origin = match service(object) {
-                "" => namespace.project.clone(),
-                name => format!("services.{name}"),
-            };
-            Ok(Object::new(origin, object.clone())?)
-        });
-    Ok(Set::new(
-        namespace.set_id(),
-        &namespace.name,
-        objects.collect::<anyhow::Result<_>>()?,
-    )?)
-}
-
-pub fn print_changes(report: &Report) {
-    let changes = report.changes.iter();
-    changes
-        .filter(|change| !matches!(change.action, Action::Unchanged | Action::Kept))
-        .for_each(print_stderr);
-}
-
-/// Prints what each report of the same set repeats.
-pub fn print_remarks(report: &Report) {
-    for warning in &report.warnings {
-        print_stderr(format_args!("warning: {warning}"));
-    }
-    for change in report
-        .changes
-        .iter()
-        .filter(|change| change.action == Action::Kept)
-    {
-        print_stderr(format_args!("{} stays, with its data", change.object));
     }
 }

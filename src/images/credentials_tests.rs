@@ -7,9 +7,9 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::credentials::Login;
 use crate::testing::run;
 use crate::{Credentials, CredentialsError};
+use kagero_image_format::credentials::Login;
 
 /// A fake credential helper. For most registries, it returns its own name as the user and the registry as the password.
 const HELPER_SCRIPT: &str = r#"#!/bin/sh

@@ -7,7 +7,7 @@
 //! | modules, from low level to high level | purpose |
 //! |---|---|
 //! | `layer` | unpacks a tar stream into a directory |
-//! | `registry`, `credentials` | the registry's protocol |
+//! | `registry` | the registry's protocol |
 //! | `slots` | limits the number of pulls and downloads |
 //! | `lock`, `layers`, `correction`, `catalog` | the files on the disk, and their locks |
 //! | `store`, `pull`, `pull_thread`, `import`, `garbage` | the API of this crate |
@@ -21,7 +21,6 @@
 mod blobs;
 mod catalog;
 mod correction;
-mod credentials;
 mod folder;
 mod garbage;
 mod import;
@@ -51,11 +50,11 @@ mod pull_tests;
 mod testing;
 
 pub use blobs::{Blobs, referenced_digests};
-pub use credentials::{Credentials, CredentialsError};
 #[doc(hidden)] // shared with the backups in `restic`
 pub use folder::{FOLDER_DEPTH_MAX, check_packed_entry, metadata_records, path_of, read_xattrs};
 pub use folder::{pack_folder, unpack_folder};
 pub use garbage::{CollectionReport, Limits, RemoveError};
+pub use kagero_image_format::credentials::{Credentials, CredentialsError};
 #[doc(hidden)]
 pub use kagero_image_format::digest::Hasher;
 pub use kagero_image_format::{

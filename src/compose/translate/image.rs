@@ -10,6 +10,7 @@ use super::order::HEALTHY;
 use super::output::push;
 use super::{Input, Pod, Service, anonymous_path, object_name};
 use crate::json::{entries, items, text};
+use crate::logins;
 
 /// The service's image, or the name under which Compose builds it.
 pub fn name_of(config: &Value, service: &str) -> String {
@@ -55,6 +56,9 @@ pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
     } else if let Some(facts) = facts {
         let annotation = format!("image.compose.kagero.dev/{}", service.name);
         pod.metadata["annotations"][annotation] = json!(facts.id);
+    }
+    if let Some(secrets) = logins::pull_secrets(&name, input.logins) {
+        pod.spec["imagePullSecrets"] = secrets;
     }
     pod.container["image"] = name.into();
     pod.container["imagePullPolicy"] = policy.into();

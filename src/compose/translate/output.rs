@@ -142,7 +142,7 @@ pub fn dns_label(text: &str) -> String {
 /// Docker's labels take any text, so they become annotations.
 pub fn annotate(metadata: &mut Value, labels: &Field<'_>) {
     for (key, value) in labels.entries() {
-        if key.starts_with(super::traefik::PREFIX) {
+        if key.starts_with(super::traefik::PREFIX) || super::labels::OF_SITES.contains(&key) {
             continue;
         }
         if qualified_name_error(key).is_some() {

@@ -1,17 +1,24 @@
-//! A service's sites: those of the label `kagero.dev/host`, or else of Traefik's labels. Each host becomes an Ingress.
+//! A service's site: the hosts of the label `kagero.dev/host`, or else of Traefik's labels. Each host becomes an Ingress.
+
+mod protection;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::num::NonZeroU16;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use kagero_resource::cache::ingress_hosts::HTTPS_REDIRECT;
 use kagero_resource::request::names::dns_subdomain_error;
 use serde_json::{Value, json};
 
+use super::labels::{self, HOST, OF_SITES, PASSWORD, REDIRECT_FROM};
 use super::ports::{Port, Published, TCP, known_ports};
-use super::{Field, Output, Service, traefik};
+use super::{Field, Input, Output, Service, traefik};
+use crate::json::{kind, text};
 
-const HOST_LABEL: &str = "kagero.dev/host";
 pub const INGRESS_PORTS: [u16; 2] = [80, 443];
+const NGINX: &str = "nginx.ingress.kubernetes.io/";
 
 /// Requests that go to a port of the service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,98 +32,282 @@ pub struct Route {
     pub is_port_secure: bool,
 }
 
-/// Adds the objects, and returns the ports behind them.
-pub fn translate(
-    service: &Service<'_>,
-    published: &mut Published,
-    output: &mut Output,
-) -> BTreeSet<Port> {
-    let labels = [
-        service.field.get("labels"),
-        service.field.get("deploy").get("labels"),
-    ];
-    let own = labels.iter().map(|labels| labels.get(HOST_LABEL));
-    if let Some(label) = own.into_iter().find(Field::is_set) {
-        for port in INGRESS_PORTS {
-            let user = format!("the sites of `{HOST_LABEL}`");
-            published.take(&label, port..=port, TCP, &user);
-        }
-        let route = Vec::from_iter(own_route(service, &label));
-        return add(service, &label, &route, str::to_owned, output);
-    }
-    let origin = labels.iter().find(|labels| traefik::has_labels(labels));
-    origin.map_or_else(BTreeSet::new, |origin| {
-        let name = |host: &str| format!("{}.{host}", service.name);
-        add(
-            service,
-            origin,
-            &traefik::routes(service, origin),
-            name,
-            output,
-        )
-    })
+struct Site<'a> {
+    /// The label, or the labels, that ask for it.
+    origin: Field<'a>,
+    /// Whether those are Traefik's. Several services can then share a host.
+    is_foreign: bool,
+    /// Never empty.
+    routes: Vec<Route>,
+}
+
+/// The container's ports that the service's site leads to.
+pub fn ports(service: &Service<'_>) -> Vec<u16> {
+    let routes = Site::of(service).into_iter().flat_map(|site| site.routes);
+    Vec::from_iter(routes.map(|route| route.port).collect::<BTreeSet<_>>())
+}
+
+/// The hosts whose Ingresses, among a namespace's objects, have a certificate and serve HTTP too.
+pub fn plain_hosts(contents: &[Value]) -> BTreeSet<String> {
+    let plain = contents.iter().filter(|it| {
+        kind(it) == "Ingress"
+            && it["spec"]["tls"].is_array()
+            && it["metadata"]["annotations"][HTTPS_REDIRECT] != "true"
+    });
+    plain
+        .map(|it| text(&it["spec"]["rules"][0]["host"]).to_owned())
+        .collect()
 }
 
 pub fn is_host(host: &str) -> bool {
     dns_subdomain_error(host).is_none() && host.parse::<IpAddr>().is_err()
 }
 
-fn own_route(service: &Service<'_>, label: &Field<'_>) -> Option<Route> {
-    let known = known_ports(&service.field);
-    label.typed(
-        "HOST:PORT with the container's port, such as shop.example.com:8080",
-        |value| {
-            let text = value.as_str()?.trim();
-            let (host, port) = match text.split_once(':') {
-                Some((host, port)) => (host, port.parse::<NonZeroU16>().ok()?.get()),
-                None => (text, known.first().filter(|_| known.len() == 1)?.number),
-            };
-            let host = host.to_ascii_lowercase();
-            is_host(&host).then(|| Route {
-                host,
-                path: "/".to_owned(),
-                is_exact: false,
-                has_certificate: true,
-                port,
-                is_port_secure: false,
-            })
-        },
-    )
-}
-
-fn add(
+/// Adds the objects, and returns the ports behind them.
+pub fn translate(
+    input: &Input<'_>,
     service: &Service<'_>,
-    origin: &Field<'_>,
-    routes: &[Route],
-    ingress_name: impl Fn(&str) -> String,
+    published: &mut Published,
     output: &mut Output,
 ) -> BTreeSet<Port> {
-    let name = format!("{}-site", service.name);
-    let (mut ports, mut hosts) = (BTreeMap::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
-    for route in routes {
-        let (number, protocol) = (route.port, TCP);
-        let port = Port { number, protocol };
-        let mut forwarded = port.forwarded_to(port);
-        forwarded["appProtocol"] = route.is_port_secure.then_some("https").into();
-        ports.insert(port, forwarded);
-        let kind = if route.is_exact { "Exact" } else { "Prefix" };
-        let backend = json!({"service": {"name": name, "port": {"number": number}}});
-        let path = json!({"path": route.path, "pathType": kind, "backend": backend});
-        let paths = hosts.entry(&route.host).or_default();
-        paths.insert((&route.path, kind), path);
-    }
-    for (host, paths) in hosts {
-        let paths: Value = paths.into_values().collect();
-        let mut spec = json!({"rules": [{"host": host, "http": {"paths": paths}}]});
-        if (routes.iter()).any(|route| route.host == *host && route.has_certificate) {
-            spec["tls"] = json!([{"hosts": [host], "secretName": format!("{host}-tls")}]);
+    let Some(site) = Site::of(service) else {
+        if labels::find(&service.field, HOST).is_none() {
+            for label in OF_SITES
+                .iter()
+                .filter_map(|key| labels::find(&service.field, key))
+            {
+                label.refuse(format!("is for a site, and the service has none; add the label `{HOST}`, or remove this one"));
+            }
         }
-        let ingress = json!({"metadata": service.metadata(), "spec": spec});
-        output.add(origin, "Ingress", &ingress_name(host), ingress);
+        return BTreeSet::new();
+    };
+    for port in INGRESS_PORTS.into_iter().filter(|_| !site.is_foreign) {
+        published.take(
+            &site.origin,
+            port..=port,
+            TCP,
+            &format!("the sites of `{HOST}`"),
+        );
     }
-    if !ports.is_empty() {
+    let password = labels::find(&service.field, PASSWORD);
+    protection::check_foreign(service, password.is_some());
+    let users = password.map(|label| add_users(service, &label, output));
+    let hosts: BTreeSet<_> = site.routes.iter().map(|route| &*route.host).collect();
+    for host in hosts {
+        let mut ingress = ingress(
+            service,
+            host,
+            site.routes.iter().filter(|it| it.host == host),
+        );
+        let has_certificate = ingress["spec"]["tls"].is_array();
+        let annotations = &mut ingress["metadata"]["annotations"];
+        let redirects =
+            has_certificate && site.redirects_http(input, service, host, users.is_some());
+        annotations[HTTPS_REDIRECT] = redirects.then_some("true").into();
+        if let Some(secret) = &users {
+            annotations[format!("{NGINX}auth-type")] = "basic".into();
+            annotations[format!("{NGINX}auth-secret")] = json!(secret);
+            // Also before the certificate is there, the password must not travel unencrypted.
+            annotations[format!("{NGINX}ssl-redirect")] = redirects.then_some("true").into();
+        }
+        output.add(
+            &site.origin,
+            "Ingress",
+            &site.ingress_name(service, host),
+            ingress,
+        );
+    }
+    if let Some(label) = labels::find(&service.field, REDIRECT_FROM) {
+        site.add_redirects(service, &label, output);
+    }
+    site.add_backend(service, output)
+}
+
+/// Returns the Secret's name.
+fn add_users(service: &Service<'_>, label: &Field<'_>, output: &mut Output) -> String {
+    if service.field.get("ports").is_set() {
+        label.warn("does not protect the published `ports`; remove those that lead to the site");
+    }
+    let name = format!("{}-site-users", service.name);
+    let data = json!({"auth": STANDARD.encode(protection::users(label))});
+    output.add(
+        label,
+        "Secret",
+        &name,
+        json!({"metadata": service.metadata(), "data": data}),
+    );
+    name
+}
+
+/// The items of a label's list, in lower case.
+fn list(value: &Value) -> Option<Vec<String>> {
+    let items = value
+        .as_str()?
+        .split(|it: char| it == ',' || it.is_whitespace());
+    let items = items
+        .filter(|item| !item.is_empty())
+        .map(str::to_ascii_lowercase);
+    Some(items.collect::<Vec<_>>()).filter(|items| !items.is_empty())
+}
+
+fn whole_host(host: &str, port: u16) -> Route {
+    Route {
+        host: host.to_owned(),
+        path: "/".to_owned(),
+        is_exact: false,
+        has_certificate: true,
+        port,
+        is_port_secure: false,
+    }
+}
+
+/// A host without a port has the only one that the label names, or else the service's only one.
+fn own_routes(service: &Service<'_>, value: &Value) -> Option<Vec<Route>> {
+    let (items, mut places) = (list(value)?, Vec::new());
+    for item in &items {
+        places.push(match item.split_once(':') {
+            Some((host, port)) => (host, Some(port.parse::<NonZeroU16>().ok()?.get())),
+            None => (item.as_str(), None),
+        });
+    }
+    let mut known: BTreeSet<_> = places.iter().filter_map(|(_, port)| *port).collect();
+    if known.is_empty() {
+        known.extend(known_ports(&service.field).iter().map(|port| port.number));
+    }
+    let only = known.first().copied().filter(|_| known.len() == 1);
+    let hosts: BTreeSet<_> = places
+        .iter()
+        .map(|(host, _)| *host)
+        .filter(|host| is_host(host))
+        .collect();
+    let route = |(host, port): &(&str, Option<u16>)| Some(whole_host(host, port.or(only)?));
+    places
+        .iter()
+        .map(route)
+        .collect::<Option<_>>()
+        .filter(|_| hosts.len() == places.len())
+}
+
+impl<'a> Site<'a> {
+    fn of(service: &Service<'a>) -> Option<Self> {
+        let site = if let Some(origin) = labels::find(&service.field, HOST) {
+            let expected = "HOST:PORT with the container's port, such as shop.example.com:8080, or a list of different hosts with commas";
+            let routes = origin.typed(expected, |value| own_routes(service, value))?;
+            Self {
+                origin,
+                is_foreign: false,
+                routes,
+            }
+        } else {
+            let origin = labels::of(&service.field)
+                .into_iter()
+                .find(traefik::has_labels)?;
+            let routes = traefik::routes(service, &origin);
+            Self {
+                origin,
+                is_foreign: true,
+                routes,
+            }
+        };
+        Some(site).filter(|site| !site.routes.is_empty())
+    }
+
+    fn ingress_name(&self, service: &Service<'_>, host: &str) -> String {
+        if self.is_foreign {
+            format!("{}.{host}", service.name)
+        } else {
+            host.to_owned()
+        }
+    }
+
+    /// A site that runs without the redirect keeps that, since a proxy before it may speak HTTP to it.
+    fn redirects_http(
+        &self,
+        input: &Input<'_>,
+        service: &Service<'_>,
+        host: &str,
+        has_password: bool,
+    ) -> bool {
+        if let Some(label) = labels::find(&service.field, HTTPS_REDIRECT) {
+            return label.one_of(&["true", "false"]) == Some("true");
+        }
+        let stays_plain = input.plain_hosts.contains(host) && !has_password;
+        if stays_plain {
+            self.origin.warn(format!(
+                "http://{host} is served unencrypted. The label `{HTTPS_REDIRECT}: \"true\"` redirects it to HTTPS, and \"false\" ends this warning"
+            ));
+        }
+        !stays_plain
+    }
+
+    fn add_redirects(&self, service: &Service<'_>, label: &Field<'_>, output: &mut Output) {
+        let hosts = label.typed(
+            "hosts without ports, such as www.example.com, with commas between them",
+            |value| list(value).filter(|hosts| hosts.iter().all(|host| is_host(host))),
+        );
+        let target = &self.routes[0];
+        let scheme = if target.has_certificate {
+            "https"
+        } else {
+            "http"
+        };
+        for host in hosts.unwrap_or_default() {
+            if self.routes.iter().any(|route| route.host == host) {
+                label.refuse(format!(
+                    "the site itself has the host {host}; remove it in one place"
+                ));
+                continue;
+            }
+            let route = Route {
+                has_certificate: target.has_certificate,
+                ..whole_host(&host, target.port)
+            };
+            let mut ingress = ingress(service, &host, [&route].into_iter());
+            ingress["metadata"]["annotations"] = json!({
+                format!("{NGINX}permanent-redirect"): format!("{scheme}://{}$request_uri", target.host),
+                format!("{NGINX}permanent-redirect-code"): "308",
+            });
+            output.add(label, "Ingress", &host, ingress);
+        }
+    }
+
+    fn add_backend(&self, service: &Service<'_>, output: &mut Output) -> BTreeSet<Port> {
+        let mut ports = BTreeMap::new();
+        for route in &self.routes {
+            let (number, protocol) = (route.port, TCP);
+            let port = Port { number, protocol };
+            let mut forwarded = port.forwarded_to(port);
+            forwarded["appProtocol"] = route.is_port_secure.then_some("https").into();
+            ports.insert(port, forwarded);
+        }
         let spec = json!({"ports": ports.values().collect::<Vec<_>>()});
-        output.add_service(origin, &name, service, spec);
+        output.add_service(&self.origin, &backend_name(service), service, spec);
+        ports.into_keys().collect()
     }
-    ports.into_keys().collect()
+}
+
+fn backend_name(service: &Service<'_>) -> String {
+    format!("{}-site", service.name)
+}
+
+fn ingress<'a>(
+    service: &Service<'_>,
+    host: &str,
+    routes: impl Iterator<Item = &'a Route>,
+) -> Value {
+    let (mut paths, mut has_certificate) = (BTreeMap::new(), false);
+    for route in routes {
+        let kind = if route.is_exact { "Exact" } else { "Prefix" };
+        let backend =
+            json!({"service": {"name": backend_name(service), "port": {"number": route.port}}});
+        paths.insert(
+            (&route.path, kind),
+            json!({"path": route.path, "pathType": kind, "backend": backend}),
+        );
+        has_certificate |= route.has_certificate;
+    }
+    let paths: Value = paths.into_values().collect();
+    let tls =
+        has_certificate.then(|| json!([{"hosts": [host], "secretName": format!("{host}-tls")}]));
+    json!({"metadata": service.metadata(), "spec": {"rules": [{"host": host, "http": {"paths": paths}}], "tls": tls}})
 }

@@ -1,6 +1,7 @@
 //! Translates projects in the form that Compose prints. `tests/judges/compose` gives real files to real servers.
 
 mod at_home;
+mod sites;
 
 use std::io;
 
@@ -59,6 +60,8 @@ fn attempt_with(
         facts: &given.state.images,
         home: &given.state.home,
         claims: &given.claims,
+        plain_hosts: &given.plain_hosts,
+        logins: &given.logins,
         may_use_home: given.may_use_home,
         leaves_folders: given.leaves_folders,
         helper_image: "self",

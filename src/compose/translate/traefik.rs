@@ -7,6 +7,7 @@ mod rule;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kagero_resource::validate::ingress::{names_access_rule, suggests_restriction};
 use serde_json::Value;
 
 use super::ports::{TCP, known_ports};
@@ -22,6 +23,21 @@ const PLAIN_ENTRY_POINTS: [&str; 2] = ["web", "http"];
 const SECURE_ENTRY_POINTS: [&str; 5] = ["websecure", "web-secure", "web_secure", "secure", "https"];
 /// The middlewares that protect nothing, and that change nothing for the service.
 const HARMLESS: [&str; 2] = ["redirectscheme", "compress"];
+/// The middlewares that keep no visitor out.
+const OPEN: [&str; 12] = [
+    "addprefix",
+    "buffering",
+    "compress",
+    "errors",
+    "headers",
+    "inflightreq",
+    "ratelimit",
+    "redirectregex",
+    "redirectscheme",
+    "retry",
+    "stripprefix",
+    "stripprefixregex",
+];
 
 /// Values by key, in lower case and without the [`PREFIX`].
 type Labels<'a> = BTreeMap<String, &'a str>;
@@ -51,7 +67,7 @@ pub fn routes(service: &Service<'_>, origin: &Field<'_>) -> Vec<Route> {
     });
     routes.unwrap_or_else(|doubt| {
         origin.warn(format!(
-            "Traefik's labels give the service no site, because {doubt}. The label `kagero.dev/host` opens one to everybody"
+            "Traefik's labels give the service no site, because {doubt}. The label `kagero.dev/host` gives it one, and `kagero.dev/password` protects that"
         ));
         Vec::new()
     })
@@ -139,7 +155,10 @@ fn read_router(
                 }
             }
             "middlewares" => {
-                if let Some(name) = list.into_iter().find(|name| !is_harmless(service, name)) {
+                if let Some(name) = list
+                    .into_iter()
+                    .find(|name| !has_only(service, name, &HARMLESS))
+                {
                     return Err(format!("the cluster lacks the middleware {name}"));
                 }
             }
@@ -165,11 +184,30 @@ fn read_router(
     Ok(places.into_iter().map(route).collect())
 }
 
-fn is_harmless(service: &Service<'_>, middleware: &str) -> bool {
+/// Whether one of the service's labels may keep visitors out. `key` lacks the [`PREFIX`].
+pub fn may_protect(service: &Service<'_>, key: &str, value: &str) -> bool {
+    let key = key.to_lowercase();
+    let mut list = value.split(',').map(str::trim).filter(|it| !it.is_empty());
+    let Some(router) = key.strip_prefix("http.routers.") else {
+        // A middleware's definition protects only the routers that name it. Traefik 1 has `frontend.auth…`.
+        return !key.starts_with("http.") && names_access_rule(&key);
+    };
+    match router.split_once('.').unwrap_or_default().1 {
+        "middlewares" => list.any(|name| !has_only(service, name, &OPEN)),
+        "entrypoints" => suggests_restriction(value),
+        "rule" => ["ClientIP", "Header", "Query"]
+            .iter()
+            .any(|it| value.contains(it)),
+        setting => setting == "tls.options",
+    }
+}
+
+/// Whether the project's labels define the middleware, and with none but these kinds.
+fn has_only(service: &Service<'_>, middleware: &str, allowed: &[&str]) -> bool {
     let name = middleware.trim_end_matches("@docker").to_lowercase();
     let labels: Labels<'_> = all_services(&service.field).flat_map(labels_of).collect();
     let kinds = names(&labels, &format!("http.middlewares.{name}."));
-    !kinds.is_empty() && kinds.iter().all(|kind| HARMLESS.contains(kind))
+    !kinds.is_empty() && kinds.iter().all(|kind| allowed.contains(kind))
 }
 
 /// The port, and whether it speaks HTTPS.

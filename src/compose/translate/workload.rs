@@ -7,14 +7,12 @@ use super::container::health_command;
 use super::names::object_name;
 use super::order::{COMPLETED, condition};
 use super::output::{annotate, short_hash};
-use super::{Field, Output, Pod, SERVICE_LABEL};
+use super::{Field, Output, Pod, SERVICE_LABEL, update};
 
 /// The label with the hash of the pod's template.
 pub const REVISION_LABEL: &str = "compose.kagero.dev/revision";
 /// A key for the twin of `run`, which must mount files as the service does.
 pub const SPREADS: &str = "x-kagero-spreads";
-/// The API's default `progressDeadlineSeconds`, which must exceed `minReadySeconds`.
-const PROGRESS_SECONDS: i32 = 600;
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Kind {
@@ -52,7 +50,6 @@ pub struct Service<'a> {
     pub kind: Kind,
     pub replicas: u16,
     pub has_health_check: bool,
-    starts_first: bool,
     restart: Field<'a>,
 }
 
@@ -99,10 +96,6 @@ impl<'a> Service<'a> {
             .number()
             .or(field.get("scale").number())
             .unwrap_or(1);
-        let order = deploy
-            .get("update_config")
-            .get("order")
-            .one_of(&["stop-first", "start-first"]);
         let exposed = facts.iter().flat_map(|facts| &facts.ports);
         Self {
             key,
@@ -117,14 +110,8 @@ impl<'a> Service<'a> {
             kind,
             replicas,
             has_health_check,
-            starts_first: order == Some("start-first"),
             restart,
         }
-    }
-
-    /// Whether no other pod can take the connections of an unhealthy one. Then it still gets them, as in Compose.
-    pub fn is_single(&self) -> bool {
-        self.replicas <= 1 && self.kind != Kind::DaemonSet && !self.starts_first
     }
 
     /// Whether the file says on which nodes it runs.
@@ -135,11 +122,6 @@ impl<'a> Service<'a> {
     /// Whether its pods are meant to run on several nodes, or to move between them.
     pub fn spreads(&self) -> bool {
         self.replicas > 1 || self.chooses_nodes() || self.field.value[SPREADS] == true
-    }
-
-    /// `publishNotReadyAddresses` for a Service that forwards connections.
-    pub fn serves_while_unhealthy(&self) -> Option<bool> {
-        (self.is_single() && self.may_be_unready).then_some(true)
     }
 
     pub fn metadata(&self) -> Value {
@@ -201,25 +183,12 @@ impl<'a> Service<'a> {
             self.restart.warn("the service restarts whenever it ends; to run it once, set `deploy.mode: replicated-job`");
         }
         let deploy = self.field.get("deploy");
-        let update = deploy.get("update_config");
-        let step = match update.get("parallelism").number::<u16>() {
-            Some(0) => json!("100%"),
-            count => json!(count.unwrap_or(1)),
-        };
-        let (surge, unavailable) = if self.starts_first {
-            (step, json!(0))
-        } else {
-            (json!(0), step)
-        };
-        let rolling = json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": surge, "maxUnavailable": unavailable}});
-        let delay = update.get("delay").seconds().filter(|seconds| *seconds > 0);
-        let mut spec =
-            json!({"selector": self.selector(), "template": template, "minReadySeconds": delay});
+        let mut spec = json!({"selector": self.selector(), "template": template});
+        update::translate(self, &mut spec);
         if self.kind == Kind::DaemonSet {
             if has_claim {
                 deploy.get("mode").refuse("a volume is on one node, so it cannot serve all; mount an absolute path of the nodes, or add `:ro`");
             }
-            spec["updateStrategy"] = rolling;
             return spec;
         }
         if has_claim && self.replicas > 1 {
@@ -228,14 +197,6 @@ impl<'a> Service<'a> {
                 .warn("all replicas share these volumes, and run on the node that has them");
         }
         spec["replicas"] = self.replicas.into();
-        spec["progressDeadlineSeconds"] = delay
-            .map(|delay| delay.saturating_add(PROGRESS_SECONDS))
-            .into();
-        spec["strategy"] = if self.is_single() {
-            json!({"type": "Recreate"})
-        } else {
-            rolling
-        };
         spec
     }
 }

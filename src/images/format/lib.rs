@@ -1,6 +1,7 @@
-//! The formats of container images: names, digests, manifests and tar streams. [`Package`] turns an archive into blobs
+//! The formats of container images: names, digests, manifests, logins and tar streams. [`Package`] turns an archive into blobs
 //! for a push. Nothing here needs a node; `kagero_images` keeps images on a node's disk.
 
+pub mod credentials;
 pub mod digest;
 pub mod documents;
 #[expect(missing_docs, reason = "the names are those of the tar format")]

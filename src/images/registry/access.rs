@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use super::{Failure, read_body, redirect, response_error};
 use crate::ImageError;
-use crate::credentials::Login;
+use kagero_image_format::credentials::Login;
 
 /// The maximum size of a token server's answer. The tokens of some clouds are several kB long.
 const TOKEN_BYTES_MAX: usize = 256 << 10;

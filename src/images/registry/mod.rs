@@ -27,7 +27,7 @@ pub(crate) use source::Source;
 use tokio::sync::Mutex;
 
 use crate::ImageError;
-use crate::credentials::{Credentials, Login};
+use kagero_image_format::credentials::{Credentials, Login};
 
 /// The maximum size of a document: a manifest, an index or an image's configuration. Registries have the same limit for
 /// manifests.

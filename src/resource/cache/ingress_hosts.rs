@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 pub const SHARE_HOSTS_WITH: &str = "kagero.dev/share-hosts-with";
 /// Annotation of an Ingress that the API writes: a [`Place`] for each host that another namespace had first, as JSON.
 pub const HOST_PLACES: &str = "kagero.dev/host-places";
+/// Annotation of an Ingress: with `true`, it redirects HTTP to HTTPS for each host that has got its certificate.
+pub const HTTPS_REDIRECT: &str = "kagero.dev/https-redirect";
 /// Annotation of an Ingress: it also answers for its hosts with or without `www.`.
 pub const WWW_REDIRECT: &str = "nginx.ingress.kubernetes.io/from-to-www-redirect";
 

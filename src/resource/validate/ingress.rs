@@ -9,7 +9,9 @@ mod warnings;
 
 use serde_json::{Value, json};
 
-pub use self::access::{access_rule_of_service, is_unenforced_access_rule, suggests_restriction};
+pub use self::access::{
+    access_rule_of_service, is_unenforced_access_rule, names_access_rule, suggests_restriction,
+};
 use self::served::NGINX;
 pub(crate) use self::warnings::{service_warnings, warnings};
 use super::{Causes, check_name};

@@ -182,11 +182,14 @@ pub fn is_unenforced_access_rule<'a>(
         }
         "policy" => true,
         "scheme" | "aws-load-balancer-scheme" => value.trim() == "internal",
-        _ => {
-            let letters = name.replace(['-', '_', '.'], "").to_ascii_lowercase();
-            RULE_WORDS.iter().any(|word| letters.contains(*word))
-        }
+        _ => names_access_rule(name),
     }
+}
+
+/// Whether the name of some proxy's setting suggests that it keeps clients out.
+pub fn names_access_rule(name: &str) -> bool {
+    let letters = name.replace(['-', '_', '.'], "").to_ascii_lowercase();
+    RULE_WORDS.iter().any(|word| letters.contains(*word))
 }
 
 /// Whether the name of a class, or a list of entry points, suggests that only some clients can reach it.

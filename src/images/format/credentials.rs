@@ -12,10 +12,11 @@ use std::time::Duration;
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use kagero_image_format::name::{DOCKER_HUB, Reference};
 use serde::Deserialize;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
+
+use crate::name::{DOCKER_HUB, Reference};
 
 /// Accepts base64 with and without padding, because some tools omit the padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -50,9 +51,12 @@ impl std::fmt::Debug for Credentials {
 
 /// One way to authenticate to a registry.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) enum Login {
+pub enum Login {
+    /// Sent as HTTP's basic authentication.
     Password {
+        /// The user's name.
         user: String,
+        /// The password, or a personal access token.
         password: String,
     },
     /// An identity token. Like an OAuth 2 refresh token, it is exchanged for an access token.
@@ -204,7 +208,7 @@ impl Credentials {
     }
 
     /// The logins to try for a repository at a registry, the most specific first.
-    pub(crate) async fn logins(&self, registry: &str, repository: &str) -> Vec<Login> {
+    pub async fn logins(&self, registry: &str, repository: &str) -> Vec<Login> {
         let matching = self
             .logins_by_pattern
             .iter()
@@ -224,6 +228,19 @@ impl Credentials {
             }
         }
         logins
+    }
+}
+
+impl Login {
+    /// Its entry in `auths`.
+    pub fn to_entry(&self) -> serde_json::Value {
+        match self {
+            Self::Password { user, password } => {
+                serde_json::json!({"auth": BASE64.encode(format!("{user}:{password}"))})
+            }
+            Self::Identity(token) => serde_json::json!({"identitytoken": token}),
+            Self::Token(token) => serde_json::json!({"registrytoken": token}),
+        }
     }
 }
 
