@@ -119,6 +119,11 @@ async fn fetch(url: &str) -> anyhow::Result<Vec<u8>> {
 }
 
 #[cfg(test)]
+#[expect(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "a real server"
+)]
 mod tests {
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;

@@ -168,7 +168,7 @@ async fn own_login(image: &Reference) -> Option<Login> {
     let credentials = credentials.inspect_err(|error| {
         print_stderr(format_args!(
             "warning: your `docker login` is not used: {error}"
-        ))
+        ));
     });
     let logins = credentials
         .ok()?

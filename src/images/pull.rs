@@ -12,9 +12,9 @@ use kagero_image_format::specification::{Descriptor, Manifest};
 use tokio::sync::watch;
 use tokio::time::{Duration, sleep};
 
+use crate::Credentials;
 use crate::ImageError;
 use crate::catalog::Origin;
-use crate::credentials::Credentials;
 use crate::layer::{self, FreeSpace};
 use crate::layers::{DownloadLock, LayerLock};
 use crate::lock::Lock;

@@ -32,7 +32,6 @@ impl Kind {
 }
 
 /// A service of the file, with what several of its objects depend on.
-#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Service<'a> {
     /// As the file has it.
     pub key: &'a str,
