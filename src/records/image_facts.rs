@@ -24,6 +24,9 @@ pub struct ImageFacts {
     pub volumes: BTreeSet<String>,
     /// `EXPOSE`, as `80/tcp`.
     pub ports: BTreeSet<String>,
+    /// The names in `ENV`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub variables: BTreeSet<String>,
     /// `HEALTHCHECK`, in the image's own form.
     pub health_check: Value,
     /// `ENTRYPOINT` and `CMD`; `None` if they are too long to tell.
@@ -37,20 +40,25 @@ impl ImageFacts {
             let entries = config[name].as_object().into_iter().flatten();
             entries.map(|(key, _)| key.clone()).collect()
         };
-        let words = |name: &str| Vec::deserialize(&config[name]).unwrap_or_default();
+        let words = |name: &str| Vec::<String>::deserialize(&config[name]).unwrap_or_default();
+        let name_of = |entry: &String| Some(entry.split_once('=')?.0.to_owned());
         Self {
             id,
             digest,
             volumes: keys("Volumes"),
             ports: keys("ExposedPorts"),
+            variables: words("Env").iter().filter_map(name_of).collect(),
             health_check: config["Healthcheck"].clone(),
             command: Some((words("Entrypoint"), words("Cmd"))),
         }
     }
 
-    /// The JSON. If it would have more than `bytes_max`, it lacks the command and the ports.
+    /// The JSON. If it would have more than `bytes_max`, it lacks the variables, and then the command and the ports.
     pub fn encode(mut self, bytes_max: usize) -> String {
         let text = |facts: &Self| serde_json::to_string(facts).expect("all keys are texts");
+        if text(&self).len() > bytes_max {
+            self.variables.clear();
+        }
         if text(&self).len() > bytes_max {
             (self.command, self.ports) = (None, BTreeSet::new());
         }
