@@ -17,7 +17,7 @@ use crate::state::{self, State};
 use crate::translate::bound_path;
 use crate::{Options, helper, removal};
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub struct DownArgs {
     /// Also delete the named and the anonymous volumes, with their data. The data of bind mounts stays
     #[arg(short, long)]
