@@ -18,8 +18,8 @@ use crate::readiness::{Snapshot, State};
 /// The built-in image, which holds this program.
 pub const IMAGE: &str = "kagero.dev/self";
 /// The id of the command that has made the pod.
-const COMMAND_LABEL: &str = "compose.kagero.dev/command";
-const ROLE_LABEL: &str = "compose.kagero.dev/helper";
+pub const COMMAND_LABEL: &str = "compose.kagero.dev/command";
+pub const ROLE_LABEL: &str = "compose.kagero.dev/helper";
 /// The role of the pods of `run`.
 pub const ONE_OFF: &str = "run";
 /// For a pod that pulls nothing.
@@ -141,10 +141,21 @@ pub fn is_helper(object: &Value) -> bool {
     object["metadata"]["labels"][ROLE_LABEL].is_string()
 }
 
+/// The Jobs are those of `run --detach`.
 async fn delete(namespace: &Namespace, selector: &str) -> Result<(), ClientError> {
-    let query = format!("pods?labelSelector={selector}");
-    for pod in namespace.list("Pod", "api/v1", &query).await? {
-        let path = namespace.path("api/v1", &format!("pods/{}", name(&pod)));
+    delete_each(namespace, ("Job", "apis/batch/v1", "jobs"), selector).await?;
+    delete_each(namespace, ("Pod", "api/v1", "pods"), selector).await
+}
+
+async fn delete_each(
+    namespace: &Namespace,
+    (kind, api, resource): (&str, &str, &str),
+    selector: &str,
+) -> Result<(), ClientError> {
+    let query = format!("{resource}?labelSelector={selector}");
+    for object in namespace.list(kind, api, &query).await? {
+        let query = format!("{resource}/{}?propagationPolicy=Background", name(&object));
+        let path = namespace.path(api, &query);
         match namespace.client.delete(&path).await {
             Err(error) if error.code() != Some(404) => return Err(error),
             _ => {}

@@ -97,7 +97,7 @@ fn with_build(config: &Value) -> impl Iterator<Item = (&String, &Value)> {
     entries(&config["services"]).filter(|(_, service)| service["build"].is_object())
 }
 
-fn platform_of(nodes: &Value, service: &str) -> anyhow::Result<Option<String>> {
+pub fn platform_of(nodes: &Value, service: &str) -> anyhow::Result<Option<String>> {
     let mut platforms: BTreeSet<_> = items(&nodes["items"])
         .filter_map(|node| node["metadata"]["labels"]["kubernetes.io/arch"].as_str())
         .map(|architecture| format!("linux/{architecture}"))

@@ -13,6 +13,7 @@ mod dormant;
 mod down;
 mod download;
 mod exec;
+mod exits;
 mod file;
 #[cfg(feature = "in-pod")]
 mod fill;
@@ -25,10 +26,13 @@ mod init_words;
 mod instances;
 mod json;
 mod level;
+mod listings;
 mod logins;
 mod logs;
 mod namespace;
+mod one_off;
 mod own_folders;
+mod passed;
 mod plan;
 mod power;
 mod program;
@@ -76,6 +80,15 @@ A service's time to stop is its `stop_grace_period`.";
 #[error("the command has exited with code {0}")]
 pub struct ExitedWith(pub u8);
 
+impl ExitedWith {
+    fn result(code: i64) -> anyhow::Result<()> {
+        match code {
+            0 => Ok(()),
+            code => Err(Self(u8::try_from(code).unwrap_or(u8::MAX)).into()),
+        }
+    }
+}
+
 /// The arguments of `kagero compose`.
 #[derive(Args, Debug)]
 pub struct ComposeArgs {
@@ -115,6 +128,22 @@ enum ComposeCommand {
     Stop(With<power::PowerArgs>),
     /// Start stopped services, and wait until they are ready
     Start(With<power::PowerArgs>),
+    /// Wait until the containers of services have ended, and exit with the first code that is not 0
+    Wait(With<exits::WaitArgs>),
+    /// List the cluster's projects
+    Ls(listings::LsArgs),
+    /// List the images that the services run
+    Images(With<listings::Named>),
+    /// List the processes in the services' containers, which need `sh`
+    Top(With<listings::Named>),
+    /// Print where a service's port is published
+    Port(With<listings::PortArgs>),
+    /// Have Docker's Compose build the images for the nodes' platform. `up` pushes them
+    Build(passed::PassedArgs),
+    /// Have Docker's Compose check and print the file
+    Config(passed::PassedArgs),
+    /// Print the version of Docker's Compose
+    Version(passed::PassedArgs),
 }
 
 // A verb's own arguments, with the options that follow the verb. `logs` has none, since its `-f` is `--follow`.
@@ -129,7 +158,9 @@ struct With<T: Args> {
 impl ComposeCommand {
     fn take_options(&mut self) -> Options {
         std::mem::take(match self {
-            Self::Logs(_) => return Options::default(),
+            Self::Logs(_) | Self::Ls(_) | Self::Build(_) | Self::Config(_) | Self::Version(_) => {
+                return Options::default();
+            }
             Self::Up(With { options, .. })
             | Self::Down(With { options, .. })
             | Self::Pull(With { options, .. })
@@ -139,6 +170,10 @@ impl ComposeCommand {
             | Self::Cp(With { options, .. })
             | Self::Restart(With { options, .. })
             | Self::Stop(With { options, .. })
+            | Self::Wait(With { options, .. })
+            | Self::Images(With { options, .. })
+            | Self::Top(With { options, .. })
+            | Self::Port(With { options, .. })
             | Self::Start(With { options, .. }) => options,
         })
     }
@@ -163,6 +198,9 @@ struct Options {
     /// Folder at which relative paths begin [default: that of the first file]
     #[arg(long, value_name = "DIR")]
     project_directory: Option<PathBuf>,
+    /// Whether Docker's Compose prints colours; this program prints none
+    #[arg(long, value_name = "WHEN", value_parser = ["never", "always", "auto"])]
+    ansi: Option<String>,
     /// Change nothing: `up` prints the objects, `down` what it would delete
     #[arg(long)]
     dry_run: bool,
@@ -179,7 +217,9 @@ impl Options {
         Self {
             project_name: later.project_name.or(self.project_name),
             project_directory: later.project_directory.or(self.project_directory),
+            ansi: later.ansi.or(self.ansi),
             dry_run: self.dry_run || later.dry_run,
+            remove_orphans: self.remove_orphans || later.remove_orphans,
             ..self
         }
     }
@@ -204,7 +244,10 @@ impl Options {
 impl ComposeArgs {
     /// Carries out the command.
     pub async fn execute(mut self) -> anyhow::Result<()> {
-        use ComposeCommand::{Cp, Down, Exec, Logs, Ps, Pull, Restart, Run, Start, Stop, Up};
+        use ComposeCommand::{
+            Build, Config, Cp, Down, Exec, Images, Logs, Ls, Port, Ps, Pull, Restart, Run, Start,
+            Stop, Top, Up, Version, Wait,
+        };
         let options = &self.options.followed_by(self.command.take_options());
         let cluster = &self.cluster;
         ensure!(
@@ -225,7 +268,19 @@ impl ComposeArgs {
             Run(it) => run::execute(options, &it.own, cluster).boxed_local(),
             Ps(it) => async { instances::ps(&namespace().await?, &it.own).await }.boxed_local(),
             Logs(it) => async { logs::execute(&namespace().await?, it).await }.boxed_local(),
-            Exec(it) => async { exec::execute(&namespace().await?, &it.own).await }.boxed_local(),
+            Exec(it) => {
+                async { exec::execute(options, &namespace().await?, &it.own).await }.boxed_local()
+            }
+            Wait(it) => exits::wait(options, &it.own, cluster).boxed_local(),
+            Ls(it) => async { listings::ls(&cluster.client().await?, it).await }.boxed_local(),
+            Images(it) => {
+                async { listings::images(&namespace().await?, &it.own).await }.boxed_local()
+            }
+            Top(it) => async { listings::top(&namespace().await?, &it.own).await }.boxed_local(),
+            Port(it) => async { listings::port(&namespace().await?, &it.own).await }.boxed_local(),
+            Build(it) => passed::build(options, it, cluster).boxed_local(),
+            Config(it) => return passed::execute(options, "config", it),
+            Version(it) => return passed::execute(options, "version", it),
             Cp(it) if it.own.is_upload() => {
                 async { cp::execute(&to_change(Deadline::NEVER).await?, &it.own).await }
                     .boxed_local()

@@ -1,6 +1,7 @@
 //! [`Compose`]: calls Docker's Compose, which resolves the files and builds the images.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::{Component, Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -8,7 +9,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use crate::json::entries;
+use crate::json::{entries, text};
+use crate::translate::unescaped;
 use crate::{Options, download};
 
 /// The plugin, and the program on its own.
@@ -22,6 +24,7 @@ const FILE_NAMES: [&str; 4] = [
     "docker-compose.yml",
     "docker-compose.yaml",
 ];
+const PLATFORM_VARIABLE: &str = "DOCKER_DEFAULT_PLATFORM";
 const STANDARD_INPUT: &str = "-";
 
 pub struct Compose<'a> {
@@ -88,22 +91,67 @@ impl<'a> Compose<'a> {
     }
 
     /// The variables that secrets and configs are made of. They may be in `.env`, and `config` has only their names.
-    /// So Compose resolves a second file, in which a service inherits them.
     pub fn variables(&self, config: &Value) -> anyhow::Result<BTreeMap<String, String>> {
-        let sources = entries(&config["secrets"]).chain(entries(&config["configs"]));
-        let names: BTreeSet<_> = sources
-            .filter_map(|(_, source)| source["environment"].as_str())
+        let names: BTreeSet<_> = sources(config)
+            .filter_map(|source| source["environment"].as_str())
             .collect();
         if names.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let file = json!({"name": config["name"], "services": {"heir": {"image": "none", "environment": names}}});
+        let mut found = self.environment(text(&config["name"]), json!({"environment": names}))?;
+        if names.iter().any(|name| !found.contains_key(*name)) {
+            // An `include` has variables of its own, which only this form shows.
+            let mut command = self.command(&self.options.files);
+            command.args(["config", "--no-interpolate", "--format", "json"]);
+            // If it fails, the translation names the variable that is missing.
+            let printed = self.run("config", command, &self.input);
+            let raw = printed.ok().and_then(|it| serde_json::from_str(&it).ok());
+            for source in sources(&raw.unwrap_or_default()) {
+                let value = source["x-#value"].as_str().or(source["content"].as_str());
+                if let (Some(name), Some(value)) = (source["environment"].as_str(), value) {
+                    let known = found.entry(name.to_owned()).or_insert(value.to_owned());
+                    ensure!(
+                        known == value,
+                        "the included files give {name} different values; rename one of these variables"
+                    );
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// The variables of a service with these keys, `environment` and `env_file`.
+    pub fn environment(
+        &self,
+        project: &str,
+        keys: Value,
+    ) -> anyhow::Result<BTreeMap<String, String>> {
+        Ok(entries(&self.service(project, keys)?["environment"])
+            .filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned())))
+            .collect())
+    }
+
+    /// The long form of these keys of a service, by Compose's own rules and with the project's variables.
+    pub fn service(&self, project: &str, mut keys: Value) -> anyhow::Result<Value> {
+        keys["image"] = "none".into();
+        let file = json!({"name": project, "services": {"heir": keys}});
         let mut command = self.command(&[STANDARD_INPUT.into()]);
         command.arg("--project-directory").arg(self.folder()?);
-        let resolved = self.resolve(command, &file.to_string())?;
-        Ok(entries(&resolved["services"]["heir"]["environment"])
-            .filter_map(|(name, value)| Some((name.clone(), value.as_str()?.replace("$$", "$"))))
-            .collect())
+        let resolved = self.resolve(command, &file.to_string().replace('$', "$$"))?;
+        Ok(unescaped(&resolved["services"]["heir"]))
+    }
+
+    /// Runs a verb with the user's own arguments and output. `platform` is for the services that name none.
+    pub fn pass(
+        &self,
+        verb: &str,
+        arguments: &[OsString],
+        platform: Option<&str>,
+    ) -> anyhow::Result<()> {
+        let mut command = self.command(&self.options.files);
+        command.arg(verb).args(arguments).stdout(Stdio::inherit());
+        command.envs(platform.map(|platform| (PLATFORM_VARIABLE, platform)));
+        self.run(verb, command, &self.input).map(drop)
     }
 
     /// Builds the images of these services. `platform` is for those that name none.
@@ -113,7 +161,7 @@ impl<'a> Compose<'a> {
             .args(["build", "--"])
             .args(keys)
             .stdout(io::stderr());
-        command.envs(platform.map(|platform| ("DOCKER_DEFAULT_PLATFORM", platform)));
+        command.envs(platform.map(|platform| (PLATFORM_VARIABLE, platform)));
         self.run("build", command, &self.input).map(drop)
     }
 
@@ -151,6 +199,9 @@ impl<'a> Compose<'a> {
         }
         if let Some(name) = &self.options.project_name {
             command.args(["--project-name", name]);
+        }
+        if let Some(when) = &self.options.ansi {
+            command.args(["--ansi", when]);
         }
         for profile in self.options.profiles.iter().chain(&self.profiles) {
             command.args(["--profile", profile]);
@@ -211,6 +262,12 @@ fn find_program() -> anyhow::Result<Vec<String>> {
     let fetched = download::find_or_offer(&problem)
         .with_context(|| format!("Compose reads the file, but {problem}: {REMEDY}"))?;
     Ok(vec![fetched])
+}
+
+/// The secrets and the configs.
+fn sources(config: &Value) -> impl Iterator<Item = &Value> {
+    let both = entries(&config["secrets"]).chain(entries(&config["configs"]));
+    both.map(|(_, source)| source)
 }
 
 /// Removes `.` and `..` as Compose does, which follows no links.

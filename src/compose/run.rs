@@ -2,6 +2,8 @@
 //!
 //! The pod idles, and the command is an `exec`. Unlike a log or an `attach`, that loses no byte of the output.
 
+use std::path::PathBuf;
+
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use kagero_batch::runner::{WORK_DIR, command_line};
@@ -9,7 +11,7 @@ use kagero_client::cluster_choice::ClusterChoice;
 use kagero_records::image_facts::ImageFacts;
 use serde_json::{Value, json};
 
-use crate::exec::Process;
+use crate::exec::{Process, Variables};
 use crate::file::{File, Given};
 use crate::helper::{self, Helper};
 use crate::json::{items, kind, service, text};
@@ -17,10 +19,10 @@ use crate::namespace::Namespace;
 use crate::plan::{Plan, PlanArgs};
 use crate::program::Compose;
 use crate::translate::{self, object_name};
-use crate::{Options, stages, up};
+use crate::{Options, one_off, stages, up};
 
 /// What only the service itself has.
-const OWN_KEYS: [&str; 13] = [
+const OWN_KEYS: [&str; 14] = [
     "build",
     "container_name",
     "entrypoint",
@@ -31,6 +33,7 @@ const OWN_KEYS: [&str; 13] = [
     "labels",
     "ports",
     "post_start",
+    "pre_start",
     "pre_stop",
     "restart",
     "scale",
@@ -40,10 +43,16 @@ const OWN_KEYS: [&str; 13] = [
 pub struct RunArgs {
     #[command(flatten)]
     process: Process,
-    /// Replace the entry point; words are split at spaces
+    /// Replace the entry point; words are split as in a shell
     #[arg(long, value_name = "COMMAND")]
     entrypoint: Option<String>,
-    /// Has no effect: the pod is always removed
+    /// Set the variables of this file; may be repeated
+    #[arg(long, value_name = "FILE")]
+    env_from_file: Vec<PathBuf>,
+    /// Print the pod's name, and leave it running. It stays until `down`
+    #[arg(short, long)]
+    detach: bool,
+    /// With --detach, remove the pod when it has ended. Without, it is always removed
     #[arg(long)]
     rm: bool,
     #[command(flatten)]
@@ -51,6 +60,30 @@ pub struct RunArgs {
     /// The service, and then what replaces its command
     #[arg(value_names = ["SERVICE", "COMMAND"], required = true, num_args = 1.., trailing_var_arg = true)]
     words: Vec<String>,
+}
+
+impl RunArgs {
+    fn variables(&self, compose: &Compose, project: &str) -> anyhow::Result<Variables> {
+        let mut variables = Variables::new();
+        if !self.env_from_file.is_empty() {
+            let files = self.env_from_file.iter().map(std::path::absolute);
+            let files = serde_json::to_value(files.collect::<Result<Vec<_>, _>>()?)?;
+            variables = compose.environment(project, json!({"env_file": files}))?;
+        }
+        let look_up = |keys| compose.environment(project, keys);
+        variables.extend(self.process.variables(look_up)?);
+        Ok(variables)
+    }
+
+    fn entrypoint(&self, compose: &Compose, project: &str) -> anyhow::Result<Option<Vec<String>>> {
+        let Some(line) = &self.entrypoint else {
+            return Ok(None);
+        };
+        let service = compose.service(project, json!({"entrypoint": line}));
+        let service = service.context("--entrypoint needs a command whose quotes are closed")?;
+        let words = items(&service["entrypoint"]).map(|word| text(word).to_owned());
+        Ok(Some(words.collect()))
+    }
 }
 
 pub async fn execute(
@@ -61,12 +94,17 @@ pub async fn execute(
     let (named, words) = arguments.words.split_at(1);
     let mut compose = Compose::find(options)?;
     let mut file = File::read(&mut compose, named, &arguments.plan.leave_out)?;
-    let (key, twin) = (&named[0], format!("{}-run", named[0]));
+    let (key, twin) = (&named[0], one_off::twin_name(&named[0]));
     ensure!(
         file.config["services"][&twin].is_null(),
         "`run` needs the name {twin}; rename that service"
     );
-    file.config["services"][&twin] = twin_of(&file.config, key, arguments);
+    let project = text(&file.config["name"]);
+    let (variables, entrypoint) = (
+        arguments.variables(&compose, project)?,
+        arguments.entrypoint(&compose, project)?,
+    );
+    file.config["services"][&twin] = twin_of(&file.config, key, arguments, variables);
     file.translate(&Given::default())?;
     let (client, deadline) = (
         cluster.client_for_change().await?,
@@ -83,7 +121,7 @@ pub async fn execute(
         let command = command(
             &original,
             plan.given.state.images.get(&image),
-            arguments,
+            entrypoint,
             words,
         )?;
         up::move_in(&namespace, &plan).await?;
@@ -91,11 +129,16 @@ pub async fn execute(
         let job = objects.position(|it| kind(it) == "Job" && service(it) == name);
         let job = plan.project.objects.remove(job.expect("the twin is a Job"));
         stages::roll_out(&namespace, &plan, &[]).await?;
-        let mut pod = idling(job["spec"]["template"].clone());
+        let mut pod = job["spec"]["template"].clone();
         if let Some(node) = plan.given.state.home.strays.get(&object_name(key)) {
             (pod["spec"]["nodeName"], pod["spec"]["affinity"]) = (json!(node), Value::Null);
         }
-        let helper = Helper::create(&namespace, helper::ONE_OFF, pod).await;
+        if arguments.detach {
+            let words = command.iter().map(|word| translate::literal(word));
+            pod["spec"]["containers"][0]["command"] = words.collect();
+            return one_off::start(&namespace, pod, arguments.rm, plan.step_limit).await;
+        }
+        let helper = Helper::create(&namespace, helper::ONE_OFF, idling(pod)).await;
         let helper = helper.context("starting the pod")?;
         helper.await_state("running", key, plan.step_limit).await?;
         arguments
@@ -107,7 +150,7 @@ pub async fn execute(
 }
 
 /// A service that runs once, with the settings of another.
-fn twin_of(config: &Value, key: &str, arguments: &RunArgs) -> Value {
+fn twin_of(config: &Value, key: &str, arguments: &RunArgs, variables: Variables) -> Value {
     let (original, process) = (&config["services"][key], &arguments.process);
     let mut twin = original.clone();
     for key in OWN_KEYS {
@@ -131,7 +174,7 @@ fn twin_of(config: &Value, key: &str, arguments: &RunArgs) -> Value {
     twin["image"] = translate::image_of(config, key).into();
     // Compose doubles each `$` that it prints.
     let escaped = |text: &str| text.replace('$', "$$").into();
-    for (name, value) in process.variables() {
+    for (name, value) in variables {
         twin["environment"][name] = escaped(&value);
     }
     for (key, value) in [("user", &process.user), ("working_dir", &process.workdir)] {
@@ -146,15 +189,13 @@ fn twin_of(config: &Value, key: &str, arguments: &RunArgs) -> Value {
 fn command(
     service: &Value,
     facts: Option<&ImageFacts>,
-    arguments: &RunArgs,
+    flag: Option<Vec<String>>,
     words: &[String],
 ) -> anyhow::Result<Vec<String>> {
     let of_service = |key| {
         let words = items(&service[key]).map(|word| text(word).to_owned());
         service[key].is_array().then(|| words.collect::<Vec<_>>())
     };
-    let flag = arguments.entrypoint.as_deref();
-    let flag = flag.map(|line| line.split_whitespace().map(str::to_owned).collect());
     let words = words.strip_prefix(&["--".to_owned()]).unwrap_or(words);
     let given = (!words.is_empty() || flag.is_some()).then(|| words.to_vec());
     let command = given.or_else(|| of_service("command"));

@@ -48,6 +48,7 @@ pub(crate) use names::object_name;
 use output::Output;
 pub(crate) use output::push;
 use pod::Pod;
+pub(crate) use pod::literal;
 pub(crate) use sites::plain_hosts;
 pub(crate) use traefik::LEFT_OUT;
 pub use tree::{Content, Entry, Tree};

@@ -60,6 +60,12 @@ pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
     if let Some(secrets) = logins::pull_secrets(&name, input.logins) {
         pod.spec["imagePullSecrets"] = secrets;
     }
+    for (name, field) in service.field.get("environment").entries() {
+        if field.value.is_null() && facts.is_some_and(|facts| facts.variables.contains(name)) {
+            field.warn("has no value here, and a pod cannot unset its image's, so it is empty");
+            push(&mut pod.container["env"], json!({"name": name}));
+        }
+    }
     pod.container["image"] = name.into();
     pod.container["imagePullPolicy"] = policy.into();
 }
