@@ -151,6 +151,10 @@ fn routes(config: &mut web::ServiceConfig) {
         .service(route_post("/kagero/v1/recovery", recovery::recover))
         .service(route_get("/kagero/v1/backups", backups::list))
         .service(route_get("/kagero/v1/backups/content", backups::show))
+        .service(route_get(
+            kagero_records::claim_requests::STORE_PATH,
+            backups::store,
+        ))
         .service(route_post("/kagero/v1/restores", backups::restore))
         .service(route_post(backup_tasks::TASKS_PATH, backups::task))
         .service(route_get(backup_tasks::CLAIMS_PATH, backups::claims))

@@ -3,6 +3,7 @@
 pub mod backup_tasks;
 pub mod backups;
 pub mod claim_backups;
+pub mod claim_requests;
 pub mod devices;
 pub mod dns_aliases;
 pub mod found_folders;

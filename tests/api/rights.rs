@@ -410,6 +410,7 @@ async fn only_an_administrator_of_the_cluster_may_use_backups() {
         for request in [
             TestRequest::get().uri("/kagero/v1/backups"),
             TestRequest::get().uri("/kagero/v1/backups/content"),
+            TestRequest::get().uri("/kagero/v1/backups/store?namespace=default"),
             TestRequest::post().uri("/kagero/v1/restores"),
             TestRequest::post().uri("/kagero/v1/backups/tasks"),
         ] {

@@ -308,6 +308,9 @@ impl<'a> ClaimReconciler<'a> {
             let event = self.events.claim_event(self.claim, level, reason, &message);
             return self.outcome.write_with_event(mark_bound, event);
         }
+        if is_provisioned && self.serve_restore_order(volume) {
+            return;
+        }
         let requested_bytes = requested_bytes(self.claim);
         let has_no_size_limit =
             folder_node(volume).is_some() && local_path::enforced_size(volume).is_none();

@@ -30,6 +30,7 @@ mod lost;
 pub mod refill;
 #[cfg(test)]
 mod refill_tests;
+mod restore_order;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

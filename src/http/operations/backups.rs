@@ -51,6 +51,16 @@ pub(crate) async fn claims(request: HttpRequest, context: web::Data<Context>) ->
     Ok(HttpResponse::Ok().json(claims.map_err(|panicked| Status::internal(panicked.to_string()))?))
 }
 
+/// Says whether there is an object store, to a client that may ask for backups of the claims in the query's `namespace`.
+pub(crate) async fn store(request: HttpRequest, context: web::Data<Context>) -> Answer {
+    let query = Query::parse(request.query_string())?;
+    let namespace = query.get("namespace").unwrap_or_default();
+    let access = Access::to("patch", "", "persistentvolumeclaims", namespace);
+    context.authorize(&Identity::of(&request)?, &access).await?;
+    backups_of(&context)?;
+    Ok(HttpResponse::Ok().json(serde_json::json!({})))
+}
+
 /// Handles the POST of a [`TaskCall`].
 pub(crate) async fn task(
     request: &HttpRequest,
@@ -108,6 +118,10 @@ async fn admit<'a>(
 ) -> Result<&'a OnLane<Backups>, Status> {
     let (identity, everything) = (Identity::of(request)?, Access::to("*", "*", "*", ""));
     context.authorize(&identity, &everything).await?;
+    backups_of(context)
+}
+
+fn backups_of(context: &Context) -> Result<&OnLane<Backups>, Status> {
     let backups = context.state.backups.as_ref();
     backups.ok_or_else(|| Status::new(412, "NoObjectStore", NO_STORE))
 }

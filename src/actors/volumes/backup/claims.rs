@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kagero_control::volumes::refill::{backup_for, named_backup};
 use kagero_records::backups::{INTERVAL, KEEP};
 use kagero_records::claim_backups::{Backup, ClaimBackups};
+use kagero_records::claim_requests::HOLD;
 use kagero_records::problems::SILENCE;
 use kagero_records::volume_leases::FAILOVER_AFTER;
 use kagero_resource::cache::storage::{FOLLOW_PODS, folder_node, volume_name};
@@ -17,10 +18,11 @@ use crate::folders::state::{key_of, volume_key};
 use crate::moves::read_object;
 
 /// The annotations of Kagero that a restored claim keeps. The others describe its former volume.
-const KEPT_ANNOTATIONS: [&str; 7] = [
+const KEPT_ANNOTATIONS: [&str; 8] = [
     FORMER_UIDS,
     FAILOVER_AFTER,
     FOLLOW_PODS,
+    HOLD,
     INTERVAL,
     KEEP,
     RESTORE_FROM,

@@ -15,6 +15,7 @@ use kagero_cluster::replica::StoreHandle;
 use kagero_cluster::task_budget::spend;
 use kagero_records::backups::{STATE_NAMESPACE, VolumeBackup};
 use kagero_records::claim_backups::ClaimBackups;
+use kagero_records::claim_requests::held_backups;
 use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::storage::{annotation, phase};
 use kagero_store::View;
@@ -201,13 +202,15 @@ pub async fn refuse_requests(
     }
 }
 
-/// The backups that claims still need which wait for their volume, or for a decision. `prefix` selects the claims.
+/// The backups that claims hold, or still need while they wait for their volume or a decision.
+/// `prefix` selects the claims.
 pub(super) async fn awaited_backups(view: &View, prefix: &str) -> BTreeSet<String> {
     let (mut awaited, prefix) = (BTreeSet::new(), format!("persistentvolumeclaims/{prefix}"));
     for (_, record) in view.range(&prefix) {
         spend(record.value.len()).await;
-        let claim = serde_json::from_slice::<PersistentVolumeClaim>(&record.value);
-        if let Some(claim) = claim.ok().filter(|claim| phase(claim) != "Bound") {
+        let claim = serde_json::from_slice::<PersistentVolumeClaim>(&record.value).ok();
+        awaited.extend(claim.iter().flat_map(|it| held_backups(&it.metadata)));
+        if let Some(claim) = claim.filter(|claim| phase(claim) != "Bound") {
             awaited.extend(annotation(&claim.metadata, RESTORE_FROM).map(str::to_owned));
             if let Phase::Refilling(refill) = Phase::of(&claim, None) {
                 awaited.extend(refill.backup);

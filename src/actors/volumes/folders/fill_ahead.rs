@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kagero_control::volumes::local_path::{self, folder_name_at};
+use kagero_records::claim_requests::RestoreOrder;
 use kagero_resource::cache::claim_phase::{FillAhead, Phase, Progress};
 use kagero_resource::cache::storage::folder_node;
 use kagero_store::View;
@@ -14,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::catalog::{FolderRecord, Standing};
 use super::fill::task_name;
 use super::provision::new_record;
-use super::state::{State, claim_of, key_of, volume_key};
+use super::state::{State, claim_key, claim_of, key_of, volume_key};
 use crate::backup::depot::ClaimId;
 use crate::backup::{NO_STORE, WRITER};
 use crate::moves::read_object;
@@ -22,6 +23,8 @@ use crate::volume_support::NodeVolumes;
 
 /// How long a complete folder waits for the switch. The restore may have been cut off.
 const SWITCH_TIME_MAX: Duration = Duration::from_secs(120);
+/// The same while the claim's user says when to switch, who may wait for the folders of other claims.
+const ORDER_TIME_MAX: Duration = Duration::from_secs(6 * 3_600);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Whether `node` must fill the claim's next folder from this backup.
@@ -100,9 +103,12 @@ impl NodeVolumes {
             self.download_ahead(name, folder, order).await?;
         }
         self.tell_progress(name, order, Progress::Filled).await;
-        let end = Instant::now() + SWITCH_TIME_MAX;
-        while self.ordering_volume(name, order).is_some() {
-            if Instant::now() >= end {
+        let filled_at = Instant::now();
+        while let Some((volume, _)) = self.ordering_volume(name, order) {
+            let key = claim_key(&key_of(&claim_of(&volume).unwrap_or_default()));
+            let claim = self.state().claims.get(&key).cloned();
+            let users_order = claim.and_then(|claim| RestoreOrder::of(&claim.metadata));
+            if filled_at.elapsed() >= users_order.map_or(SWITCH_TIME_MAX, |_| ORDER_TIME_MAX) {
                 return Err("the restore has not switched to the filled folder; repeat it".into());
             }
             sleep(POLL_INTERVAL).await;

@@ -9,7 +9,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_cluster::replica::{Objects, Replica};
 use kagero_control::volumes::found::volume_generation;
 use kagero_env::repositories::Packed;
+use kagero_records::backups::ANSWER;
 use kagero_records::claim_backups::interval_of;
+use kagero_records::claim_requests::{holds_next, is_received, receipt};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::nodes::termination_notice_of;
@@ -19,11 +21,12 @@ use kagero_resource::cache::storage::{
     volume_name, will_move,
 };
 use kagero_store::View;
+use serde_json::json;
 use tokio::sync::watch;
 
-use crate::backup::Reporter;
 use crate::backup::depot::{ClaimId, Depots, Holding};
 use crate::backup::schedule::Schedule;
+use crate::backup::{Reporter, WRITER};
 use crate::moves::readers::mark_request;
 
 /// How a claim's pods fare on a machine that is about to leave.
@@ -75,7 +78,8 @@ impl Target {
         };
         let moves = here.can_move_volumes && will_move(claim, class, volume, node);
         let follows = here.can_move_volumes && follows_pods(claim, class, volume);
-        (is_bound && (follows || interval_of(&claim.metadata).is_some())).then(|| Self {
+        let has_schedule = follows || interval_of(&claim.metadata).is_some();
+        (is_bound && (has_schedule || holds_next(&claim.metadata))).then(|| Self {
             claim: claim.metadata.clone(),
             holding: Holding {
                 claim: ClaimId::of(&claim.metadata),
@@ -95,12 +99,36 @@ impl Target {
             ),
             departure: here
                 .departure
+                .filter(|_| has_schedule)
                 .map(|it| if moves { Departure::PodsStop } else { it }),
         })
     }
 
     pub(super) fn uid(&self) -> &str {
         &self.holding.claim.uid
+    }
+
+    /// Whether it gets backups without a request.
+    pub(super) fn has_schedule(&self) -> bool {
+        self.follows || interval_of(&self.claim).is_some()
+    }
+
+    /// The answer may take long, and the client must know that one comes.
+    fn acknowledge(&self, reporter: &Reporter) {
+        if self.folder.is_none() || !holds_next(&self.claim) || is_received(&self.claim) {
+            return;
+        }
+        let (claim, reporter) = (&self.claim, reporter.clone());
+        let metadata = json!({"resourceVersion": claim.resource_version, "annotations": {ANSWER: receipt(claim)}});
+        let request = WRITER.patch::<PersistentVolumeClaim>(
+            &self.holding.claim.key(),
+            json!({"metadata": metadata}),
+        );
+        kagero_env::task::spawn(async move {
+            if let Err(error) = reporter.write(request).await {
+                tracing::debug!(%error, "cannot acknowledge the request for a backup");
+            }
+        });
     }
 
     pub(super) fn schedule(&self) -> Result<Schedule, String> {
@@ -178,6 +206,7 @@ impl Newest {
                 asking.retain(|key| {
                     claims.get(key).is_some_and(|claim| {
                         interval_of(&claim.metadata).is_some()
+                            || holds_next(&claim.metadata)
                             || asks_to_follow(claim, class_of(claim))
                     })
                 });
@@ -187,6 +216,7 @@ impl Newest {
                 });
                 self.targets.send_replace(
                     found
+                        .inspect(|target| target.acknowledge(reporter))
                         .map(|target| (target.uid().to_owned(), target))
                         .collect(),
                 );

@@ -109,7 +109,9 @@ impl Uploader {
                 let own = progress.get(target.uid());
                 own.is_some_and(|own| own.closing == Closing::Closed)
             };
-            let owes = |it: &Target| it.folder.is_some() && !it.is_leaving && !is_closed(it);
+            let owes = |it: &Target| {
+                it.folder.is_some() && it.has_schedule() && !it.is_leaving && !is_closed(it)
+            };
             has_depot && targets.borrow().values().any(owes)
         })
     }
@@ -118,7 +120,7 @@ impl Uploader {
         if self.progress(target, |it| it.request(target).is_some()) {
             return Ok(Some(Cause::Request));
         }
-        if target.is_leaving {
+        if target.is_leaving || !target.has_schedule() {
             return Ok(None);
         }
         if let Some(cause) = self.cause_of_departure(target).await? {
