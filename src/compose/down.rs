@@ -62,7 +62,9 @@ pub async fn execute(
     let spared = if with_volumes {
         spare_bind_mounts(&inventory, &contents)
     } else {
-        Vec::new()
+        let files = crate::versions::kept_files(&contents)?;
+        let is_kept = |it: &&Reference| files.contains(&(it.kind.clone(), it.name.clone()));
+        inventory.iter().filter(is_kept).cloned().collect()
     };
     let forgets =
         with_volumes && !keeps_home(&namespace, &State::read(&contents)?) && spared.is_empty();
@@ -99,6 +101,10 @@ pub async fn execute(
         Ok([namespace.pods().await?, left].concat())
     })
     .await?;
+    crate::logs::previous::forget(&namespace).await?;
+    if with_volumes {
+        crate::versions::end(&namespace, &contents).await?;
+    }
     if let Some(state) = state::find(&contents).filter(|_| forgets) {
         client.delete(&namespace.path_of(state)).await?;
     }

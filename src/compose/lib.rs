@@ -40,6 +40,7 @@ mod pull;
 mod question;
 mod readiness;
 mod removal;
+mod rollback;
 mod rollout;
 mod run;
 mod session;
@@ -48,6 +49,7 @@ mod state;
 mod transfer;
 pub mod translate;
 mod up;
+mod versions;
 
 use std::path::PathBuf;
 
@@ -68,6 +70,7 @@ pub const EXAMPLES: &str = "Examples:
   kagero compose pull && kagero compose up
   kagero compose logs -f web
   kagero compose exec db sh
+  kagero compose rollback --with-data
   kagero compose down
   kagero compose -p shop down --volumes";
 
@@ -108,6 +111,10 @@ enum ComposeCommand {
     /// Remove the services, and keep their volumes
     #[command(after_help = GRACE_HINT)]
     Down(With<down::DownArgs>),
+    /// Return to an earlier version, also with its data
+    Rollback(With<rollback::RollbackArgs>),
+    /// List the last five versions, and the backups of their data
+    Versions(With<versions::VersionsArgs>),
     /// Have the nodes pull the newest images, which the next `up` runs
     Pull(With<pull::PullArgs>),
     /// List the services' containers, their states and their addresses
@@ -163,6 +170,8 @@ impl ComposeCommand {
             }
             Self::Up(With { options, .. })
             | Self::Down(With { options, .. })
+            | Self::Rollback(With { options, .. })
+            | Self::Versions(With { options, .. })
             | Self::Pull(With { options, .. })
             | Self::Ps(With { options, .. })
             | Self::Exec(With { options, .. })
@@ -264,6 +273,13 @@ impl ComposeArgs {
         let verb = match &self.command {
             Up(it) => up::execute(options, &it.own, cluster).boxed_local(),
             Down(it) => down::execute(options, &it.own, cluster).boxed_local(),
+            ComposeCommand::Rollback(it) => {
+                async { rollback::execute(&to_change(it.own.deadline()).await?, &it.own).await }
+                    .boxed_local()
+            }
+            ComposeCommand::Versions(it) => {
+                async { versions::list(&namespace().await?, &it.own).await }.boxed_local()
+            }
             Pull(it) => pull::execute(options, &it.own, cluster).boxed_local(),
             Run(it) => run::execute(options, &it.own, cluster).boxed_local(),
             Ps(it) => async { instances::ps(&namespace().await?, &it.own).await }.boxed_local(),

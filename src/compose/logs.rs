@@ -1,10 +1,12 @@
 //! `kagero compose logs`
 
+pub mod previous;
+
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -35,10 +37,16 @@ pub struct LogsArgs {
     follow: bool,
     /// Begin with so many last lines of each container
     #[arg(short = 'n', long, value_name = "LINES", default_value = "all", value_parser = tail)]
-    tail: String,
+    tail: Tail,
     /// Begin at a time such as 2027-01-02T13:00:00Z, or so long ago, such as 30m
     #[arg(long, value_name = "TIME", value_parser = since)]
     since: Option<String>,
+    /// Print the end of the logs of the pods that the last update or rollback of each service has replaced
+    #[arg(long, conflicts_with_all = ["follow", "since", "index"])]
+    previous: bool,
+    /// Only this one of each service's containers, from 1
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    index: Option<u16>,
     /// Print each line's time
     #[arg(short, long)]
     timestamps: bool,
@@ -50,11 +58,14 @@ pub struct LogsArgs {
     no_color: bool,
 }
 
-/// Returns the part of the query.
-fn tail(lines: &str) -> Result<String, &'static str> {
+/// A number of lines; `None` for all.
+#[derive(Clone, Copy, Debug)]
+struct Tail(Option<u32>);
+
+fn tail(lines: &str) -> Result<Tail, &'static str> {
     match lines.parse::<u32>() {
-        Ok(count) => Ok(format!("&tailLines={count}")),
-        Err(_) if lines == "all" => Ok(String::new()),
+        Ok(count) => Ok(Tail(Some(count))),
+        Err(_) if lines == "all" => Ok(Tail(None)),
         Err(_) => Err("give a number, or `all`"),
     }
 }
@@ -82,14 +93,17 @@ fn is_closed(error: &anyhow::Error) -> bool {
 }
 
 async fn show(namespace: &Namespace, arguments: &LogsArgs) -> anyhow::Result<()> {
+    if arguments.previous {
+        return previous::show(namespace, arguments).await;
+    }
     namespace.workloads(&arguments.services).await?;
     let (mut seen, mut streams) = (BTreeSet::new(), FuturesUnordered::new());
     let (mut ticks, mut failures) = (interval(POLL_INTERVAL), 0);
-    let mut start = format!(
-        "{}{}",
-        arguments.tail,
-        arguments.since.as_deref().unwrap_or("")
-    );
+    let tail = arguments.tail.0.map(|count| format!("&tailLines={count}"));
+    let mut start = [tail, arguments.since.clone()]
+        .into_iter()
+        .flatten()
+        .collect::<String>();
     let mut note = |copied: anyhow::Result<()>| match copied {
         Err(error) if !is_closed(&error) => {
             print_stderr(format_args!("warning: {error:#}"));
@@ -114,16 +128,21 @@ async fn show(namespace: &Namespace, arguments: &LogsArgs) -> anyhow::Result<()>
             .map(|it| label(it, &all).len())
             .max()
             .unwrap_or(0);
-        for instance in &all {
+        let chosen = with_index(&all, arguments.index);
+        if let Some(index) = arguments
+            .index
+            .filter(|_| chosen.is_empty() && !arguments.follow)
+        {
+            bail!("--index {index}: no service has so many containers");
+        }
+        for instance in chosen {
             let status = &instance.status;
-            let has_run = !status["state"]["waiting"].is_object()
-                || status["lastState"]["terminated"].is_object();
             let id = (
                 text(&instance.pod["metadata"]["uid"]),
                 instance.service(),
                 &status["restartCount"],
             );
-            if !status["state"].is_object() || !has_run || !seen.insert(format!("{id:?}")) {
+            if !has_run(instance) || !seen.insert(format!("{id:?}")) {
                 continue;
             }
             let path = format!(
@@ -154,6 +173,28 @@ async fn show(namespace: &Namespace, arguments: &LogsArgs) -> anyhow::Result<()>
     Ok(())
 }
 
+/// Whether it has a log. One that has ended in an earlier pod has no id.
+fn has_run(instance: &Instance) -> bool {
+    let (state, last) = (&instance.status["state"], &instance.status["lastState"]);
+    state["running"].is_object()
+        || [state, last]
+            .iter()
+            .any(|it| it["terminated"]["containerID"].is_string())
+}
+
+/// The `index`th of each service, or else all.
+fn with_index(all: &[Instance], index: Option<u16>) -> Vec<&Instance> {
+    let is_chosen = |(at, one): &(usize, &Instance)| {
+        let earlier = all[..*at].iter().filter(|it| it.service() == one.service());
+        index.is_none_or(|index| earlier.count() + 1 == usize::from(index))
+    };
+    all.iter()
+        .enumerate()
+        .filter(is_chosen)
+        .map(|(_, one)| one)
+        .collect()
+}
+
 /// The service's name, with the end of the pod's if there are several.
 fn label(instance: &Instance, all: &[Instance]) -> String {
     let service = instance.service();
@@ -165,22 +206,24 @@ fn label(instance: &Instance, all: &[Instance]) -> String {
     }
 }
 
-async fn copy(
+fn write_line(label: &str, line: &[u8], arguments: &LogsArgs) -> io::Result<()> {
+    let prefix = if arguments.no_log_prefix {
+        String::new()
+    } else {
+        format!("{label} | ")
+    };
+    let end: &[u8] = if line.ends_with(b"\n") { b"" } else { b"\n" };
+    io::stdout().write_all(&[prefix.as_bytes(), line, end].concat())
+}
+
+pub async fn copy(
     namespace: &Namespace,
     path: String,
     label: String,
     arguments: &LogsArgs,
 ) -> anyhow::Result<()> {
     let subject = || format!("the log of {}", label.trim_end());
-    let prefix = if arguments.no_log_prefix {
-        String::new()
-    } else {
-        format!("{label} | ")
-    };
-    let write = |line: &[u8]| {
-        let end: &[u8] = if line.ends_with(b"\n") { b"" } else { b"\n" };
-        io::stdout().write_all(&[prefix.as_bytes(), line, end].concat())
-    };
+    let write = |line: &[u8]| write_line(&label, line, arguments);
     let mut stream = namespace.client.watch(&path).await.with_context(subject)?;
     let mut line = Vec::new();
     while let Some(bytes) = stream.next_bytes().await.with_context(subject)? {

@@ -176,6 +176,7 @@ impl Plan {
             "the namespace {} is being deleted: try again when it is gone",
             namespace.name
         );
+        crate::versions::ensure_data_fits(&self.contents)?;
         namespace.check_names(&self.contents, &self.project.objects)?;
         for translate::External { path, kind, name } in &self.project.external {
             ensure!(

@@ -37,6 +37,11 @@ pub fn is_stopped(workload: &Value) -> bool {
     workload["metadata"]["annotations"][STOPPED].is_string()
 }
 
+pub fn replicas_before_stop(workload: &Value) -> u64 {
+    let had = text(&workload["metadata"]["annotations"][STOPPED]);
+    had.parse().unwrap_or(1)
+}
+
 /// The named workloads, without the Jobs that have ended.
 async fn chosen(namespace: &Namespace, arguments: &PowerArgs) -> anyhow::Result<Vec<Value>> {
     let mut workloads = namespace.workloads(&arguments.services).await?;
@@ -69,7 +74,7 @@ async fn patch(namespace: &Namespace, workload: &Value, patch: &Value) -> anyhow
 }
 
 /// A patch that stops a workload, or that starts it with these replicas.
-fn switch(workload: &Value, start_with: Option<u64>) -> Value {
+pub fn switch(workload: &Value, start_with: Option<u64>) -> Value {
     let is_on = start_with.is_some();
     let spec = match kind(workload) {
         "Job" => json!({"suspend": !is_on}),
@@ -86,7 +91,11 @@ fn switch(workload: &Value, start_with: Option<u64>) -> Value {
 }
 
 pub async fn stop(namespace: &Namespace, arguments: &PowerArgs) -> anyhow::Result<()> {
-    let workloads = chosen(namespace, arguments).await?;
+    stop_workloads(namespace, &chosen(namespace, arguments).await?).await
+}
+
+/// Returns when their pods have ended.
+pub async fn stop_workloads(namespace: &Namespace, workloads: &[Value]) -> anyhow::Result<()> {
     for workload in workloads.iter().filter(|it| !is_stopped(it)) {
         patch(namespace, workload, &switch(workload, None)).await?;
     }
@@ -99,7 +108,7 @@ pub async fn stop(namespace: &Namespace, arguments: &PowerArgs) -> anyhow::Resul
         Ok(pods)
     })
     .await?;
-    for workload in &workloads {
+    for workload in workloads {
         print_stderr(format_args!("{}: stopped", service(workload)));
     }
     Ok(())
@@ -111,8 +120,7 @@ pub async fn resume(
     workload: &Value,
     replicas: Option<u64>,
 ) -> anyhow::Result<()> {
-    let had = text(&workload["metadata"]["annotations"][STOPPED]).parse();
-    let replicas = replicas.or(had.ok()).unwrap_or(1);
+    let replicas = replicas.unwrap_or_else(|| replicas_before_stop(workload));
     patch(namespace, workload, &switch(workload, Some(replicas))).await?;
     Ok(())
 }

@@ -124,7 +124,7 @@ pub async fn execute(
             entrypoint,
             words,
         )?;
-        up::move_in(&namespace, &plan).await?;
+        up::move_in(&namespace, &plan, async || Ok(())).await?;
         let mut objects = plan.project.objects.iter();
         let job = objects.position(|it| kind(it) == "Job" && service(it) == name);
         let job = plan.project.objects.remove(job.expect("the twin is a Job"));

@@ -102,7 +102,10 @@ pub async fn roll_out(
             .collect();
         if held.is_empty() {
             let ready = rollout.await_all(&objects).await?;
-            let spared = dormant::objects_of(dormant, contents);
+            let mut spared = dormant::objects_of(dormant, contents);
+            spared.extend(crate::versions::kept_files(
+                &namespace.list_kinds(|it| it == "ConfigMap").await?,
+            )?);
             let last =
                 set(namespace, project, is_due)?.sparing(move |object| is_listed(&spared, object));
             let report = kagero_apply::apply(&namespace.client, &last).await?;

@@ -22,10 +22,12 @@ use crate::translate::Transfer;
 use crate::translate::tree::ROOT;
 
 /// Makes the transfers that these workloads need. Returns the claims that have got files.
+/// `before_overwriting` runs before files replace those of a claim.
 pub async fn all(
     namespace: &Namespace,
     transfers: &[Transfer],
     workloads: &[&Value],
+    before_overwriting: &mut impl AsyncFnMut() -> anyhow::Result<()>,
 ) -> anyhow::Result<BTreeSet<String>> {
     let (mut left, mut filled) = (transfers.to_vec(), BTreeSet::new());
     for workload in workloads {
@@ -41,7 +43,7 @@ pub async fn all(
             .await_state("running", &subject, START_TIME_MAX)
             .await?;
         for transfer in own {
-            let sent = send(namespace, &helper, &transfer).await;
+            let sent = send(namespace, &helper, &transfer, before_overwriting).await;
             let failure = || {
                 format!(
                     "{} is not sent, and no service has changed",
@@ -74,6 +76,7 @@ async fn send(
     namespace: &Namespace,
     helper: &Helper<'_>,
     transfer: &Transfer,
+    before_overwriting: &mut impl AsyncFnMut() -> anyhow::Result<()>,
 ) -> anyhow::Result<bool> {
     let step = async |step: &str, input: Option<Input>| {
         let volume = format!("/volumes/{}", transfer.claim);
@@ -109,6 +112,7 @@ async fn send(
     let differing = differing.lines().map(serde_json::from_str);
     let differing: BTreeSet<PathBuf> = differing.collect::<Result<_, _>>()?;
     if !differing.is_empty() && !transfer.is_written {
+        before_overwriting().await?;
         print_stderr(format_args!("sending the changes of {shown}"));
         let pack = move |to: &mut dyn Write| {
             archive::pack(&path, Path::new(ROOT), Entries::Only(&differing), to)

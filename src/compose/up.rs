@@ -20,9 +20,11 @@ use crate::program::Compose;
 use crate::stages::{delete, print_changes, roll_out, set};
 use crate::translate::tree::ROOT;
 use crate::translate::{self, Project};
+use crate::versions::update::Update;
 use crate::{Options, addresses, certificates, helper, images, level, own_folders, transfer};
 
 #[derive(Args, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct UpArgs {
     /// Change only these services, and those that they depend on [default: all]
     #[arg(value_name = "SERVICE")]
@@ -36,6 +38,9 @@ pub struct UpArgs {
     /// Delete the data of the services' anonymous volumes, and of their images' VOLUMEs
     #[arg(short = 'V', long)]
     renew_anon_volumes: bool,
+    /// Take no backup of the volumes before an update, although the cluster has an object store
+    #[arg(long)]
+    no_backup: bool,
     #[command(flatten)]
     plan: PlanArgs,
 }
@@ -84,24 +89,51 @@ pub async fn execute(
         for warning in &plan.project.warnings {
             print_stderr(format_args!("warning: {warning}"));
         }
-        let filled = move_in(&namespace, &plan).await?;
-        if plan.given.leaves_folders {
-            own_folders::finish_leaving(&namespace, &plan).await?;
-        }
-        if arguments.renew_anon_volumes {
-            delete_anonymous_volumes(&namespace, &plan, named).await?;
-            plan.contents = namespace.contents().await?;
-        }
-        let must_renew = |workload: &&Value| {
-            let is_forced = arguments.force_recreate && runs_any(workload, named);
-            is_forced || claims(workload).any(|claim| filled.contains(claim))
+        let is_forced = |workload: &Value| arguments.force_recreate && runs_any(workload, named);
+        let manner = Manner {
+            is_forced: &is_forced,
+            emptied: arguments.renew_anon_volumes.then_some(named),
+            skips_backup: arguments.no_backup,
         };
-        let renewed = plan.workloads().filter(must_renew).collect::<Vec<_>>();
-        let objects = roll_out(&namespace, &plan, &renewed).await?;
-        name_unsent_files(&namespace, &plan).await;
+        let objects = carry_out(&namespace, &mut plan, &manner).await?;
         conclude(&namespace, &plan, objects).await
     })
     .await
+}
+
+/// What a command adds to its plan.
+pub struct Manner<'a> {
+    /// Whether a workload gets new pods even if it is unchanged.
+    pub is_forced: &'a dyn Fn(&Value) -> bool,
+    /// The services whose anonymous volumes are deleted. An empty list stands for all.
+    pub emptied: Option<&'a [String]>,
+    pub skips_backup: bool,
+}
+
+/// Saves the data, sends the files, applies the plan and waits. Then it records the version, or else goes back. Returns
+/// the namespace's objects.
+pub async fn carry_out(
+    namespace: &Namespace,
+    plan: &mut Plan,
+    manner: &Manner<'_>,
+) -> anyhow::Result<Vec<Value>> {
+    let mut update = Update::begin(namespace, plan, !manner.skips_backup).await?;
+    let filled = move_in(namespace, plan, async || update.back_up().await).await?;
+    if plan.given.leaves_folders {
+        own_folders::finish_leaving(namespace, plan).await?;
+    }
+    if let Some(named) = manner.emptied {
+        delete_anonymous_volumes(namespace, plan, named).await?;
+        plan.contents = namespace.contents().await?;
+    }
+    let must_renew = |workload: &&Value| {
+        (manner.is_forced)(workload) || claims(workload).any(|claim| filled.contains(claim))
+    };
+    let renewed = plan.workloads().filter(must_renew).collect::<Vec<_>>();
+    let rolled_out = roll_out(namespace, plan, &renewed);
+    let objects = update.carry_out(&renewed, &filled, rolled_out).await?;
+    name_unsent_files(namespace, plan).await;
+    Ok(objects)
 }
 
 /// Prints the addresses, and fails unless visitors can use those of the sites. `objects` are the namespace's.
@@ -172,14 +204,24 @@ fn rehearse(file: &File, project: &Project, arguments: &PlanArgs) {
 }
 
 /// Makes the plan's transfers. Returns the claims that have got files.
-pub async fn move_in(namespace: &Namespace, plan: &Plan) -> anyhow::Result<BTreeSet<String>> {
+pub async fn move_in(
+    namespace: &Namespace,
+    plan: &Plan,
+    mut before_overwriting: impl AsyncFnMut() -> anyhow::Result<()>,
+) -> anyhow::Result<BTreeSet<String>> {
     if plan.project.transfers.is_empty() {
         return Ok(BTreeSet::new());
     }
     let only_claims = set(namespace, &plan.project, |object| kind(object) == CLAIM)?;
     print_changes(&kagero_apply::apply(&namespace.client, &only_claims.sparing(|_| true)).await?);
     let workloads = plan.workloads().collect::<Vec<_>>();
-    let filled = transfer::all(namespace, &plan.project.transfers, &workloads).await?;
+    let filled = transfer::all(
+        namespace,
+        &plan.project.transfers,
+        &workloads,
+        &mut before_overwriting,
+    )
+    .await?;
     helper::delete_own(namespace).await?;
     Ok(filled)
 }

@@ -1,0 +1,298 @@
+//! The versions of a project, and `kagero compose versions`.
+//!
+//! The [`Ledger`] is in a ConfigMap beside the project's objects, and outlives `down` as the state does. It names each
+//! version's images in plain text, so the cluster keeps those that were pushed.
+//!
+//! | question | file |
+//! |---|---|
+//! | what a version consists of | `versions/objects.rs` |
+//! | where that is stored | `versions/history.rs` |
+//! | how an update is recorded, or taken back | `versions/update.rs`, `versions/way_back.rs` |
+//! | how its data is saved and restored | `versions/data.rs` |
+
+pub mod data;
+mod history;
+pub mod objects;
+pub mod update;
+pub mod way_back;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+pub use history::{History, Present, end};
+use jiff::Timestamp;
+use kagero_client::output::{OutputFormat, print, table};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::json::{key, text};
+use crate::namespace::Namespace;
+
+const NAME: &str = "kagero-compose-versions";
+const KEY: &str = "versions.json";
+const VERSIONS_MAX: usize = 5;
+/// Each failed update adds one to the version that stays.
+const BACKUPS_PER_VERSION_MAX: usize = 5;
+
+/// The kinds and names of objects.
+pub type Keys = BTreeSet<(String, String)>;
+/// Values of the label that says which service an object belongs to.
+pub type Services = BTreeSet<String>;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Ledger {
+    /// The version that runs. `rollback` moves it, and adds none.
+    pub current: Option<u32>,
+    /// The oldest first.
+    pub versions: Vec<Version>,
+    last_backup: u32,
+    /// Set while the code and the data may be of different versions.
+    pub restoring: Option<Restoring>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Version {
+    pub number: u32,
+    pub time: Timestamp,
+    /// The one that it has replaced.
+    pub previous: Option<u32>,
+    /// The services in which it differs from that.
+    pub changed: Services,
+    /// By container.
+    pub images: BTreeMap<String, String>,
+    /// The Secrets and ConfigMaps that its pods mount.
+    pub files: Keys,
+    /// The Secrets with the parts of its other objects.
+    parts: Vec<String>,
+    /// The services that had run to their end.
+    pub one_offs: Services,
+    /// Its data, at each time when it was about to be replaced. The oldest first.
+    pub backups: Vec<Backup>,
+}
+
+/// The data of several claims.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Backup {
+    /// Counts through all versions.
+    pub number: u32,
+    pub time: Timestamp,
+    /// Whose data it is. Those of other files are not among them.
+    pub services: Services,
+    /// The names in the object store, by claim.
+    pub claims: BTreeMap<String, String>,
+    /// Whether it is from before an update whose effect on the data is still there.
+    pub precedes_update: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Restoring {
+    /// The arguments of `rollback` that finish it.
+    pub forth: String,
+    /// Those that undo it.
+    pub back: Option<String>,
+    /// The services that it has stopped.
+    pub stopped: Services,
+}
+
+impl Ledger {
+    /// `None` if no `up` of this release has run. `contents` are the namespace's objects.
+    fn read(contents: &[Value]) -> anyhow::Result<Option<Self>> {
+        let object = contents.iter().find(|it| key(it) == ("ConfigMap", NAME));
+        let ledger = object.map(|it| serde_json::from_str(text(&it["data"][KEY])));
+        ledger.transpose().with_context(|| {
+            format!("the ConfigMap {NAME} is damaged; delete it to go on without earlier versions")
+        })
+    }
+
+    pub fn find(&self, number: u32) -> Option<&Version> {
+        self.versions.iter().find(|it| it.number == number)
+    }
+
+    pub fn current(&self) -> Option<&Version> {
+        self.find(self.current?)
+    }
+
+    fn current_mut(&mut self) -> Option<&mut Version> {
+        let mut versions = self.versions.iter_mut();
+        versions.find(|it| Some(it.number) == self.current)
+    }
+
+    /// Makes it the current one. Returns those that are no longer kept.
+    fn add(&mut self, mut version: Version) -> Vec<Version> {
+        version.number = self.versions.last().map_or(1, |last| last.number + 1);
+        version.previous = self.current.replace(version.number);
+        let (previous, mut dropped) = (version.previous, Vec::new());
+        self.versions.push(version);
+        while self.versions.len() > VERSIONS_MAX {
+            let oldest = usize::from(Some(self.versions[0].number) == previous);
+            dropped.push(self.versions.remove(oldest));
+        }
+        dropped
+    }
+
+    /// Adds it to the current version. Its first one stays, since a failed update may have damaged all later ones.
+    fn add_backup(&mut self, mut backup: Backup, needed: Option<u32>) {
+        self.last_backup += 1;
+        backup.number = self.last_backup;
+        if let Some(Version { backups, .. }) = self.current_mut() {
+            backups.push(backup);
+            if backups.len() > BACKUPS_PER_VERSION_MAX {
+                backups.remove(1 + usize::from(Some(backups[1].number) == needed));
+            }
+        }
+    }
+
+    fn files(&self) -> Keys {
+        let files = self.versions.iter().flat_map(|version| &version.files);
+        files.cloned().collect()
+    }
+}
+
+/// The Secrets and ConfigMaps that the kept versions mount, which must not be pruned.
+pub fn kept_files(contents: &[Value]) -> anyhow::Result<Keys> {
+    Ok(Ledger::read(contents)?.unwrap_or_default().files())
+}
+
+/// Fails if a service that starts now could get the data of another version.
+pub fn ensure_data_fits(contents: &[Value]) -> anyhow::Result<()> {
+    match Ledger::read(contents)?.and_then(|ledger| ledger.restoring) {
+        Some(restoring) => bail!("{}", restoring.advice()),
+        None => Ok(()),
+    }
+}
+
+impl Restoring {
+    pub fn advice(&self) -> String {
+        let back = self
+            .back
+            .iter()
+            .flat_map(|it| ["\nTo undo it: kagero compose ", it]);
+        format!(
+            "a rollback with data is not finished, so the services stay stopped: their data may be of another version.\n\
+             To finish it: kagero compose {}{}",
+            self.forth,
+            back.collect::<String>()
+        )
+    }
+}
+
+/// A time as the user sees it.
+pub fn shown_time(time: Timestamp) -> String {
+    time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
+}
+
+/// Prints what state a command leaves, if Ctrl-C drops this before [`Self::unsaid`].
+pub struct Parting(Option<String>);
+
+impl Parting {
+    pub fn new(words: String) -> Self {
+        Self(Some(words))
+    }
+
+    pub fn unsaid(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Parting {
+    fn drop(&mut self) {
+        self.0.iter().for_each(kagero_client::output::print_stderr);
+    }
+}
+
+#[derive(Args, Debug)]
+pub struct VersionsArgs {
+    /// Output format
+    #[arg(long, value_enum, default_value = "table")]
+    format: OutputFormat,
+}
+
+pub async fn list(namespace: &Namespace, arguments: &VersionsArgs) -> anyhow::Result<()> {
+    let contents = namespace.list_kinds(|kind| kind == "ConfigMap").await?;
+    let ledger = Ledger::read(&contents)?.unwrap_or_default();
+    ensure!(
+        !ledger.versions.is_empty(),
+        "the cluster has no versions of a project {}; the next `up` records one",
+        namespace.project
+    );
+    let is_current = |version: &Version| Some(version.number) == ledger.current;
+    let versions = ledger.versions.iter().rev();
+    if arguments.format == OutputFormat::Json {
+        let rows = versions.map(|it| {
+            let backups = it.backups.iter().map(
+                |backup| json!({"number": backup.number, "time": backup.time, "claims": backup.claims}),
+            );
+            json!({
+                "version": it.number, "current": is_current(it), "time": it.time, "changed": it.changed,
+                "images": it.images, "backups": backups.collect::<Value>(),
+            })
+        });
+        print(format_args!("{:#}\n", rows.collect::<Value>()));
+        return Ok(());
+    }
+    let mut table = table(&["VERSION", "CREATED", "CHANGED", "BACKUPS OF ITS DATA"]);
+    for version in versions {
+        let mark = if is_current(version) {
+            " (current)"
+        } else {
+            ""
+        };
+        let changed = version.changed.iter().map(|service| {
+            let image = version.images.get(service);
+            format!("{service}: {}", image.map_or("removed", |it| shortened(it)))
+        });
+        let backups = version.backups.iter().rev();
+        let backups = backups.map(|it| format!("{}: {}", it.number, shown_time(it.time)));
+        table.add_row([
+            format!("{}{mark}", version.number),
+            shown_time(version.time),
+            changed.collect::<Vec<_>>().join("\n"),
+            backups.collect::<Vec<_>>().join("\n"),
+        ]);
+    }
+    print(format_args!("{}\n", table.trim_fmt()));
+    Ok(())
+}
+
+/// With twelve digits of its digest.
+fn shortened(image: &str) -> &str {
+    const MARK: &str = "@sha256:";
+    let end = image.find(MARK).map(|start| start + MARK.len() + 12);
+    end.and_then(|end| image.get(..end)).unwrap_or(image)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_five_stay_and_among_them_the_one_that_ran_before() {
+        let mut ledger = Ledger::default();
+        let add = |ledger: &mut Ledger| -> Vec<u32> {
+            let dropped = ledger.add(Version::default());
+            dropped.iter().map(|version| version.number).collect()
+        };
+        assert!((0..5).all(|_| add(&mut ledger).is_empty()));
+        assert_eq!(add(&mut ledger), [1]);
+        ledger.current = Some(2);
+        assert_eq!(add(&mut ledger), [3]);
+        let current = ledger.current().unwrap();
+        assert_eq!((current.number, current.previous), (7, Some(2)));
+    }
+
+    #[test]
+    fn repeated_failures_displace_neither_the_first_backup_nor_one_that_is_being_restored() {
+        let mut ledger = Ledger::default();
+        ledger.add(Version::default());
+        for _ in 0..8 {
+            ledger.add_backup(Backup::default(), Some(2));
+        }
+        let kept = ledger.versions[0].backups.iter().map(|it| it.number);
+        assert_eq!(kept.collect::<Vec<_>>(), [1, 2, 6, 7, 8]);
+    }
+}

@@ -1,0 +1,298 @@
+//! [`WayBack`]: the changes that give some services the objects of an earlier version.
+//!
+//! It runs no one-off, starts no stopped service, and touches no other service.
+
+use std::time::Duration;
+
+use kagero_apply::{Object, Set};
+use kagero_client::output::print_stderr;
+use serde_json::Value;
+
+use super::{Present, Services, objects};
+use crate::init_words::WAIT_SUBCOMMAND;
+use crate::json::{
+    claims, containers, has_node_path, is_workload, items, key, kind, name, pod_spec, service, text,
+};
+use crate::namespace::{CLAIM, Namespace};
+use crate::rollout::Rollout;
+use crate::{dormant, logs, power, stages};
+
+const PASSWORD_SECRET: &str = "nginx.ingress.kubernetes.io/auth-secret";
+
+/// Where to go.
+pub struct Goal<'a> {
+    /// The objects of the version.
+    pub objects: &'a [Value],
+    /// Its services that have run to their end.
+    pub one_offs: &'a Services,
+    /// The services that go back.
+    pub services: Services,
+    /// Those that are stopped afterwards.
+    pub stopped: Services,
+}
+
+#[derive(Debug, Default)]
+pub struct WayBack {
+    pub applied: Vec<Value>,
+    /// The live objects that the version lacks.
+    leaving: Vec<Value>,
+    /// The one-offs that are not run again.
+    skipped: Services,
+    /// What runs in the place of those.
+    to_stop: Vec<Value>,
+}
+
+impl WayBack {
+    pub fn new(goal: &Goal<'_>, now: &Present) -> Self {
+        let known = objects::services(goal.objects);
+        let is_one_off = |name: &&String| {
+            goal.one_offs.contains(*name) || !known.contains(*name) && now.one_offs.contains(*name)
+        };
+        let skipped: Services = goal.services.iter().filter(is_one_off).cloned().collect();
+        let services = &goal.services - &skipped;
+        let is_applied = |it: &&Value| match (kind(it), service(it)) {
+            (CLAIM, _) => {
+                objects::find(&now.live, it).is_none()
+                    && objects::claims_of(goal.objects, &services).contains(name(it))
+            }
+            (_, name) => name.is_empty() || services.contains(name),
+        };
+        let running = objects::services(&now.live);
+        let never_resolves = |it: &&Value| {
+            kind(it) == "Service"
+                && goal.one_offs.contains(service(it))
+                && !(running.contains(service(it)) && objects::find(&now.live, it).is_some())
+        };
+        let unresolved = goal
+            .objects
+            .iter()
+            .filter(never_resolves)
+            .map(name)
+            .collect::<Vec<_>>();
+        let mut applied = goal
+            .objects
+            .iter()
+            .filter(is_applied)
+            .cloned()
+            .collect::<Vec<_>>();
+        for workload in applied.iter_mut().filter(|it| is_workload(it)) {
+            stop_waiting_for(&unresolved, workload);
+            if goal.stopped.contains(service(workload)) {
+                let stop = power::switch(workload, None);
+                json_patch::merge(workload, &stop);
+            }
+        }
+        let of_others = dormant::objects_of(&(&running - &services), &now.live);
+        let leaves = |it: &&Value| {
+            services.contains(service(it))
+                && kind(it) != CLAIM
+                && objects::find(goal.objects, it).is_none()
+                && !of_others.contains(&(kind(it).into(), name(it).into()))
+        };
+        let runs_on = |it: &&Value| {
+            skipped.contains(service(it))
+                && !now.one_offs.contains(service(it))
+                && !power::is_stopped(it)
+        };
+        Self {
+            applied,
+            leaving: now.live.iter().filter(leaves).cloned().collect(),
+            to_stop: objects::workloads(&now.live)
+                .filter(runs_on)
+                .cloned()
+                .collect(),
+            skipped,
+        }
+    }
+
+    /// Makes the changes, and waits until the services are ready. The logs of the replaced pods stay readable.
+    pub async fn take(&self, namespace: &Namespace, limit: Duration) -> anyhow::Result<()> {
+        let replaced = &objects::services(&self.applied) | &objects::services(&self.leaving);
+        let work = async {
+            self.apply(namespace).await?;
+            self.finish(namespace, &self.applied, limit).await
+        };
+        logs::previous::keeping(namespace, &replaced, Box::pin(work)).await
+    }
+
+    pub async fn apply(&self, namespace: &Namespace) -> anyhow::Result<()> {
+        for name in &self.skipped {
+            print_stderr(format_args!("{name}: runs once, and is not run again"));
+        }
+        if !self.to_stop.is_empty() {
+            power::stop_workloads(namespace, &self.to_stop).await?;
+        }
+        for workload in self.leaving.iter().filter(|it| is_in_the_way(it)) {
+            stages::delete(namespace, workload).await?;
+        }
+        if self.applied.is_empty() {
+            return Ok(());
+        }
+        let objects = self.applied.iter();
+        let objects = objects.map(|it| Ok(Object::new(&namespace.project, it.clone())?));
+        let objects = objects.collect::<anyhow::Result<_>>()?;
+        let set = Set::new(namespace.set_id(), &namespace.name, objects)?.sparing(|_| true);
+        stages::print_changes(&kagero_apply::apply(&namespace.client, &set).await?);
+        Ok(())
+    }
+
+    /// What the version lacks serves until the workloads among `awaited` are ready, but may have a port of the others.
+    pub async fn finish(
+        &self,
+        namespace: &Namespace,
+        awaited: &[Value],
+        limit: Duration,
+    ) -> anyhow::Result<()> {
+        let stopped = objects::workloads(awaited).filter(|it| power::is_stopped(it));
+        let stopped = stopped.map(service).collect::<Vec<_>>();
+        let awaited = awaited.iter().filter(|it| !stopped.contains(&service(it)));
+        let (workloads, others): (Vec<_>, Vec<_>) = awaited.partition(|it| is_workload(it));
+        let mut rollout = Rollout::new(namespace, namespace.deadline.or_after(limit));
+        rollout.await_all(&workloads).await?;
+        for object in self.leaving.iter().filter(|it| !is_in_the_way(it)) {
+            stages::delete(namespace, object).await?;
+        }
+        rollout.await_all(&others).await.map(drop)
+    }
+}
+
+/// Whether it may write to the files of the version's services, or have their ports.
+fn is_in_the_way(object: &Value) -> bool {
+    let mut ports = containers(object).flat_map(|it| items(&it["ports"]));
+    is_workload(object)
+        && (claims(object).next().is_some()
+            || has_node_path(object)
+            || pod_spec(object)["hostNetwork"] == true
+            || ports.any(|port| port["hostPort"].is_number()))
+}
+
+/// Removes the Services with these names from what `depends_on` waits for.
+fn stop_waiting_for(names: &[&str], workload: &mut Value) {
+    let Some(Value::Array(first)) = workload.pointer_mut("/spec/template/spec/initContainers")
+    else {
+        return;
+    };
+    first.retain_mut(|container| match &mut container["command"] {
+        Value::Array(words) if words.get(1).is_some_and(|it| it == WAIT_SUBCOMMAND) => {
+            let is_named = |word: &Value| {
+                text(word)
+                    .split_once('.')
+                    .is_some_and(|it| names.contains(&it.0))
+            };
+            words.retain(|word| !is_named(word));
+            words.len() > 2
+        }
+        _ => true,
+    });
+}
+
+/// What the user may expect back, and does not get.
+pub fn warnings(applied: &[Value], live: &[Value]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let hosts = |ingress: &Value| -> Vec<String> {
+        let rules = items(&ingress["spec"]["rules"]);
+        rules.map(|rule| text(&rule["host"]).to_owned()).collect()
+    };
+    let has_password = |it: &&Value| it["metadata"]["annotations"][PASSWORD_SECRET].is_string();
+    let protected = live
+        .iter()
+        .filter(has_password)
+        .flat_map(hosts)
+        .collect::<Vec<_>>();
+    for object in applied {
+        let now = objects::find(live, object);
+        match key(object) {
+            ("Ingress", _) if !has_password(&object) => {
+                for host in hosts(object).iter().filter(|it| protected.contains(it)) {
+                    warnings.push(format!(
+                        "{host} has no password in that version, so it will be open to everybody"
+                    ));
+                }
+            }
+            ("Secret", _) if now.is_some_and(|it| it["data"] != object["data"]) => {
+                warnings.push(format!(
+                    "the site of {} gets its earlier passwords",
+                    service(object)
+                ));
+            }
+            (CLAIM, name) => {
+                warnings.push(format!("the volume {name} was deleted, and starts empty"));
+            }
+            _ => {}
+        }
+        for container in containers(object).filter(|_| is_workload(object)) {
+            let id = |workload: &Value| {
+                let key = format!("image.compose.kagero.dev/{}", text(&container["name"]));
+                workload["spec"]["template"]["metadata"]["annotations"][key].clone()
+            };
+            let has_name = |it: &Value| containers(it).any(|it| it["image"] == container["image"]);
+            if id(object).is_string() && now.is_some_and(|it| has_name(it) && id(it) != id(object))
+            {
+                warnings.push(format!(
+                    "the image {} was imported anew under the same name, so the earlier one does not come back",
+                    text(&container["image"])
+                ));
+            }
+        }
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::objects::tests::{deployment, object};
+    use super::*;
+
+    fn names(names: &[&str]) -> Services {
+        names.iter().map(|it| (*it).to_owned()).collect()
+    }
+
+    #[test]
+    fn only_changed_services_go_back_and_neither_one_offs_nor_stopped_ones_run() {
+        let mut web = deployment("web", "w1");
+        let wait = json!([{"command": ["./kagero", WAIT_SUBCOMMAND, "seed-ready.shop.svc."]}]);
+        web["spec"]["template"]["spec"]["initContainers"] = wait;
+        let old = [
+            web,
+            deployment("db", "d1"),
+            deployment("idle", "i1"),
+            deployment("seed", "s1"),
+            object("Service", "seed-ready", "seed"),
+        ];
+        let live = ["web", "db", "idle", "seed", "added", "migrate"].map(|it| deployment(it, "2"));
+        let mut now = Present::default();
+        (now.live, now.one_offs) = (live.into(), names(&["seed", "migrate"]));
+        let goal = Goal {
+            objects: &old,
+            one_offs: &names(&["seed"]),
+            services: names(&["web", "idle", "seed", "added", "migrate"]),
+            stopped: names(&["idle"]),
+        };
+        let way = WayBack::new(&goal, &now);
+        let replicas = way
+            .applied
+            .iter()
+            .map(|it| json!([name(it), it["spec"]["replicas"]]));
+        assert_eq!(
+            replicas.collect::<Value>(),
+            json!([["web", 2], ["idle", 0]])
+        );
+        assert_eq!(pod_spec(&way.applied[0])["initContainers"], json!([]));
+        assert!(way.leaving.iter().map(name).eq(["added"]));
+        assert_eq!(way.skipped, names(&["migrate", "seed"]));
+        assert!(way.to_stop.is_empty());
+    }
+
+    #[test]
+    fn a_site_that_loses_its_password_is_named() {
+        let mut open = object("Ingress", "web", "web");
+        open["spec"] = json!({"rules": [{"host": "shop.test"}]});
+        let mut protected = open.clone();
+        protected["metadata"]["annotations"] = json!({PASSWORD_SECRET: "web-site-users"});
+        let (open, protected) = ([open], [protected]);
+        assert!(warnings(&open, &protected)[0].starts_with("shop.test has no password"));
+        assert!(warnings(&protected, &open).is_empty());
+    }
+}
