@@ -14,13 +14,16 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kagero_resource::cache::endings::{CONDITION, ENDED};
 use kagero_resource::cache::pods::are_readiness_gates_met;
 use kagero_resource::request::time::whole_second;
 
 use super::bounds::{
     ALL_MESSAGES_BYTES_MAX, IMAGE_NAME_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MIN,
 };
-use super::pod::{Instance, PodState, RESIZE_IN_PROGRESS, RESIZE_PENDING, Slot, should_restart};
+use super::pod::{
+    Ending, Instance, PodState, RESIZE_IN_PROGRESS, RESIZE_PENDING, Slot, should_restart,
+};
 use super::render::{self, NodeInfo, truncated};
 use super::types::{Assignment, ContainerState, Exit};
 
@@ -123,9 +126,10 @@ impl<'a> StatusBuilder<'a> {
         previous: Option<&'a PodStatus>,
     ) -> Self {
         let has_main_started = pod_state.has_main_started(assignment);
+        let stays_ended = pod_state.stays_ended(assignment);
         let init = render::init_containers(assignment);
         let unfinished_init_containers =
-            init.filter(|init| !pod_state.is_initialized(has_main_started, init));
+            init.filter(|init| !stays_ended && !pod_state.is_initialized(has_main_started, init));
         let main_count = render::main_containers(assignment).count();
         let container_count = main_count + render::init_containers(assignment).count();
         let bytes_per_container = ALL_MESSAGES_BYTES_MAX / container_count.max(1);
@@ -217,7 +221,7 @@ impl<'a> StatusBuilder<'a> {
         let standard_conditions = [
             ("PodScheduled", scheduled),
             ("Initialized", initialized),
-            ("ContainersReady", containers_ready),
+            (CONDITION, containers_ready),
             ("Ready", pod_ready),
         ];
         let conditions = standard_conditions.iter().map(|(name, value)| {
@@ -225,6 +229,7 @@ impl<'a> StatusBuilder<'a> {
             value.condition(name, old, completed_reason.is_some(), wall_time)
         });
         let mut conditions: Vec<_> = conditions.collect();
+        self.list_ended_containers(&mut conditions[2]);
         if let Some(fence) = self.pod_state.fence.as_ref().filter(|_| !has_ended) {
             fence.answer(&mut conditions[0]);
         }
@@ -239,6 +244,16 @@ impl<'a> StatusBuilder<'a> {
             conditions.push(condition);
         }
         conditions
+    }
+
+    fn list_ended_containers(&self, condition: &mut PodCondition) {
+        let ended = render::main_containers(self.assignment)
+            .filter(|it| self.slot(it).is_some_and(Slot::stays_ended));
+        let names: Vec<_> = ended.map(|it| it.name.as_str()).collect();
+        if !names.is_empty() {
+            condition.reason = Some(ENDED.to_owned());
+            condition.message = Some(names.join(" "));
+        }
     }
 
     /// If the node has ended the pod: the condition that informs controllers about it.
@@ -318,8 +333,13 @@ impl<'a> StatusBuilder<'a> {
 
     fn unready_containers(&self) -> Vec<String> {
         let is_halted = self.pod_state.halt_deadline.is_some();
+        // A container that has done its work does not keep requests from the others.
+        let has_others = !self.pod_state.stays_ended(self.assignment);
+        let is_well = |slot: &Slot, container| {
+            slot.is_ready(container) || has_others && slot.ending == Ending::Completed
+        };
         self.long_running_containers()
-            .filter(|c| is_halted || !self.slot(c).is_some_and(|slot| slot.is_ready(c)))
+            .filter(|c| is_halted || !self.slot(c).is_some_and(|slot| is_well(slot, c)))
             .map(|c| c.name.clone())
             .collect()
     }
@@ -339,9 +359,10 @@ impl<'a> StatusBuilder<'a> {
         let empty = Slot::default();
         let slot = self.slot(container).unwrap_or(&empty);
         let current = slot.current.as_ref();
-        let will_restart = slot
-            .effective_exit_code()
-            .is_some_and(|code| should_restart(self.assignment, code, container, is_init));
+        let will_restart = !slot.stays_ended()
+            && slot
+                .effective_exit_code()
+                .is_some_and(|code| should_restart(self.assignment, code, container, is_init));
         let is_ending = self.pod_state.terminal_phase.is_some() || self.pod_state.is_deleted();
         let pending_restart = slot.waiting.as_ref().filter(|_| will_restart && !is_ending);
         let terminated = |instance: &Instance| {

@@ -16,6 +16,7 @@ use super::*;
 mod admission;
 mod assignments;
 mod devices;
+mod endings;
 mod fence;
 mod halt;
 mod limits;

@@ -35,6 +35,8 @@ pub struct Given {
     pub claims: BTreeMap<String, String>,
     /// The hosts that the project serves now without a redirect to HTTPS.
     pub plain_hosts: BTreeSet<String>,
+    /// The names of the project's Jobs that have not failed.
+    pub jobs: BTreeSet<String>,
     /// The registries for which the project has a login.
     pub logins: BTreeSet<String>,
     pub may_use_home: bool,
@@ -83,6 +85,7 @@ impl File {
             home: &given.state.home,
             claims: &given.claims,
             plain_hosts: &given.plain_hosts,
+            jobs: &given.jobs,
             logins: &given.logins,
             may_use_home: given.may_use_home,
             leaves_folders: given.leaves_folders,

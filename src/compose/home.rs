@@ -116,7 +116,7 @@ fn adopt(home: &mut Home, pods: &[Value], contents: &[Value]) {
 /// A service that comes to need the home cannot go there if its volume is on another node. It stays, unless it needs a path.
 pub fn keep_with_volumes(home: &mut Home, project: &Project, pods: &[Value]) -> anyhow::Result<()> {
     for workload in &project.objects {
-        let affinity = &workload["spec"]["template"]["spec"]["affinity"]["nodeAffinity"];
+        let affinity = &crate::json::pod_spec(workload)["affinity"]["nodeAffinity"];
         let terms =
             &affinity["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"];
         let Some(wanted) = terms[0]["matchFields"][0]["values"][0].as_str() else {

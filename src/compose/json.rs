@@ -1,6 +1,7 @@
 //! Reads objects in which any field may be absent.
 
 pub use kagero_apply::text;
+use kagero_resource::cache::endings::{CONDITION, ENDED, RESTART, Rule};
 use serde_json::Value;
 
 use crate::translate::{SERVICE_LABEL, object_name};
@@ -39,13 +40,19 @@ pub fn service(object: &Value) -> &str {
     text(&object["metadata"]["labels"][SERVICE_LABEL])
 }
 
+/// The template of a workload's pods, or null.
+pub fn template(object: &Value) -> &Value {
+    let job = object["spec"].get("jobTemplate");
+    &job.unwrap_or(object)["spec"]["template"]
+}
+
 pub fn is_workload(object: &Value) -> bool {
-    object["spec"]["template"].is_object()
+    template(object).is_object()
 }
 
 /// The spec of a pod, or of a workload's pods.
 pub fn pod_spec(object: &Value) -> &Value {
-    let template = &object["spec"]["template"];
+    let template = template(object);
     let pod = if template.is_object() {
         template
     } else {
@@ -92,4 +99,29 @@ pub fn condition<'a>(object: &'a Value, name: &str, status: &str) -> Option<&'a 
     items(&object["status"]["conditions"])
         .find(|condition| condition["type"] == name && condition["status"] == status)
         .map(|condition| text(&condition["message"]))
+}
+
+/// The exit code of a pod's container that will not start again.
+pub fn final_exit(pod: &Value, container: &str) -> Option<i64> {
+    let status = &pod["status"];
+    let is_listed = items(&status["conditions"])
+        .filter(|it| it["type"] == CONDITION && it["reason"] == ENDED)
+        .any(|it| text(&it["message"]).split(' ').any(|it| it == container));
+    let is_final = is_listed || matches!(text(&status["phase"]), "Succeeded" | "Failed");
+    let own = items(&status["containerStatuses"]).find(|it| it["name"] == container);
+    own.filter(|_| is_final)?["state"]["terminated"]["exitCode"].as_i64()
+}
+
+/// Whether a container stays ended, and is missed: its exit code is not 0, or it has a site.
+pub fn has_failed(pod: &Value, container: &str) -> bool {
+    let rules = text(&pod["metadata"]["annotations"][RESTART]).split(' ');
+    let mut rules = rules.filter_map(Rule::parse);
+    final_exit(pod, container)
+        .is_some_and(|code| code != 0 || rules.any(|it| it.container == container && it.serves))
+}
+
+/// Whether all services of the pod have done their work.
+pub fn is_complete(pod: &Value) -> bool {
+    let mut names = containers(pod).map(|it| text(&it["name"])).peekable();
+    names.peek().is_some() && names.all(|it| final_exit(pod, it).is_some() && !has_failed(pod, it))
 }

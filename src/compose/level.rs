@@ -83,7 +83,7 @@ pub async fn require(namespace: &Namespace, project: &Project) -> anyhow::Result
 async fn refusal(namespace: &Namespace, project: &Project) -> anyhow::Result<Option<String>> {
     let path = namespace.path("api/v1", "pods?dryRun=All");
     for workload in project.objects.iter().filter(|object| is_workload(object)) {
-        let spec = &workload["spec"]["template"]["spec"];
+        let spec = crate::json::pod_spec(workload);
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name(workload)}, "spec": spec});
         match namespace.client.ask(&path, Some(&pod)).await {
             Err((ClientError::Refused { message, .. }, Some(Ground::PodSecurity))) => {

@@ -1,6 +1,8 @@
 //! [`Namespace`]: where a project runs. Other people's objects may be there too, and the user may have no rights
 //! outside it. So only what has the project's label is ever changed.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, bail, ensure};
 use futures::future::try_join_all;
 use kagero_apply::SetId;
@@ -9,7 +11,7 @@ use kagero_client::wait::Deadline;
 use kagero_io::entropy::Entropy;
 use serde_json::Value;
 
-use crate::json::{containers, is_terminating, items, key, name, runs_any, text};
+use crate::json::{condition, containers, is_terminating, items, key, kind, name, runs_any, text};
 use crate::translate::{self, Project, object_name};
 
 /// On each object of a project, and on a namespace that `up` has created.
@@ -18,8 +20,9 @@ pub const CLAIM: &str = "PersistentVolumeClaim";
 const INVENTORY: &str = "kagero-compose";
 
 /// The kinds that a project consists of: kind, API and resource.
-const KINDS: [(&str, &str, &str); 9] = [
+const KINDS: [(&str, &str, &str); 10] = [
     ("ConfigMap", "api/v1", "configmaps"),
+    ("CronJob", "apis/batch/v1", "cronjobs"),
     ("DaemonSet", "apis/apps/v1", "daemonsets"),
     ("Deployment", "apis/apps/v1", "deployments"),
     ("Ingress", "apis/networking.k8s.io/v1", "ingresses"),
@@ -113,7 +116,8 @@ impl Namespace {
 
     /// The workloads that run the named services, or else all of the project. Fails if there is none for a name.
     pub async fn workloads(&self, named: &[String]) -> anyhow::Result<Vec<Value>> {
-        let listed = self.list_kinds(|kind| matches!(kind, "Deployment" | "DaemonSet" | "Job"));
+        let listed =
+            self.list_kinds(|kind| matches!(kind, "Deployment" | "DaemonSet" | "Job" | "CronJob"));
         let mut workloads = listed.await?;
         workloads.retain(|workload| self.owns(workload));
         let all = workloads
@@ -136,6 +140,17 @@ impl Namespace {
         }
         workloads.retain(|it| runs_any(it, named));
         Ok(workloads)
+    }
+
+    /// The names of the project's Jobs among `contents` that have not failed.
+    pub fn standing_jobs(&self, contents: &[Value]) -> BTreeSet<String> {
+        let jobs = contents.iter().filter(|it| {
+            kind(it) == "Job"
+                && self.owns(it)
+                && !is_terminating(it)
+                && condition(it, "Failed", "True").is_none()
+        });
+        jobs.map(|job| name(job).to_owned()).collect()
     }
 
     /// The Events of the type Warning.

@@ -105,6 +105,7 @@ impl Plan {
                 .map(|it| (name(it).to_owned(), translate::claim_source(it).to_owned()))
                 .collect(),
             plain_hosts: translate::plain_hosts(&contents),
+            jobs: namespace.standing_jobs(&contents),
             logins: logins::registries(&contents)?,
             may_use_home: true,
             ..Given::default()

@@ -224,7 +224,7 @@ impl Pull<'_> {
         let mut workloads = self.project.objects.iter();
         let workload = workloads.find(|it| containers(it).any(|it| it["name"] == *name));
         let workload = workload.expect("each service has a container");
-        let own = &workload["spec"]["template"]["spec"];
+        let own = crate::json::pod_spec(workload);
         let mut affinity = own["affinity"]["nodeAffinity"].clone();
         let running = pods
             .iter()

@@ -58,7 +58,7 @@ pub async fn all(
 
 /// It has all claims of the workload, so that they come to be on one node.
 fn receiver(workload: &Value) -> Value {
-    let own = &workload["spec"]["template"]["spec"];
+    let own = crate::json::pod_spec(workload);
     let volume = |claim| json!({"name": claim, "persistentVolumeClaim": {"claimName": claim}});
     let mount = |claim| json!({"name": claim, "mountPath": format!("/volumes/{claim}")});
     let mut container = helper::container(&["pause"]);

@@ -20,6 +20,8 @@ mod output;
 mod placement;
 mod pod;
 mod ports;
+mod restart;
+mod schedule;
 mod security;
 mod sites;
 #[cfg(test)]
@@ -80,6 +82,8 @@ pub struct Input<'a> {
     pub leaves_folders: bool,
     /// The hosts that the project serves now without a redirect to HTTPS.
     pub plain_hosts: &'a BTreeSet<String>,
+    /// The names of the project's Jobs that have not failed.
+    pub jobs: &'a BTreeSet<String>,
     /// The registries for which the project has a login.
     pub logins: &'a BTreeSet<String>,
     /// The image of the init containers, which holds this program.
@@ -127,7 +131,7 @@ pub struct Transfer {
 pub struct Workload {
     /// The name of the service, as a DNS label.
     pub service: String,
-    /// `Deployment`, `DaemonSet` or `Job`.
+    /// `Deployment`, `DaemonSet`, `Job` or `CronJob`.
     pub kind: &'static str,
     /// The name of the object.
     pub name: String,
@@ -193,7 +197,25 @@ pub fn namespace(project_name: &str) -> Result<String, Refusals> {
 }
 
 /// Translates a project, or returns all that is wrong with it.
+///
+/// A one-off that c41cf81e has run as a Job stays that Job until it changes, so that it does not run again.
 pub fn translate(input: &Input<'_>) -> Result<Project, Refusals> {
+    let names = input.jobs.iter().filter_map(|job| job.rsplit_once('-'));
+    let mut jobs: BTreeSet<_> = names.map(|(service, _hash)| service).collect();
+    loop {
+        let (outcome, count) = (translate_with(input, &jobs), jobs.len());
+        let workloads = outcome.iter().flat_map(|project| &project.workloads);
+        jobs.retain(|service| {
+            let mut own = workloads.clone().filter(|it| it.service == *service);
+            own.any(|it| input.jobs.contains(&it.name))
+        });
+        if jobs.len() == count {
+            return outcome;
+        }
+    }
+}
+
+fn translate_with(input: &Input<'_>, jobs: &BTreeSet<&str>) -> Result<Project, Refusals> {
     let (mut config, notes) = (unescaped(input.config), Notes::default());
     image::add_defaults(&mut config, input);
     let root = Field::root(&config, &notes);
@@ -202,7 +224,8 @@ pub fn translate(input: &Input<'_>) -> Result<Project, Refusals> {
             notes.refusals.borrow_mut().extend(refusals.0);
             String::new()
         });
-    let services = order::services(input, &root);
+    let services = order::services(input, &root, jobs);
+    restart::warn_of_sites(&services);
     let binds = binds::Binds::read(input, &services);
     let mut output = Output::new(&namespace);
     let mut published = ports::Published::default();

@@ -10,6 +10,7 @@ mod api_service;
 mod autoscaler;
 mod bootstrap;
 mod claim;
+mod completions;
 mod cron_job;
 mod custom_resources;
 mod daemon_set;

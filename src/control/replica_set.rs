@@ -19,6 +19,7 @@ use k8s_openapi::Resource;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec, ReplicationController};
 use kagero_resource::cache::budgets::Budgets;
+use kagero_resource::cache::endings::{has_ended, is_complete};
 use kagero_resource::cache::nodes::termination_notice_of;
 use kagero_resource::cache::pods::{
     is_active, is_ready, is_terminated, is_terminating, node_name, phase,
@@ -37,7 +38,7 @@ use super::pod_control::{
     BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating, workloads_on_node,
 };
 use super::replicas::{deletion_order, time_until_available};
-use super::{Adopters, Controller, Outcome, ReconcileError};
+use super::{Adopters, Controller, Outcome, ReconcileError, completions};
 
 /// The user that creates and deletes the pods of ReplicaSets.
 pub const WRITER: Writer = Writer {
@@ -229,6 +230,11 @@ fn reconcile<T: ReplicatedKind>(
     let desired = set
         .desired()
         .ok_or_else(|| ReconcileError::no_spec::<T>(key))?;
+    let marked = completions::template(set.meta(), desired.template);
+    let desired = DesiredPods {
+        template: marked.as_ref().or(desired.template),
+        ..desired
+    };
     let owner = ControllerRefManager::of(T::WORKLOAD.writer, key, &**set)?;
     let mut pods = owner.adopt_and_release::<Pod>(cache, is_active, &mut outcome);
     if !outcome.writes.is_empty() {
@@ -252,6 +258,10 @@ fn reconcile<T: ReplicatedKind>(
         .filter(|(_, pod)| is_terminating(pod) && !is_terminated(pod));
     let terminating = terminating.count() as i32;
     pods.retain(|(_, pod)| is_active(pod));
+    let active = pods.iter().map(|(_, pod)| &***pod);
+    if let Some(patch) = completions::record(set.meta(), desired.replicas, active) {
+        outcome.write(T::WORKLOAD.writer.patch::<T>(key, patch));
+    }
     let mut deleted = BTreeSet::new();
     if set.meta().deletion_timestamp.is_none() && !is_namespace_terminating(cache, &key.namespace) {
         for (key, pod) in failed
@@ -373,7 +383,7 @@ fn scale<'a>(
     }
     let ready_count = pods_without_notice
         .iter()
-        .filter(|(_, pod)| is_ready(pod))
+        .filter(|(_, pod)| is_ready(pod) || has_ended(pod))
         .count();
     // The pods with a notice that are no longer needed, because enough other pods are ready.
     let replaced_count = (ready_count + pods_with_notice.len()).saturating_sub(desired);
@@ -448,7 +458,7 @@ fn update_status<T: ReplicatedKind>(
         if deleted.contains(pod_key) {
             continue;
         }
-        ready += i32::from(is_ready(pod));
+        ready += i32::from(is_ready(pod) || is_complete(pod));
         match time_until_available(pod, desired.min_ready, now) {
             Some(Duration::ZERO) => available += 1,
             Some(time_left) => outcome.requeue_within(time_left),

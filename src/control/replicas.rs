@@ -9,6 +9,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kagero_resource::cache::endings::is_complete;
 use kagero_resource::cache::pods::{condition, is_bound, is_ready, phase};
 
 /// The time at which the pod became ready. `None` if the pod is not ready; the Unix epoch if the time is missing.
@@ -19,12 +20,15 @@ fn ready_since(pod: &Pod) -> Option<Timestamp> {
 }
 
 /// The time left until the pod has been ready for `min_ready`. Zero if the pod is already available, and `None` if
-/// the pod is not ready.
+/// the pod is not ready. A pod that has done its work counts as available.
 pub(crate) fn time_until_available(
     pod: &Pod,
     min_ready: Duration,
     now: Timestamp,
 ) -> Option<Duration> {
+    if is_complete(pod) {
+        return Some(Duration::ZERO);
+    }
     let since = ready_since(pod)?;
     let elapsed = Duration::try_from(now.duration_since(since)).unwrap_or_default();
     Some(min_ready.saturating_sub(elapsed))

@@ -14,6 +14,8 @@ pub mod claim_phase;
 pub mod crossings;
 mod custom;
 pub mod drain;
+#[doc(hidden)]
+pub mod endings;
 mod entry;
 mod filling;
 mod index;

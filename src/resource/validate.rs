@@ -46,6 +46,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
+use super::cache::endings::{PUBLISH_STARTED, RESTART, Rule};
 use super::cache::pods::MAY_RUN_TWICE;
 use super::cache::spreading::SPREAD;
 use super::limits::{CAUSE_BYTES_MAX, FINALIZERS_MAX, ITEMS_MAX, OWNERS_MAX, without_middle};
@@ -389,7 +390,7 @@ pub(super) fn check_name(
     }
 }
 
-/// Checks the annotations under `path`: their keys, their total size, and the values of [`MAY_RUN_TWICE`] and [`SPREAD`].
+/// Checks the annotations under `path`: their keys, their total size, and the values of some of Kagero's.
 pub(super) fn check_annotations(annotations: &Value, path: &str, causes: &mut Causes) {
     let mut bytes = 0;
     for (key, value) in annotations.as_object().into_iter().flatten() {
@@ -401,7 +402,12 @@ pub(super) fn check_annotations(annotations: &Value, path: &str, causes: &mut Ca
     if bytes > ANNOTATIONS_BYTES_MAX {
         causes.too_long(path, ANNOTATIONS_BYTES_MAX);
     }
-    for switch in [MAY_RUN_TWICE, SPREAD] {
+    let rules = annotations[RESTART].as_str().unwrap_or_default();
+    if rules.split_whitespace().any(|it| Rule::parse(it).is_none()) {
+        let detail = "must be CONTAINER=no or CONTAINER=on-failure[:N], with spaces between them";
+        causes.invalid(format!("{path}[{RESTART}]"), &annotations[RESTART], detail);
+    }
+    for switch in [MAY_RUN_TWICE, PUBLISH_STARTED, SPREAD] {
         if let Some(value) = annotations.get(switch)
             && value != "true"
             && value != "false"

@@ -5,6 +5,7 @@
 
 mod drivers;
 mod ended;
+mod endings;
 mod ephemeral;
 mod evicted;
 mod failures;
@@ -22,6 +23,7 @@ mod unique;
 mod watch;
 
 use ended::{ReportState, terminal_phase_of};
+pub(super) use endings::Ending;
 use evicted::FilesState;
 pub(super) use fence::Enforcement;
 use fence::PodFence;
@@ -451,10 +453,12 @@ impl PodState {
             let status = stored_statuses
                 .iter()
                 .find(|status| status.name == container.name);
+            let hash = self.spec_hashes.get(&container.name);
+            let hash = hash.cloned().unwrap_or_default();
             if let (None, Some(status)) = (&slot.current, status) {
-                let hash = self.spec_hashes.get(&container.name).cloned();
-                slot.restore_from_status(status, hash.unwrap_or_default(), now, wall_time);
+                slot.restore_from_status(status, hash.clone(), now, wall_time);
             }
+            slot.restore_ending(assignment, (&container.name, hash), status, wall_time);
         }
     }
 

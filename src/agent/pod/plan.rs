@@ -53,6 +53,7 @@ impl PodState {
             return;
         };
         if self.is_state_known {
+            self.judge_exits(&assignment);
             self.update_terminal_phase(&assignment, step.wall_time);
             self.remove_stale(step);
             if self.halt_deadline.is_some() {
@@ -304,6 +305,7 @@ impl PodState {
         assignment: Option<&Assignment>,
         step: &mut StepContext<'_>,
     ) {
+        self.note_stop(id);
         let kill_at = step.now + grace;
         let is_stop = |entry: &&InFlight| matches!(entry, InFlight::Stop(..));
         let kills_early_enough =
@@ -336,6 +338,9 @@ impl PodState {
             return;
         }
         self.run_ephemeral(assignment, step);
+        if self.stays_ended(assignment) {
+            return;
+        }
         let has_main_started = self.has_main_started(assignment);
         for init in render::init_containers(assignment) {
             let is_sidecar = render::is_sidecar(init);
@@ -495,6 +500,7 @@ impl PodState {
                     self.remove_container(id, step);
                     return true;
                 }
+                ContainerState::Exited(_) if slot.stays_ended() => return true,
                 ContainerState::Exited(exit) => {
                     // An init container runs once in each sandbox. A container whose definition has changed runs
                     // again, regardless of the restart policy.

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::ContainerStatus;
 use kagero_backoff::Backoff;
 
 use super::super::types::{ContainerRecord, ContainerState, EXIT_CODE_UNKNOWN, Exit, Limits};
+use super::endings::Ending;
 use super::halt::Interruption;
 use super::probes::ProbeTracker;
 
@@ -22,6 +23,9 @@ const BACKOFF_RESET_SECONDS: i64 = 600;
 const RUNTIME_BACKOFF_FIRST: Duration = Duration::from_secs(1);
 /// The longest delay after errors of the runtime.
 const RUNTIME_BACKOFF_MAX: Duration = Duration::from_secs(30);
+
+/// The reason of an exit that nobody has seen.
+pub(super) const STATUS_UNKNOWN: &str = "ContainerStatusUnknown";
 
 /// The current delay of a [`Backoff`], and when it ends.
 #[derive(Clone, Copy, Debug)]
@@ -171,6 +175,9 @@ pub(crate) struct Slot {
     pub(crate) resize_error: Option<String>,
     /// Set once a halt has cut the work of the newest instance short.
     pub(crate) interruption: Option<Interruption>,
+    pub(crate) ending: Ending,
+    /// How often this process has restarted the container by its rule `on-failure`.
+    pub(crate) retries: u32,
 }
 
 impl Default for Slot {
@@ -187,6 +194,8 @@ impl Default for Slot {
             resize_backoff: RetryTimer::quick(),
             resize_error: None,
             interruption: None,
+            ending: Ending::Open,
+            retries: 0,
         }
     }
 }
@@ -223,6 +232,11 @@ impl Slot {
         let mut to_remove = None;
         let matches_observed = |c: &Instance| c.id == observed.id && c.attempt == observed.attempt;
         let is_same_instance = self.current.as_ref().is_some_and(matches_observed);
+        if !is_same_instance {
+            self.ending = Ending::Open;
+        } else if self.stays_ended() {
+            return None;
+        }
         if is_same_instance && observed.limits.is_none() {
             observed.limits = self.current.as_ref().and_then(|current| current.limits);
         }
@@ -325,7 +339,7 @@ fn unknown_exit(started_at: Option<Timestamp>, wall_time: Timestamp) -> Exit {
         code: EXIT_CODE_UNKNOWN,
         started_at,
         finished_at: wall_time,
-        reason: Some("ContainerStatusUnknown".to_owned()),
+        reason: Some(STATUS_UNKNOWN.to_owned()),
         message: "The container could not be located".to_owned(),
     }
 }

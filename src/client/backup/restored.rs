@@ -178,7 +178,8 @@ fn mounts_any(pod: &Value, claims: &BTreeSet<&str>) -> bool {
 
 /// A pod that has ended, such as an earlier Job's, is not waited for.
 fn runs(pod: &Pod) -> bool {
-    pods::is_terminated(pod) || (pods::is_ready(pod) && !pods::is_terminating(pod))
+    let is_well = pods::is_ready(pod) || kagero_resource::cache::endings::is_complete(pod);
+    pods::is_terminated(pod) || (is_well && !pods::is_terminating(pod))
 }
 
 /// `None` if all pods that the workload wants are ready.

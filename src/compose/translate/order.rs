@@ -3,8 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kagero_resource::cache::endings::PUBLISH_STARTED;
 use serde_json::json;
 
+use super::output::selecting;
 use super::workload::{Kind, REVISION_LABEL};
 use super::{Field, Input, Output, Pod, Service, Workload, image, networks};
 
@@ -20,8 +22,12 @@ pub fn condition<'a>(dependency: &Field<'a>) -> &'a str {
 }
 
 /// The services, each after those that it depends on, unless there is a cycle. Those of one pod stand together, after
-/// the one whose network they have.
-pub fn services<'a>(input: &Input<'_>, root: &Field<'a>) -> Vec<Service<'a>> {
+/// the one whose network they have. Those in `jobs` are Jobs if c41cf81e may have made them so.
+pub fn services<'a>(
+    input: &Input<'_>,
+    root: &Field<'a>,
+    jobs: &BTreeSet<&str>,
+) -> Vec<Service<'a>> {
     let all = root.get("services").entries();
     if all.is_empty() {
         root.get("services")
@@ -50,7 +56,10 @@ pub fn services<'a>(input: &Input<'_>, root: &Field<'a>) -> Vec<Service<'a>> {
         });
         for (key, field) in members {
             let facts = image::facts(input, root.value, key);
-            let service = Service::new(key, field, shared, facts);
+            let mut service = Service::new(key, field, shared, facts);
+            if service.may_have_been_job() && jobs.contains(&*service.name) {
+                service.kind = Kind::Job;
+            }
             if lender(&key).is_some() {
                 check_borrower(&service, lender(&pod).is_some());
             }
@@ -176,6 +185,11 @@ impl Added<'_> {
         let mut after = self.workload.after.clone();
         match (condition(dependency), self.owner.kind) {
             _ if self.owner.replicas == 0 => {}
+            (STARTED, Kind::CronJob) => {}
+            (_, Kind::CronJob) => dependency.refuse(format!(
+                "{} runs only by its schedule, so nothing can wait for it; remove this dependency",
+                self.service.key
+            )),
             (COMPLETED, Kind::Job) => after.push(self.workload.name.clone()),
             (STARTED, Kind::Job) => pod.waits.extend(self.waits.iter().cloned()),
             (COMPLETED, _) => {
@@ -211,7 +225,12 @@ impl Added<'_> {
             "ready"
         };
         let name = format!("{}-{state}", self.owner.name);
-        output.add_service(dependency, &name, self.owner, spec);
+        let mut object = selecting(self.owner, spec);
+        if !self.owner.may_be_unready {
+            // It may have ended before the dependent looks.
+            object["metadata"]["annotations"][PUBLISH_STARTED] = "true".into();
+        }
+        output.add(dependency, "Service", &name, object);
         pod.waits
             .insert(format!("{name}.{}.svc.cluster.local.", output.namespace));
     }

@@ -10,7 +10,7 @@ use super::tree::digest;
 use super::{External, Field, SERVICE_LABEL, Service};
 
 /// The kinds and their API versions, in the order in which they are applied.
-const KINDS: [(&str, &str); 9] = [
+const KINDS: [(&str, &str); 10] = [
     ("NetworkPolicy", "networking.k8s.io/v1"),
     ("ConfigMap", "v1"),
     ("Secret", "v1"),
@@ -18,6 +18,7 @@ const KINDS: [(&str, &str); 9] = [
     ("Service", "v1"),
     ("Ingress", "networking.k8s.io/v1"),
     ("Job", "batch/v1"),
+    ("CronJob", "batch/v1"),
     ("DaemonSet", "apps/v1"),
     ("Deployment", "apps/v1"),
 ];

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use kagero_resource::cache::endings::RESTART;
 use serde_json::{Value, json};
 
 use super::output::{push, remove_blanks};
-use super::{Field, Input, SERVICE_LABEL, Service, image};
+use super::{Field, Input, SERVICE_LABEL, Service, image, restart};
 use crate::init_words::{FILL_SUBCOMMAND, WAIT_SUBCOMMAND};
 
 /// A null or an empty list in these values stands for an absent field.
@@ -25,6 +26,9 @@ pub struct Pod<'a> {
     earlier_containers: Vec<Value>,
     /// The names that must resolve before the service starts.
     pub waits: BTreeSet<String>,
+    /// The init containers of `pre_start`.
+    pub steps: Vec<Value>,
+    restart_rules: Vec<String>,
     volumes: Vec<Value>,
     fill_arguments: Vec<String>,
     fill_volumes: BTreeSet<String>,
@@ -43,6 +47,8 @@ impl<'a> Pod<'a> {
             awaited_count: 0,
             earlier_containers: Vec::new(),
             waits: BTreeSet::new(),
+            steps: Vec::new(),
+            restart_rules: Vec::new(),
             volumes: Vec::new(),
             fill_arguments: Vec::new(),
             fill_volumes: BTreeSet::new(),
@@ -54,6 +60,8 @@ impl<'a> Pod<'a> {
         self.earlier_containers
             .extend(Some(earlier).filter(Value::is_object));
         self.metadata["labels"][SERVICE_LABEL] = json!(service.pod_name);
+        self.restart_rules
+            .extend(restart::rule(service).map(|rule| rule.to_string()));
         image::translate(service, self);
     }
 
@@ -132,6 +140,12 @@ impl<'a> Pod<'a> {
             // Only root can give files their owners.
             container["securityContext"] = json!({"runAsUser": 0});
             push(&mut self.spec["initContainers"], container);
+        }
+        for step in self.steps {
+            push(&mut self.spec["initContainers"], step);
+        }
+        if !self.restart_rules.is_empty() {
+            self.metadata["annotations"][RESTART] = self.restart_rules.join(" ").into();
         }
         for (index, mut volume) in self.volumes.into_iter().enumerate() {
             volume["name"] = volume_name(index).into();

@@ -38,11 +38,11 @@ impl Machine for Disk<'_> {
     }
 }
 
-fn attempt(config: Value, files: &[(&str, &str)]) -> Result<Project, Refusals> {
+pub(super) fn attempt(config: Value, files: &[(&str, &str)]) -> Result<Project, Refusals> {
     attempt_with(config, files, &Given::default())
 }
 
-fn attempt_with(
+pub(super) fn attempt_with(
     mut config: Value,
     files: &[(&str, &str)],
     given: &Given,
@@ -61,6 +61,7 @@ fn attempt_with(
         home: &given.state.home,
         claims: &given.claims,
         plain_hosts: &given.plain_hosts,
+        jobs: &given.jobs,
         logins: &given.logins,
         may_use_home: given.may_use_home,
         leaves_folders: given.leaves_folders,
@@ -230,7 +231,7 @@ fn dependencies_hold_through_a_chain() {
         .collect();
     assert_eq!(
         kinds.join(", "),
-        "Deployment db, Job migrate, Deployment b, Deployment a, Job seed"
+        "Deployment db, Job migrate, Deployment b, Deployment a, Deployment seed"
     );
     let job = project.workloads[1].name.as_str();
     assert_eq!(project.workloads[3].after, [job]);

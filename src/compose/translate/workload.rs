@@ -1,13 +1,15 @@
 //! The object that runs a service: its kind, replicas, restarts and updates.
 
 use kagero_records::image_facts::ImageFacts;
+use kagero_resource::cache::endings::Policy;
 use serde_json::{Value, json};
 
 use super::container::health_command;
 use super::names::object_name;
 use super::order::{COMPLETED, condition};
 use super::output::{annotate, short_hash};
-use super::{Field, Output, Pod, SERVICE_LABEL, update};
+use super::restart::{self, Restart};
+use super::{Field, Output, Pod, SERVICE_LABEL, schedule, update};
 
 /// The label with the hash of the pod's template.
 pub const REVISION_LABEL: &str = "compose.kagero.dev/revision";
@@ -19,6 +21,7 @@ pub enum Kind {
     Deployment,
     DaemonSet,
     Job,
+    CronJob,
 }
 
 impl Kind {
@@ -27,6 +30,7 @@ impl Kind {
             Self::Deployment => "Deployment",
             Self::DaemonSet => "DaemonSet",
             Self::Job => "Job",
+            Self::CronJob => "CronJob",
         }
     }
 }
@@ -49,7 +53,9 @@ pub struct Service<'a> {
     pub kind: Kind,
     pub replicas: u16,
     pub has_health_check: bool,
-    restart: Field<'a>,
+    /// Whether another service is in its pod.
+    pub shares_pod: bool,
+    pub restart: Restart,
 }
 
 impl<'a> Service<'a> {
@@ -61,11 +67,6 @@ impl<'a> Service<'a> {
         facts: Option<&ImageFacts>,
     ) -> Self {
         let deploy = field.get("deploy");
-        let (short, long) = (
-            field.get("restart"),
-            deploy.get("restart_policy").get("condition"),
-        );
-        let restart = if long.is_set() { long } else { short };
         let has_health_check = health_command(&field.get("healthcheck")).is_some();
         let services = field.top("services").entries();
         let uses = services
@@ -75,19 +76,14 @@ impl<'a> Service<'a> {
             .filter(Field::is_set)
             .map(|used| condition(&used))
             .collect();
-        let serves = has_health_check
-            || shared.is_some()
-            || !conditions.is_empty()
-            || field.get("ports").is_set()
-            || field.get("expose").is_set();
-        let runs_once = matches!(restart.text(), Some("no" | "none")) && !serves;
         let kind = match deploy
             .get("mode")
             .one_of(&["replicated", "global", "replicated-job"])
         {
+            _ if schedule::label(&field).is_some() => Kind::CronJob,
             Some("global") => Kind::DaemonSet,
             Some("replicated-job") => Kind::Job,
-            _ if runs_once || conditions.contains(&COMPLETED) => Kind::Job,
+            _ if conditions.contains(&COMPLETED) => Kind::Job,
             _ => Kind::Deployment,
         };
         let replicas = deploy
@@ -105,12 +101,18 @@ impl<'a> Service<'a> {
                 .filter_map(|port| port.trim_end_matches("/tcp").parse().ok())
                 .collect(),
             may_be_unready: has_health_check || shared.is_some(),
+            shares_pod: shared.is_some(),
+            restart: restart::read(&field),
             field,
             kind,
             replicas,
             has_health_check,
-            restart,
         }
+    }
+
+    /// Whether c41cf81e may have made a Job of it, where this release makes a Deployment.
+    pub fn may_have_been_job(&self) -> bool {
+        self.kind == Kind::Deployment && self.restart == Restart::By(Policy::No) && !self.shares_pod
     }
 
     /// Whether the file says on which nodes it runs.
@@ -144,6 +146,9 @@ impl<'a> Service<'a> {
                 format!("{}-{}", self.name, short_hash(&spec.to_string())),
                 spec,
             )
+        } else if let Some(label) = schedule::label(&self.field) {
+            let spec = schedule::spec(self, &label, self.job(template));
+            (self.name.clone(), spec)
         } else {
             (self.name.clone(), self.server(template, has_claim))
         };
@@ -160,13 +165,8 @@ impl<'a> Service<'a> {
 
     fn job(&self, mut template: Value) -> Value {
         template["spec"]["restartPolicy"] = "Never".into();
-        let attempts = self
-            .field
-            .get("deploy")
-            .get("restart_policy")
-            .get("max_attempts")
-            .number::<u16>();
-        let retries = match self.restart.text() {
+        let attempts = restart::max_attempts(&self.field);
+        let retries = match restart::key(&self.field).text() {
             None => attempts.or(Some(0)),
             Some("no" | "none") => Some(0),
             Some(policy) => attempts.or_else(|| policy.strip_prefix("on-failure:")?.parse().ok()),
@@ -175,12 +175,6 @@ impl<'a> Service<'a> {
     }
 
     fn server(&self, template: Value, has_claim: bool) -> Value {
-        if !matches!(
-            self.restart.text(),
-            None | Some("always" | "unless-stopped" | "any")
-        ) {
-            self.restart.warn("the service restarts whenever it ends; to run it once, set `deploy.mode: replicated-job`");
-        }
         let deploy = self.field.get("deploy");
         let mut spec = json!({"selector": self.selector(), "template": template});
         update::translate(self, &mut spec);

@@ -2,6 +2,7 @@
 //! scheduled, ready and up to date.
 
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetStatus};
+use kagero_resource::cache::endings::is_complete;
 use kagero_resource::cache::pods::is_ready;
 use serde_json::json;
 
@@ -28,7 +29,7 @@ impl DaemonPods<'_> {
             status.desired_number_scheduled += 1;
             status.current_number_scheduled += i32::from(!node_pods.pods.is_empty());
             let pods = || node_pods.pods.iter().map(|(_, pod)| pod);
-            status.number_ready += i32::from(pods().any(|pod| is_ready(pod)));
+            status.number_ready += i32::from(pods().any(|pod| is_ready(pod) || is_complete(pod)));
             available_nodes += i32::from(pods().any(|pod| self.is_available(pod, outcome)));
             updated_nodes += i32::from(pods().any(|pod| self.is_updated(pod)));
         }

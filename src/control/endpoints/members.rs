@@ -6,7 +6,9 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kagero_resource::cache::pods::{is_ready, is_terminated, is_terminating, node_name};
+use kagero_resource::cache::endings::PUBLISH_STARTED;
+use kagero_resource::cache::pods::{is_ready, is_terminated, is_terminating, node_name, phase};
+use kagero_resource::cache::storage::annotation;
 use kagero_resource::{Cache, ObjectKey};
 
 use super::{EndpointGroup, selects};
@@ -136,13 +138,15 @@ fn named_ports(pod: &Pod) -> BTreeMap<(&str, &str), i32> {
 
 fn endpoint(cache: &Cache, service: &Service, pod: &Pod, addresses: Vec<String>) -> Endpoint {
     let (serving, terminating) = (is_ready(pod), is_terminating(pod));
+    let has_started =
+        annotation(&service.metadata, PUBLISH_STARTED) == Some("true") && phase(pod) == "Running";
     let node = node_name(pod);
     let node_object = node.and_then(|name| cache.get::<Node>(&ObjectKey::new("", name)));
     let zone = node_object.and_then(|node| node.metadata.labels.as_ref()?.get(ZONE_LABEL).cloned());
     Endpoint {
         addresses,
         conditions: Some(EndpointConditions {
-            ready: Some(publishes_not_ready(service) || serving && !terminating),
+            ready: Some(publishes_not_ready(service) || (serving || has_started) && !terminating),
             serving: Some(serving),
             terminating: Some(terminating),
         }),

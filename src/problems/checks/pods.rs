@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod}
 use kagero_records::problems::{Object, Reason};
 use kagero_resource::cache::pods::{condition, node_name};
 use kagero_resource::cache::storage::claims_of;
-use kagero_resource::cache::{PodSummary, controller_of};
+use kagero_resource::cache::{PodSummary, controller_of, endings};
 use kagero_resource::{Cache, ObjectKey};
 
 use super::{devices, drivers};
@@ -30,6 +30,7 @@ pub(super) const START_PATIENCE: SignedDuration = minutes(5);
 pub(super) struct Tally<'a> {
     /// Those that have not ended, and are not being deleted.
     pub active: usize,
+    /// Also those whose containers have done their work.
     pub ready: usize,
     /// The first ready one, and its machine.
     pub first_ready: Option<(&'a ObjectKey, &'a str)>,
@@ -112,6 +113,10 @@ impl<'a> Census<'a> {
             tally.active += 1;
             if node_away.is_some() {
                 tally.stranded += 1;
+                continue;
+            }
+            if pod.is_complete() {
+                tally.ready += 1;
                 continue;
             }
             tally.ready += usize::from(pod.is_ready());
@@ -208,11 +213,31 @@ impl Diagnosis<'_> {
     }
 
     fn finding(&self) -> Finding {
-        let of_container =
-            containers(self.pod).find_map(|it| self.crash(it).or_else(|| self.waiting(it)));
+        let of_container = containers(self.pod)
+            .filter(|it| !endings::completed(self.pod).any(|name| name == it.name))
+            .find_map(|it| {
+                self.end(it)
+                    .or_else(|| self.crash(it))
+                    .or_else(|| self.waiting(it))
+            });
         of_container
             .or_else(|| self.unplaced())
             .unwrap_or_else(|| self.unready())
+    }
+
+    /// A container of a Compose service that stays ended.
+    fn end(&self, container: &ContainerStatus) -> Option<Finding> {
+        let name = endings::ended(self.pod).find(|name| *name == container.name)?;
+        let exit = container.state.as_ref()?.terminated.as_ref()?;
+        let remedy = format!(
+            "read `kagero compose logs {name}`; `kagero compose up` starts it again, and `restart: unless-stopped` in its \
+             file does so after each end"
+        );
+        let finding = self
+            .about(Reason::PodsCrashing, "has ended, and stays down")
+            .cause(ending(name, exit))
+            .remedy(remedy);
+        Some(finding.patience(SignedDuration::ZERO))
     }
 
     fn crash(&self, container: &ContainerStatus) -> Option<Finding> {

@@ -84,6 +84,7 @@ pub struct PodSummary {
     is_active: bool,
     is_unique: bool,
     is_ready: bool,
+    is_complete: bool,
     has_claims: bool,
     has_finalizers: bool,
     /// Whether the scheduler has found no node for the pod and will try again.
@@ -129,6 +130,7 @@ impl PodSummary {
             is_active: is_active(pod),
             is_unique: is_unique(pod),
             is_ready: is_ready(pod),
+            is_complete: super::endings::is_complete(pod),
             has_claims: claims_of(pod).next().is_some(),
             has_finalizers: pod.metadata.finalizers.iter().flatten().next().is_some(),
         }
@@ -167,6 +169,12 @@ impl PodSummary {
     /// Whether the pod's condition `Ready` is true.
     pub fn is_ready(&self) -> bool {
         self.is_ready
+    }
+
+    /// Whether the pod lives on, and its containers have done their work.
+    #[doc(hidden)]
+    pub fn is_complete(&self) -> bool {
+        self.is_complete
     }
 
     /// Whether the pod has any finalizer.
