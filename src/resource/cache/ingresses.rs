@@ -17,6 +17,8 @@ pub const CONTROLLER: &str = "kagero.dev/ingress";
 pub const SERVES_INGRESS: &str = "kagero.dev/serves-ingress";
 /// Like [`SERVES_INGRESS`], for a node that can serve Ingresses at addresses of their own.
 pub const SERVES_OWN_ADDRESSES: &str = "kagero.dev/serves-ingress-addresses";
+/// Label of an EndpointSlice: its Service has no ready pod, but one is on its way. The Ingress holds requests for it.
+pub const AWAITS_POD: &str = "kagero.dev/awaits-pod";
 
 /// The class that an Ingress names, if any.
 pub fn class_of(ingress: &Ingress) -> Option<&str> {
