@@ -4,7 +4,7 @@
 //! doubtful case. The pod's status carries the verdict to the node's next process.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::ContainerStatus;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use kagero_resource::cache::endings::{self, COMPLETED};
 use kagero_resource::cache::storage::annotation;
 
@@ -35,57 +35,41 @@ impl Slot {
         matches!(self.ending, Ending::Completed | Ending::Failed)
     }
 
-    /// Takes over an end that this process has not seen: that in the stored status, or in the pod that this one replaces.
-    pub(super) fn restore_ending(
-        &mut self,
-        assignment: &Assignment,
-        (name, spec_hash): (&str, String),
-        stored: Option<&ContainerStatus>,
-        wall_time: Timestamp,
-    ) {
-        let pod = &assignment.pod;
-        let Some(rule) = endings::rules(pod).find(|rule| rule.container == name) else {
-            return;
+    /// Takes over the end of its container from the pod's stored status.
+    pub(super) fn restore_ending(&mut self, pod: &Pod, stored: &ContainerStatus) -> Option<()> {
+        let name = endings::ended(pod).find(|name| *name == stored.name)?;
+        let rule = endings::rules(pod).find(|rule| rule.container == name)?;
+        let known = stored.state.as_ref()?.terminated.as_ref()?;
+        let current = self.current.as_mut();
+        let current = current.filter(|it| u32::try_from(stored.restart_count) == Ok(it.attempt))?;
+        if let ContainerState::Exited(exit) = &mut current.state {
+            // A power cut may have torn the runtime's record.
+            (exit.code, exit.reason) = (known.exit_code, known.reason.clone());
+            self.ending = final_ending(&rule, exit.code);
+        }
+        Some(())
+    }
+
+    /// Ends a container without a start.
+    fn inherit_completion(&mut self, spec_hash: String, wall_time: Timestamp) {
+        let exit = Exit {
+            code: 0,
+            started_at: None,
+            finished_at: wall_time,
+            reason: None,
+            message: "It has completed in the pod that this one replaces".to_owned(),
         };
-        let inherited = annotation(&pod.metadata, COMPLETED).unwrap_or_default();
-        let exit = match &mut self.current {
-            None if inherited.split_whitespace().any(|it| it == name) => {
-                let exit = Exit {
-                    code: 0,
-                    started_at: None,
-                    finished_at: wall_time,
-                    reason: None,
-                    message: "It has completed in the pod that this one replaces".to_owned(),
-                };
-                self.current = Some(Instance {
-                    id: String::new(),
-                    attempt: 0,
-                    sandbox_id: String::new(),
-                    spec_hash,
-                    limits: None,
-                    image: String::new(),
-                    image_id: String::new(),
-                    state: ContainerState::Exited(exit),
-                });
-                0
-            }
-            Some(Instance {
-                attempt,
-                state: ContainerState::Exited(exit),
-                ..
-            }) if endings::ended(pod).any(|it| it == name) => {
-                let stored = stored.filter(|it| u32::try_from(it.restart_count) == Ok(*attempt));
-                let Some(stored) = stored.and_then(|it| it.state.as_ref()?.terminated.as_ref())
-                else {
-                    return;
-                };
-                // A power cut may have torn the runtime's record.
-                (exit.code, exit.reason) = (stored.exit_code, stored.reason.clone());
-                exit.code
-            }
-            _ => return,
-        };
-        self.ending = final_ending(&rule, exit);
+        self.current = Some(Instance {
+            id: String::new(),
+            attempt: 0,
+            sandbox_id: String::new(),
+            spec_hash,
+            limits: None,
+            image: String::new(),
+            image_id: String::new(),
+            state: ContainerState::Exited(exit),
+        });
+        self.ending = Ending::Completed;
     }
 }
 
@@ -99,14 +83,20 @@ fn final_ending(rule: &endings::Rule<'_>, code: i32) -> Ending {
 
 impl PodState {
     /// Decides about each new exit of a container that has a rule.
-    pub(super) fn judge_exits(&mut self, assignment: &Assignment) {
+    pub(super) fn judge_exits(&mut self, assignment: &Assignment, wall_time: Timestamp) {
         let sandbox = self.sandbox.as_ref().filter(|sandbox| sandbox.running);
         let has_lease = self.fence.is_some() || self.pod.unique;
         for rule in endings::rules(&assignment.pod) {
-            let is_main = render::main_containers(assignment).any(|it| it.name == rule.container);
-            let Some(slot) = self.slots.get_mut(rule.container).filter(|_| is_main) else {
+            let name = rule.container;
+            let is_main = render::main_containers(assignment).any(|it| it.name == name);
+            let Some(spec_hash) = self.spec_hashes.get(name).filter(|_| is_main) else {
                 continue;
             };
+            let slot = self.slots.entry(name.to_owned()).or_default();
+            let inherited = annotation(&assignment.pod.metadata, COMPLETED).unwrap_or_default();
+            if slot.current.is_none() && inherited.split(' ').any(|it| it == name) {
+                slot.inherit_completion(spec_hash.clone(), wall_time);
+            }
             let Some((current, exit)) = slot.current.as_ref().zip(slot.exit()) else {
                 continue;
             };
@@ -115,9 +105,8 @@ impl PodState {
             let is_own = sandbox.is_some_and(|it| it.id == current.sandbox_id)
                 && reason != Some(STATUS_UNKNOWN)
                 && !(has_lease && code == EXIT_CODE_KILLED && reason.is_none());
-            let has_changed = self.spec_hashes.get(rule.container) != Some(&current.spec_hash);
             slot.ending = match slot.ending {
-                _ if has_changed => Ending::Passing,
+                _ if *spec_hash != current.spec_hash => Ending::Passing,
                 Ending::Open if !is_own => Ending::Passing,
                 Ending::Open if rule.policy.restarts_after(code, slot.retries) => {
                     slot.retries = slot.retries.saturating_add(1);

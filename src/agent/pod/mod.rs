@@ -453,12 +453,13 @@ impl PodState {
             let status = stored_statuses
                 .iter()
                 .find(|status| status.name == container.name);
-            let hash = self.spec_hashes.get(&container.name);
-            let hash = hash.cloned().unwrap_or_default();
             if let (None, Some(status)) = (&slot.current, status) {
-                slot.restore_from_status(status, hash.clone(), now, wall_time);
+                let hash = self.spec_hashes.get(&container.name).cloned();
+                slot.restore_from_status(status, hash.unwrap_or_default(), now, wall_time);
             }
-            slot.restore_ending(assignment, (&container.name, hash), status, wall_time);
+            if let Some(status) = status {
+                slot.restore_ending(&assignment.pod, status);
+            }
         }
     }
 

@@ -105,7 +105,7 @@ fn only_a_failure_makes_a_shared_pod_unready() {
     for code in [0, 1] {
         let mut world = world_with(&json!({RESTART: "b=no"}), &["a", "b"]);
         play(&mut world, &format!("exit-container p b {code}; wait 1"));
-        assert_eq!(Vec::from_iter(endings::ended(&stored(&world))), ["b"]);
+        assert_eq!(endings::ended(&stored(&world)).collect::<Vec<_>>(), ["b"]);
         assert_eq!(is_ready(&world), code == 0);
     }
 }

@@ -86,7 +86,8 @@ pub fn warn_of_sites(services: &[Service<'_>]) {
         |it: &&Service<'_>| it.restart == Restart::Unset && rule(it).is_some_and(|it| it.serves);
     let exposed: Vec<_> = services.iter().filter(is_exposed).collect();
     if let Some(first) = exposed.first() {
-        let keys = Vec::from_iter(exposed.iter().map(|it| it.key)).join(", ");
+        let keys = exposed.iter().map(|it| it.key).collect::<Vec<_>>();
+        let keys = keys.join(", ");
         key(&first.field).warn(format!(
             "is not set, so a site stays down after a crash, as in Docker; add `restart: unless-stopped` to {keys}"
         ));

@@ -36,6 +36,7 @@ impl Kind {
 }
 
 /// A service of the file, with what several of its objects depend on.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Service<'a> {
     /// As the file has it.
     pub key: &'a str,
