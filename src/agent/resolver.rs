@@ -15,6 +15,8 @@ const SERVERS_MAX: usize = 3;
 /// The kubelet leaves out the search domains after this many, or after a line of this length.
 const SEARCHES_MAX: usize = 32;
 const SEARCH_LINE_BYTES_MAX: usize = 2048;
+/// Begins the item of [`Resolver::options`] with a Compose service's name. It is for the runtime, and not for the file.
+const COMPOSE_OPTION: &str = "kagero-compose-service:";
 
 /// How a pod looks up names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +75,20 @@ impl Resolver {
         }
     }
 
+    /// Lets the pod look names up as in Docker, if it belongs to a Compose service.
+    pub(crate) fn in_compose(mut self, service: Option<&str>) -> Self {
+        let option = service.map(|service| format!("{COMPOSE_OPTION}{service}"));
+        self.options.extend(option);
+        self
+    }
+
+    /// The Compose service to which the pod belongs.
+    #[doc(hidden)]
+    pub fn compose_service(&self) -> Option<&str> {
+        let mut options = self.options.iter();
+        options.find_map(|option| option.strip_prefix(COMPOSE_OPTION))
+    }
+
     /// Renders the file. `cluster_dns` is the DNS server for the cluster's names. If it is `None`, the host's name
     /// servers are used. `host_resolv_conf` is the text of the host's `resolv.conf`, and must list name servers that a
     /// pod can reach.
@@ -105,6 +121,7 @@ impl Resolver {
                 .any(|pod_option| name(pod_option) == name(option))
         });
         append_missing(&mut file.options, &self.options);
+        file.options.retain(|it| !it.starts_with(COMPOSE_OPTION));
         file.servers.truncate(SERVERS_MAX);
         file.searches.truncate(SEARCHES_MAX);
         while file.searches.join(" ").len() > SEARCH_LINE_BYTES_MAX {
@@ -236,6 +253,13 @@ mod tests {
                 domains[..count]
             );
         }
+    }
+
+    #[test]
+    fn a_compose_service_is_not_in_the_file() {
+        let resolver = Resolver::default().in_compose(Some("app"));
+        assert_eq!(resolver.compose_service(), Some("app"));
+        assert_eq!(resolver.text(None, ""), "");
     }
 
     #[test]

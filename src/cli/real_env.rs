@@ -32,7 +32,9 @@ use kagero_host::native::{self, NativeRuntime};
 use kagero_host::node_network::{had_range, has_network_capabilities, is_local_address};
 use kagero_host::process::{ProcessRuntime, WEB_IMAGE};
 use kagero_node::StartError;
-use kagero_pod_network::{DnsRecords, Ranges, RouteOptions, Upstream, WireGuardKey, check_range};
+use kagero_pod_network::{
+    Askers, DnsRecords, Ranges, RouteOptions, Upstream, WireGuardKey, check_range,
+};
 use serde_json::{Value, json};
 use tracing::{info, warn};
 
@@ -181,7 +183,7 @@ pub async fn node_env(
         network: network(),
         clock: Rc::new(SystemClock::new()),
         entropy: Entropy::from_system(),
-        data_plane: data_plane(&*runtime, network_options)?,
+        data_plane: data_plane(&*runtime, network_options, &options.run_dir)?,
         runtime,
         prober: Rc::new(NetworkProber::new(network())),
         machine: kagero_host::enclosure::machine(),
@@ -196,6 +198,7 @@ pub async fn node_env(
 fn data_plane(
     runtime: &dyn ContainerRuntime,
     options: &NetworkOptions,
+    run_dir: &Path,
 ) -> anyhow::Result<Rc<dyn DataPlane>> {
     if runtime.name() == "process" || !runtime.runs_pods() {
         return Ok(Rc::new(NoDataPlane));
@@ -219,7 +222,7 @@ fn data_plane(
         mode,
         upstream,
     };
-    let records = DnsRecords::new(CLUSTER_DOMAIN)?;
+    let records = DnsRecords::new(CLUSTER_DOMAIN)?.with_askers(Askers::of_node(run_dir));
     let started = KernelDataPlane::start(kernel_options, runtime.gateway(), records);
     let data_plane = started.context("starting the pods' network")?;
     data_plane.relay(runtime.network_warning());

@@ -20,7 +20,11 @@ use kagero_agent::{PortMapping, SandboxSpec};
 use kagero_env::runtime::{Gateway, NetworkError, SandboxError};
 use kagero_env::timers;
 use kagero_env::volumes::run_blocking;
-use kagero_pod_network::{Binding, HostPort, IpFamily, PodNetwork, Protocol, PublishError, Ranges};
+use kagero_pod_network::{
+    Asker, Askers, Binding, HostPort, IpFamily, PodNetwork, Protocol, PublishError, Ranges,
+    ServiceName,
+};
+use kagero_resource::cache::lasting_address::holder_name;
 use rustix::thread::CapabilitySet;
 use tokio::sync::watch;
 use tracing::warn;
@@ -46,6 +50,7 @@ pub(super) struct NodeNetwork {
     /// An id that is different for each node of a machine, and the same after a restart.
     node_id: String,
     range_file: PathBuf,
+    askers: Askers,
     /// The IP family of the packets between machines.
     underlay: IpFamily,
     state: RwLock<State>,
@@ -72,6 +77,7 @@ impl NodeNetwork {
         let network = Self {
             node_id: node_id.to_owned(),
             range_file: run_dir.join(RANGE_FILE),
+            askers: Askers::of_node(run_dir),
             underlay: if over_ipv6 {
                 IpFamily::V6
             } else {
@@ -189,6 +195,15 @@ impl NodeNetwork {
             let address = network.attach(namespace, pod, None).map_err(engine_error)?;
             let access_result = network.set_metadata_access(pod, spec.metadata_access);
             access_result.map_err(engine_error)?;
+            let asker = spec.resolver.compose_service().map(|service| Asker {
+                own: ServiceName::new(&spec.pod.namespace, &holder_name(service)),
+                domains: spec.resolver.searches.clone(),
+            });
+            let noted = self.askers.set(address, asker.as_ref());
+            noted.map_err(engine_error)?;
+            if asker.is_some() {
+                network.add_docker_dns(namespace).map_err(engine_error)?;
+            }
             let publish_result = network.publish(pod, &ports);
             publish_result.map_err(|error| match error {
                 PublishError::PortInUse(binding) => SandboxError::PortInUse(binding.to_string()),

@@ -342,7 +342,7 @@ fn base_table(table: Transaction, range: Range) -> Transaction {
     ];
     let table = dns_hooks.into_iter().fold(table, |table, (chain, point)| {
         // Each node of a machine forwards host ports at all addresses, the gateways of the others included.
-        let [udp, tcp] = to_dns_server(gateway);
+        let [udp, tcp] = redirect_dns(gateway, (gateway, DNS_SERVER_PORT));
         let table = table.add_hook(chain, "nat", point, -110);
         table.add_rule(chain, &udp).add_rule(chain, &tcp)
     });
@@ -370,18 +370,18 @@ fn base_table(table: Transaction, range: Range) -> Transaction {
     }
 }
 
-/// The rules that send the queries for port 53 of the gateway to [`DNS_SERVER_PORT`].
-fn to_dns_server(gateway: IpAddr) -> [Vec<Expression>; 2] {
+/// The rules that send the queries for port 53 of `asked` to a server's address and port.
+pub fn redirect_dns(asked: IpAddr, (server, port): (IpAddr, u16)) -> [Vec<Expression>; 2] {
     [Protocol::Udp, Protocol::Tcp].map(|protocol| {
         let is_query = [
-            payload(Part::Destination(IpFamily::of(gateway)), R0),
-            equal(R0, &octets(gateway)),
+            payload(Part::Destination(IpFamily::of(asked)), R0),
+            equal(R0, &octets(asked)),
             meta(Meta::Protocol, R0),
             equal(R0, &[protocol.number()]),
             payload(Part::DestinationPort, R0),
             equal(R0, &DNS_PORT.to_be_bytes()),
         ];
-        [&is_query[..], &dnat_to(gateway, DNS_SERVER_PORT, R0)].concat()
+        [&is_query[..], &dnat_to(server, port, R0)].concat()
     })
 }
 

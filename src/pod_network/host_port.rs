@@ -53,6 +53,23 @@ pub struct Binding {
     pub port: u16,
 }
 
+impl Binding {
+    /// Stands for all ports and protocols of a Service's address. The ports of its endpoints are 0 too.
+    #[doc(hidden)]
+    pub const fn all_ports(address: IpAddr) -> Self {
+        Self {
+            address: Some(address),
+            protocol: Protocol::Tcp,
+            port: 0,
+        }
+    }
+
+    /// The address of a binding from [`Self::all_ports`].
+    pub(crate) fn whole_address(self) -> Option<IpAddr> {
+        self.address.filter(|_| self.port == 0)
+    }
+}
+
 impl fmt::Display for Binding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let protocol = match self.protocol {

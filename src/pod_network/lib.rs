@@ -12,6 +12,7 @@
 //! | `host_port`, `firewall` | reserving host ports; a node's nftables table for NAT and host ports |
 //! | `legacy_iptables` | rules of `iptables-legacy`, which netlink cannot change |
 //! | `wiring` | one pod's veth, addresses and routes |
+//! | `docker_dns` | 127.0.0.11 inside a pod |
 //! | `network` | [`PodNetwork`]: the pods of one node |
 //! | `services` | [`Services`]: connections to a ClusterIP or node port go to one of the endpoints |
 //! | `local_addresses`, `address_guard` | the machine's addresses; [`AddressGuard`]: closes its other ports at an address that moves |
@@ -42,6 +43,7 @@ mod address_guard;
 mod conntrack;
 mod device_names;
 mod dns;
+mod docker_dns;
 mod error;
 mod firewall;
 mod host_firewall;
@@ -68,8 +70,8 @@ mod wiring;
 pub use address::{IpFamily, Range, RangeError, Ranges, gateway};
 pub use address_guard::AddressGuard;
 pub use dns::{
-    BindError, DnsEndpoint, DnsPort, DnsRecords, DnsServer, DnsService, NameSource, NameUpdate,
-    OwnNames, ServiceName, Upstream, ZoneError, resolv_conf,
+    AliasRank, Asker, Askers, BindError, DnsEndpoint, DnsPort, DnsRecords, DnsServer, DnsService,
+    NameSource, NameUpdate, OwnNames, ServiceName, Upstream, ZoneError, resolv_conf,
 };
 pub use error::{AttachError, KernelError, OpenError, PublishError};
 pub use firewall::DNS_SERVER_PORT;

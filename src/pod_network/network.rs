@@ -277,6 +277,22 @@ impl PodNetwork {
         Ok(address)
     }
 
+    /// Lets the attached pod with this `namespace` find the node's DNS server at 127.0.0.11 too. Linux cannot lead from
+    /// there to an IPv6 address, so this does nothing if the first range is of that family.
+    #[doc(hidden)]
+    pub fn add_docker_dns(&self, namespace: &Path) -> Result<(), AttachError> {
+        let gateway = self.gateway();
+        if gateway.is_ipv6() {
+            return Ok(());
+        }
+        let added = Namespace::open(namespace)
+            .and_then(|netns| netns.run_inside(|| crate::docker_dns::lead_to(gateway)));
+        Ok(added.map_err(|source| AttachError::Namespace {
+            path: namespace.to_owned(),
+            source,
+        })??)
+    }
+
     /// Allows or denies a pod access to the cloud's metadata service, which hands out the machine's identity. Denied by default.
     pub fn set_metadata_access(&self, pod: &str, is_allowed: bool) -> Result<(), KernelError> {
         let mut state = self.state();

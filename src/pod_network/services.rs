@@ -6,6 +6,8 @@
 //!   map endpoints      { type ipv4_addr . inet_proto . inet_service . mark : ipv4_addr . inet_service }  # … . 2 : 10.42.2.2 . 8080
 //!   map node_ports     { type inet_proto . inet_service : verdict }                                   # tcp . 30080 : goto node-pick-3
 //!   map node_endpoints { type inet_proto . inet_service . mark : ipv4_addr . inet_service }
+//!   map whole          { type ipv4_addr : verdict }                                                   # all other ports: goto whole-pick-3
+//!   map whole_endpoints { type ipv4_addr . mark : ipv4_addr }
 //!   chain pick-3       { dnat to ip daddr . meta l4proto . th dport . numgen random mod 3 map @endpoints }
 //!   chain stick-64     { dnat to ip daddr . meta l4proto . th dport . jhash ip saddr mod 64 seed … map @endpoints }
 //!   chain outside-pick-3 { meta mark set meta mark | 0x4000; goto pick-3 }
@@ -34,7 +36,7 @@ use std::os::fd::AsFd;
 use self::api_connections::ApiConnections;
 use self::chains::{AddressKind, LAST_CHAIN, base_table, chain_name};
 use self::sources::{Restrictions, Sources};
-use crate::address::{IpFamily, Range, read_address};
+use crate::address::{IpFamily, Range, octets, read_address};
 use crate::conntrack::{Conntrack, Flow};
 use crate::error::{KernelError, OpenError, Step};
 use crate::firewall::{binding_key, destination_value};
@@ -54,6 +56,8 @@ const SERVICES: &str = "services";
 const ENDPOINTS: &str = "endpoints";
 const NODE_PORTS: &str = "node_ports";
 const NODE_ENDPOINTS: &str = "node_endpoints";
+const WHOLE: &str = "whole";
+const WHOLE_ENDPOINTS: &str = "whole_endpoints";
 /// The addresses on other machines to which new connections have lately been sent.
 const IN_USE: &str = "in_use";
 /// The network device that the route to IPv6 Services uses. Loopback cannot be used, because an IPv6 route to loopback
@@ -233,7 +237,7 @@ impl Services {
             committed.and_then(|()| self.nftables.commit(difference.into_transaction(family)));
         let has_udp_change = changed_ports
             .keys()
-            .any(|binding| binding.protocol == Protocol::Udp);
+            .any(|binding| binding.protocol == Protocol::Udp || binding.whole_address().is_some());
         let bindings: BTreeSet<_> = changed_ports.keys().copied().collect();
         for (binding, state) in changed_ports {
             match state {
@@ -379,6 +383,7 @@ impl Services {
     fn address_kind(&self, binding: Binding) -> AddressKind {
         match binding.address {
             None => AddressKind::NodePort,
+            Some(_) if binding.whole_address().is_some() => AddressKind::Whole,
             Some(address) if self.range.contains(address) => AddressKind::ClusterIp,
             Some(_) => AddressKind::External,
         }
@@ -418,11 +423,14 @@ impl Services {
         is_changed: impl Fn(&Binding) -> bool,
     ) -> Result<(), KernelError> {
         let is_stale = |flow: &Flow, bindings: &[Binding]| {
-            bindings.iter().any(&is_changed)
-                && match bindings.iter().find_map(|one| self.port_states.get(one)) {
+            let whole = Binding::all_ports(flow.original_destination.0);
+            let mut bindings = bindings.iter().chain([&whole]);
+            bindings.clone().any(&is_changed)
+                && match bindings.find_map(|one| self.port_states.get(one)) {
                     Some(state) => {
+                        let target = flow.translated_destination;
                         let mut endpoints = state.slots.iter().chain(&state.avoided);
-                        !endpoints.any(|it| *it == flow.translated_destination)
+                        !endpoints.any(|it| [target, (target.0, 0)].contains(it))
                     }
                     None => flow.is_translated(),
                 }
@@ -539,11 +547,16 @@ fn elements(
     (binding, address_kind): (Binding, AddressKind),
     state: &PortState,
 ) -> Vec<(&'static str, Element)> {
-    let key = binding_key(binding);
-    let (service_map, endpoint_map) = if address_kind == AddressKind::NodePort {
-        (NODE_PORTS, NODE_ENDPOINTS)
-    } else {
-        (SERVICES, ENDPOINTS)
+    let whole_address = binding.whole_address();
+    let key = whole_address.map_or_else(|| binding_key(binding), octets);
+    let value = |address, port| match whole_address {
+        Some(_) => Value::Fields(octets(address)),
+        None => destination_value(address, port),
+    };
+    let (service_map, endpoint_map) = match address_kind {
+        AddressKind::NodePort => (NODE_PORTS, NODE_ENDPOINTS),
+        AddressKind::Whole => (WHOLE, WHOLE_ENDPOINTS),
+        AddressKind::ClusterIp | AddressKind::External => (SERVICES, ENDPOINTS),
     };
     let chain = chain_name(state.slots.len(), state.sticky, address_kind);
     let mut elements = vec![(
@@ -557,7 +570,7 @@ fn elements(
             .enumerate()
             .map(|(slot, (address, port))| {
                 let key = [&key[..], &(slot as u32).to_ne_bytes()].concat();
-                (endpoint_map, (key, destination_value(*address, *port)))
+                (endpoint_map, (key, value(*address, *port)))
             }),
     );
     elements.extend(

@@ -23,7 +23,7 @@ use crate::links::{
 use crate::namespace::Namespace;
 
 /// The name of the veth's end inside the pod.
-const POD_INTERFACE: &str = "eth0";
+pub const POD_INTERFACE: &str = "eth0";
 /// The largest MTU assumed for the network between nodes (the underlay). Some clouds' gateways drop longer packets.
 const UNDERLAY_MTU_MAX: u32 = 1500;
 /// The packet size that every IPv4 host must accept (RFC 791).

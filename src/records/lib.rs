@@ -5,7 +5,6 @@ pub mod backups;
 pub mod claim_backups;
 pub mod claim_requests;
 pub mod devices;
-pub mod dns_aliases;
 pub mod found_folders;
 pub mod image_facts;
 pub mod last_words;

@@ -13,6 +13,7 @@ pub mod budgets;
 pub mod claim_phase;
 pub mod crossings;
 mod custom;
+pub mod dns_aliases;
 pub mod drain;
 #[doc(hidden)]
 pub mod endings;
@@ -23,6 +24,7 @@ mod indexed;
 pub mod ingress_hosts;
 pub mod ingresses;
 pub mod last_words;
+pub mod lasting_address;
 pub mod nodes;
 mod partial;
 mod pod_claims;

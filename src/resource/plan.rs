@@ -27,6 +27,7 @@ use super::webhook::notes::Notes;
 
 mod account;
 mod admission;
+mod alias_places;
 mod allocation;
 mod apply;
 mod batch;

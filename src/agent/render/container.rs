@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{
     AppArmorProfile, Container, ContainerPort, Pod, PodSpec, ResourceRequirements, SecurityContext,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
+use kagero_resource::cache::lasting_address::SERVICE_LABEL;
 use kagero_resource::cache::pods::pod_level_resources;
 use kagero_resource::schema::later;
 use kagero_resource::schema::quantity::Quantity;
@@ -73,6 +74,8 @@ pub fn sandbox(context: &Context<'_>, pod: &PodRef, attempt: u32) -> SandboxSpec
             domain(spec, &pod.namespace),
         ),
     };
+    let labels = context.assignment.pod.metadata.labels.as_ref();
+    let compose_service = labels.and_then(|labels| labels.get(SERVICE_LABEL));
     SandboxSpec {
         pod: pod.clone(),
         attempt,
@@ -96,7 +99,8 @@ pub fn sandbox(context: &Context<'_>, pod: &PodRef, attempt: u32) -> SandboxSpec
             })
             .collect(),
         domain,
-        resolver: Resolver::of(spec, &pod.namespace),
+        resolver: Resolver::of(spec, &pod.namespace)
+            .in_compose(compose_service.map(String::as_str)),
         sysctls: sysctls(spec),
         metadata_access: context.may_access_metadata_service(),
         grace_seconds: grace_seconds(context),

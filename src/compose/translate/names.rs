@@ -1,8 +1,10 @@
-//! The names under which services find each other. Each becomes a Service, or an alias of one.
+//! The names under which services find each other. Each becomes a Service, or an alias of one. All names of a
+//! service give one lasting address.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kagero_records::dns_aliases::{self, ALIASES, ALIASES_MAX, NETWORK_ALIASES};
+use kagero_resource::cache::dns_aliases::{self, ALIASES, ALIASES_MAX, NETWORK_ALIASES};
+use kagero_resource::cache::lasting_address::{ALL_PORTS, RESOLVES_TO, holder_name};
 use kagero_resource::request::names::dns_1035_label_error;
 use serde_json::{Value, json};
 
@@ -89,7 +91,11 @@ pub fn translate(services: &[Service<'_>], output: &mut Output) {
         }
     }
     for service in services {
-        let names = names.remove(service.key).unwrap_or_default();
+        let mut names = names.remove(service.key).unwrap_or_default();
+        let tasks = format!("tasks.{}", service.key.to_ascii_lowercase());
+        if !owners.contains_key(&tasks) {
+            names.insert(tasks, service.field.clone());
+        }
         add_services(service, &names, output);
     }
 }
@@ -124,7 +130,8 @@ fn links_label(service: &Field<'_>) -> String {
 }
 
 fn add_services(service: &Service<'_>, names: &BTreeMap<String, Field<'_>>, output: &mut Output) {
-    let object = selecting(service, spec(service));
+    let mut object = selecting(service, spec(service));
+    object["metadata"]["annotations"][RESOLVES_TO] = add_lasting_address(service, output).into();
     let (fit, unfit): (Vec<_>, Vec<_>) = names
         .iter()
         .partition(|(name, _)| dns_1035_label_error(name).is_none());
@@ -176,25 +183,34 @@ fn aliases<'a>(services: &'a [Service<'a>]) -> Vec<(Field<'a>, &'a str, &'a Serv
     aliases
 }
 
-/// A lasting address forwards only known ports. So a name gives the pods' own addresses, unless `expose` lists them.
+/// Adds the Service with the one address of the service's pods, and returns its name. `None` for `dnsrr`.
+fn add_lasting_address(service: &Service<'_>, output: &mut Output) -> Option<String> {
+    if endpoint_mode(service) == Some("dnsrr") {
+        return None;
+    }
+    // A Service with an address must list a port. This one is `discard`.
+    let mut object = selecting(service, json!({"ports": [{"port": 9}]}));
+    object["metadata"]["annotations"][ALL_PORTS] = "true".into();
+    let name = holder_name(&service.pod_name);
+    output.add(&service.field, "Service", &name, object);
+    Some(name)
+}
+
+fn endpoint_mode<'a>(service: &Service<'a>) -> Option<&'a str> {
+    let mode = service.field.get("deploy").get("endpoint_mode");
+    mode.one_of(&["vip", "dnsrr"])
+}
+
+/// The Service of a name lists the pods. A node that ignores [`RESOLVES_TO`] answers with it, so it has cluster IPs only if
+/// the file tells the ports.
 fn spec(service: &Service<'_>) -> Value {
-    let (expose, mode) = (
-        service.field.get("expose"),
-        service.field.get("deploy").get("endpoint_mode"),
-    );
     let ports = ports::inner(service);
-    let has_address = mode
-        .one_of(&["vip", "dnsrr"])
-        .map_or(expose.is_set(), |mode| mode == "vip");
-    if !has_address {
+    let is_exposed = service.field.get("expose").is_set();
+    if ports.is_empty() || !endpoint_mode(service).map_or(is_exposed, |mode| mode == "vip") {
         return json!({"clusterIP": "None", "publishNotReadyAddresses": service.is_single().then_some(true)});
     }
-    if ports.is_empty() && mode.is_set() {
-        mode.refuse("a virtual address forwards only known ports; list them in `expose`");
-    }
-    let origin = if mode.is_set() { mode } else { expose };
-    origin.warn(
-        "the service's name forwards only the ports in `expose`, in `ports` and in the image",
-    );
     json!({"ports": ports, "publishNotReadyAddresses": service.serves_while_unhealthy()})
 }
+
+#[cfg(test)]
+mod tests;

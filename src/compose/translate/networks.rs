@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kagero_records::dns_aliases::NETWORKS_LABEL;
+use kagero_resource::cache::dns_aliases::NETWORKS_LABEL;
 use kagero_resource::request::names::label_value_error;
 use serde_json::{Value, json};
 

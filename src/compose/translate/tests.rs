@@ -171,7 +171,7 @@ fn each_name_of_a_service_resolves_even_while_it_is_unhealthy() {
     let web = project.all("Service").pop().unwrap();
     assert_eq!(
         web["metadata"]["annotations"]["kagero.dev/aliases"],
-        "my_web"
+        "my_web tasks.web"
     );
     assert!(project.warnings.is_empty());
 }
@@ -182,10 +182,11 @@ fn only_the_linking_service_searches_for_the_alias_of_a_link() {
         "a": {"links": ["one:db"]}, "b": {"links": ["two:db"]}, "one": {"links": ["two"]}, "two": {},
     }));
     let services = project.all("Service");
-    assert_eq!(services.len(), 4);
-    for (linker, linked) in [("a", services[2]), ("b", services[3])] {
+    assert_eq!(services.len(), 8);
+    for (linker, linked) in [("a", services[5]), ("b", services[7])] {
         let alias = &linked["metadata"]["annotations"]["kagero.dev/aliases"];
-        let label = alias.as_str().unwrap().strip_prefix("db.").unwrap();
+        let (alias, _) = alias.as_str().unwrap().split_once(" tasks.").unwrap();
+        let label = alias.strip_prefix("db.").unwrap();
         let searches = json!([format!("{label}.my-shop.svc.cluster.local")]);
         assert_eq!(project.pod(linker)["dnsConfig"]["searches"], searches);
     }

@@ -3,14 +3,16 @@
 //!
 //! The server has no cache, because the host's resolver already caches. Zone transfers are not supported.
 
+mod askers;
 mod own_names;
 mod records;
 mod server;
 mod upstream;
 
+pub use askers::{Asker, Askers};
 pub use own_names::{NameSource, OwnNames};
 pub use records::{
-    DnsEndpoint, DnsPort, DnsRecords, DnsService, NameUpdate, ServiceName, ZoneError,
+    AliasRank, DnsEndpoint, DnsPort, DnsRecords, DnsService, NameUpdate, ServiceName, ZoneError,
 };
 pub use server::{BindError, DnsServer};
 pub use upstream::Upstream;

@@ -1,8 +1,9 @@
-//! The data from which DNS records are generated. Does no I/O.
+//! The data from which DNS records are generated. Its only I/O is to read [`Askers`].
 //!
 //! Readiness is not checked here: the caller passes only ready endpoints.
 
 mod answer;
+mod as_in_docker;
 mod zone;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use hickory_proto::rr::Name;
 
 pub(super) use self::answer::{Answer, Referral, reply_to};
+use super::askers::Askers;
 use super::own_names::OwnNames;
 use crate::host_port::Protocol;
 
@@ -104,11 +106,16 @@ pub enum NameUpdate {
     Node(String, Vec<IpAddr>),
     /// All of the operator's own names.
     Own(Option<Arc<dyn OwnNames>>),
-    /// A Service's further names, in lower case and without the zone, and when it was created. Of several Services with
-    /// one such name, the oldest has it.
+    /// A Service's further names, in lower case and without the zone.
     #[doc(hidden)]
-    Aliases(ServiceName, i64, Vec<String>),
+    Aliases(ServiceName, Vec<(String, AliasRank)>),
+    /// The other Service of its namespace whose cluster IPs a Service's names give.
+    #[doc(hidden)]
+    ResolvesTo(ServiceName, Option<String>),
 }
+
+/// Of several Services with one alias, the one with the lowest rank has it.
+pub type AliasRank = [i64; 3];
 
 /// Pairs of an address and a host name (without the zone), for reverse lookups.
 type ReverseIndex = BTreeSet<(IpAddr, String)>;
@@ -126,9 +133,11 @@ pub struct DnsRecords {
     nodes: BTreeMap<String, Vec<IpAddr>>,
     reverse_nodes: ReverseIndex,
     own_names: Option<Arc<dyn OwnNames>>,
-    aliases: BTreeMap<ServiceName, (i64, Vec<String>)>,
-    /// Each of `aliases` with the Service's age and name.
-    reverse_aliases: BTreeSet<(String, i64, ServiceName)>,
+    aliases: BTreeMap<ServiceName, Vec<(String, AliasRank)>>,
+    /// Each of `aliases` with the Service's name.
+    reverse_aliases: BTreeSet<(String, AliasRank, ServiceName)>,
+    resolves_to: BTreeMap<ServiceName, ServiceName>,
+    askers: Option<Askers>,
 }
 
 impl DnsRecords {
@@ -150,7 +159,17 @@ impl DnsRecords {
             own_names: None,
             aliases: BTreeMap::new(),
             reverse_aliases: BTreeSet::new(),
+            resolves_to: BTreeMap::new(),
+            askers: None,
         })
+    }
+
+    /// Answers these pods as Docker would.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_askers(mut self, askers: Askers) -> Self {
+        self.askers = Some(askers);
+        self
     }
 
     /// Sets the records of a Service; `None` removes them.
@@ -193,18 +212,22 @@ impl DnsRecords {
                 }
             }
             NameUpdate::Own(own_names) => self.own_names = own_names,
-            NameUpdate::Aliases(name, created, hosts) => {
-                let (old_created, old_hosts) = self.aliases.remove(&name).unwrap_or_default();
-                for host in old_hosts {
-                    self.reverse_aliases
-                        .remove(&(host, old_created, name.clone()));
+            NameUpdate::Aliases(name, hosts) => {
+                for (host, rank) in self.aliases.remove(&name).unwrap_or_default() {
+                    self.reverse_aliases.remove(&(host, rank, name.clone()));
                 }
                 if !hosts.is_empty() {
-                    let entry = |host: &String| (host.clone(), created, name.clone());
-                    self.reverse_aliases.extend(hosts.iter().map(entry));
-                    self.aliases.insert(name, (created, hosts));
+                    let entry = |(host, rank)| (host, rank, name.clone());
+                    self.reverse_aliases
+                        .extend(hosts.iter().cloned().map(entry));
+                    self.aliases.insert(name, hosts);
                 }
             }
+            NameUpdate::ResolvesTo(name, Some(other)) => {
+                let other = ServiceName::new(&name.namespace, &other);
+                self.resolves_to.insert(name, other);
+            }
+            NameUpdate::ResolvesTo(name, None) => drop(self.resolves_to.remove(&name)),
         }
     }
 

@@ -120,7 +120,7 @@ impl DnsServer {
                 },
                 accepted = self.tcp.accept() => accepted.map(|(stream, client)| {
                     // If a task limit is reached, the connection is closed.
-                    tasks.start(client.ip(), self.resolver.clone().answer_by_tcp(stream));
+                    tasks.start(client.ip(), self.resolver.clone().answer_by_tcp(stream, client.ip()));
                 }),
                 () = tasks.join_next() => Ok(()),
             };
@@ -142,7 +142,7 @@ struct PendingQuery {
 impl Resolver {
     /// Sends the answer, or starts a task that forwards the query. Sends SERVFAIL if a task limit is reached.
     async fn answer_by_udp(self: Arc<Self>, bytes: &[u8], client: SocketAddr, tasks: &mut Tasks) {
-        let answer = match self.answer(bytes, Transport::Udp) {
+        let answer = match self.answer(bytes, client.ip(), Transport::Udp) {
             None => return,
             Some(Ok(answer)) => answer,
             Some(Err(pending_query)) => {
@@ -169,9 +169,9 @@ impl Resolver {
         }
     }
 
-    async fn answer_by_tcp(self: Arc<Self>, mut stream: TcpStream) {
+    async fn answer_by_tcp(self: Arc<Self>, mut stream: TcpStream, client: IpAddr) {
         while let Ok(Ok(query)) = timeout(TCP_IDLE_TIMEOUT, read_message(&mut stream)).await {
-            let answer = match self.answer(&query, Transport::Tcp) {
+            let answer = match self.answer(&query, client, Transport::Tcp) {
                 None => return,
                 Some(Ok(answer)) => answer,
                 Some(Err(pending_query)) => {
@@ -190,7 +190,12 @@ impl Resolver {
     ///
     /// Returns `None` for a message that is not a query. Such a message gets no reply, because two servers could otherwise
     /// send each other errors forever.
-    fn answer(&self, bytes: &[u8], transport: Transport) -> Option<Result<Vec<u8>, PendingQuery>> {
+    fn answer(
+        &self,
+        bytes: &[u8],
+        client: IpAddr,
+        transport: Transport,
+    ) -> Option<Result<Vec<u8>, PendingQuery>> {
         const RESPONSE_FLAG: u8 = 0x80;
         let header = bytes
             .get(..HEADER_BYTES)
@@ -207,7 +212,7 @@ impl Resolver {
             .records
             .read()
             .expect("a thread panicked while it changed the records")
-            .answer(&query);
+            .answer(&query, client);
         Some(match answer {
             Answer::Complete(answer) => Ok(encode_reply(*answer, &query, transport)),
             Answer::Outside(referral) => Err(PendingQuery { query, referral }),

@@ -292,17 +292,22 @@ pub fn verdict_map(set: &str, key: Register) -> Expression {
 
 /// Translates the destination to the address that begins in a register, and the port that follows it.
 pub fn dnat(family: IpFamily, address: Register) -> Expression {
-    const DESTINATION: u32 = 1;
     let port = address.after_address(family);
-    let data = Attributes::new()
+    let data = new_destination(family, address);
+    Expression::new("nat", &data.big_endian(5, port.number()))
+}
+
+/// Translates the destination to the address that begins in a register, and keeps the port.
+pub fn dnat_address(family: IpFamily, address: Register) -> Expression {
+    Expression::new("nat", &new_destination(family, address))
+}
+
+fn new_destination(family: IpFamily, address: Register) -> Attributes {
+    const DESTINATION: u32 = 1;
+    Attributes::new()
         .big_endian(1, DESTINATION)
-        .big_endian(2, family.number().into());
-    Expression::new(
-        "nat",
-        &data
-            .big_endian(3, address.number())
-            .big_endian(5, port.number()),
-    )
+        .big_endian(2, family.number().into())
+        .big_endian(3, address.number())
 }
 
 /// Translates the destination to this address and port.

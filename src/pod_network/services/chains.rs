@@ -5,14 +5,16 @@
 
 use std::time::Duration;
 
-use super::{ENDPOINTS, IN_USE, NODE_ENDPOINTS, NODE_PORTS, SERVICES, TABLE, sources};
+use super::{
+    ENDPOINTS, IN_USE, NODE_ENDPOINTS, NODE_PORTS, SERVICES, TABLE, WHOLE, WHOLE_ENDPOINTS, sources,
+};
 use crate::address::Range;
 use crate::device_names::POD_DEVICE_PREFIX;
 use crate::host_port::Protocol;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, Verdict, bitwise, compare_range, destination_is_local,
-    differs, dnat, equal, hash, is_translated, leaves_not_by, map, masquerade, meta, payload,
-    port_key, random, reject, remember, reset, set_mark, verdict, verdict_map,
+    differs, dnat, dnat_address, equal, hash, is_translated, leaves_not_by, map, masquerade, meta,
+    payload, port_key, random, reject, remember, reset, set_mark, verdict, verdict_map,
 };
 use crate::netlink::nftables::{Field, HookPoint, Transaction, ValueType};
 use crate::slots::{ONE_SLOT_EACH_MAX, SLOTS_MAX, STICKY_SLOTS_MIN};
@@ -39,6 +41,8 @@ pub enum AddressKind {
     External,
     /// A node port, at all addresses of the machine. Answers must come back through this node, too.
     NodePort,
+    /// A ClusterIP with all its ports and protocols.
+    Whole,
 }
 
 /// The name of the chain that picks one of a Service's slots, e.g. `node-pick-3` for a node port with 3 slots.
@@ -47,6 +51,7 @@ pub fn chain_name(slots: usize, sticky: bool, kind: AddressKind) -> String {
         AddressKind::ClusterIp => "",
         AddressKind::External => "outside-",
         AddressKind::NodePort => "node-",
+        AddressKind::Whole => "whole-",
     };
     let method = if sticky { "stick" } else { "pick" };
     format!("{prefix}{method}-{slots}")
@@ -64,6 +69,12 @@ pub fn base_table(range: Range) -> Transaction {
         .add_set(ENDPOINTS, &[Address, Protocol, Port, Mark], endpoint)
         .add_set(NODE_PORTS, &[Protocol, Port], ValueType::Verdicts)
         .add_set(NODE_ENDPOINTS, &[Protocol, Port, Mark], endpoint)
+        .add_set(WHOLE, &[Address], ValueType::Verdicts)
+        .add_set(
+            WHOLE_ENDPOINTS,
+            &[Address, Mark],
+            ValueType::Fields(&[Address]),
+        )
         .add_expiring_set(IN_USE, &[Address], IN_USE_MAX, IN_USE_TIME);
     // Each possible number of slots needs a chain. Above `ONE_SLOT_EACH_MAX`, only powers of two are possible.
     let large_slot_counts = || {
@@ -75,6 +86,7 @@ pub fn base_table(range: Range) -> Transaction {
         AddressKind::ClusterIp,
         AddressKind::External,
         AddressKind::NodePort,
+        AddressKind::Whole,
     ] {
         for slots in (1..=ONE_SLOT_EACH_MAX).chain(large_slot_counts()) {
             table = add_picking_chain(table, slots, false, kind);
@@ -95,16 +107,23 @@ fn add_picking_chain(
 ) -> Transaction {
     let name = chain_name(slots, sticky, kind);
     let mut table = table.add_chain(&name);
-    if kind != AddressKind::ClusterIp {
+    if matches!(kind, AddressKind::External | AddressKind::NodePort) {
         table = table.add_rule(&name, &set_masquerade_bit(MASQUERADE_MARK));
     }
     if kind == AddressKind::External {
         let cluster_ip_chain = chain_name(slots, sticky, AddressKind::ClusterIp);
         return table.add_rule(&name, &[verdict(&Verdict::Goto(cluster_ip_chain))]);
     }
-    let is_node_port = kind == AddressKind::NodePort;
     let family = table.family();
-    let (mut key, slot_register) = port_key((!is_node_port).then_some(family), R0);
+    let ((mut key, slot_register), endpoints, translate) = match kind {
+        AddressKind::Whole => {
+            let address = vec![payload(Part::Destination(family), R0)];
+            let key = (address, R0.after_address(family));
+            (key, WHOLE_ENDPOINTS, dnat_address(family, R0))
+        }
+        AddressKind::NodePort => (port_key(None, R0), NODE_ENDPOINTS, dnat(family, R0)),
+        _ => (port_key(Some(family), R0), ENDPOINTS, dnat(family, R0)),
+    };
     if sticky {
         key.extend([
             payload(Part::Source(family), slot_register),
@@ -113,14 +132,9 @@ fn add_picking_chain(
     } else {
         key.push(random(slots as u32, slot_register));
     }
-    let endpoints = if is_node_port {
-        NODE_ENDPOINTS
-    } else {
-        ENDPOINTS
-    };
     table.add_rule(
         &name,
-        &[&key[..], &[map(endpoints, R0, R0), dnat(family, R0)]].concat(),
+        &[&key[..], &[map(endpoints, R0, R0), translate]].concat(),
     )
 }
 
@@ -146,6 +160,10 @@ fn add_hooks(table: Transaction, service_range: Range) -> Transaction {
     let lookup_service =
         |set, address| [port_key(address, R0).0, vec![verdict_map(set, R0)]].concat();
     let service_rule = lookup_service(SERVICES, Some(family));
+    let whole_rule = [
+        payload(Part::Destination(family), R0),
+        verdict_map(WHOLE, R0),
+    ];
     let node_port_rule = [
         destination_is_local(family, R0),
         lookup_service(NODE_PORTS, None),
@@ -176,6 +194,7 @@ fn add_hooks(table: Transaction, service_range: Range) -> Transaction {
     let jump_to_serve: [Expression; 1] = [verdict(&Verdict::Jump("serve".to_owned()))];
     sources::add_check(table.add_chain("serve"), "serve")
         .add_rule("serve", &service_rule)
+        .add_rule("serve", &whole_rule)
         .add_hook(
             "prerouting",
             "nat",

@@ -281,6 +281,23 @@ fn the_kube_dns_service_reaches_the_dns_server_of_the_same_node() {
 }
 
 #[test]
+fn a_pod_finds_the_server_where_docker_has_it_and_keeps_its_own_port_53() {
+    let node = Node::new(&[]);
+    node.set_service("web", cluster_ip([10, 43, 0, 20]));
+    node.network.add_docker_dns(&node.pod.path()).unwrap();
+    node.pod.serve("0.0.0.0:53", "itself");
+    let query = new_query("web.default.svc.cluster.local.", RecordType::A);
+    for ask in [query_by_udp, query_by_tcp] {
+        let reply = ask(&node.pod, "127.0.0.11:53", &query);
+        assert_eq!(reply.answers[0].data.to_string(), "10.43.0.20");
+    }
+    assert_eq!(
+        node.pod.ask("127.0.0.1:53").unwrap(),
+        "itself saw 127.0.0.1"
+    );
+}
+
+#[test]
 fn port_53_of_the_machine_is_free_for_pods() {
     let node = Node::new(&[]);
     node.set_service("web", cluster_ip([10, 43, 0, 20]));

@@ -287,6 +287,38 @@ fn udp_flows_move_away_from_a_removed_endpoint() {
 }
 
 #[test]
+fn a_whole_address_forwards_each_port_that_has_no_binding_of_its_own() {
+    const ANY: &str = "10.43.0.20:8080";
+    let mut node = Node::new();
+    let lead_to = |node: &mut Node, pods: &[u8]| {
+        let endpoints = pods.iter().map(|last| ([10, 42, 1, *last].into(), 0));
+        let backends = Backends {
+            endpoints: endpoints.collect(),
+            sticky: false,
+        };
+        let whole = Binding::all_ports([10, 43, 0, 20].into());
+        node.services.update(&[(whole, backends)].into()).unwrap();
+    };
+    lead_to(&mut node, &[2]);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[3], NOT_STICKY);
+    assert_eq!(node.pods[2].ask(ANY).unwrap(), "2 saw 10.42.1.4");
+    assert_eq!(node.pods[2].ask(WEB).unwrap(), "3 saw 10.42.1.4");
+    assert_eq!(node.pods[0].ask(ANY).unwrap(), "2 saw 10.42.1.1");
+    let client = node.pods[2].udp_to(ANY);
+    assert_eq!(ask_udp(&client).unwrap(), "2 saw 10.42.1.4");
+    lead_to(&mut node, &[3]);
+    assert_eq!(ask_udp(&client).unwrap(), "3 saw 10.42.1.4");
+    lead_to(&mut node, &[2, 3]);
+    assert_eq!(answering_servers(&node.machine, ANY), names(["2", "3"]));
+    lead_to(&mut node, &[]);
+    let refused = [node.pods[2].ask(ANY), ask_udp(&client)];
+    assert_eq!(
+        refused.map(|it| it.unwrap_err().kind()),
+        [ErrorKind::ConnectionRefused; 2]
+    );
+}
+
+#[test]
 fn services_survive_a_restart_and_a_flush() {
     let mut node = Node::new();
     node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], NOT_STICKY);

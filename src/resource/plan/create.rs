@@ -77,6 +77,7 @@ pub(super) fn create(
     run_admission_plugins(ctx, &mut object, inputs)?;
     let mut object = run_mutating_webhooks(ctx, object, inputs)?;
     super::host_places::record(ctx, &mut object, None);
+    super::alias_places::record(ctx, &mut object, None);
     super::crossings::mark(ctx, &mut object, None);
     let mut causes = Causes::default();
     ctx.check_object(&object, None, &mut causes);

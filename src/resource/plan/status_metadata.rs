@@ -24,6 +24,7 @@ pub(super) fn copy(ctx: &Context<'_>, object: &mut Value, sent: &Value, current:
         ctx.warn(warning);
     }
     super::host_places::record(ctx, &mut changed, Some(current));
+    super::alias_places::record(ctx, &mut changed, Some(current));
     super::crossings::mark(ctx, &mut changed, Some(current));
     // Some labels have defaults, such as the one with a Namespace's name. The spec must stay as it is.
     (ctx.kind.rules.set_defaults)(&mut changed);

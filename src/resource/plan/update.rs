@@ -138,6 +138,7 @@ pub(super) fn replace(
         Ok(object)
     })?;
     super::host_places::record(ctx, &mut object, Some(current));
+    super::alias_places::record(ctx, &mut object, Some(current));
     super::crossings::mark(ctx, &mut object, Some(current));
     let mut causes = new_errors(ctx, &object, current);
     forbid_new_finalizers(&object, current, &mut causes);

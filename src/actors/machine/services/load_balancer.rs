@@ -10,36 +10,32 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::ServicePort;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_pod_network::{Range, Sources};
-use kagero_records::dns_aliases::{self, ALIASES, NETWORK_ALIASES};
+use kagero_resource::cache::lasting_address::ALL_PORTS;
 use kagero_resource::cache::ports::{
     LISTEN_ON, Port, SOURCE_RANGES, assigned_ports, is_in_pool, is_load_balancer, pool,
 };
 use serde::Deserialize;
 
+use super::other_names::Naming;
 use super::routes::{NodeLocation, Service};
 
-/// What the labels and annotations of a Service say about its load balancer and its names.
+/// What the labels and annotations of a Service say about its load balancer, its ports and its names.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(from = "ObjectMeta")]
 pub(super) struct Settings {
     pool: Option<String>,
     is_only_on_node: bool,
     source_ranges: String,
-    /// When the Service was created, and its further DNS names.
-    pub(super) aliases: (i64, Vec<String>),
+    pub(super) has_all_ports: bool,
+    pub(super) naming: Naming,
 }
 
 impl From<ObjectMeta> for Settings {
     fn from(meta: ObjectMeta) -> Self {
         let annotation = |name: &str| Some(meta.annotations.as_ref()?.get(name)?.trim());
-        let created = meta.creation_timestamp.as_ref();
-        let [own, shared] = [ALIASES, NETWORK_ALIASES].map(|name| annotation(name).unwrap_or(""));
-        let namespace = meta.namespace.as_deref().unwrap_or_default();
         Self {
-            aliases: (
-                created.map_or(0, |time| time.0.as_second()),
-                dns_aliases::hosts(namespace, own, shared),
-            ),
+            has_all_ports: annotation(ALL_PORTS) == Some("true"),
+            naming: Naming::of(&meta),
             pool: pool(&meta).map(str::to_owned),
             is_only_on_node: annotation(LISTEN_ON).is_some_and(|value| value != "all"),
             source_ranges: annotation(SOURCE_RANGES).unwrap_or_default().to_owned(),

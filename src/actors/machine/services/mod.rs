@@ -232,9 +232,8 @@ impl ServiceProxy {
             .collect();
         let spec = service.map(|service| &service.spec);
         let names_problem = self.other_names.set_service(key, spec, &slices);
-        let aliases = service.map(|service| service.metadata.aliases.clone());
-        self.other_names
-            .set_aliases(key, aliases.unwrap_or_default());
+        let naming = service.map(|service| service.metadata.naming.clone());
+        self.other_names.set_naming(key, naming.unwrap_or_default());
         let health_check =
             service.and_then(|service| health_check_port(service, &slices, &self.location));
         self.health_checks.set(key, health_check);

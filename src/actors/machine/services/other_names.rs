@@ -6,8 +6,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, ServiceSpec};
-use kagero_pod_network::{NameSource, NameUpdate, OwnNames, ServiceName};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_pod_network::{AliasRank, NameSource, NameUpdate, OwnNames, ServiceName};
 use kagero_resource::ObjectKey;
+use kagero_resource::cache::dns_aliases::{Place, claims};
+use kagero_resource::cache::lasting_address::RESOLVES_TO;
 use kagero_resource::cache::nodes::addresses_of;
 use kagero_resource::corefile::{Corefile, STORE_KEY, Verdict};
 use kagero_store::{Revision, View};
@@ -21,13 +24,34 @@ const PROCESS_BYTES_PER_ENDPOINT: u64 = 16 << 10;
 /// A node has one address of each family, but a client may write thousands into a Node.
 const NODE_ADDRESSES_MAX: usize = 8;
 
+/// What a Service's annotations say about its names.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Naming {
+    aliases: Vec<(String, AliasRank)>,
+    resolves_to: Option<String>,
+}
+
+impl Naming {
+    pub(super) fn of(service: &ObjectMeta) -> Self {
+        let created = service.creation_timestamp.as_ref();
+        let created = created.map_or(0, |time| time.0.as_second());
+        let ranked =
+            |(host, place): (_, Place)| (host, [place.number.into(), place.turn.into(), created]);
+        let annotations = service.annotations.as_ref();
+        Self {
+            aliases: claims(service).into_iter().map(ranked).collect(),
+            resolves_to: annotations.and_then(|all| all.get(RESOLVES_TO)).cloned(),
+        }
+    }
+}
+
 /// Invariant: `free_endpoints` and the `named` of all `counts` add up to the limit.
 pub(super) struct OtherNames {
     /// What the data plane has yet to get.
     updates: Vec<NameUpdate>,
     counts: BTreeMap<ObjectKey, EndpointCounts>,
     free_endpoints: usize,
-    with_aliases: BTreeSet<ObjectKey>,
+    with_naming: BTreeSet<ObjectKey>,
     corefile_revision: Option<Revision>,
 }
 
@@ -43,7 +67,7 @@ impl OtherNames {
             updates: Vec::new(),
             counts: BTreeMap::new(),
             free_endpoints: (process_memory_bytes / PROCESS_BYTES_PER_ENDPOINT) as usize,
-            with_aliases: BTreeSet::new(),
+            with_naming: BTreeSet::new(),
             corefile_revision: None,
         }
     }
@@ -80,15 +104,18 @@ impl OtherNames {
         })
     }
 
-    pub(super) fn set_aliases(&mut self, key: &ObjectKey, (created, hosts): (i64, Vec<String>)) {
-        let had_aliases = self.with_aliases.remove(key);
-        if !hosts.is_empty() {
-            self.with_aliases.insert(key.clone());
-        } else if !had_aliases {
+    pub(super) fn set_naming(&mut self, key: &ObjectKey, naming: Naming) {
+        let had_naming = self.with_naming.remove(key);
+        if naming != Naming::default() {
+            self.with_naming.insert(key.clone());
+        } else if !had_naming {
             return;
         }
         let name = ServiceName::new(&key.namespace, &key.name);
-        self.updates.push(NameUpdate::Aliases(name, created, hosts));
+        self.updates.extend([
+            NameUpdate::Aliases(name.clone(), naming.aliases),
+            NameUpdate::ResolvesTo(name, naming.resolves_to),
+        ]);
     }
 
     /// Takes in a changed or deleted Node.

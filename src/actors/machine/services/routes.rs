@@ -26,6 +26,8 @@ pub(super) const BACKENDS_MAX: usize = 200_000;
 /// the node's limit (`ALL_BACKENDS_MAX`). That is enough for five ports with three addresses each, and memory use stays
 /// proportional to the size of the slices. The limit on memory (`ServiceTable::limit_memory`) may still remove them.
 const GUARANTEED_BACKENDS_PER_ENDPOINT: usize = 16;
+/// How many pods that are not ready may get the connections of a Service with all ports.
+const UNREADY_BACKENDS_MAX: usize = 8;
 /// The value of `clusterIP` for a Service without an address.
 pub(super) const HEADLESS: &str = "None";
 
@@ -195,6 +197,11 @@ pub(super) fn routes(
             })
             .filter(|(binding, _)| binding.address.is_none_or(|address| family.has(address)))
             .collect();
+        if service.metadata.has_all_ports {
+            let backends = all_ports_backends(spec, &slices, &endpoints_by_slice, location);
+            let own = cluster_ips.iter().filter(|address| family.has(**address));
+            bindings.extend(own.map(|address| (Binding::all_ports(*address), backends.clone())));
+        }
         for (binding, mut backends) in family_bindings {
             // A node port has the endpoints of both families.
             let merged = bindings.entry(binding).or_default();
@@ -295,6 +302,34 @@ fn bindings_of(
     let all = internal.chain(external).chain(node_port);
     all.filter_map(|(address, port, backends)| Some((binding(address, port)?, backends.clone())))
         .collect()
+}
+
+/// The backends for the ports that a Service does not list. Without a usable endpoint, a few of the others get the
+/// connections: a program may answer before it is healthy, and may need its clients to become so.
+fn all_ports_backends(
+    spec: &ServiceSpec,
+    slices: &[&Slice],
+    usable: &[SliceEndpoints<'_>],
+    location: &NodeLocation,
+) -> Backends {
+    let usable = usable.iter().flat_map(|slice| &slice.endpoints);
+    let candidates = usable.map(|&endpoint| Candidate {
+        address: (endpoint.address, 0),
+        endpoint,
+    });
+    let policy = spec.internal_traffic_policy.as_ref();
+    let mut endpoints = choose_endpoints(&candidates.collect::<Vec<_>>(), spec, policy, location);
+    if endpoints.is_empty() {
+        let only_local = policy.is_some_and(|policy| policy == "Local");
+        let others = slices.iter().flat_map(|slice| &slice.endpoints);
+        let others =
+            others.filter(|it| !it.is_terminating && (!only_local || location.is_local(it)));
+        endpoints.extend(others.take(UNREADY_BACKENDS_MAX).map(|it| (it.address, 0)));
+    }
+    Backends {
+        endpoints,
+        sticky: spec.session_affinity.as_deref() == Some("ClientIP"),
+    }
 }
 
 /// The endpoints of a slice that may get connections.

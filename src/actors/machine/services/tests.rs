@@ -80,6 +80,20 @@ fn route_lines(service: &Service, endpoints: &[(u8, u8, &str)]) -> Vec<String> {
 }
 
 #[test]
+fn all_ports_lead_to_the_ready_pods_or_else_to_the_others() {
+    let mut whole = service(json!({"ports": []}));
+    whole.metadata.has_all_ports = true;
+    for (other, expected) in [
+        ("ready", "10.43.0.20:0 10.42.2.3:0"),
+        ("terminating", "10.43.0.20:0 10.42.2.3:0"),
+        ("terminated", "10.43.0.20:0 10.42.1.2:0"),
+    ] {
+        let endpoints = [(1, 2, "starting"), (2, 3, other)];
+        assert_eq!(route_lines(&whole, &endpoints), [expected], "{other}");
+    }
+}
+
+#[test]
 fn connections_go_to_ready_endpoints() {
     let plain = service(json!({}));
     let endpoints = [

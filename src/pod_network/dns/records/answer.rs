@@ -44,6 +44,8 @@ pub(super) struct Found {
     pub(super) data: Vec<RData>,
     pub(super) additional: Vec<Record>,
     pub(super) ttl: u32,
+    /// Whether the order of `data` means something.
+    pub(super) is_ordered: bool,
 }
 
 impl Found {
@@ -52,6 +54,7 @@ impl Found {
             data: data.into_iter().collect(),
             additional: Vec::new(),
             ttl: TTL,
+            is_ordered: false,
         }
     }
 
@@ -70,7 +73,7 @@ enum Lookup {
 
 impl DnsRecords {
     /// Answers a query, or returns the name that must be resolved upstream.
-    pub(in crate::dns) fn answer(&self, query: &Message) -> Answer {
+    pub(in crate::dns) fn answer(&self, query: &Message, client: IpAddr) -> Answer {
         let error_answer = |code| {
             let mut reply = reply_to(query);
             reply.metadata.response_code = code;
@@ -88,7 +91,7 @@ impl DnsRecords {
         }
         let mut aliases = Vec::new();
         for _ in 0..ALIASES_MAX {
-            let found = match self.find(&shown_name, kind) {
+            let found = match self.find(&shown_name, kind, client) {
                 Lookup::Outside(name, servers) => {
                     return Answer::Outside(Box::new(Referral {
                         aliases,
@@ -125,6 +128,7 @@ impl DnsRecords {
             mut data,
             additional,
             ttl,
+            is_ordered,
         } = found.unwrap_or_else(|| Found::of([]));
         data.retain(|data| [data.record_type(), RecordType::ANY].contains(&kind));
         if data.is_empty() && self.zone.zone_of(name) {
@@ -133,7 +137,7 @@ impl DnsRecords {
         }
         // Many clients use the first record. So rotate by the query's random id to spread the load, but let an address
         // always have the same name.
-        if !data.is_empty() && kind != RecordType::PTR {
+        if !data.is_empty() && !is_ordered && kind != RecordType::PTR {
             let first = usize::from(reply.metadata.id) % data.len();
             data.rotate_left(first);
         }
@@ -142,7 +146,7 @@ impl DnsRecords {
         reply.additionals = additional;
     }
 
-    fn find(&self, name: &Name, kind: RecordType) -> Lookup {
+    fn find(&self, name: &Name, kind: RecordType, client: IpAddr) -> Lookup {
         let (rewritten, source) = match &self.own_names {
             Some(own_names) => own_names.find(&name.to_ascii().to_ascii_lowercase()),
             None => (None, NameSource::Servers(Vec::new())),
@@ -164,14 +168,14 @@ impl DnsRecords {
         let labels: Vec<_> = labels.iter().map(String::as_str).collect();
         if self.zone.zone_of(&name) {
             let relative_labels = &labels[..labels.len() - usize::from(self.zone.num_labels())];
-            let found = self.find_in_zone(relative_labels, kind);
-            return Lookup::Known(found.or_else(|| self.find_alias(relative_labels, kind)));
+            return Lookup::Known(self.find_in_cluster(relative_labels, kind, client));
         }
-        let found = match labels[..] {
+        let bare = self.find_bare(&labels, kind, client);
+        let found = bare.or_else(|| match labels[..] {
             // Only a single label: a worker chooses its own name, and must not capture that of a site.
             [node] => self.nodes.get(node).map(Found::addresses),
             _ => address_of_reverse_name(&labels).and_then(|address| self.ptr_records(address)),
-        };
+        });
         match (found, source) {
             (None, NameSource::Servers(mut servers)) => {
                 // A query that is forwarded to this server's own Service would come back for ever.

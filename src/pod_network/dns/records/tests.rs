@@ -47,12 +47,12 @@ fn example_records() -> DnsRecords {
 }
 
 #[test]
-fn the_oldest_service_has_an_alias_and_no_alias_hides_a_service() {
+fn the_lowest_rank_has_an_alias_and_no_alias_hides_a_service() {
     let mut records = example_records();
-    let mut set = |service, created, hosts: &[&str]| {
-        let hosts = hosts.iter().map(ToString::to_string).collect();
+    let mut set = |service, rank, hosts: &[&str]| {
+        let hosts = hosts.iter().map(|host| (host.to_string(), [rank, 0, 0]));
         let name = ServiceName::new("default", service);
-        records.update(NameUpdate::Aliases(name, created, hosts));
+        records.update(NameUpdate::Aliases(name, hosts.collect()));
         ["my_web", "web"].map(|name| {
             let name = format!("{name}.default.svc.cluster.local.");
             resolve(&records, &name, RecordType::A)
@@ -71,7 +71,7 @@ fn the_oldest_service_has_an_alias_and_no_alias_hides_a_service() {
 fn resolve(records: &DnsRecords, name: &str, kind: RecordType) -> String {
     let mut query = Message::new(0, MessageType::Query, OpCode::Query);
     query.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
-    match records.answer(&query) {
+    match records.answer(&query, [10, 42, 1, 99].into()) {
         Answer::Outside(to) => format!("{} aliases, then {}", to.aliases.len(), to.name),
         Answer::Complete(reply) if reply.answers.is_empty() => {
             // A negative answer about the zone must contain its `SOA` record.

@@ -32,7 +32,17 @@ struct Target<'a> {
 impl DnsRecords {
     /// The records of a name, at least those of the type `kind`. `labels` do not include the zone. Returns `None` if the
     /// name does not exist.
-    pub(super) fn find_in_zone(&self, labels: &[&str], kind: RecordType) -> Option<Found> {
+    pub(super) fn find_in_cluster(
+        &self,
+        labels: &[&str],
+        kind: RecordType,
+        client: IpAddr,
+    ) -> Option<Found> {
+        let found = self.find_in_zone(labels, kind, client);
+        found.or_else(|| self.find_alias(labels, kind, client))
+    }
+
+    fn find_in_zone(&self, labels: &[&str], kind: RecordType, client: IpAddr) -> Option<Found> {
         match labels {
             [] if kind == RecordType::NS => {
                 let server = self.full_name(&host_name(&own_service(), None))?;
@@ -70,18 +80,24 @@ impl DnsRecords {
                 let (first_service, _) = self.services.range(lower_bound..).next()?;
                 (first_service.namespace == *namespace).then(|| Found::of([]))
             }
-            [leading_labels @ .., service, namespace, "svc"] => {
-                self.find_service(&ServiceName::new(namespace, service), leading_labels, kind)
-            }
+            [leading_labels @ .., service, namespace, "svc"] => self.find_service(
+                &ServiceName::new(namespace, service),
+                leading_labels,
+                kind,
+                client,
+            ),
             _ => None,
         }
     }
 
-    /// Like [`find_in_zone`](Self::find_in_zone), among the Services' further names.
-    pub(super) fn find_alias(&self, labels: &[&str], kind: RecordType) -> Option<Found> {
-        let first = (labels.join("."), i64::MIN, ServiceName::new("", ""));
-        let (host, _, service) = self.reverse_aliases.range(&first..).next()?;
-        (*host == first.0).then(|| self.find_service(service, &[], kind))?
+    fn find_alias(&self, labels: &[&str], kind: RecordType, client: IpAddr) -> Option<Found> {
+        let first = (labels.join("."), [i64::MIN; 3], ServiceName::new("", ""));
+        let next = self.reverse_aliases.range(&first..).next();
+        let (host, _, service) = next.filter(|(host, ..)| *host == first.0)?;
+        if self.is_for_tasks(host, service) {
+            return self.find_tasks(service);
+        }
+        self.find_service(service, &[], kind, client)
     }
 
     /// The addresses at which pods reach this server as a Service.
@@ -98,7 +114,14 @@ impl DnsRecords {
         name: &ServiceName,
         leading_labels: &[&str],
         kind: RecordType,
+        client: IpAddr,
     ) -> Option<Found> {
+        if leading_labels.is_empty()
+            && kind != RecordType::SRV
+            && let Some(found) = self.find_lasting(name, client)
+        {
+            return Some(found);
+        }
         let mut targets = match (self.services.get(name)?, leading_labels) {
             (DnsService::ExternalName(target), []) => {
                 return Some(Found::of([RData::CNAME(CNAME(absolute_name(target)?))]));
