@@ -87,7 +87,9 @@ pub fn runs(status: &Value) -> Vec<Run> {
         code: status["state"]["terminated"]["exitCode"].as_i64(),
         is_previous: false,
     });
-    earlier.into_iter().chain(present).collect()
+    // A container that has ended in an earlier pod has no id, and no run here.
+    let both = earlier.into_iter().chain(present);
+    both.filter(|run| !run.id.is_empty()).collect()
 }
 
 /// The ids of the runs that have ended.
@@ -141,8 +143,7 @@ async fn first_failure(namespace: &Namespace, named: &[String]) -> anyhow::Resul
             };
             let mut fresh = runs(&now.status).into_iter();
             let fresh = fresh.find(|run| run.code.is_some() && !past.contains(&run.id));
-            let present = now.status["state"]["terminated"]["exitCode"].as_i64();
-            if let Some(code) = fresh.and_then(|run| run.code).or(present) {
+            if let Some(code) = fresh.and_then(|run| run.code).or(now.exit_code()) {
                 print(format_args!("{} exited with code {code}\n", now.service()));
                 failure = if failure == 0 { code } else { failure };
                 awaited.swap_remove(index);

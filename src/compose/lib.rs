@@ -3,10 +3,12 @@
 //! Compose's own `program` resolves the `file` and builds its `images`, and [`translate`] turns the result into objects.
 //! A `plan` adds what the cluster knows: the `home`, the `level`, and the images after a `pull`. It is kept in the `state`.
 //! `up` makes the `transfer` of large folders, applies the objects to the project's `namespace`, prunes all but the
-//! `dormant` services, and follows the `rollout`. `in_pod` has the programs of the init containers and `helper` pods.
+//! `dormant` services and the `orphans`, and follows the `rollout`. A verb changes only its `scope`, and only from an
+//! `origin` of the project. `in_pod` has the programs of the init containers and `helper` pods.
 
 mod addresses;
 mod archive;
+mod attach;
 mod certificates;
 mod cp;
 mod dormant;
@@ -31,6 +33,8 @@ mod logins;
 mod logs;
 mod namespace;
 mod one_off;
+mod origin;
+mod orphans;
 mod own_folders;
 mod passed;
 mod plan;
@@ -43,8 +47,12 @@ mod removal;
 mod rollback;
 mod rollout;
 mod run;
+mod scale;
+mod scope;
 mod session;
+mod settings;
 mod stages;
+mod start;
 mod state;
 mod transfer;
 pub mod translate;
@@ -76,7 +84,9 @@ pub const EXAMPLES: &str = "Examples:
 
 /// For the verbs whose `--timeout` is the grace period in Docker.
 const GRACE_HINT: &str = "Unlike Docker's, this --timeout only limits the wait, and kills nothing. \
-A service's time to stop is its `stop_grace_period`.";
+A service's time to stop is its `stop_grace_period`, or -t. With -p and without -f, all of the project is meant.";
+const START_HINT: &str = "As in Docker, the services keep their settings and images; `up` changes those. \
+Unlike Docker's, this --timeout only limits the wait. With -p and without -f, all of the project is meant.";
 
 /// The error of `exec` and `run` for a command that has ended with this code, and has said why.
 #[derive(Debug, thiserror::Error)]
@@ -108,7 +118,7 @@ pub struct ComposeArgs {
 enum ComposeCommand {
     /// Build the images, create or update the services, and wait until they are ready
     Up(With<up::UpArgs>),
-    /// Remove the services, and keep their volumes
+    /// Remove the file's services, and keep their volumes
     #[command(after_help = GRACE_HINT)]
     Down(With<down::DownArgs>),
     /// Return to an earlier version, also with its data
@@ -127,14 +137,17 @@ enum ComposeCommand {
     Run(With<run::RunArgs>),
     /// Copy files between this machine and a service's container, which needs `tar`
     Cp(With<cp::CpArgs>),
-    /// Give services new pods, and wait until they are ready
-    #[command(after_help = GRACE_HINT)]
-    Restart(With<power::PowerArgs>),
+    /// Give services new pods with your edited files, and wait until they are ready
+    #[command(after_help = START_HINT)]
+    Restart(With<start::StartArgs>),
     /// End the pods of services until `start` or `up`
     #[command(after_help = GRACE_HINT)]
-    Stop(With<power::PowerArgs>),
-    /// Start stopped services, and wait until they are ready
-    Start(With<power::PowerArgs>),
+    Stop(With<power::StopArgs>),
+    /// Start stopped or ended services and their dependencies, and wait until they are ready
+    #[command(after_help = START_HINT)]
+    Start(With<start::StartArgs>),
+    /// Like `up --scale` for these services
+    Scale(With<scale::ScaleArgs>),
     /// Wait until the containers of services have ended, and exit with the first code that is not 0
     Wait(With<exits::WaitArgs>),
     /// List the cluster's projects
@@ -179,6 +192,7 @@ impl ComposeCommand {
             | Self::Cp(With { options, .. })
             | Self::Restart(With { options, .. })
             | Self::Stop(With { options, .. })
+            | Self::Scale(With { options, .. })
             | Self::Wait(With { options, .. })
             | Self::Images(With { options, .. })
             | Self::Top(With { options, .. })
@@ -213,9 +227,12 @@ struct Options {
     /// Change nothing: `up` prints the objects, `down` what it would delete
     #[arg(long)]
     dry_run: bool,
-    /// Has no effect: services that left the file are always removed
+    /// With `up`, `run` and `down`: remove the project's services that the file does not declare
     #[arg(long)]
     remove_orphans: bool,
+    /// Record that the cluster's project of this name is also this folder's: on a second laptop, after a move, or in CI
+    #[arg(long)]
+    same_project: bool,
 }
 
 impl Options {
@@ -229,6 +246,7 @@ impl Options {
             ansi: later.ansi.or(self.ansi),
             dry_run: self.dry_run || later.dry_run,
             remove_orphans: self.remove_orphans || later.remove_orphans,
+            same_project: self.same_project || later.same_project,
             ..self
         }
     }
@@ -254,8 +272,8 @@ impl ComposeArgs {
     /// Carries out the command.
     pub async fn execute(mut self) -> anyhow::Result<()> {
         use ComposeCommand::{
-            Build, Config, Cp, Down, Exec, Images, Logs, Ls, Port, Ps, Pull, Restart, Run, Start,
-            Stop, Top, Up, Version, Wait,
+            Build, Config, Cp, Down, Exec, Images, Logs, Ls, Port, Ps, Pull, Restart, Run, Scale,
+            Start, Stop, Top, Up, Version, Wait,
         };
         let options = &self.options.followed_by(self.command.take_options());
         let cluster = &self.cluster;
@@ -265,9 +283,11 @@ impl ComposeArgs {
         );
         let namespace = async || options.namespace(cluster.client(), Deadline::NEVER).await;
         let to_change = async |deadline| {
-            options
-                .namespace(cluster.client_for_change(), deadline)
-                .await
+            anyhow::Ok(
+                scope::Scope::open(options, cluster, deadline)
+                    .await?
+                    .namespace,
+            )
         };
         // Boxed, or each caller's future would hold those of all verbs.
         let verb = match &self.command {
@@ -287,6 +307,10 @@ impl ComposeArgs {
             Exec(it) => {
                 async { exec::execute(options, &namespace().await?, &it.own).await }.boxed_local()
             }
+            Scale(it) => {
+                async { up::execute(options, &up::UpArgs::scaling(&it.own), cluster).await }
+                    .boxed_local()
+            }
             Wait(it) => exits::wait(options, &it.own, cluster).boxed_local(),
             Ls(it) => async { listings::ls(&cluster.client().await?, it).await }.boxed_local(),
             Images(it) => {
@@ -302,15 +326,12 @@ impl ComposeArgs {
                     .boxed_local()
             }
             Cp(it) => async { cp::execute(&namespace().await?, &it.own).await }.boxed_local(),
-            Stop(it) => async { power::stop(&to_change(it.own.deadline()).await?, &it.own).await }
-                .boxed_local(),
+            Stop(it) => power::stop(options, &it.own, cluster).boxed_local(),
             Start(it) => {
-                async { power::start(&to_change(it.own.deadline()).await?, &it.own, false).await }
-                    .boxed_local()
+                start::execute(options, &it.own, start::Verb::Start, cluster).boxed_local()
             }
             Restart(it) => {
-                async { power::start(&to_change(it.own.deadline()).await?, &it.own, true).await }
-                    .boxed_local()
+                start::execute(options, &it.own, start::Verb::Restart, cluster).boxed_local()
             }
         };
         verb.await

@@ -20,7 +20,7 @@ use crate::question;
 pub const NAME: &str = "kagero-compose-logins";
 const KEY: &str = ".dockerconfigjson";
 
-#[derive(Args, Clone, Copy, Debug)]
+#[derive(Args, Clone, Copy, Debug, Default)]
 pub struct Consent {
     /// If an image cannot be pulled, send this machine's `docker login` for its registry without a question. Whoever may
     /// create pods in the project's namespace can read it

@@ -26,7 +26,7 @@ const OUTAGE_MAX: Duration = Duration::from_secs(30);
 /// A longer line is printed in parts.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct LogsArgs {
     /// The services [default: all]
@@ -59,7 +59,7 @@ pub struct LogsArgs {
 }
 
 /// A number of lines; `None` for all.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Tail(Option<u32>);
 
 fn tail(lines: &str) -> Result<Tail, &'static str> {

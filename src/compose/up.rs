@@ -9,6 +9,7 @@ use kagero_client::{visit, yaml};
 use kagero_resource::admission::POD_SECURITY_LABEL;
 use serde_json::Value;
 
+use crate::attach::AttachArgs;
 use crate::file::{File, Given};
 use crate::init_words::{FILL_SUBCOMMAND, FROM_ARCHIVE};
 use crate::json::{
@@ -17,19 +18,20 @@ use crate::json::{
 use crate::namespace::{CLAIM, Namespace};
 use crate::plan::{Plan, PlanArgs};
 use crate::program::Compose;
+use crate::scale::{self, Scale, ScaleArgs};
 use crate::stages::{delete, print_changes, roll_out, set};
 use crate::translate::tree::ROOT;
 use crate::translate::{self, Project};
 use crate::versions::update::Update;
 use crate::{Options, addresses, certificates, helper, images, level, own_folders, transfer};
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct UpArgs {
     /// Change only these services, and those that they depend on [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
-    /// Has no effect: `up` always returns once the services are ready
+    /// Print no logs of the containers that end meanwhile. With or without it, `up` returns once the services are ready
     #[arg(short, long, alias = "wait", overrides_with = "detach")]
     detach: bool,
     /// Give the services new pods, even if nothing has changed
@@ -41,8 +43,27 @@ pub struct UpArgs {
     /// Take no backup of the volumes before an update, although the cluster has an object store
     #[arg(long)]
     no_backup: bool,
+    /// Run so many containers of a service, until the next `up`; may be repeated
+    #[arg(long, value_name = "SERVICE=COUNT")]
+    scale: Vec<Scale>,
+    #[command(flatten)]
+    attach: AttachArgs,
     #[command(flatten)]
     plan: PlanArgs,
+}
+
+impl UpArgs {
+    /// For `kagero compose scale`.
+    pub fn scaling(arguments: &ScaleArgs) -> Self {
+        let scale = arguments.counts.clone();
+        Self {
+            services: scale.iter().map(|it| it.service.clone()).collect(),
+            detach: true,
+            scale,
+            plan: arguments.plan.clone(),
+            ..Self::default()
+        }
+    }
 }
 
 pub async fn execute(
@@ -51,7 +72,8 @@ pub async fn execute(
     cluster: &ClusterChoice,
 ) -> anyhow::Result<()> {
     let (mut compose, named) = (Compose::find(options)?, &arguments.services);
-    let file = File::read(&mut compose, named, &arguments.plan.leave_out)?;
+    let mut file = File::read(&mut compose, named, &arguments.plan.leave_out)?;
+    scale::apply(&arguments.scale, &mut file.config)?;
     let mut given = Given {
         may_use_home: arguments.plan.yes,
         ..Given::default()
@@ -74,7 +96,7 @@ pub async fn execute(
         arguments.plan.deadline(),
     );
     let namespace = Namespace::new(client, text(&file.config["name"]), deadline)?;
-    helper::cleaning_up(&namespace, async {
+    let up = helper::cleaning_up(&namespace, async {
         helper::delete_leftovers(&namespace)
             .await
             .or_else(|error| {
@@ -97,8 +119,12 @@ pub async fn execute(
         };
         let objects = carry_out(&namespace, &mut plan, &manner).await?;
         conclude(&namespace, &plan, objects).await
-    })
-    .await
+    });
+    if arguments.detach {
+        return up.await;
+    }
+    let chosen = (&file, &named[..], arguments.plan.no_deps);
+    arguments.attach.around(&namespace, chosen, up).await
 }
 
 /// What a command adds to its plan.

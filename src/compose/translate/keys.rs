@@ -24,7 +24,7 @@ const PROCESS_LIMIT: Verdict = Ignored("a container may have a quarter of its no
 const ONE_NETWORK: Verdict =
     Ignored("all pods have one interface, with addresses from the cluster's range");
 const NO_ROLLBACK: Verdict =
-    Ignored("a failing update stops, and `kubectl rollout undo` takes it back");
+    Ignored("`up` takes a failed update back, and `kagero compose rollback` any other");
 const HOOK_AS_SERVICE: Verdict = Refused(
     "a hook runs with the service's own settings; remove the key, or set it in the hook's command",
 );
@@ -105,9 +105,9 @@ const VERDICTS: &[(&str, &str, Verdict)] = &[
     ("services", "mac_address", NO_FIXED_ADDRESS),
     ("services", "models provider", NO_MODELS),
     (
-        "services",
-        "pre_start",
-        Refused("make each step a service, and depend on it with `service_completed_successfully`"),
+        "services.pre_start",
+        "privileged",
+        Refused("make the step a service, and depend on it with `service_completed_successfully`"),
     ),
     (
         "services",

@@ -11,7 +11,7 @@ pub const ALL_RIGHTS: &str = "all rights and devices of the machine";
 
 pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
     let field = &service.field;
-    user(service, pod);
+    user(&field.get("user"), &mut pod.container, &mut pod.metadata);
     let context = &mut pod.container["securityContext"];
     context["readOnlyRootFilesystem"] = field.get("read_only").flag().into();
     if field.get("privileged").is_true() {
@@ -59,8 +59,9 @@ pub fn translate(service: &Service<'_>, pod: &mut Pod<'_>) {
     field.get("runtime").one_of(&["runc"]);
 }
 
-fn user(service: &Service<'_>, pod: &mut Pod<'_>) {
-    let Some(setting) = service.field.get("user").text() else {
+/// `metadata` is that of the container's pod.
+pub fn user(field: &Field<'_>, container: &mut Value, metadata: &mut Value) {
+    let Some(setting) = field.text() else {
         return;
     };
     let (user, group) = setting.split_once(':').unwrap_or((setting, ""));
@@ -70,10 +71,11 @@ fn user(service: &Service<'_>, pod: &mut Pod<'_>) {
         number => number.parse::<u32>().map(Some),
     });
     if let [Ok(user), Ok(group)] = ids {
-        pod.container["securityContext"] = json!({"runAsUser": user, "runAsGroup": group});
+        container["securityContext"] = json!({"runAsUser": user, "runAsGroup": group});
     } else {
         // Only the node can look a name up in the image.
-        pod.metadata["annotations"][format!("user.kagero.dev/{}", service.name)] = setting.into();
+        let name = crate::json::text(&container["name"]);
+        metadata["annotations"][format!("user.kagero.dev/{name}")] = setting.into();
     }
 }
 
