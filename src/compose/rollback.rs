@@ -83,14 +83,11 @@ pub async fn execute(namespace: &Namespace, arguments: &RollbackArgs) -> anyhow:
         version,
         objects,
     };
-    helper::cleaning_up(namespace, async {
-        if arguments.with_data {
-            with_data::execute(rollback, arguments).await
-        } else {
-            rollback.without_data(arguments).await
-        }
-    })
-    .await
+    if arguments.with_data {
+        with_data::execute(rollback, arguments).await
+    } else {
+        helper::cleaning_up(namespace, rollback.without_data(arguments)).await
+    }
 }
 
 /// The version's number. If `is_astray`, an update is stuck half way.
@@ -130,7 +127,7 @@ fn choose(ledger: &Ledger, is_astray: bool, arguments: &RollbackArgs) -> anyhow:
 }
 
 impl Rollback<'_> {
-    /// The services that differ from the version, without those that `down` has removed while others run.
+    /// The services that may differ from the version, without those that `down` has removed while others run.
     fn changed(&self) -> Services {
         let Present {
             recorded,
@@ -141,6 +138,15 @@ impl Rollback<'_> {
         let running = objects::services(live);
         if running.is_empty() {
             return objects::services(&self.objects);
+        }
+        if self.history.ledger.current == Some(self.version.number) {
+            // A command that has stopped half way may have removed some.
+            let removed = objects::services(recorded)
+                .into_iter()
+                .filter(|_| !astray.is_empty());
+            let mut all = &(&running & &objects::services(recorded)) | astray;
+            all.extend(removed);
+            return all;
         }
         let down = &objects::services(recorded) - &running;
         &(&objects::differing(recorded, &self.objects) | astray) - &down

@@ -19,7 +19,7 @@ use crate::namespace::{CLAIM, Namespace};
 use crate::versions::data::{self, Occasion, Restore};
 use crate::versions::way_back::WayBack;
 use crate::versions::{Backup, Parting, Present, Restoring, Services, objects, shown_time};
-use crate::{logs, power, question, stages};
+use crate::{helper, logs, power, question, stages};
 
 struct WithData<'a> {
     rollback: Rollback<'a>,
@@ -33,7 +33,7 @@ pub async fn execute(rollback: Rollback<'_>, arguments: &RollbackArgs) -> anyhow
     let unchanged = format!("{} stays as it is", rollback.history.namespace.project);
     let mut work = WithData::new(rollback, arguments.backup).context(unchanged.clone())?;
     work.ask(arguments.yes).await.context(unchanged)?;
-    let result = Box::pin(work.carry_out()).await;
+    let result = helper::cleaning_up(work.restore.namespace, work.carry_out()).await;
     if let Err(error) = work.restore.withdraw().await {
         print_stderr(format_args!(
             "warning: a download may stay on its node for some hours: {error:#}"
@@ -56,7 +56,11 @@ impl<'a> WithData<'a> {
                 version.number
             )
         })?;
-        let mut services = &backup.services | &rollback.changed();
+        let mut services = &backup.services | &rollback.present.astray;
+        services.extend(objects::differing(
+            &rollback.present.recorded,
+            &rollback.objects,
+        ));
         let mut backups = BTreeMap::new();
         for name in objects::claims_of(&rollback.objects, &services) {
             let claim = live.iter().find(|it| key(it) == (CLAIM, &name));
@@ -244,7 +248,7 @@ impl<'a> WithData<'a> {
         let now = Present::read(namespace, &namespace.contents().await?).await?;
         let way = self
             .rollback
-            .way(self.going_back(), self.services.clone(), &now);
+            .way(self.going_back(restoring), self.services.clone(), &now);
         way.apply(namespace).await?;
         let history = &mut self.rollback.history;
         history
@@ -276,9 +280,9 @@ impl<'a> WithData<'a> {
     }
 
     /// Without those that `down` has removed while others run.
-    fn going_back(&self) -> Services {
+    fn going_back(&self, restoring: &Restoring) -> Services {
         let there = &objects::services(&self.rollback.present.live) | &self.rollback.changed();
-        &self.services & &there
+        &(&self.services & &there) | &restoring.stopped
     }
 
     /// A later migration must not count as done for this data, and a pod whose claim switches would run again.

@@ -220,6 +220,14 @@ pub fn warnings(applied: &[Value], live: &[Value]) -> Vec<String> {
             }
             _ => {}
         }
+        for claim in now.into_iter().flat_map(claims) {
+            if !claims(object).any(|it| it == claim) {
+                warnings.push(format!(
+                    "in that version, {} lacks the volume {claim} and its data",
+                    service(object)
+                ));
+            }
+        }
         for container in containers(object).filter(|_| is_workload(object)) {
             let id = |workload: &Value| {
                 let key = format!("image.compose.kagero.dev/{}", text(&container["name"]));
