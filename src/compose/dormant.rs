@@ -1,54 +1,19 @@
-//! A service is *dormant* if it is in the file, but its profile is off. As Compose does, `up` leaves it as it is.
+//! Keeps the services able to run that a command leaves alone: those that it does not name, the `orphans`, and the
+//! *dormant* ones, whose profile is off.
 
 use std::collections::BTreeSet;
 
 use kagero_client::client::Patch;
-use kagero_client::output::print_stderr;
 use serde_json::{Value, json};
 
-use crate::file::File;
-use crate::json::{is_workload, key, service};
+use crate::json::{is_workload, key, pod_spec, service};
 use crate::namespace::Namespace;
-use crate::program::Compose;
-use crate::translate::{LEFT_OUT, Project, REVISION_LABEL, object_name};
+use crate::translate::{Project, REVISION_LABEL};
 
 /// The kinds and names of objects.
 pub type Keys = BTreeSet<(String, String)>;
 
-/// The dormant services that are in the cluster.
-pub fn services(
-    compose: &Compose,
-    file: &File,
-    project: &Project,
-    contents: &[Value],
-) -> anyhow::Result<BTreeSet<String>> {
-    let is_enabled = |name: &str| {
-        project
-            .workloads
-            .iter()
-            .any(|workload| workload.service == name)
-    };
-    let others = contents
-        .iter()
-        .map(service)
-        .filter(|name| !name.is_empty() && !is_enabled(name));
-    let mut services: BTreeSet<_> = others.map(str::to_owned).collect();
-    if !services.is_empty() {
-        let mut all = compose.all_services()?;
-        all.retain(|key| {
-            file.config[LEFT_OUT][key].is_null() && file.config["services"][key].is_null()
-        });
-        services = &services & &all.iter().map(|key| object_name(key)).collect();
-    }
-    for name in &services {
-        print_stderr(format_args!(
-            "{name}: left as it is, because its profile is off"
-        ));
-    }
-    Ok(services)
-}
-
-/// A Service of `depends_on` selects one revision of its pods. If only dormant services use it, nothing updates it, so
+/// A Service of `depends_on` selects one revision of its pods. If only these `services` use it, nothing updates it, so
 /// it must accept any revision.
 pub async fn unpin_dependencies(
     namespace: &Namespace,
@@ -57,7 +22,9 @@ pub async fn unpin_dependencies(
     contents: &[Value],
 ) -> anyhow::Result<()> {
     let is_pinned = |object: &&Value| {
-        namespace.owns(object) && object["spec"]["selector"][REVISION_LABEL].is_string()
+        namespace.owns(object)
+            && !services.contains(service(object))
+            && object["spec"]["selector"][REVISION_LABEL].is_string()
     };
     for pinned in contents.iter().filter(is_pinned) {
         if !services.is_empty()
@@ -81,7 +48,7 @@ pub fn objects_of(services: &BTreeSet<String>, contents: &[Value]) -> Keys {
         .iter()
         .filter(|object| is_workload(object) && is_theirs(object));
     let pods: String = workloads
-        .map(|workload| workload["spec"]["template"]["spec"].to_string())
+        .map(|workload| pod_spec(workload).to_string())
         .collect();
     let is_shared = |object: &Value| match key(object) {
         // `depends_on` waits for its full name.

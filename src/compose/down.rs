@@ -1,4 +1,6 @@
-//! `kagero compose down`: removes what `up` has applied, whatever the file says today.
+//! `kagero compose down`: removes the services and the volumes of its [`Scope`].
+
+use std::collections::BTreeSet;
 
 use anyhow::ensure;
 use clap::Args;
@@ -10,20 +12,43 @@ use kagero_client::output::{print, print_stderr};
 use kagero_client::wait::Timeout;
 use serde_json::Value;
 
-use crate::json::{is_terminating, items, key, kind, shown, text};
+use crate::dormant::Keys;
+use crate::file::LeaveOut;
+use crate::json::{
+    claims, containers, is_terminating, is_workload, items, key, kind, name, runs_any, service,
+    shown, text,
+};
 use crate::namespace::{CLAIM, Namespace, Standing};
-use crate::stages::{print_changes, print_remarks};
+use crate::origin::{self, Origin};
+use crate::orphans::{Others, live_services};
+use crate::removal::Grace;
+use crate::scope::Scope;
+use crate::stages::{is_listed, print_changes, print_remarks};
 use crate::state::{self, State};
-use crate::translate::bound_path;
-use crate::{Options, helper, removal};
+use crate::translate::{anonymous_path, bound_path, claim_source, object_name};
+use crate::{Options, dormant, helper, logins, logs, one_off, removal, versions};
 
 #[derive(Args, Debug, Default)]
 pub struct DownArgs {
-    /// Also delete the named and the anonymous volumes, with their data. The data of bind mounts stays
+    /// The services [default: all of the file]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Also delete their named and anonymous volumes, with the data. That of bind mounts stays
     #[arg(short, long)]
     volumes: bool,
     #[command(flatten)]
+    grace: Grace,
+    #[command(flatten)]
     timeout: Timeout<{ removal::WAIT_SECONDS }>,
+}
+
+impl DownArgs {
+    pub fn of(services: &[String]) -> Self {
+        Self {
+            services: services.to_vec(),
+            ..Self::default()
+        }
+    }
 }
 
 pub async fn execute(
@@ -31,48 +56,39 @@ pub async fn execute(
     arguments: &DownArgs,
     cluster: &ClusterChoice,
 ) -> anyhow::Result<()> {
-    let (with_volumes, deadline) = (arguments.volumes, arguments.timeout.deadline());
-    let namespace = options
-        .namespace(cluster.client_for_change(), deadline)
-        .await?;
-    let project = &namespace.project;
-    let (client, id) = (&namespace.client, namespace.set_id());
-    let contents = namespace.contents().await?;
-    let inventory = kagero_apply::inventory(client, &id).await?;
-    if inventory.is_empty() {
-        ensure!(
-            !contents
-                .iter()
-                .any(|object| namespace.owns(object) && !is_terminating(object)),
-            "the objects of {project} were not applied by `kagero compose up`: run that first, or delete them with kubectl"
-        );
-        let nothing = format!("the cluster has no services or volumes of a project {project}");
-        // A name from the file is not mistyped, so a repeated `down` succeeds.
-        ensure!(
-            options.project_name.is_none()
-                || state::find(&contents).is_some()
-                || matches!(
-                    namespace.standing().await?,
-                    Standing::Own | Standing::Terminating
-                ),
-            "{nothing}: check the name after -p"
-        );
-        print_stderr(nothing);
+    let (named, deadline) = (&arguments.services, arguments.timeout.deadline());
+    let mut scope =
+        Scope::of_services(options, (named, &LeaveOut::default()), cluster, deadline).await?;
+    // Who stands beside a file may mean that file's data.
+    if arguments.volumes && scope.source.is_none() && !Origin::of(options)?.files.is_empty() {
+        scope.contents = origin::admit(&scope.namespace, options).await?;
     }
-    let spared = if with_volumes {
-        spare_bind_mounts(&inventory, &contents)
-    } else {
-        let files = crate::versions::kept_files(&contents)?;
-        let is_kept = |it: &&Reference| files.contains(&(it.kind.clone(), it.name.clone()));
-        inventory.iter().filter(is_kept).cloned().collect()
+    let (namespace, contents) = (&scope.namespace, &scope.contents);
+    let inventory = kagero_apply::inventory(&namespace.client, &namespace.set_id()).await?;
+    if inventory.is_empty() {
+        explain_nothing(&scope).await?;
+    }
+    let (going, staying) = choose(&scope, options, named).await?;
+    let mut spared = dormant::objects_of(&staying, contents);
+    if arguments.volumes {
+        spare_claims(&scope, named, &going, &mut spared);
+    }
+    let keeps_volumes = |(kind, name): &(String, String)| {
+        let mut claims = contents.iter().filter(|it| key(it) == (kind, name));
+        claims.any(|it| bound_path(it).is_none())
     };
-    let forgets =
-        with_volumes && !keeps_home(&namespace, &State::read(&contents)?) && spared.is_empty();
+    let ends = arguments.volumes && named.is_empty() && !spared.iter().any(keeps_volumes);
+    if !ends {
+        spared.extend(versions::kept_files(contents)?);
+    }
+    let (spared, doomed): (Vec<_>, Vec<_>) =
+        inventory.into_iter().partition(|it| is_listed(&spared, it));
+    let forgets = ends && !keeps_home(namespace, &State::read(contents)?) && spared.is_empty();
     let takes_namespace = forgets && namespace.standing().await? == Standing::Own;
     if options.dry_run {
-        for object in inventory
+        for object in doomed
             .iter()
-            .filter(|object| (with_volumes || object.kind != CLAIM) && !spared.contains(object))
+            .filter(|it| arguments.volumes || it.kind != CLAIM)
         {
             print(format_args!("{object} would be deleted\n"));
         }
@@ -85,33 +101,183 @@ pub async fn execute(
         return Ok(());
     }
 
-    let data = if with_volumes {
+    remove(namespace, arguments, &staying, &spared).await?;
+    if staying.is_empty() {
+        logs::previous::forget(namespace).await?;
+        if let Some(logins) = logins::find(contents) {
+            namespace.client.delete(&namespace.path_of(logins)).await?;
+        }
+    }
+    if ends {
+        versions::end(namespace, contents).await?;
+    }
+    if let Some(state) = state::find(contents).filter(|_| forgets) {
+        namespace.client.delete(&namespace.path_of(state)).await?;
+    }
+    if takes_namespace {
+        delete_if_empty(namespace).await?;
+    }
+    Ok(())
+}
+
+/// For a project without an inventory.
+async fn explain_nothing(scope: &Scope<'_>) -> anyhow::Result<()> {
+    let (namespace, project) = (&scope.namespace, &scope.namespace.project);
+    ensure!(
+        !(scope.contents.iter()).any(|it| namespace.owns(it) && !is_terminating(it)),
+        "the objects of {project} were not applied by `kagero compose up`: run that first, or delete them with kubectl"
+    );
+    let nothing = format!("the cluster has no services or volumes of a project {project}");
+    // A name from the file is not mistyped, so a repeated `down` succeeds.
+    ensure!(
+        scope.source.is_some()
+            || state::find(&scope.contents).is_some()
+            || matches!(
+                namespace.standing().await?,
+                Standing::Own | Standing::Terminating
+            ),
+        "{nothing}: check the name after -p"
+    );
+    print_stderr(nothing);
+    Ok(())
+}
+
+/// The services that go, and those that stay. What `run` has made goes or stays with its service.
+async fn choose(
+    scope: &Scope<'_>,
+    options: &Options,
+    named: &[String],
+) -> anyhow::Result<(BTreeSet<String>, BTreeSet<String>)> {
+    let (namespace, contents) = (&scope.namespace, &scope.contents);
+    let live = live_services(namespace, contents);
+    let (mut going, mut keys) = (BTreeSet::new(), named.to_vec());
+    if let Some((compose, file)) = &scope.source {
+        let others = Others::find(namespace, compose, file, contents)?;
+        if named.is_empty() {
+            others.name_dormant();
+            keys.extend(file.keys().cloned());
+        }
+        others.warn_of_orphans(&State::read(contents)?.origins, &Origin::of(options)?);
+        going = others.removed;
+    } else if named.is_empty() {
+        going.clone_from(&live);
+    } else {
+        namespace.workloads(named).await?;
+    }
+    for workload in contents
+        .iter()
+        .filter(|it| is_workload(it) && namespace.owns(it))
+    {
+        let names = containers(workload)
+            .map(|it| text(&it["name"]))
+            .collect::<Vec<_>>();
+        if !keys.is_empty() && runs_any(workload, &keys) {
+            if names.len() > 1 && !named.is_empty() {
+                print_stderr(format_args!(
+                    "{} share a network, and so a pod",
+                    names.join(" and ")
+                ));
+            }
+            going.insert(service(workload).to_owned());
+            going.extend(names.into_iter().map(str::to_owned));
+        }
+    }
+    going.extend(keys.iter().map(|key| object_name(key)));
+    let mut staying = &live - &going;
+    if !staying.is_empty() {
+        let twins = going.iter().map(|it| object_name(&one_off::twin_name(it)));
+        let gone = &going | &twins.collect();
+        let pods = namespace.pods().await?;
+        let all = contents.iter().chain(&pods).map(service);
+        staying.extend(
+            all.filter(|it| !it.is_empty() && !gone.contains(*it))
+                .map(str::to_owned),
+        );
+    }
+    Ok((going, staying))
+}
+
+/// Adds the claims that `--volumes` does not delete, and says why. `spared` has those of the services that stay.
+fn spare_claims(scope: &Scope<'_>, named: &[String], going: &BTreeSet<String>, spared: &mut Keys) {
+    let (namespace, contents) = (&scope.namespace, &scope.contents);
+    let declared = scope
+        .source
+        .as_ref()
+        .map(|(_, file)| file.volumes_of(named));
+    let is_meant = |claim: &Value| {
+        let source = claim_source(claim);
+        let mut users = contents.iter().filter(|it| going.contains(service(it)));
+        going.iter().any(|it| anonymous_path(source, it).is_some())
+            || match &declared {
+                Some(declared) => declared.contains(source),
+                None => named.is_empty() || users.any(|it| claims(it).any(|it| it == name(claim))),
+            }
+    };
+    let own = |it: &&Value| kind(it) == CLAIM && namespace.owns(it) && !is_terminating(it);
+    for claim in contents.iter().filter(own) {
+        let (name, is_meant) = (name(claim), is_meant(claim));
+        let key = (CLAIM.to_owned(), name.to_owned());
+        let why = match (spared.contains(&key), bound_path(claim)) {
+            (true, _) => is_meant
+                .then(|| format!("the volume {name} stays, because another service uses it")),
+            // Docker never deletes such data, and the claim may be its only copy.
+            (false, Some(path)) => Some(format!("the data of the bind mount {path} stays")),
+            (false, None) if is_meant => continue,
+            (false, None) => named
+                .is_empty()
+                .then(|| format!("the volume {name} stays, because the file does not use it")),
+        };
+        match why {
+            Some(why) if spared.contains(&key) => print_stderr(why),
+            Some(why) => print_stderr(format_args!(
+                "{why}; to delete it: kubectl -n {} delete pvc {name}",
+                namespace.name
+            )),
+            None => {}
+        }
+        spared.insert(key);
+    }
+}
+
+async fn remove(
+    namespace: &Namespace,
+    arguments: &DownArgs,
+    staying: &BTreeSet<String>,
+    spared: &[Reference],
+) -> anyhow::Result<()> {
+    let data = if arguments.volumes {
         Data::Delete
     } else {
         Data::Keep
     };
-    helper::delete_all(&namespace).await?;
-    let report = kagero_apply::remove_except(client, &id, data, &spared).await?;
+    let going_pods = async || {
+        let mut pods = namespace.pods().await?;
+        pods.retain(|pod| !staying.contains(service(pod)));
+        Ok::<_, ClientError>(pods)
+    };
+    if staying.is_empty() {
+        helper::delete_all(namespace).await?;
+    }
+    for pod in going_pods()
+        .await?
+        .iter()
+        .filter(|it| helper::is_helper(it))
+    {
+        helper::delete_one(namespace, pod).await?;
+    }
+    let (client, id) = (&namespace.client, namespace.set_id());
+    let report = kagero_apply::remove_except(client, &id, data, spared).await?;
     print_changes(&report);
     print_remarks(&report);
     // Otherwise the next `up` could start a second database on the files of the first.
-    removal::await_all(&namespace, async || {
+    removal::await_all(namespace, async || {
+        let pods = going_pods().await?;
+        arguments.grace.shorten(namespace, &pods).await?;
         let mut left = namespace.list_kinds(|kind| kind == CLAIM).await?;
         left.retain(|claim| namespace.owns(claim) && is_terminating(claim));
-        Ok([namespace.pods().await?, left].concat())
+        Ok([pods, left].concat())
     })
-    .await?;
-    crate::logs::previous::forget(&namespace).await?;
-    if with_volumes {
-        crate::versions::end(&namespace, &contents).await?;
-    }
-    if let Some(state) = state::find(&contents).filter(|_| forgets) {
-        client.delete(&namespace.path_of(state)).await?;
-    }
-    if takes_namespace {
-        delete_if_empty(&namespace).await?;
-    }
-    Ok(())
+    .await
 }
 
 /// The next `up` must find the paths that the services have used.
@@ -125,26 +291,6 @@ fn keeps_home(namespace: &Namespace, state: &State) -> bool {
         ));
     }
     node.is_some()
-}
-
-/// Names and returns the claims of bind mounts. Docker never deletes such data, and the claim may be its only copy.
-fn spare_bind_mounts(inventory: &[Reference], contents: &[Value]) -> Vec<Reference> {
-    let mut spared = Vec::new();
-    for claim in inventory.iter().filter(|object| object.kind == CLAIM) {
-        let Reference {
-            namespace, name, ..
-        } = claim;
-        let live = contents
-            .iter()
-            .find(|object| key(object) == (CLAIM, name) && !is_terminating(object));
-        if let Some(path) = live.and_then(bound_path) {
-            print_stderr(format_args!(
-                "the data of the bind mount {path} stays; to delete it: kubectl -n {namespace} delete pvc {name}"
-            ));
-            spared.push(claim.clone());
-        }
-    }
-    spared
 }
 
 async fn delete_if_empty(namespace: &Namespace) -> anyhow::Result<()> {

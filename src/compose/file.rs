@@ -7,19 +7,21 @@ use anyhow::{bail, ensure};
 use clap::Args;
 use serde_json::Value;
 
-use crate::json::{entries, items, text};
+use crate::json::{entries, is_workload, items, runs_any, text};
 use crate::namespace::PROJECT_LABEL;
 use crate::program::Compose;
+use crate::settings;
 use crate::state::State;
 use crate::translate::{self, LEFT_OUT, Project};
 
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub struct LeaveOut {
     /// Run without this service, or without the mounts and devices of this path; may be repeated
     #[arg(long = "leave-out", value_name = "SERVICE|PATH")]
     items: Vec<String>,
 }
 
+#[derive(Clone)]
 pub struct File {
     pub config: Value,
     pub folder: PathBuf,
@@ -95,12 +97,50 @@ impl File {
         })?;
         for object in &mut project.objects {
             object["metadata"]["labels"][PROJECT_LABEL] = self.config["name"].clone();
+            if is_workload(object) {
+                let hash = settings::hash(self, object);
+                object["metadata"]["annotations"][settings::ANNOTATION] = hash.into();
+            }
         }
         Ok(project)
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &String> {
         entries(&self.config["services"]).map(|(key, _)| key)
+    }
+
+    /// The services that this workload runs.
+    pub fn keys_in(&self, workload: &Value) -> Vec<String> {
+        let is_in = |key: &&String| runs_any(workload, std::slice::from_ref(*key));
+        self.keys().filter(is_in).cloned().collect()
+    }
+
+    /// The full names of the volumes that these services use, or that all do. External ones are not the file's.
+    pub fn volumes_of(&self, named: &[String]) -> BTreeSet<&str> {
+        let keys = self
+            .keys()
+            .filter(|key| named.is_empty() || named.contains(key));
+        let mounts = keys.flat_map(|key| items(&self.config["services"][key]["volumes"]));
+        let full_name = |key| {
+            let definition = &self.config["volumes"][key];
+            (definition["external"] != true).then(|| definition["name"].as_str().unwrap_or(key))
+        };
+        let mounts = mounts.filter(|it| it["type"] == "volume");
+        mounts
+            .filter_map(|it| full_name(it["source"].as_str()?))
+            .collect()
+    }
+
+    /// The file in which the `named` services wait only for each other, and for those that `run`.
+    pub fn waiting_only_for(&self, named: &[String], runs: impl Fn(&String) -> bool) -> Self {
+        let mut file = self.clone();
+        for key in named {
+            if let Some(Value::Object(needed)) = file.config["services"][key].get_mut("depends_on")
+            {
+                needed.retain(|key, _| named.contains(key) || runs(key));
+            }
+        }
+        file
     }
 
     /// These services, and all that they depend on.

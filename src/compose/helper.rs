@@ -137,6 +137,22 @@ pub async fn delete_all(namespace: &Namespace) -> Result<(), ClientError> {
     delete(namespace, ROLE_LABEL).await
 }
 
+/// Deletes a helper. One of `run --detach` goes with its Job.
+pub async fn delete_one(namespace: &Namespace, pod: &Value) -> Result<(), ClientError> {
+    let path = match pod["metadata"]["ownerReferences"][0]["name"].as_str() {
+        Some(job) => namespace.path("apis/batch/v1", &format!("jobs/{job}")),
+        None => namespace.path("api/v1", &format!("pods/{}", name(pod))),
+    };
+    match namespace
+        .client
+        .delete(&format!("{path}?propagationPolicy=Background"))
+        .await
+    {
+        Err(error) if error.code() != Some(404) => Err(error),
+        _ => Ok(()),
+    }
+}
+
 pub fn is_helper(object: &Value) -> bool {
     object["metadata"]["labels"][ROLE_LABEL].is_string()
 }

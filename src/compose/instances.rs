@@ -121,11 +121,6 @@ fn pods_of<'a>(pods: &'a [Value], workload: &'a Value) -> impl Iterator<Item = &
     pods.iter().filter(is_own)
 }
 
-/// Whether a pod of the workload has done its work. Only a change of the workload runs it again.
-pub fn has_completed(pods: &[Value], workload: &Value) -> bool {
-    pods_of(pods, workload).any(is_complete)
-}
-
 /// Deletes the pods of a Deployment or a DaemonSet that stay ended after a failure, so that it makes new ones.
 pub async fn revive(namespace: &Namespace, workload: &Value) -> anyhow::Result<()> {
     if !matches!(kind(workload), "Deployment" | "DaemonSet") {

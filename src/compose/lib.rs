@@ -11,6 +11,7 @@ mod archive;
 mod attach;
 mod certificates;
 mod cp;
+mod create;
 mod dormant;
 mod down;
 mod download;
@@ -44,6 +45,7 @@ mod pull;
 mod question;
 mod readiness;
 mod removal;
+mod rm;
 mod rollback;
 mod rollout;
 mod run;
@@ -146,6 +148,10 @@ enum ComposeCommand {
     /// Start stopped or ended services and their dependencies, and wait until they are ready
     #[command(after_help = START_HINT)]
     Start(With<start::StartArgs>),
+    /// Remove the services that are stopped or have ended, and keep their named volumes
+    Rm(rm::RmArgs),
+    /// Create the services that are missing, for `start`
+    Create(With<create::CreateArgs>),
     /// Like `up --scale` for these services
     Scale(With<scale::ScaleArgs>),
     /// Wait until the containers of services have ended, and exit with the first code that is not 0
@@ -166,7 +172,7 @@ enum ComposeCommand {
     Version(passed::PassedArgs),
 }
 
-// A verb's own arguments, with the options that follow the verb. `logs` has none, since its `-f` is `--follow`.
+// A verb's own arguments, with the options that follow the verb. `logs` and `rm` have none, since they have a `-f` of their own.
 #[derive(Args, Debug)]
 struct With<T: Args> {
     #[command(flatten)]
@@ -178,7 +184,12 @@ struct With<T: Args> {
 impl ComposeCommand {
     fn take_options(&mut self) -> Options {
         std::mem::take(match self {
-            Self::Logs(_) | Self::Ls(_) | Self::Build(_) | Self::Config(_) | Self::Version(_) => {
+            Self::Logs(_)
+            | Self::Ls(_)
+            | Self::Rm(_)
+            | Self::Build(_)
+            | Self::Config(_)
+            | Self::Version(_) => {
                 return Options::default();
             }
             Self::Up(With { options, .. })
@@ -193,6 +204,7 @@ impl ComposeCommand {
             | Self::Restart(With { options, .. })
             | Self::Stop(With { options, .. })
             | Self::Scale(With { options, .. })
+            | Self::Create(With { options, .. })
             | Self::Wait(With { options, .. })
             | Self::Images(With { options, .. })
             | Self::Top(With { options, .. })
@@ -272,8 +284,8 @@ impl ComposeArgs {
     /// Carries out the command.
     pub async fn execute(mut self) -> anyhow::Result<()> {
         use ComposeCommand::{
-            Build, Config, Cp, Down, Exec, Images, Logs, Ls, Port, Ps, Pull, Restart, Run, Scale,
-            Start, Stop, Top, Up, Version, Wait,
+            Build, Config, Cp, Create, Down, Exec, Images, Logs, Ls, Port, Ps, Pull, Restart, Rm,
+            Run, Scale, Start, Stop, Top, Up, Version, Wait,
         };
         let options = &self.options.followed_by(self.command.take_options());
         let cluster = &self.cluster;
@@ -309,6 +321,11 @@ impl ComposeArgs {
             }
             Scale(it) => {
                 async { up::execute(options, &up::UpArgs::scaling(&it.own), cluster).await }
+                    .boxed_local()
+            }
+            Rm(it) => rm::execute(options, it, cluster).boxed_local(),
+            Create(it) => {
+                async { up::execute(options, &up::UpArgs::creating(&it.own), cluster).await }
                     .boxed_local()
             }
             Wait(it) => exits::wait(options, &it.own, cluster).boxed_local(),

@@ -12,20 +12,24 @@ use kagero_client::wait::{Deadline, Timeout, UNLIMITED};
 use serde_json::Value;
 
 use crate::file::{File, Given, LeaveOut};
-use crate::json::{has_node_path, is_workload, key, kind, name, runs_any, service};
+use crate::json::{
+    containers, has_node_path, is_workload, key, kind, name, runs_any, service, text,
+};
 use crate::level::{self, Answer};
 use crate::namespace::{CLAIM, Namespace, Standing};
+use crate::origin::{self, Origin};
+use crate::orphans::{Others, live_services};
 use crate::program::Compose;
 use crate::pull::{Policy, Pull};
 use crate::state::State;
 use crate::translate::{self, Project};
-use crate::{dormant, helper, home, images, logins, own_folders, stages};
+use crate::{dormant, helper, home, images, logins, own_folders, power, stages};
 
 /// How long the images may take, and then the services.
 pub const WAIT_SECONDS: u64 = 600;
 
 /// The flags that `up` and `run` share.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct PlanArgs {
     /// Has no effect: images are always built, with Docker's cache
@@ -86,18 +90,17 @@ pub struct Plan {
     pub untouched: BTreeSet<String>,
     /// How long the images may take, and then the services, unless the command has a deadline.
     pub step_limit: Duration,
+    /// Whether the user has said how long to wait.
+    pub has_given_limit: bool,
 }
 
 impl Plan {
-    /// For the `named` services, or else for all.
-    pub async fn make(
+    fn begin(
         namespace: &Namespace,
-        compose: &Compose<'_>,
         file: &File,
+        contents: Vec<Value>,
         arguments: &PlanArgs,
-        named: &[String],
     ) -> anyhow::Result<Self> {
-        let contents = namespace.contents().await?;
         let claims = contents.iter().filter(|object| kind(object) == CLAIM);
         let given = Given {
             state: State::read(&contents)?,
@@ -110,13 +113,34 @@ impl Plan {
             may_use_home: true,
             ..Given::default()
         };
-        let mut plan = Self {
+        Ok(Self {
             project: file.translate(&given)?,
             given,
             contents,
             untouched: BTreeSet::new(),
             step_limit: arguments.step_limit(),
+            has_given_limit: arguments.wait_timeout.is_some()
+                || arguments.timeout.given().is_some(),
+        })
+    }
+
+    /// For the `named` services, or else for all.
+    pub async fn make(
+        namespace: &Namespace,
+        compose: &Compose<'_>,
+        file: &File,
+        arguments: &PlanArgs,
+        named: &[String],
+    ) -> anyhow::Result<Self> {
+        let contents = origin::admit(namespace, compose.options()).await?;
+        let runs = |key: &String| {
+            let mut workloads = contents
+                .iter()
+                .filter(|it| is_workload(it) && !power::is_stopped(it));
+            !arguments.no_deps || workloads.any(|it| runs_any(it, std::slice::from_ref(key)))
         };
+        let file = &file.waiting_only_for(named, runs);
+        let mut plan = Self::begin(namespace, file, contents, arguments)?;
         plan.given.leaves_folders =
             arguments.in_claims && !plan.given.state.home.folders.is_empty();
         ensure!(
@@ -124,7 +148,20 @@ impl Plan {
             "--in-claims moves all of the project's folders: give it to `up`, and name no service"
         );
         plan.check(namespace).await?;
-        let keys = plan.select(compose, file, named, arguments.no_deps)?;
+        let others = Others::find(namespace, compose, file, &plan.contents)?;
+        plan.untouched = if named.is_empty() {
+            others.name_dormant();
+            &(&others.dormant | &others.orphans) | &plan.running_twins(namespace).await?
+        } else if arguments.no_deps {
+            &plan.all_but(named) - &others.removed
+        } else {
+            &plan.all_but(&file.with_dependencies(named)) - &others.removed
+        };
+        plan.face_orphans(file, &others, &Origin::of(compose.options())?)?;
+        let keys = plan
+            .workloads()
+            .flat_map(|it| file.keys_in(it))
+            .collect::<Vec<_>>();
         let mut built = images::built(&file.config);
         if arguments.no_build {
             images::check_named(&file.config)?;
@@ -156,6 +193,65 @@ impl Plan {
         plan.given.state.write(namespace, &plan.contents).await?;
         helper::delete_own(namespace).await?;
         Ok(plan)
+    }
+
+    /// For all services, with the home and the level that they have, and the images that were built for them. It builds,
+    /// pulls and records nothing.
+    pub async fn as_running(
+        namespace: &Namespace,
+        file: &File,
+        contents: Vec<Value>,
+    ) -> anyhow::Result<Self> {
+        let mut plan = Self::begin(namespace, file, contents, &PlanArgs::default())?;
+        for key in images::built(&file.config).into_values().flatten() {
+            let mut live = plan
+                .contents
+                .iter()
+                .filter(|it| namespace.owns(it))
+                .flat_map(containers);
+            let image = live.find(|it| it["name"] == translate::object_name(key));
+            // After `--no-build`, it has the image that the file names.
+            let image = image
+                .map(|it| text(&it["image"]))
+                .filter(|it| !it.starts_with(&translate::image_of(&file.config, key)));
+            plan.given
+                .pushed
+                .extend(image.map(|it| (key.to_owned(), it.to_owned())));
+        }
+        plan.given.may_use_home =
+            level::raise_if_needed(namespace, &plan.project, &mut Answer::No).await?;
+        plan.project = file.translate(&plan.given)?;
+        namespace.check_names(&plan.contents, &plan.project.objects)?;
+        translate::check_claims(
+            &file.folder,
+            &file.variables,
+            &plan.contents,
+            &plan.project.objects,
+        )?;
+        Ok(plan)
+    }
+
+    /// Leaves all but these services alone, and lets these keep their number of replicas.
+    pub fn narrow_to(&mut self, services: &BTreeSet<String>) {
+        let all = self
+            .contents
+            .iter()
+            .chain(&self.project.objects)
+            .map(service);
+        let others = all.filter(|it| !it.is_empty() && !services.contains(*it));
+        self.untouched = others.map(str::to_owned).collect();
+        let needed = dormant::objects_of(services, &self.project.objects);
+        let mut objects = std::mem::take(&mut self.project.objects);
+        objects.retain(|it| {
+            kind(it) == "Namespace" || needed.contains(&(kind(it).into(), name(it).into()))
+        });
+        for object in objects.iter_mut().filter(|it| kind(it) == "Deployment") {
+            object["spec"]["replicas"] = match self.live(object) {
+                Some(live) if power::is_stopped(live) => power::replicas_before_stop(live).into(),
+                live => live.unwrap_or(object)["spec"]["replicas"].clone(),
+            };
+        }
+        self.project.objects = objects;
     }
 
     /// The workloads that the command applies.
@@ -198,40 +294,67 @@ impl Plan {
         Ok(())
     }
 
-    /// Sets `untouched`, and returns the keys of the other services.
-    fn select(
-        &mut self,
-        compose: &Compose,
-        file: &File,
-        named: &[String],
-        no_deps: bool,
-    ) -> anyhow::Result<Vec<String>> {
-        if named.is_empty() {
-            self.untouched = dormant::services(compose, file, &self.project, &self.contents)?;
-        } else {
-            let keys = if no_deps {
-                named.to_vec()
-            } else {
-                file.with_dependencies(named)
-            };
-            let is_named = |workload: &&Value| runs_any(workload, &keys);
-            let chosen = self.project.objects.iter().filter(is_named).map(service);
-            let chosen: BTreeSet<_> = chosen.chain([""]).collect();
-            let all = self
-                .contents
-                .iter()
-                .chain(&self.project.objects)
-                .map(service);
-            self.untouched = all
-                .filter(|it| !chosen.contains(it))
-                .map(str::to_owned)
-                .collect();
+    /// The services of all pods that run none of these.
+    fn all_but(&self, keys: &[String]) -> BTreeSet<String> {
+        let chosen = self.project.objects.iter().filter(|it| runs_any(it, keys));
+        let chosen: BTreeSet<_> = chosen.map(service).chain([""]).collect();
+        let all = self
+            .contents
+            .iter()
+            .chain(&self.project.objects)
+            .map(service);
+        all.filter(|it| !chosen.contains(it))
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// The services that `run` has made, and whose pods still need their objects.
+    async fn running_twins(&self, namespace: &Namespace) -> anyhow::Result<BTreeSet<String>> {
+        let mut twins = self
+            .contents
+            .iter()
+            .map(|it| service(it).to_owned())
+            .collect::<BTreeSet<_>>();
+        twins = &twins - &live_services(namespace, &self.contents);
+        twins.retain(|twin| !self.project.objects.iter().any(|it| service(it) == twin));
+        if !twins.is_empty() {
+            let pods = namespace.pods().await?;
+            twins.retain(|twin| {
+                pods.iter()
+                    .any(|it| helper::is_helper(it) && service(it) == twin)
+            });
         }
-        let is_chosen = |key: &&String| {
-            self.workloads()
-                .any(|it| runs_any(it, std::slice::from_ref(*key)))
-        };
-        Ok(file.keys().filter(is_chosen).cloned().collect())
+        Ok(twins)
+    }
+
+    /// Fails if an orphan is in the way. Otherwise notes where the applied services come from.
+    fn face_orphans(
+        &mut self,
+        file: &File,
+        others: &Others,
+        origin: &Origin,
+    ) -> anyhow::Result<()> {
+        let is_twin = |key: &String| file.config["services"][key][translate::SPREADS].is_boolean();
+        let applied = self
+            .workloads()
+            .filter(|it| !file.keys_in(it).iter().any(is_twin));
+        let applied = applied.map(|it| service(it).to_owned()).collect::<Vec<_>>();
+        let applied = applied.iter().map(String::as_str).collect::<Vec<_>>();
+        let wanted = self
+            .project
+            .objects
+            .iter()
+            .filter(|it| applied.contains(&service(it)));
+        let origins = &mut self.given.state.origins;
+        let is_of_other_file = |orphan: &str| origins.other_files(orphan, origin).is_some();
+        others.check_room(
+            &wanted.collect::<Vec<_>>(),
+            &self.contents,
+            is_of_other_file,
+        )?;
+        others.warn_of_orphans(origins, origin);
+        origins.note(origin, &applied, &self.contents);
+        Ok(())
     }
 
     /// Settles the home, and how much of it the services may use.

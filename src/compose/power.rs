@@ -1,36 +1,35 @@
-//! `kagero compose stop`, `start` and `restart`.
+//! Stops, resumes and renews workloads. Also `kagero compose stop`.
 
 use anyhow::Context;
 use clap::Args;
 use kagero_client::client::Patch;
+use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::print_stderr;
-use kagero_client::wait::{Deadline, Timeout};
+use kagero_client::wait::Timeout;
 use kagero_io::clock::{Clock, SystemClock};
 use serde_json::{Value, json};
 
+use crate::file::LeaveOut;
 use crate::json::{condition, containers, kind, service, text};
 use crate::namespace::Namespace;
 use crate::plan::WAIT_SECONDS;
-use crate::removal;
-use crate::rollout::Rollout;
+use crate::removal::{self, Grace};
+use crate::scope::Scope;
+use crate::{Options, instances};
 
 /// On a stopped workload: the replicas that it had. A stopped DaemonSet also selects nodes by this label.
 const STOPPED: &str = "compose.kagero.dev/stopped";
 const RESTARTED: &str = "compose.kagero.dev/restarted-at";
 
 #[derive(Args, Debug)]
-pub struct PowerArgs {
-    /// The services [default: all]
+pub struct StopArgs {
+    /// The services [default: all of the file]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
     #[command(flatten)]
+    grace: Grace,
+    #[command(flatten)]
     timeout: Timeout<WAIT_SECONDS>,
-}
-
-impl PowerArgs {
-    pub fn deadline(&self) -> Deadline {
-        self.timeout.deadline()
-    }
 }
 
 pub fn is_stopped(workload: &Value) -> bool {
@@ -42,21 +41,26 @@ pub fn replicas_before_stop(workload: &Value) -> u64 {
     had.parse().unwrap_or(1)
 }
 
+/// Whether it is a Job that is over.
+pub fn has_ended(workload: &Value) -> bool {
+    let mut ends = ["Complete", "Failed"].into_iter();
+    ends.any(|end| condition(workload, end, "True").is_some())
+}
+
 /// The named workloads, without the Jobs that have ended.
-async fn chosen(namespace: &Namespace, arguments: &PowerArgs) -> anyhow::Result<Vec<Value>> {
-    let mut workloads = namespace.workloads(&arguments.services).await?;
+pub async fn chosen(scope: &Scope<'_>, named: &[String]) -> anyhow::Result<Vec<Value>> {
+    let mut workloads = scope.workloads(named).await?;
     workloads.retain(|workload| {
-        let mut ends = ["Complete", "Failed"].into_iter();
-        let has_ended = ends.any(|end| condition(workload, end, "True").is_some());
+        let has_ended = has_ended(workload);
         let names = containers(workload)
             .map(|it| text(&it["name"]))
             .collect::<Vec<_>>();
-        if has_ended && !arguments.services.is_empty() {
+        if has_ended && !named.is_empty() {
             print_stderr(format_args!(
                 "{}: has ended; `run` runs it again",
                 service(workload)
             ));
-        } else if names.len() > 1 && !arguments.services.is_empty() {
+        } else if names.len() > 1 && !named.is_empty() {
             print_stderr(format_args!(
                 "{} share a network, and so a pod",
                 names.join(" and ")
@@ -77,7 +81,7 @@ async fn patch(namespace: &Namespace, workload: &Value, patch: &Value) -> anyhow
 pub fn switch(workload: &Value, start_with: Option<u64>) -> Value {
     let is_on = start_with.is_some();
     let spec = match kind(workload) {
-        "Job" => json!({"suspend": !is_on}),
+        "Job" | "CronJob" => json!({"suspend": !is_on}),
         "DaemonSet" => {
             json!({"template": {"spec": {"nodeSelector": {STOPPED: (!is_on).then_some("true")}}}})
         }
@@ -90,14 +94,37 @@ pub fn switch(workload: &Value, start_with: Option<u64>) -> Value {
     json!({"metadata": {"annotations": {STOPPED: (!is_on).then_some(had)}}, "spec": spec})
 }
 
-pub async fn stop(namespace: &Namespace, arguments: &PowerArgs) -> anyhow::Result<()> {
-    stop_workloads(namespace, &chosen(namespace, arguments).await?).await
+pub async fn stop(
+    options: &Options,
+    arguments: &StopArgs,
+    cluster: &ClusterChoice,
+) -> anyhow::Result<()> {
+    let (named, deadline) = (&arguments.services, arguments.timeout.deadline());
+    let scope =
+        Scope::of_services(options, (named, &LeaveOut::default()), cluster, deadline).await?;
+    stop_within(
+        &scope.namespace,
+        &chosen(&scope, named).await?,
+        arguments.grace,
+    )
+    .await
 }
 
 /// Returns when their pods have ended.
 pub async fn stop_workloads(namespace: &Namespace, workloads: &[Value]) -> anyhow::Result<()> {
+    stop_within(namespace, workloads, Grace::default()).await
+}
+
+async fn stop_within(
+    namespace: &Namespace,
+    workloads: &[Value],
+    grace: Grace,
+) -> anyhow::Result<()> {
     for workload in workloads.iter().filter(|it| !is_stopped(it)) {
         patch(namespace, workload, &switch(workload, None)).await?;
+    }
+    for cron_job in workloads.iter().filter(|it| kind(it) == "CronJob") {
+        instances::end_runs(namespace, cron_job).await?;
     }
     removal::await_all(namespace, async || {
         let mut pods = namespace.pods().await?;
@@ -105,6 +132,7 @@ pub async fn stop_workloads(namespace: &Namespace, workloads: &[Value]) -> anyho
             !matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
                 && workloads.iter().any(|it| service(it) == service(pod))
         });
+        grace.shorten(namespace, &pods).await?;
         Ok(pods)
     })
     .await?;
@@ -125,34 +153,13 @@ pub async fn resume(
     Ok(())
 }
 
-/// Replaces the pods of a Deployment or a DaemonSet.
+/// Replaces the pods of a Deployment or a DaemonSet. Other workloads have no lasting ones.
 pub async fn renew(namespace: &Namespace, workload: &Value) -> anyhow::Result<()> {
+    if !matches!(kind(workload), "Deployment" | "DaemonSet") {
+        return Ok(());
+    }
     let now = SystemClock::new().wall_time().to_string();
     let change = json!({"spec": {"template": {"metadata": {"annotations": {RESTARTED: now}}}}});
     patch(namespace, workload, &change).await?;
     Ok(())
-}
-
-/// With `renews`, services that run get new pods.
-pub async fn start(
-    namespace: &Namespace,
-    arguments: &PowerArgs,
-    renews: bool,
-) -> anyhow::Result<()> {
-    let workloads = chosen(namespace, arguments).await?;
-    for workload in &workloads {
-        if is_stopped(workload) {
-            resume(namespace, workload, None).await?;
-        } else if renews && kind(workload) == "Job" {
-            print_stderr(format_args!(
-                "{}: runs once, and goes on",
-                service(workload)
-            ));
-        } else if renews {
-            renew(namespace, workload).await?;
-        }
-    }
-    let objects = Vec::from_iter(&workloads);
-    let mut rollout = Rollout::new(namespace, namespace.deadline);
-    rollout.await_all(&objects).await.map(drop)
 }

@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
+use kagero_client::output::print_stderr;
 use serde_json::{Value, json};
 
 use crate::json::{entries, text};
@@ -25,6 +26,8 @@ const FILE_NAMES: [&str; 4] = [
     "docker-compose.yaml",
 ];
 const PLATFORM_VARIABLE: &str = "DOCKER_DEFAULT_PLATFORM";
+/// Services that never run together, such as those of two profiles, may contradict each other.
+const UNCHECKED: &str = "--no-consistency";
 const STANDARD_INPUT: &str = "-";
 
 pub struct Compose<'a> {
@@ -58,13 +61,31 @@ impl<'a> Compose<'a> {
 
     /// The project with the enabled services, in the long form of each key.
     pub fn config(&self) -> anyhow::Result<Value> {
-        self.resolve(self.command(&self.options.files), &self.input)
+        let command = || self.command(&self.options.files);
+        self.resolve(command(), &[], &self.input).or_else(|error| {
+            let mut quiet = command();
+            quiet.stderr(Stdio::null());
+            let unchecked = self.resolve(quiet, &[UNCHECKED], &self.input).ok();
+            let config = unchecked.filter(has_namesakes).ok_or(error)?;
+            print_stderr("going on, since that matters only to an `up` of both services");
+            Ok(config)
+        })
+    }
+
+    /// Fails if two of the `named` services, or else of all, have one `container_name`.
+    pub fn check_container_names(&self, config: &Value, named: &[String]) -> anyhow::Result<()> {
+        if has_namesakes(config) {
+            let mut command = self.command(&self.options.files);
+            command.args(["config", "--quiet", "--"]).args(named);
+            self.run("config", command, &self.input)?;
+        }
+        Ok(())
     }
 
     /// The names of the services of all profiles.
     pub fn all_services(&self) -> anyhow::Result<BTreeSet<String>> {
         let mut command = self.command(&self.options.files);
-        command.args(["--profile", "*", "config", "--services"]);
+        command.args(["--profile", "*", "config", UNCHECKED, "--services"]);
         let names = self.run("config", command, &self.input)?;
         Ok(names.lines().map(str::to_owned).collect())
     }
@@ -73,7 +94,7 @@ impl<'a> Compose<'a> {
     pub fn enable(&mut self, keys: &[String]) -> anyhow::Result<()> {
         let mut command = self.command(&self.options.files);
         command.args(["--profile", "*"]);
-        let all = self.resolve(command, &self.input)?;
+        let all = self.resolve(command, &[UNCHECKED], &self.input)?;
         for key in keys {
             let service = &all["services"][key];
             let known = entries(&all["services"])
@@ -137,7 +158,7 @@ impl<'a> Compose<'a> {
         let file = json!({"name": project, "services": {"heir": keys}});
         let mut command = self.command(&[STANDARD_INPUT.into()]);
         command.arg("--project-directory").arg(self.folder()?);
-        let resolved = self.resolve(command, &file.to_string().replace('$', "$$"))?;
+        let resolved = self.resolve(command, &[], &file.to_string().replace('$', "$$"))?;
         Ok(unescaped(&resolved["services"]["heir"]))
     }
 
@@ -167,17 +188,11 @@ impl<'a> Compose<'a> {
 
     /// The project's folder, which Compose does not print.
     pub fn folder(&self) -> anyhow::Result<PathBuf> {
-        let here = std::env::current_dir().context("reading the working folder")?;
-        let listed = std::env::var_os("COMPOSE_FILE").filter(|list| !list.is_empty());
-        let listed = listed.and_then(|list| std::env::split_paths(&list).next());
-        let first_file = self.options.files.first().or(listed.as_ref());
-        let has_file = |folder: &&Path| FILE_NAMES.iter().any(|name| folder.join(name).exists());
-        let folder = match (&self.options.project_directory, first_file) {
-            (Some(folder), _) => Some(folder.as_path()),
-            (None, Some(file)) => file.parent(),
-            (None, None) => here.ancestors().find(has_file),
-        };
-        Ok(cleaned(&here.join(folder.unwrap_or(&here))))
+        folder_of(self.options)
+    }
+
+    pub fn options(&self) -> &'a Options {
+        self.options
     }
 
     fn command(&self, files: &[PathBuf]) -> Command {
@@ -209,8 +224,8 @@ impl<'a> Compose<'a> {
         command
     }
 
-    fn resolve(&self, mut command: Command, input: &str) -> anyhow::Result<Value> {
-        command.args(["config", "--format", "json"]);
+    fn resolve(&self, mut command: Command, flags: &[&str], input: &str) -> anyhow::Result<Value> {
+        command.args(["config", "--format", "json"]).args(flags);
         serde_json::from_str(&self.run("config", command, input)?).with_context(|| {
             format!(
                 "`{} config` printed no JSON: {REMEDY}",
@@ -242,6 +257,45 @@ impl<'a> Compose<'a> {
     }
 }
 
+/// Those of `-f`, or else of the variable.
+pub fn named_files(options: &Options) -> Vec<PathBuf> {
+    let listed = std::env::var_os("COMPOSE_FILE").filter(|list| !list.is_empty());
+    match listed.filter(|_| options.files.is_empty()) {
+        Some(list) => std::env::split_paths(&list).collect(),
+        None => options.files.clone(),
+    }
+}
+
+/// The named files, or else the one that Compose would find, without its override.
+pub fn files_of(options: &Options) -> anyhow::Result<Vec<PathBuf>> {
+    let (here, mut files) = (working_folder()?, named_files(options));
+    if files.is_empty() {
+        let folder = folder_of(options)?;
+        files.extend(
+            FILE_NAMES
+                .iter()
+                .map(|it| folder.join(it))
+                .find(|it| it.exists()),
+        );
+    }
+    Ok(files.iter().map(|file| cleaned(&here.join(file))).collect())
+}
+
+pub fn folder_of(options: &Options) -> anyhow::Result<PathBuf> {
+    let (here, files) = (working_folder()?, named_files(options));
+    let has_file = |folder: &&Path| FILE_NAMES.iter().any(|name| folder.join(name).exists());
+    let folder = match (&options.project_directory, files.first()) {
+        (Some(folder), _) => Some(folder.as_path()),
+        (None, Some(file)) => file.parent(),
+        (None, None) => here.ancestors().find(has_file),
+    };
+    Ok(cleaned(&here.join(folder.unwrap_or(&here))))
+}
+
+fn working_folder() -> anyhow::Result<PathBuf> {
+    std::env::current_dir().context("reading the working folder")
+}
+
 fn find_program() -> anyhow::Result<Vec<String>> {
     let mut problem = "neither `docker compose` nor `docker-compose` runs here".to_owned();
     for program in PROGRAMS {
@@ -262,6 +316,14 @@ fn find_program() -> anyhow::Result<Vec<String>> {
     let fetched = download::find_or_offer(&problem)
         .with_context(|| format!("Compose reads the file, but {problem}: {REMEDY}"))?;
     Ok(vec![fetched])
+}
+
+/// Whether two services have one `container_name`.
+fn has_namesakes(config: &Value) -> bool {
+    let mut names =
+        entries(&config["services"]).filter_map(|(_, it)| it["container_name"].as_str());
+    let mut seen = BTreeSet::new();
+    names.any(|name| !seen.insert(name))
 }
 
 /// The secrets and the configs.

@@ -73,7 +73,7 @@ pub async fn execute(
         arguments.timeout.deadline(),
     );
     let namespace = Namespace::new(client, text(&file.config["name"]), deadline)?;
-    let contents = namespace.contents().await?;
+    let contents = crate::origin::admit(&namespace, options).await?;
     let mut given = Given {
         state: State::read(&contents)?,
         logins: logins::registries(&contents)?,

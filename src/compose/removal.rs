@@ -3,15 +3,47 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use clap::Args;
 use kagero_client::client::ClientError;
 use kagero_client::wait::{self, not_yet};
 use serde_json::Value;
 
-use crate::json::shown;
+use crate::json::{name, shown};
 use crate::namespace::Namespace;
 
 /// Far more than the usual `stop_grace_period`.
 pub const WAIT_SECONDS: u64 = 300;
+
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub struct Grace {
+    /// Kill the containers after so long, if that is less than their `stop_grace_period`
+    #[arg(short = 't', value_name = "SECONDS")]
+    grace_seconds: Option<u32>,
+}
+
+impl Grace {
+    /// Gives no more time to those of the pods that are stopping.
+    pub async fn shorten(self, namespace: &Namespace, pods: &[Value]) -> Result<(), ClientError> {
+        // With 0, a pod would be gone while its containers still run.
+        let Some(seconds) = self.grace_seconds.map(|it| u64::from(it.max(1))) else {
+            return Ok(());
+        };
+        let has_more =
+            |pod: &&Value| pod["metadata"]["deletionGracePeriodSeconds"].as_u64() > Some(seconds);
+        for pod in pods.iter().filter(has_more) {
+            let query = format!("pods/{}?gracePeriodSeconds={seconds}", name(pod));
+            match namespace
+                .client
+                .delete(&namespace.path("api/v1", &query))
+                .await
+            {
+                Err(error) if error.code() != Some(404) => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
 
 /// Waits until the list is empty.
 pub async fn await_all(

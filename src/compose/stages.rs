@@ -8,17 +8,17 @@ use kagero_client::output::print_stderr;
 use serde_json::Value;
 
 use crate::dormant::{self, Keys};
-use crate::json::{claims, condition, has_node_path, key, kind, name, service, shown};
+use crate::json::{claims, condition, has_node_path, key, kind, name, service, shown, template};
 use crate::namespace::Namespace;
 use crate::plan::Plan;
-use crate::rollout::{Rollout, SETTLING_TIME};
+use crate::rollout::Rollout;
 use crate::translate::{self, Project, REVISION_LABEL};
-use crate::{power, removal};
+use crate::{instances, power, removal};
 
 /// Deletes the workloads that cannot wait for the pruning, and awaits the end of their pods.
 async fn make_way(namespace: &Namespace, plan: &Plan) -> anyhow::Result<()> {
     for old in namespace
-        .list_kinds(|kind| matches!(kind, "Job" | "Deployment"))
+        .list_kinds(|kind| matches!(kind, "Job" | "CronJob" | "DaemonSet" | "Deployment"))
         .await?
     {
         let is_wanted = plan.workloads().any(|object| key(object) == key(&old));
@@ -62,10 +62,7 @@ pub async fn roll_out(
     let (project, contents, dormant) = (&plan.project, &plan.contents, &plan.untouched);
     make_way(namespace, plan).await?;
     dormant::unpin_dependencies(namespace, project, dormant, contents).await?;
-    let deadline = namespace
-        .deadline
-        .or_after(plan.step_limit.saturating_add(SETTLING_TIME));
-    let mut rollout = Rollout::new(namespace, deadline);
+    let mut rollout = Rollout::of_plan(namespace, plan);
     let (others, chosen): (Vec<_>, Vec<_>) =
         (project.workloads.iter()).partition(|workload| dormant.contains(&workload.service));
     let mut complete = others
@@ -124,27 +121,34 @@ pub async fn roll_out(
     }
 }
 
-/// Starts a workload that `stop` has stopped, and renews one whose pods would stay.
+/// Starts a workload that is stopped or has failed, and renews one whose pods would stay.
 async fn wake(
     namespace: &Namespace,
     plan: &Plan,
     workload: &Value,
     renews: bool,
 ) -> anyhow::Result<()> {
-    let revision =
-        |it: &Value| it["spec"]["template"]["metadata"]["labels"][REVISION_LABEL].clone();
-    match plan.live(workload) {
-        Some(live) if power::is_stopped(live) => {
-            power::resume(namespace, live, workload["spec"]["replicas"].as_u64()).await
-        }
-        Some(live) if renews && kind(live) != "Job" && revision(live) == revision(workload) => {
-            power::renew(namespace, live).await
-        }
-        _ => Ok(()),
+    let Some(live) = plan.live(workload) else {
+        return Ok(());
+    };
+    let keeps_pods = is_same_revision(live, workload);
+    if renews && keeps_pods {
+        power::renew(namespace, live).await?;
     }
+    if power::is_stopped(live) {
+        power::resume(namespace, live, workload["spec"]["replicas"].as_u64()).await?;
+    } else if keeps_pods && !renews {
+        instances::revive(namespace, live).await?;
+    }
+    Ok(())
 }
 
-fn is_listed(keys: &Keys, object: &Reference) -> bool {
+pub fn is_same_revision(one: &Value, other: &Value) -> bool {
+    let revision = |it| &template(it)["metadata"]["labels"][REVISION_LABEL];
+    revision(one) == revision(other)
+}
+
+pub fn is_listed(keys: &Keys, object: &Reference) -> bool {
     keys.contains(&(object.kind.clone(), object.name.clone()))
 }
 

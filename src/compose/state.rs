@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::json::{key, text};
 use crate::namespace::Namespace;
+use crate::origin::Origins;
 use crate::translate::Home;
 
 pub const NAME: &str = "kagero-compose-state";
@@ -18,6 +19,7 @@ const KEY: &str = "state.json";
 #[serde(default, rename_all = "camelCase")]
 pub struct State {
     pub home: Home,
+    pub origins: Origins,
     /// Whether a service has ever mounted a path of the home, which may thus have its data.
     pub has_paths: bool,
     /// Whether the user has declined a level that the project can do without.

@@ -24,6 +24,7 @@ mod restart;
 mod schedule;
 mod security;
 mod sites;
+mod steps;
 #[cfg(test)]
 mod tests;
 mod traefik;
@@ -37,6 +38,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use kagero_records::image_facts::ImageFacts;
+pub use kagero_resource::cache::lasting_address::SERVICE_LABEL;
 use kagero_resource::request::names::dns_label_error;
 use serde_json::Value;
 
@@ -48,19 +50,17 @@ pub(crate) use image::name_of as image_of;
 pub use machine::{Machine, ThisMachine};
 pub(crate) use names::object_name;
 use output::Output;
-pub(crate) use output::push;
+pub(crate) use output::{push, remove_blanks, short_hash};
 use pod::Pod;
 pub(crate) use pod::literal;
 pub(crate) use sites::plain_hosts;
 pub(crate) use traefik::LEFT_OUT;
 pub use tree::{Content, Entry, Tree};
+pub(crate) use update::UpdateRules;
 pub(crate) use volumes::{anonymous_path, claim_source};
 pub use workload::REVISION_LABEL;
 pub(crate) use workload::SPREADS;
 use workload::Service;
-
-/// The label with the service's name, on each object that belongs to one service.
-pub const SERVICE_LABEL: &str = "compose.kagero.dev/service";
 
 /// All that the objects depend on.
 pub struct Input<'a> {
@@ -237,11 +237,13 @@ fn translate_with(input: &Input<'_>, jobs: &BTreeSet<&str>) -> Result<Project, R
             pod.add_container(service);
             names::search_links(service, &mut pod, &namespace);
             container::translate(&service.field, &mut pod);
+            container::serve_site(service, &mut pod);
             security::translate(service, &mut pod);
             devices::translate(service, &mut pod);
             placement::translate(service, &mut pod);
             volumes::translate(service, &binds, &mut pod, &mut output);
             files::translate(input, &service.field, &mut pod, &mut output);
+            steps::translate(service, &mut pod);
             open_ports.extend(published.translate(service, &mut pod, &mut output));
             open_ports.extend(sites::translate(
                 input,
