@@ -1,13 +1,16 @@
 //! Reads from the objects of a namespace whether a service is ready, and if not, why.
 
+mod culprit;
+
 use std::fmt;
 
+pub use culprit::Culprit;
 use kagero_resource::cache::ports::PORTS_ASSIGNED;
 use serde_json::Value;
 
-use crate::init_words::{FILL_SUBCOMMAND, WAIT_SUBCOMMAND};
 use crate::json::{
-    condition, is_terminating, is_workload, items, key, kind, name, number, service, text,
+    condition, entries, has_failed, is_complete, is_terminating, is_workload, items, key, kind,
+    name, number, service, template, text,
 };
 use crate::translate::REVISION_LABEL;
 
@@ -17,7 +20,7 @@ const RESTARTS_MAX: i64 = 4;
 #[derive(Clone, Debug, PartialEq)]
 pub enum State {
     Ready,
-    /// A Job has succeeded.
+    /// Its programs have succeeded, or it is a schedule.
     Complete,
     Waiting(String),
     /// Waiting is unlikely to help.
@@ -51,24 +54,21 @@ impl Snapshot {
         }
         Some(match self.find(wanted) {
             None => State::Stuck(format!("its {} has been deleted", kind(wanted))),
+            Some(schedule) if kind(schedule) == "CronJob" => State::Complete,
             Some(workload) if is_workload(workload) => self.of_workload(workload),
             Some(balancer) => self.of_load_balancer(balancer),
         })
     }
 
-    /// The pod, and the name of its container, whose log may say why the workload is not ready.
-    pub fn failed_container(&self, wanted: &Value) -> Option<(&Value, &str)> {
+    /// The container whose log may say why the workload is not ready.
+    pub fn culprit(&self, wanted: &Value) -> Option<Culprit<'_>> {
         let workload = self.find(wanted).filter(|object| {
             is_workload(object) && condition(object, "Complete", "True").is_none()
         })?;
-        let pod = self.unready_pod(workload)?;
-        let container = unready_container(pod).filter(|container| {
-            last_exit(container).is_some_and(|exit| text(&exit["message"]).is_empty())
-        })?;
-        Some((pod, text(&container["name"])))
+        Culprit::in_pod(self.unready_pod(workload)?)
     }
 
-    fn find(&self, wanted: &Value) -> Option<&Value> {
+    pub fn find(&self, wanted: &Value) -> Option<&Value> {
         self.objects
             .iter()
             .find(|object| key(object) == key(wanted))
@@ -88,66 +88,118 @@ impl Snapshot {
     }
 
     fn of_workload(&self, workload: &Value) -> State {
-        let status = &workload["status"];
-        let all_are = |wanted: &Value, counts: &[&str]| {
-            number(&status["observedGeneration"]) >= number(&workload["metadata"]["generation"])
-                && counts
-                    .iter()
-                    .all(|count| number(&status[count]) == number(wanted))
-        };
-        let is_ready = match kind(workload) {
-            "Job" => number(&status["ready"]) > 0,
-            "DaemonSet" => all_are(
-                &status["desiredNumberScheduled"],
-                &["updatedNumberScheduled", "numberAvailable"],
-            ),
-            _ => all_are(
-                &workload["spec"]["replicas"],
-                &["replicas", "updatedReplicas", "availableReplicas"],
-            ),
-        };
         let of_pod = self.unready_pod(workload).map(|pod| self.of_pod(pod));
+        let is_job = kind(workload) == "Job";
         if condition(workload, "Complete", "True").is_some() {
             State::Complete
         } else if let Some(message) = condition(workload, "Failed", "True") {
             State::Failed(of_pod.map_or(message.to_owned(), |state| state.to_string()))
-        } else if is_ready {
+        } else if is_job && number(&workload["status"]["ready"]) > 0 {
             State::Ready
-        } else if let Some(message) = condition(workload, "ReplicaFailure", "True") {
+        } else if let Some(state) = self.of_finished(workload).filter(|_| !is_job) {
+            state
+        } else if let Some(message) = condition(workload, "ReplicaFailure", "True")
+            && !self.has_stopping_pod(workload)
+        {
             State::Stuck(message.to_owned())
         } else if let Some(state) = of_pod {
-            state
-        } else if self.pods_of(workload).any(is_terminating) {
+            match state {
+                // The Job decides whether another pod tries.
+                State::Failed(words) if is_job => State::Waiting(words),
+                other => other,
+            }
+        } else if self.has_stopping_pod(workload) {
             State::Waiting("waiting for its old pod to stop".to_owned())
+        } else if self.new_pods(workload).next().is_some() && self.old_pods(workload).any(is_ready)
+        {
+            State::Waiting(
+                "the new version is ready; the old one stays until it has proved good".to_owned(),
+            )
         } else {
             self.waiting("starting", workload)
         }
     }
 
-    fn pods_of<'a>(&'a self, workload: &'a Value) -> impl Iterator<Item = &'a Value> {
-        self.pods.iter().filter(move |pod| match kind(workload) {
-            "Deployment" => service(pod) == service(workload),
-            _ => pod["metadata"]["ownerReferences"][0]["uid"] == workload["metadata"]["uid"],
+    /// `None` unless a Deployment or a DaemonSet has only its newest pods, and each is ready or has done its work.
+    fn of_finished(&self, workload: &Value) -> Option<State> {
+        let (status, new) = (
+            &workload["status"],
+            self.new_pods(workload).collect::<Vec<_>>(),
+        );
+        let (wanted, counts) = match kind(workload) {
+            "DaemonSet" => (
+                &status["desiredNumberScheduled"],
+                &["updatedNumberScheduled"][..],
+            ),
+            _ => (
+                &workload["spec"]["replicas"],
+                &["replicas", "updatedReplicas"][..],
+            ),
+        };
+        let is_finished = number(&status["observedGeneration"])
+            >= number(&workload["metadata"]["generation"])
+            && counts
+                .iter()
+                .all(|count| number(&status[count]) == number(wanted))
+            && i64::try_from(new.len()) == Ok(number(wanted))
+            && self.unready_pod(workload).is_none()
+            && self.old_pods(workload).next().is_none();
+        let has_ended = !new.is_empty() && new.into_iter().all(is_complete);
+        is_finished.then_some(if has_ended {
+            State::Complete
+        } else {
+            State::Ready
         })
     }
 
-    /// The newest one of this revision. Those of another may have the fault that this `up` mends.
-    fn unready_pod<'a>(&'a self, workload: &'a Value) -> Option<&'a Value> {
-        let revision = &workload["spec"]["template"]["metadata"]["labels"][REVISION_LABEL];
+    /// A Job's ended pods count, and the evicted ones of others do not.
+    pub fn pods_of<'a>(&'a self, workload: &'a Value) -> impl Iterator<Item = &'a Value> {
+        self.pods.iter().filter(move |pod| {
+            let owner = &pod["metadata"]["ownerReferences"][0];
+            match kind(workload) {
+                "Deployment" => {
+                    let is_foreign = owner["kind"].as_str().is_some_and(|it| it != "ReplicaSet");
+                    service(pod) == service(workload) && !is_foreign && !is_over(pod)
+                }
+                other => {
+                    owner["uid"] == workload["metadata"]["uid"] && (other == "Job" || !is_over(pod))
+                }
+            }
+        })
+    }
+
+    /// Those of its present template. Others may have the fault that this command mends.
+    pub fn new_pods<'a>(&'a self, workload: &'a Value) -> impl Iterator<Item = &'a Value> {
         self.pods_of(workload)
-            .filter(|pod| pod["metadata"]["labels"][REVISION_LABEL] == *revision)
-            .filter(|pod| !is_terminating(pod) && condition(pod, "Ready", "True").is_none())
-            .max_by_key(|pod| text(&pod["metadata"]["creationTimestamp"]))
+            .filter(|pod| !is_terminating(pod) && is_new(pod, workload))
+    }
+
+    /// Those of earlier templates that are not yet told to stop.
+    pub fn old_pods<'a>(&'a self, workload: &'a Value) -> impl Iterator<Item = &'a Value> {
+        self.pods_of(workload)
+            .filter(|pod| !is_terminating(pod) && !is_new(pod, workload))
+    }
+
+    pub fn has_stopping_pod(&self, workload: &Value) -> bool {
+        self.pods_of(workload).any(is_terminating)
+    }
+
+    /// One that has failed for good, or else the newest.
+    fn unready_pod<'a>(&'a self, workload: &'a Value) -> Option<&'a Value> {
+        let is_lost = |pod: &Value| Culprit::all(pod).any(|it| has_failed(pod, it.name()));
+        self.new_pods(workload)
+            .filter(|pod| is_lost(pod) || !is_ready(pod) && !is_complete(pod))
+            .max_by_key(|pod| (is_lost(pod), text(&pod["metadata"]["creationTimestamp"])))
     }
 
     pub fn of_pod(&self, pod: &Value) -> State {
         if let Some(message) = condition(pod, "PodScheduled", "False") {
             return State::Waiting(format!("waiting for a node: {message}"));
         }
-        let Some(container) = unready_container(pod) else {
+        let Some(container) = Culprit::in_pod(pod) else {
             return self.waiting("starting", pod);
         };
-        let waiting = &container["state"]["waiting"];
+        let waiting = &container.status["state"]["waiting"];
         let reason = text(&waiting["reason"]);
         if !matches!(
             reason,
@@ -155,27 +207,34 @@ impl Snapshot {
         ) {
             return State::Stuck(format!("{reason}: {}", text(&waiting["message"])));
         }
-        if let Some(exit) = last_exit(container) {
-            let cause = format!("{} {}", text(&exit["reason"]), text(&exit["message"]));
-            let words = format!("exited with code {} ({})", exit["exitCode"], cause.trim());
-            return if number(&container["restartCount"]) < RESTARTS_MAX {
+        if let Some(exit) = container.last_exit().filter(|_| !container.is_running()) {
+            let words = container.exit_words(exit);
+            let hook = self
+                .warnings_about(pod)
+                .find(|it| it["reason"] == "FailedPostStartHook");
+            return if let Some(event) = hook {
+                State::Failed(text(&event["message"]).trim().to_owned())
+            } else if container.is_step() || has_failed(pod, container.name()) && !is_over(pod) {
+                State::Failed(words)
+            } else if number(&container.status["restartCount"]) < RESTARTS_MAX {
                 State::Waiting(words)
             } else {
                 State::Stuck(words)
             };
         }
-        if container["state"]["running"].is_null() {
-            return self.waiting("pulling its image, or starting", pod);
-        }
-        match items(&pod["spec"]["initContainers"]).find(|init| init["name"] == container["name"]) {
-            Some(init) if init["command"][1] == WAIT_SUBCOMMAND => State::Waiting(format!(
-                "waiting for {} (depends_on)",
-                self.awaited_by(init)
-            )),
-            Some(init) if init["command"][1] == FILL_SUBCOMMAND => {
-                State::Waiting("filling its volumes".to_owned())
-            }
-            _ => self.waiting("waiting for its health check", pod),
+        if !container.is_running() {
+            self.waiting("pulling its image, or starting", pod)
+        } else if container.awaits_others() {
+            let awaited = self.awaited_by(container.spec());
+            State::Waiting(format!("waiting for {awaited} (depends_on)"))
+        } else if container.fills_volumes() {
+            State::Waiting("filling its volumes".to_owned())
+        } else if container.is_step() {
+            State::Waiting(format!("running {}", container.name()))
+        } else if let Some(port) = container.port() {
+            State::Waiting(format!("waiting for an answer on port {port}"))
+        } else {
+            self.waiting("waiting for its health check", pod)
         }
     }
 
@@ -193,47 +252,62 @@ impl Snapshot {
         hosts.map(service_of).collect::<Vec<_>>().join(", ")
     }
 
-    /// Adds the newest warning about the object. The scheduler's are outdated once a pod has a node.
+    /// Adds the newest warning about the object.
     fn waiting(&self, words: &str, object: &Value) -> State {
-        let is_relevant = |event: &&Value| {
-            event["involvedObject"]["uid"] == object["metadata"]["uid"]
-                && event["reason"] != "FailedScheduling"
-        };
-        let newest = self
-            .warnings
-            .iter()
-            .filter(is_relevant)
-            .max_by_key(|event| text(&event["lastTimestamp"]));
-        State::Waiting(match newest {
-            Some(event) => format!("{words}: {}", text(&event["message"]).trim()),
+        State::Waiting(match self.newest_warning(object) {
+            Some(message) => format!("{words}: {message}"),
             None => words.to_owned(),
         })
     }
+
+    /// The scheduler's are outdated once a pod has a node.
+    pub fn newest_warning<'a>(&'a self, object: &'a Value) -> Option<&'a str> {
+        let relevant = self
+            .warnings_about(object)
+            .filter(|it| it["reason"] != "FailedScheduling");
+        let newest = relevant.max_by_key(|event| text(&event["lastTimestamp"]))?;
+        Some(text(&newest["message"]).trim())
+    }
+
+    /// How often there has been a warning about the object with this reason.
+    pub fn count(&self, object: &Value, reason: &str) -> i64 {
+        let events = self
+            .warnings_about(object)
+            .filter(|it| it["reason"] == reason);
+        events.map(|event| number(&event["count"]).max(1)).sum()
+    }
+
+    fn warnings_about<'a>(&'a self, object: &'a Value) -> impl Iterator<Item = &'a Value> {
+        let uid = &object["metadata"]["uid"];
+        self.warnings
+            .iter()
+            .filter(move |event| event["involvedObject"]["uid"] == *uid)
+    }
 }
 
-/// The status of the first container that holds the pod up.
-fn unready_container(pod: &Value) -> Option<&Value> {
-    let status = &pod["status"];
-    let init = items(&status["initContainerStatuses"])
-        .find(|it| it["state"]["terminated"]["exitCode"] != 0 && it["ready"] != true);
-    init.or_else(|| {
-        items(&status["containerStatuses"]).find(|container| container["ready"] != true)
-    })
+pub fn is_ready(pod: &Value) -> bool {
+    condition(pod, "Ready", "True").is_some()
 }
 
-/// How the container ended, unless it runs again.
-fn last_exit(container: &Value) -> Option<&Value> {
-    let exits = ["state", "lastState"].map(|state| &container[state]["terminated"]);
-    exits
-        .into_iter()
-        .find(|exit| exit.is_object() && container["state"]["running"].is_null())
+/// Whether none of the pod's containers will run again.
+pub fn is_over(pod: &Value) -> bool {
+    matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
+}
+
+/// A restart changes only an annotation.
+fn is_new(pod: &Value, workload: &Value) -> bool {
+    let (own, wanted) = (&pod["metadata"], &template(workload)["metadata"]);
+    own["labels"][REVISION_LABEL] == wanted["labels"][REVISION_LABEL]
+        && entries(&wanted["annotations"]).all(|(key, value)| own["annotations"][key] == *value)
 }
 
 #[cfg(test)]
 mod tests {
+    use kagero_resource::cache::endings::{CONDITION, ENDED, RESTART};
     use serde_json::json;
 
     use super::*;
+    use crate::init_words::WAIT_SUBCOMMAND;
 
     fn state(status: Value, pods: Vec<Value>) -> State {
         let web = json!({"kind": "Deployment", "metadata": {"name": "web", "generation": 2}, "spec": {"replicas": 1, "template": {}}, "status": status});
@@ -250,13 +324,38 @@ mod tests {
     #[test]
     fn a_ready_pod_of_the_old_version_does_not_count() {
         let is_ready = |generation: u8, pods: u8| {
-            let status = json!({"observedGeneration": generation, "replicas": pods, "updatedReplicas": 1, "availableReplicas": 1});
-            state(status, Vec::new()) == State::Ready
+            let status =
+                json!({"observedGeneration": generation, "replicas": pods, "updatedReplicas": 1});
+            let pod = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+            state(status, vec![pod]) == State::Ready
         };
         assert_eq!(
             [is_ready(1, 1), is_ready(2, 2), is_ready(2, 1)],
             [false, false, true]
         );
+    }
+
+    #[test]
+    fn an_ended_service_is_complete_or_failed_by_its_code() {
+        let failed = |code: i64| State::Failed(format!("exited with code {code} ()"));
+        for (rule, code, phase, expected) in [
+            ("web=no", 0, "Running", State::Complete),
+            ("web=no", 3, "Running", failed(3)),
+            ("web=no,serves", 0, "Running", failed(0)),
+            ("web=no", 137, "Failed", State::Waiting("starting".into())),
+        ] {
+            let pod = json!({
+                "metadata": {"annotations": {RESTART: rule}},
+                "spec": {"containers": [{"name": "web"}]},
+                "status": {
+                    "phase": phase,
+                    "conditions": [{"type": CONDITION, "reason": ENDED, "message": "web"}],
+                    "containerStatuses": [{"name": "web", "state": {"terminated": {"exitCode": code}}}],
+                },
+            });
+            let status = json!({"observedGeneration": 2, "replicas": 1, "updatedReplicas": 1});
+            assert_eq!(state(status, vec![pod]), expected);
+        }
     }
 
     #[test]

@@ -1,4 +1,8 @@
-//! [`Rollout`]: waits for a project's objects, says what for, and decides when to give up.
+//! [`Rollout`]: waits for a project's objects, says what for, and gives up when one of them has failed.
+
+mod room;
+mod signs;
+mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,33 +14,85 @@ use kagero_client::wait::{self, Deadline, TimedOut, Unmet, Wait, not_yet};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::json::{key, kind, name, service};
+use self::watch::{Fault, Occasion, Watch, seconds};
+use crate::json::{is_workload, key, kind, number, service, template};
 use crate::namespace::Namespace;
+use crate::plan::Plan;
 use crate::readiness::{Snapshot, State};
+use crate::translate::UpdateRules;
 
 /// Each look lists several kinds.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A state counts once it has lasted this long: without a health check, a program that fails at once is briefly ready.
-pub const SETTLING_TIME: Duration = Duration::from_secs(2);
-/// Time for a second pull, or for a port's last owner to go.
+/// A state counts once it has lasted this long: without a probe, a program that fails at once is briefly ready.
+const SETTLING_TIME: Duration = Duration::from_secs(2);
+/// Time for a third pull, or for a port's last owner to go.
 const STUCK_TIME_MAX: Duration = Duration::from_secs(30);
-const LOG_LINES: usize = 10;
+
+/// Why the wait has ended, with the last lines of the logs.
+#[derive(Debug, thiserror::Error)]
+#[error("{words}")]
+struct Failure {
+    words: String,
+    stays: bool,
+}
+
+/// Whether the error is about a service whose `failure_action` wants no way back.
+pub fn must_stay(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(|it: &Failure| it.stays)
+}
+
+type Key<'a> = (&'a str, &'a str);
 
 pub struct Rollout<'a> {
     namespace: &'a Namespace,
     deadline: Deadline,
-    /// By kind and name: each object's state, and when it began.
-    states: BTreeMap<(&'a str, &'a str), (State, Instant)>,
+    /// The namespace's objects before the command.
+    before: &'a [Value],
+    /// Whether the user has said how long to wait.
+    has_given_limit: bool,
+    /// Each object's state, and when it began.
+    states: BTreeMap<Key<'a>, (State, Instant)>,
+    /// Those of Deployments and DaemonSets.
+    watches: BTreeMap<Key<'a>, Watch>,
+    /// The last look, and the objects that were not done in it.
+    last: (Snapshot, Vec<&'a Value>),
     said: BTreeSet<String>,
 }
 
 impl<'a> Rollout<'a> {
+    /// Has the patience of a first start with all services.
     pub fn new(namespace: &'a Namespace, deadline: Deadline) -> Self {
         Self {
             namespace,
             deadline,
+            before: &[],
+            has_given_limit: false,
             states: BTreeMap::new(),
+            watches: BTreeMap::new(),
+            last: Default::default(),
             said: BTreeSet::new(),
+        }
+    }
+
+    /// Is stricter with the services that ran when the plan was made, and that get new pods.
+    pub fn of_plan(namespace: &'a Namespace, plan: &'a Plan) -> Self {
+        let has_given_limit = plan.has_given_limit;
+        let own_time = |workload: &Value| {
+            let rules = UpdateRules::of(workload);
+            let start = if has_given_limit {
+                0
+            } else {
+                rules.start_seconds
+            };
+            seconds(start)
+                + seconds(rules.monitor_seconds) * u32::from(plan.live(workload).is_some())
+        };
+        let longest = plan.workloads().map(own_time).max().unwrap_or_default();
+        let limit = plan.step_limit.saturating_add(longest + SETTLING_TIME);
+        Self {
+            before: &plan.contents,
+            has_given_limit,
+            ..Self::new(namespace, namespace.deadline.or_after(limit))
         }
     }
 
@@ -68,14 +124,28 @@ impl<'a> Rollout<'a> {
         is_done: &dyn Fn(&Value, &State, bool) -> bool,
     ) -> anyhow::Result<Vec<Value>> {
         let wait = Wait::new(self.deadline).every(POLL_INTERVAL).quietly();
-        let done = wait.until(async || self.check(objects, is_done).await);
-        done.await.map_err(|error| {
-            if error.is::<TimedOut>() {
-                error.context("the services are not ready, and the cluster keeps trying")
-            } else {
-                error
+        match wait
+            .until(async || self.check(objects, is_done).await)
+            .await
+        {
+            Err(error) if error.is::<TimedOut>() => Err(self.timed_out(&error).await.into()),
+            other => other,
+        }
+    }
+
+    async fn timed_out(&self, error: &anyhow::Error) -> Failure {
+        let (snapshot, unfinished) = &self.last;
+        let mut lines = vec![format!("the services are not ready: {error:#}")];
+        for object in unfinished {
+            let log = signs::log(self.namespace, snapshot.culprit(object)).await;
+            if !log.is_empty() {
+                lines.push(format!("{}:{log}", service(object)));
             }
-        })
+        }
+        Failure {
+            words: lines.join("\n"),
+            stays: unfinished.iter().any(|it| UpdateRules::of(it).stays),
+        }
     }
 
     /// Prints each new state, and returns the cluster's objects if all are done.
@@ -87,46 +157,123 @@ impl<'a> Rollout<'a> {
         let snapshot = self.look(objects).await.map_err(|error| {
             let error =
                 anyhow!(error).context("the changes are made, but their progress cannot be read");
-            let line = format!("waiting: {error:#}");
-            if wait::may_pass(&error) && self.said.insert(line.clone()) {
-                print_stderr(line);
+            if wait::may_pass(&error) {
+                self.say_once(format!("waiting: {error:#}"));
             }
             error
         })?;
-        let mut unfinished = Vec::new();
+        self.watch(&snapshot, objects).await?;
+        let (mut unfinished, mut lines) = (Vec::new(), Vec::new());
         for &object in objects {
             let Some(state) = snapshot.state_of(object) else {
                 continue;
             };
             let age = self.note(object, &state);
-            let (is_settled, mut line) = (
-                age >= SETTLING_TIME,
-                format!("{}: {state}", service(object)),
-            );
-            if kind(object) == "Job" && state == State::Ready {
-                line = format!("{}: running", service(object));
+            if let Some(fault) = self.fault(&snapshot, object, &state, age) {
+                let log = signs::log(self.namespace, fault.culprit).await;
+                return Err(Unmet::Failed(anyhow!(Failure {
+                    words: format!("{}: {}{log}", service(object), fault.words),
+                    stays: UpdateRules::of(object).stays,
+                })));
             }
-            if matches!(state, State::Failed(_))
-                || matches!(state, State::Stuck(_)) && age >= STUCK_TIME_MAX
-            {
-                return Err(Unmet::Failed(anyhow!(
-                    "{line}{}\nThe objects stay in the cluster. Mend the cause, and run `up` again",
-                    self.log(&snapshot, object).await
-                )));
-            }
+            let watch = self.watches.get(&key(object));
+            let is_on_trial = state == State::Ready && watch.is_some_and(Watch::is_on_trial);
+            let is_settled = age >= SETTLING_TIME && !is_on_trial;
+            let line = match (kind(object), &state) {
+                ("Job", State::Ready) => format!("{}: running", service(object)),
+                ("CronJob", State::Complete) => format!("{}: scheduled", service(object)),
+                _ => format!("{}: {state}", service(object)),
+            };
             let is_dull = kind(object) == "Service" && state == State::Ready;
             if is_settled && !is_dull && self.said.insert(line.clone()) {
-                print_stderr(format!("{line}{}", self.log(&snapshot, object).await));
+                let ended = snapshot.culprit(object).filter(|it| it.has_ended());
+                print_stderr(format!("{line}{}", signs::log(self.namespace, ended).await));
             }
             if !is_done(object, &state, is_settled) {
                 let is_young = state == State::Ready && !is_settled;
-                unfinished.push(line + if is_young { ", but only just" } else { "" });
+                lines.push(line + if is_young { ", but only just" } else { "" });
+                unfinished.push(object);
             }
         }
         if unfinished.is_empty() {
-            Ok(snapshot.objects)
-        } else {
-            not_yet(unfinished.join("; "))
+            return Ok(snapshot.objects);
+        }
+        self.last = (snapshot, unfinished);
+        not_yet(lines.join("; "))
+    }
+
+    /// Shows the new look to each workload's [`Watch`], and does what that asks for.
+    async fn watch(&mut self, snapshot: &Snapshot, objects: &[&'a Value]) -> Result<(), Unmet> {
+        for &object in objects {
+            let is_watched = matches!(kind(object), "Deployment" | "DaemonSet");
+            let Some(live) = snapshot.find(object).filter(|_| is_watched) else {
+                continue;
+            };
+            let (occasion, has_given_limit) = (self.occasion(live), self.has_given_limit);
+            let new = || Watch::new(UpdateRules::of(live), occasion, has_given_limit);
+            let watch = self.watches.entry(key(object)).or_insert_with(new);
+            watch.observe(snapshot, live, Instant::now());
+            let mut news = Vec::new();
+            for culprit in watch.unclear(snapshot, live) {
+                let signs = signs::read(self.namespace, culprit).await;
+                news.extend(watch.learn(culprit, signs));
+            }
+            if watch.may_make_room(snapshot, live)
+                && let Some(old) = room::in_the_way(self.namespace, snapshot, live).await?
+            {
+                room::stop(self.namespace, snapshot, live, old).await?;
+                watch.has_made_room();
+                news.push("there is no room for both versions, so the old one stops first".into());
+            }
+            for words in news {
+                self.say_once(format!("{}: {words}", service(object)));
+            }
+        }
+        Ok(())
+    }
+
+    fn occasion(&self, live: &Value) -> Occasion {
+        let earlier = self.before.iter().find(|it| key(it) == key(live));
+        let has_served = |it: &Value| {
+            let status = &it["status"];
+            number(&status["readyReplicas"]) + number(&status["numberReady"]) > 0
+        };
+        match earlier {
+            Some(earlier) if !has_served(earlier) => Occasion::Start,
+            Some(earlier) if template(earlier) == template(live) => Occasion::Unchanged,
+            Some(_) => Occasion::Update,
+            None => Occasion::Start,
+        }
+    }
+
+    fn fault<'s>(
+        &mut self,
+        snapshot: &'s Snapshot,
+        object: &'a Value,
+        state: &State,
+        age: Duration,
+    ) -> Option<Fault<'s>> {
+        let others = self.watches.iter().filter(|(it, _)| **it != key(object));
+        let company = others.map(|(_, watch)| watch.company()).max();
+        let watch = self.watches.get_mut(&key(object));
+        let stuck_time = watch.as_ref().and_then(|it| it.stuck_time());
+        if matches!(state, State::Failed(_))
+            || matches!(state, State::Stuck(_)) && age >= stuck_time.unwrap_or(STUCK_TIME_MAX)
+        {
+            let culprit = snapshot.culprit(object).filter(|_| is_workload(object));
+            let words = state.to_string();
+            return Some(Fault { words, culprit });
+        }
+        watch?.fault(
+            snapshot,
+            snapshot.find(object)?,
+            company.unwrap_or_default(),
+        )
+    }
+
+    fn say_once(&mut self, line: String) {
+        if self.said.insert(line.clone()) {
+            print_stderr(line);
         }
     }
 
@@ -145,7 +292,7 @@ impl<'a> Rollout<'a> {
         let is_wanted = |wanted: &str| {
             matches!(
                 wanted,
-                "Deployment" | "DaemonSet" | "Job" | "Service" | "Ingress"
+                "Deployment" | "DaemonSet" | "Job" | "CronJob" | "Service" | "Ingress"
             ) && objects.iter().any(|object| kind(object) == wanted)
         };
         let (objects, pods, warnings) = futures::try_join!(
@@ -158,23 +305,5 @@ impl<'a> Rollout<'a> {
             pods,
             warnings,
         })
-    }
-
-    /// The last lines of the workload's container that has failed, if there is one, each after a line break.
-    async fn log(&self, snapshot: &Snapshot, workload: &Value) -> String {
-        let Some((pod, container)) = snapshot.failed_container(workload) else {
-            return String::new();
-        };
-        let query = format!(
-            "pods/{}/log?container={container}&tailLines={LOG_LINES}",
-            name(pod)
-        );
-        let log = self
-            .namespace
-            .client
-            .text(&self.namespace.path("api/v1", &query))
-            .await;
-        let log = log.unwrap_or_else(|error| format!("(no log: {error})"));
-        log.lines().flat_map(|line| ["\n  | ", line]).collect()
     }
 }

@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 
 use super::output::{annotate, dns_label, push, quantity};
 use super::pod::literal;
-use super::{Field, Pod};
+use super::workload::Kind;
+use super::{Field, Pod, Service, sites};
+use crate::json::entries;
 
 // Docker's defaults.
 const GRACE_SECONDS: i32 = 10;
@@ -15,6 +17,11 @@ const CHECK_SECONDS: i32 = 30;
 const START_INTERVAL_SECONDS: i32 = 5;
 const RETRIES: u16 = 3;
 const CPU_PERIOD_MICROS: f64 = 100_000.0;
+
+/// How long a site's pod serves on after its deletion, until all proxies know of that.
+const PARTING_SECONDS: i32 = 1;
+/// Between the probes of a port that a startup probe cannot have. The first ones come sooner.
+const PORT_PROBE_SECONDS: i32 = 10;
 
 pub fn translate(service: &Field<'_>, pod: &mut Pod<'_>) {
     let container = &mut pod.container;
@@ -50,15 +57,52 @@ pub fn translate(service: &Field<'_>, pod: &mut Pod<'_>) {
     if service.get("init").is_true() && !service.get("pid").is_set() {
         pod.spec["shareProcessNamespace"] = true.into();
     }
-    let grace = service.get("stop_grace_period").seconds();
-    let longest = &mut pod.spec["terminationGracePeriodSeconds"];
-    *longest = Some(i64::from(grace.unwrap_or(GRACE_SECONDS)))
-        .max(longest.as_i64())
-        .into();
+    allow_grace(service, 0, &mut pod.spec);
     annotate(&mut pod.metadata, &service.get("labels"));
     annotate(&mut pod.metadata, &service.get("annotations"));
     hostname(&service.get("hostname"), &mut pod.spec);
     resolver(service, pod);
+}
+
+/// Lets the service take its time to stop, after `wait` seconds.
+fn allow_grace(service: &Field<'_>, wait: i32, spec: &mut Value) {
+    let grace = service.get("stop_grace_period").seconds();
+    let grace = i64::from(grace.unwrap_or(GRACE_SECONDS)) + i64::from(wait);
+    let longest = &mut spec["terminationGracePeriodSeconds"];
+    *longest = Some(grace).max(longest.as_i64()).into();
+}
+
+/// Makes a site get visitors only while it can serve them. It follows [`translate`].
+pub fn serve_site(service: &Service<'_>, pod: &mut Pod<'_>) {
+    let mut ports = sites::ports(service).into_iter().peekable();
+    if ports.peek().is_none() || !matches!(service.kind, Kind::Deployment | Kind::DaemonSet) {
+        return;
+    }
+    if pod.container["lifecycle"]["preStop"].is_null() {
+        pod.container["lifecycle"]["preStop"] = json!({"sleep": {"seconds": PARTING_SECONDS}});
+        allow_grace(&service.field, PARTING_SECONDS, &mut pod.spec);
+    }
+    if service.has_health_check {
+        return;
+    }
+    // A startup probe ends at the first answer, so an idle site costs nothing, and its log stays clean. In a shared
+    // pod it could hold back the container that listens.
+    let probes = [
+        ("startupProbe", 1, i32::MAX),
+        ("readinessProbe", PORT_PROBE_SECONDS, RETRIES.into()),
+    ];
+    for ((key, period, failures), port) in probes
+        .into_iter()
+        .skip(service.shares_pod.into())
+        .zip(&mut ports)
+    {
+        pod.container[key] = json!({"tcpSocket": {"port": port}, "periodSeconds": period, "failureThreshold": failures});
+    }
+    if let Some(port) = ports.next() {
+        service.field.warn(format!(
+            "gets visitors before port {port} answers, because only its site's lowest ports can be probed; add a `healthcheck`"
+        ));
+    }
 }
 
 fn command(service: &Field<'_>, container: &mut Value) {
@@ -82,7 +126,8 @@ pub fn health_command<'a>(check: &Field<'a>) -> Option<Vec<&'a str>> {
     match &test.texts()[..] {
         _ if is_disabled => {}
         ["NONE", ..] => {}
-        [] if !check.is_set() => {}
+        // A start period also holds for the probe of a site's port.
+        [] if entries(check.value).all(|(key, _)| key == "start_period") => {}
         [] => check.warn("has no effect without a `test`, here or in the image"),
         ["CMD", words @ ..] if !words.is_empty() => return Some(words.to_vec()),
         ["CMD-SHELL", words @ ..] if !words.is_empty() => {
@@ -93,23 +138,47 @@ pub fn health_command<'a>(check: &Field<'a>) -> Option<Vec<&'a str>> {
     None
 }
 
+/// A health check that is switched on. Its times are in seconds.
+pub struct Health<'a> {
+    command: Vec<&'a str>,
+    pub interval: i32,
+    start_interval: i32,
+    timeout: i32,
+    retries: i32,
+}
+
+impl<'a> Health<'a> {
+    pub fn of(check: &Field<'a>) -> Option<Self> {
+        let seconds = |key| check.get(key).seconds().filter(|seconds| *seconds > 0);
+        let [interval, timeout] =
+            ["interval", "timeout"].map(|key| seconds(key).unwrap_or(CHECK_SECONDS));
+        let start_interval = seconds("start_interval");
+        let retries = check.get("retries").number().filter(|count| *count > 0);
+        seconds("start_period");
+        Some(Self {
+            command: health_command(check)?,
+            interval,
+            start_interval: start_interval.unwrap_or(interval.min(START_INTERVAL_SECONDS)),
+            timeout,
+            retries: retries.unwrap_or(RETRIES).into(),
+        })
+    }
+
+    pub fn seconds_until_unhealthy(&self) -> i32 {
+        self.interval.saturating_mul(self.retries)
+    }
+}
+
+pub fn start_period(service: &Field<'_>) -> Option<i32> {
+    service.get("healthcheck").get("start_period").seconds()
+}
+
 /// Docker restarts no unhealthy container, so there is no liveness probe, and the startup probe never gives up.
 fn health_check(check: &Field<'_>, container: &mut Value) {
-    let seconds = |key| check.get(key).seconds().filter(|seconds| *seconds > 0);
-    let [interval, timeout] =
-        ["interval", "timeout"].map(|key| seconds(key).unwrap_or(CHECK_SECONDS));
-    let start_interval = seconds("start_interval").unwrap_or(interval.min(START_INTERVAL_SECONDS));
-    // No failure counts before the first success, which covers any start period.
-    seconds("start_period");
-    let retries = check
-        .get("retries")
-        .number()
-        .filter(|count| *count > 0)
-        .unwrap_or(RETRIES);
-    if let Some(command) = health_command(check) {
-        let probe = |period: i32, failures: i32| json!({"exec": {"command": command}, "periodSeconds": period, "timeoutSeconds": timeout, "failureThreshold": failures});
-        container["startupProbe"] = probe(start_interval, i32::MAX);
-        container["readinessProbe"] = probe(interval, retries.into());
+    if let Some(health) = Health::of(check) {
+        let probe = |period: i32, failures: i32| json!({"exec": {"command": health.command}, "periodSeconds": period, "timeoutSeconds": health.timeout, "failureThreshold": failures});
+        container["startupProbe"] = probe(health.start_interval, i32::MAX);
+        container["readinessProbe"] = probe(health.interval, health.retries);
     }
 }
 

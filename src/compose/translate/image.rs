@@ -111,6 +111,7 @@ fn add_health_check(check: &mut Value, of_image: &Value) {
         ("interval", "Interval"),
         ("timeout", "Timeout"),
         ("start_interval", "StartInterval"),
+        ("start_period", "StartPeriod"),
     ] {
         if let (Value::Null, Some(nanoseconds)) = (&check[key], of_image[image_key].as_u64()) {
             check[key] = format!("{nanoseconds}ns").into();

@@ -136,7 +136,7 @@ impl<'a> Order<'a> {
             }
         }
         let waits = pod.waits.clone();
-        let (name, revision) = owner.add_workload(pod, output);
+        let (name, revision) = owner.add_workload(members, pod, output);
         let workload = Workload {
             service: owner.name.clone(),
             kind: owner.kind.name(),

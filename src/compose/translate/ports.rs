@@ -81,7 +81,7 @@ impl Published {
                 .iter()
                 .map(|(outer, target)| outer.forwarded_to(*target))
                 .collect();
-            spec["publishNotReadyAddresses"] = service.serves_while_unhealthy().into();
+            spec["publishNotReadyAddresses"] = service.publishes_while_unhealthy().into();
             output.add_service(&field, &format!("{}-{suffix}", service.name), service, spec);
             open.extend(ports.into_values());
         }

@@ -134,8 +134,13 @@ impl<'a> Service<'a> {
         json!({"matchLabels": {SERVICE_LABEL: self.pod_name}})
     }
 
-    /// Adds the object, and returns its name and the revision of its pods.
-    pub fn add_workload(&self, pod: Pod<'_>, output: &mut Output) -> (String, String) {
+    /// Adds the object, and returns its name and the revision of its pods. `members` begin with this service.
+    pub fn add_workload(
+        &self,
+        members: &[Service<'_>],
+        pod: Pod<'_>,
+        output: &mut Output,
+    ) -> (String, String) {
         let has_claim = pod.has_claim();
         let mut template = pod.into_template();
         let revision = short_hash(&template.to_string());
@@ -155,12 +160,11 @@ impl<'a> Service<'a> {
         };
         let mut metadata = self.metadata();
         annotate(&mut metadata, &self.field.get("deploy").get("labels"));
-        output.add(
-            &self.field,
-            self.kind.name(),
-            &name,
-            json!({"metadata": metadata, "spec": spec}),
-        );
+        let mut workload = json!({"metadata": metadata, "spec": spec});
+        if matches!(self.kind, Kind::Deployment | Kind::DaemonSet) {
+            update::translate(members, &mut workload);
+        }
+        output.add(&self.field, self.kind.name(), &name, workload);
         (name, revision)
     }
 
@@ -178,7 +182,6 @@ impl<'a> Service<'a> {
     fn server(&self, template: Value, has_claim: bool) -> Value {
         let deploy = self.field.get("deploy");
         let mut spec = json!({"selector": self.selector(), "template": template});
-        update::translate(self, &mut spec);
         if self.kind == Kind::DaemonSet {
             if has_claim {
                 deploy.get("mode").refuse("a volume is on one node, so it cannot serve all; mount an absolute path of the nodes, or add `:ro`");
