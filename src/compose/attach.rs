@@ -25,7 +25,6 @@ use crate::{ExitedWith, helper, power, stages};
 const INTERRUPTED: i64 = 130;
 
 #[derive(Args, Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct AttachArgs {
     /// Follow the logs, stop the services when one ends, and exit with its code. Ctrl-C stops them too. Services that had
     /// ended run again
@@ -150,7 +149,7 @@ impl Observer<'_> {
             }
         };
         if result.is_ok() {
-            self.look().await.map(drop).unwrap_or_else(|it| warn(&it));
+            self.look().await.map_or_else(|it| warn(&it), drop);
         }
         self.finish_logs().await;
         result

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::exec::{Process, Variables};
 use crate::file::{File, Given};
 use crate::helper::{self, Helper};
-use crate::json::{items, kind, service, text};
+use crate::json::{entries, items, kind, service, text};
 use crate::namespace::Namespace;
 use crate::plan::{Plan, PlanArgs};
 use crate::program::Compose;
@@ -105,6 +105,7 @@ pub async fn execute(
         arguments.entrypoint(&compose, project)?,
     );
     file.config["services"][&twin] = twin_of(&file.config, key, arguments, variables);
+    excuse_bystanders(&mut file, &twin);
     file.translate(&Given::default())?;
     let (client, deadline) = (
         cluster.client_for_change().await?,
@@ -183,6 +184,29 @@ fn twin_of(config: &Value, key: &str, arguments: &RunArgs, variables: Variables)
         }
     }
     twin
+}
+
+/// Takes the secrets and configs whose variables are not set from the services that `run` leaves alone. One that has
+/// another's network may be in the pod of a dependency.
+fn excuse_bystanders(file: &mut File, twin: &str) {
+    let (needed, before) = (
+        file.with_dependencies(&[twin.to_owned()]),
+        file.config.clone(),
+    );
+    for (key, service) in entries(&before["services"]) {
+        if needed.contains(key) || service["network_mode"].is_string() {
+            continue;
+        }
+        for kind in ["secrets", "configs"] {
+            let is_set = |mount: &Value| {
+                let variable = before[kind][text(&mount["source"])]["environment"].as_str();
+                variable.is_none_or(|name| file.variables.contains_key(name))
+            };
+            if let Some(Value::Array(mounts)) = file.config["services"][key].get_mut(kind) {
+                mounts.retain(is_set);
+            }
+        }
+    }
 }
 
 /// The entry point and the command, by Docker's rules.

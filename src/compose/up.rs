@@ -10,6 +10,7 @@ use kagero_resource::admission::POD_SECURITY_LABEL;
 use serde_json::Value;
 
 use crate::attach::AttachArgs;
+use crate::create::{self, CreateArgs};
 use crate::file::{File, Given};
 use crate::init_words::{FILL_SUBCOMMAND, FROM_ARCHIVE};
 use crate::json::{
@@ -43,6 +44,9 @@ pub struct UpArgs {
     /// Take no backup of the volumes before an update, although the cluster has an object store
     #[arg(long)]
     no_backup: bool,
+    /// Only create the services that are missing, for `start`
+    #[arg(long, conflicts_with_all = ["force_recreate", "renew_anon_volumes", "AttachArgs"])]
+    no_start: bool,
     /// Run so many containers of a service, until the next `up`; may be repeated
     #[arg(long, value_name = "SERVICE=COUNT")]
     scale: Vec<Scale>,
@@ -53,6 +57,16 @@ pub struct UpArgs {
 }
 
 impl UpArgs {
+    /// For `kagero compose create`.
+    pub fn creating(arguments: &CreateArgs) -> Self {
+        Self {
+            services: arguments.services.clone(),
+            no_start: true,
+            plan: arguments.plan.clone(),
+            ..Self::default()
+        }
+    }
+
     /// For `kagero compose scale`.
     pub fn scaling(arguments: &ScaleArgs) -> Self {
         let scale = arguments.counts.clone();
@@ -73,6 +87,7 @@ pub async fn execute(
 ) -> anyhow::Result<()> {
     let (mut compose, named) = (Compose::find(options)?, &arguments.services);
     let mut file = File::read(&mut compose, named, &arguments.plan.leave_out)?;
+    compose.check_container_names(&file.config, named)?;
     scale::apply(&arguments.scale, &mut file.config)?;
     let mut given = Given {
         may_use_home: arguments.plan.yes,
@@ -96,7 +111,9 @@ pub async fn execute(
         arguments.plan.deadline(),
     );
     let namespace = Namespace::new(client, text(&file.config["name"]), deadline)?;
-    let up = helper::cleaning_up(&namespace, async {
+    let up = Box::pin(helper::cleaning_up(&namespace, async {
+        // A namesake's helpers may be at work.
+        crate::origin::admit(&namespace, options).await?;
         helper::delete_leftovers(&namespace)
             .await
             .or_else(|error| {
@@ -111,6 +128,9 @@ pub async fn execute(
         for warning in &plan.project.warnings {
             print_stderr(format_args!("warning: {warning}"));
         }
+        if arguments.no_start {
+            return create::carry_out(&namespace, plan).await;
+        }
         let is_forced = |workload: &Value| arguments.force_recreate && runs_any(workload, named);
         let manner = Manner {
             is_forced: &is_forced,
@@ -119,8 +139,8 @@ pub async fn execute(
         };
         let objects = carry_out(&namespace, &mut plan, &manner).await?;
         conclude(&namespace, &plan, objects).await
-    });
-    if arguments.detach {
+    }));
+    if arguments.detach || arguments.no_start {
         return up.await;
     }
     let chosen = (&file, &named[..], arguments.plan.no_deps);
