@@ -23,8 +23,6 @@ const NO_MODELS: Verdict =
 const PROCESS_LIMIT: Verdict = Ignored("a container may have a quarter of its node's process IDs");
 const ONE_NETWORK: Verdict =
     Ignored("all pods have one interface, with addresses from the cluster's range");
-const NO_ROLLBACK: Verdict =
-    Ignored("`up` takes a failed update back, and `kagero compose rollback` any other");
 const HOOK_AS_SERVICE: Verdict = Refused(
     "a hook runs with the service's own settings; remove the key, or set it in the hook's command",
 );
@@ -126,14 +124,18 @@ const VERDICTS: &[(&str, &str, Verdict)] = &[
     ),
     (
         "services.deploy.update_config",
-        "delay parallelism",
+        "delay failure_action monitor parallelism",
         Ignored("a Job is replaced as a whole"),
     ),
-    ("services.deploy", "rollback_config", NO_ROLLBACK),
+    (
+        "services.deploy",
+        "rollback_config",
+        Ignored("the way back uses the earlier version's `update_config`"),
+    ),
     (
         "services.deploy.update_config",
-        "failure_action max_failure_ratio monitor",
-        NO_ROLLBACK,
+        "max_failure_ratio",
+        Ignored("one failed pod fails the update"),
     ),
     (
         "services.deploy.restart_policy",
