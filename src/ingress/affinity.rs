@@ -82,7 +82,7 @@ impl Session {
         });
         let key = match known_key {
             Some(key) => key,
-            None if affinity.is_persistent => {
+            None if affinity.is_persistent && !endpoints.is_empty() => {
                 hash(endpoints[next_index() % endpoints.len()].as_bytes())
             }
             None => random(),

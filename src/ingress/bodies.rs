@@ -9,8 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use http_body_util::combinators::BoxBody;
-use hyper::Response;
 use hyper::body::{Body, Frame, SizeHint};
+use hyper::header::{self, HeaderValue};
+use hyper::{Response, StatusCode};
 use tokio::time::{Instant, Sleep, sleep};
 
 /// The maximum size of a head (the first line and the headers) in bytes. nginx allows 32 KiB by default.
@@ -45,6 +46,17 @@ pub(crate) fn boxed(
 pub(crate) fn text_body(text: impl Into<Bytes>) -> BoxedBody {
     let text = http_body_util::Full::new(text.into());
     text.map_err(|never| match never {}).boxed()
+}
+
+/// Builds a plain-text response from the proxy itself.
+pub(crate) fn text_response(code: StatusCode, message: impl Into<String>) -> Response<BoxedBody> {
+    let mut response = Response::new(text_body(message.into() + "\n"));
+    *response.status_mut() = code;
+    let content_type = HeaderValue::from_static("text/plain; charset=utf-8");
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, content_type);
+    response
 }
 
 /// Records when the request's body was last read, and whether it exceeded the size limit. The timeout for the backend's

@@ -23,7 +23,12 @@ impl Budget {
 
     /// Whether half of it is taken.
     pub(crate) fn is_short(&self) -> bool {
-        self.left.available_permits() < self.bytes / 2
+        !self.can_spare(0)
+    }
+
+    /// Whether half of it would stay free without so many bytes.
+    pub(crate) fn can_spare(&self, bytes: usize) -> bool {
+        self.left.available_permits() >= self.bytes / 2 + bytes
     }
 
     /// A share of no bytes.

@@ -89,12 +89,21 @@ impl Certificates {
 
     /// The certificate for a host name. `name` is `None` if the client sent no SNI.
     pub(crate) fn find(&self, name: Option<&str>) -> &Arc<CertifiedKey> {
-        let exact = name.and_then(|name| self.hosts.get(name));
+        let own = name.and_then(|name| self.own(name));
+        own.unwrap_or(&self.default)
+    }
+
+    /// Whether a host gets another certificate than the default.
+    pub fn has(&self, name: &str) -> bool {
+        self.own(name).is_some()
+    }
+
+    fn own(&self, name: &str) -> Option<&Arc<CertifiedKey>> {
         let wildcard = || {
-            let (_, parent_domain) = name?.split_once('.')?;
+            let (_, parent_domain) = name.split_once('.')?;
             self.hosts.get(&format!("*.{parent_domain}"))
         };
-        exact.or_else(wildcard).unwrap_or(&self.default)
+        self.hosts.get(name).or_else(wildcard)
     }
 }
 

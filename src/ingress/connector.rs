@@ -32,6 +32,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// After this time, a second endpoint is tried beside the first. RFC 8305 has the same for a server's addresses.
 const SPARE_DELAY: Duration = Duration::from_millis(250);
+/// How long the proxy waits for a reset after a backend has closed a connection. It comes within one round trip.
+pub(crate) const RESET_TIMEOUT: Duration = Duration::from_millis(250);
 /// The kernel probes a connection that is silent for this long, and ends it after as long again without an answer. So the
 /// WebSockets of vanished phones and machines end.
 pub(crate) const KEEP_ALIVE_TIME: Duration = Duration::from_secs(60);
@@ -125,15 +127,15 @@ impl Connector {
         }
     }
 
-    /// Whether an endpoint refuses connections, at once or within `time`. One that is only slow still listens.
-    pub(crate) async fn stops_listening(&self, endpoint: &str, time: Duration) -> bool {
+    /// Whether an endpoint refuses connections, at once or in a moment. One that is only slow still listens.
+    pub(crate) async fn stops_listening(&self, endpoint: &str) -> bool {
         let Ok(uri) = uri_at(endpoint, false, PathAndQuery::from_static("/")) else {
             return false;
         };
         let mut attempt = self.0.clone().call(uri.clone()).await.map(TokioIo::new);
         // A program may close its listener last. That resets the connections that it has not accepted.
         if let Ok(probe) = &attempt
-            && timeout(time, socket_of(probe).ready(Interest::ERROR))
+            && timeout(RESET_TIMEOUT, socket_of(probe).ready(Interest::ERROR))
                 .await
                 .is_ok()
         {

@@ -10,6 +10,7 @@ mod visitor;
 
 use std::borrow::Cow;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use hyper::header::{self, HeaderValue};
@@ -17,8 +18,9 @@ use hyper::{Request, Response, StatusCode, Version};
 use kagero_suspicion::Suspects;
 use tokio::sync::watch;
 
-use crate::bodies::{BoxedBody, text_body};
+use crate::bodies::{BoxedBody, text_response};
 use crate::budget::Budget;
+use crate::holding::Seats;
 use crate::spawner::Spawner;
 use crate::states::States;
 use crate::upstream::Upstream;
@@ -62,6 +64,8 @@ pub(crate) struct Forwarder {
     pub(crate) suspects: Suspects,
     /// For the bodies that are awaited.
     pub(crate) body_budget: Budget,
+    /// For the requests that are held.
+    pub(crate) seats: Arc<Seats>,
     /// The proxy's HTTPS port, for redirects.
     pub(crate) tls_port: u16,
     /// Counts requests, for round-robin load balancing.
@@ -69,17 +73,6 @@ pub(crate) struct Forwarder {
     /// The same for requests to authentication servers. With one counter for both, a backend behind such a server would
     /// see only every second number.
     pub(crate) auth_request_counter: AtomicUsize,
-}
-
-/// Builds a plain-text response from the proxy itself.
-pub(crate) fn text_response(code: StatusCode, message: impl Into<String>) -> Response<BoxedBody> {
-    let mut response = Response::new(text_body(message.into() + "\n"));
-    *response.status_mut() = code;
-    let content_type = HeaderValue::from_static("text/plain; charset=utf-8");
-    response
-        .headers_mut()
-        .insert(header::CONTENT_TYPE, content_type);
-    response
 }
 
 impl Forwarder {
@@ -168,7 +161,7 @@ impl Forwarder {
         if let Some(Ok(route_host)) = route.host.as_ref().map(HeaderValue::try_from) {
             parts.headers.insert(header::HOST, route_host);
         }
-        let (mut response, index) = match self
+        let mut response = match self
             .relay(route, &parts, to.new_path.as_deref(), body, visit)
             .await
         {
@@ -176,7 +169,9 @@ impl Forwarder {
             Err(rejection) => return *rejection,
         };
         if let Some(session) = &to.session {
-            let substitute = (index > 0).then(|| route.endpoints[index].as_str());
+            let answered = visit.endpoint.as_ref().map(|(all, index)| &all[*index]);
+            let substitute = answered.filter(|it| Some(*it) != route.endpoints.first());
+            let substitute = substitute.map(String::as_str);
             if let Some(cookie) = session.set_cookie(substitute, to.client.is_tls) {
                 response.headers_mut().append(header::SET_COOKIE, cookie);
             }

@@ -14,9 +14,11 @@ mod encode;
 mod head;
 mod pool;
 pub(crate) mod server;
+mod spelling;
 mod wire;
 
 #[cfg(test)]
 mod tests;
 
+pub(crate) use encode::known_length;
 pub(crate) use head::tokens;

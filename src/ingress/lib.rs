@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `cookies`, `affinity`, `canary`, `cors` | optional features of a route; no I/O |
 //! | `site`, `visit` | counts the responses of each site; no I/O |
+//! | `holding` | holds requests while the next pod of their backend is on its way |
 //! | `path`, `table` | finds the backend for a host and path; no I/O |
 //! | `states`, `certificates` | selects the rules and the TLS certificate for a client |
 //! | `passwords` | HTTP basic authentication |
 //! | `bodies`, `budget`, `write_timeout`, `limiter`, `closing` | limits for clients and backends that are slow or send too much |
+//! | `error_page` | what a visitor sees of a site that fails |
 //! | `access_log` | writes a line for each request |
 //! | `spawner` | starts tasks so that a panic ends only one connection |
 //! | `send_error`, `connector` | connects to backends |
@@ -29,7 +31,9 @@ mod closing;
 mod connector;
 mod cookies;
 mod cors;
+mod error_page;
 mod forward;
+mod holding;
 mod http1;
 mod http2;
 mod limiter;
@@ -57,6 +61,7 @@ pub use certificates::{CertificateError, Certificates, parse_certificate, self_s
 pub use connector::is_remote_address;
 pub use cors::Cors;
 pub use forward::is_redirect_target;
+pub use holding::{Pods, Prospect, WaitingRoom};
 #[doc(hidden)]
 pub use http1::comparison::compare_with_hyper;
 pub use http2::{Http2Body, Http2Responder, Http2Server, MemoryCheck, PREFACE, read_preface};

@@ -8,6 +8,8 @@ use crate::bodies::BodyError;
 /// The texts are the causes.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum SendError {
+    #[error("no ready endpoint")]
+    NoEndpoint,
     /// Nothing has reached the endpoint, so the request may be sent to another one.
     #[error("cannot connect: {0}")]
     Connect(String),
@@ -45,6 +47,9 @@ impl SendError {
     }
 
     pub(crate) fn is_unsent(&self) -> bool {
-        matches!(self, Self::Connect(_) | Self::Handshake(_) | Self::Stale(_))
+        matches!(
+            self,
+            Self::NoEndpoint | Self::Connect(_) | Self::Handshake(_) | Self::Stale(_)
+        )
     }
 }

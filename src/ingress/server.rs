@@ -31,12 +31,13 @@ use tokio_rustls::server::TlsStream;
 
 use crate::State;
 use crate::access_log::AccessLog;
-use crate::bodies::BoxedBody;
+use crate::bodies::{BoxedBody, text_response};
 use crate::budget::Budget;
 use crate::certificates::CertificateResolver;
 use crate::closing::{Closing, HEAD_TIMEOUT, LINGER_TIMEOUT, Phase, wait_until_idle};
 use crate::connector::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_PROBES, KEEP_ALIVE_TIME};
-use crate::forward::{Client, Forwarder, text_response};
+use crate::forward::{Client, Forwarder};
+use crate::holding::Seats;
 use crate::http1::{self, server::ClientStream};
 use crate::http2::{self, Limits, MemoryCheck};
 use crate::limiter::{ClientLimiter, Line, Permit};
@@ -65,6 +66,8 @@ const CLIENT_SHARE_DIVISOR: usize = 4;
 /// One client may have at most `connections_max` divided by this number of HTTP/2 connections, because it can make each
 /// take megabytes. A browser needs one for each host.
 const HTTP2_SHARE_DIVISOR: usize = 64;
+/// At most `connections_max` divided by this number of requests are held. The others are for sites that answer.
+const HELD_SHARE_DIVISOR: usize = 2;
 /// The budgets for awaited bodies, and for the windows and the header tables of HTTP/2, each have so many bytes for each of `connections_max`.
 const BUDGET_BYTES_PER_CONNECTION: usize = 8 << 10;
 const BUDGET_BYTES_MIN: usize = 2 << 20;
@@ -158,6 +161,7 @@ impl Proxy {
         let connection_limiter = limiter(CLIENT_SHARE_DIVISOR);
         let request_limiter = limiter(CLIENT_SHARE_DIVISOR);
         let http2_limiter = limiter(HTTP2_SHARE_DIVISOR);
+        let seats = Arc::new(Seats::new(settings.connections_max / HELD_SHARE_DIVISOR));
         let tls_port = listeners.https.local_addr()?.port();
         let budget_bytes = settings
             .connections_max
@@ -191,6 +195,7 @@ impl Proxy {
                     spawner,
                     suspects: settings.suspects.clone(),
                     body_budget: body_budget.clone(),
+                    seats: seats.clone(),
                     tls_port,
                     request_counter: AtomicUsize::new(number),
                     auth_request_counter: AtomicUsize::new(number),

@@ -6,6 +6,7 @@ mod access_log;
 mod endings;
 mod features;
 mod framing;
+mod holding;
 mod http2;
 mod like_nginx;
 mod memory;
@@ -300,7 +301,7 @@ async fn conditions_of_a_route_are_enforced() {
     let codes = proxy.codes.0.lock().unwrap().clone();
     assert_eq!(codes[..6], [308, 503, 403, 403, 502, 401]);
     let location_header = format!(
-        "location: https://A.example.com:{}/tls?a\r\n",
+        "Location: https://A.example.com:{}/tls?a\r\n",
         proxy.https.port()
     );
     assert!(get(proxy.http, "/tls?a").await.contains(&location_header));
@@ -485,14 +486,14 @@ async fn an_authentication_server_decides_which_requests_pass() {
             "{response}"
         );
         assert!(
-            response.contains("bytes: 3") && response.contains("set-cookie: new"),
+            response.contains("bytes: 3") && response.contains("Set-Cookie: new"),
             "{response}"
         );
     }
     let response = post("/app", "401").await;
     assert!(response.starts_with("HTTP/1.1 302"), "{response}");
     assert!(
-        response.contains("location: http://a/in?rd=http%3A%2F%2Fa%2Fapp%3Fa\r\n"),
+        response.contains("Location: http://a/in?rd=http%3A%2F%2Fa%2Fapp%3Fa\r\n"),
         "{response}"
     );
     for (path, cookie, code) in [

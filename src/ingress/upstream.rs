@@ -108,6 +108,11 @@ impl Upstream {
         }
     }
 
+    /// Whether the program at `endpoint` has ended.
+    pub(crate) async fn stops_listening(&self, endpoint: &str) -> bool {
+        self.http2_connector.stops_listening(endpoint).await
+    }
+
     /// With HTTP/1, the request goes to `spare` if a connection to `endpoint` is slow to open, and that one is quicker.
     pub(crate) async fn send(
         &self,

@@ -23,6 +23,8 @@ pub(crate) struct Visit {
     /// The request's endpoints, and the index of the last that was tried.
     pub(crate) endpoint: Option<(Arc<[String]>, usize)>,
     pub(crate) responder: Responder,
+    /// While the request is held: the failure that it waits out.
+    pub(crate) held_by: Option<(StatusCode, Responder)>,
 }
 
 impl Visit {
@@ -33,6 +35,7 @@ impl Visit {
             site: None,
             endpoint: None,
             responder: Responder::default(),
+            held_by: None,
         }
     }
 }
@@ -64,9 +67,13 @@ impl<'a> Wait<'a> {
 impl Drop for Wait<'_> {
     fn drop(&mut self) {
         let is_late = |since: Instant| since.elapsed() >= PATIENCE;
-        if self.visit.endpoint.is_some() && self.since.is_some_and(is_late) {
-            self.visit.responder = Responder::Timeout;
-            self.end(StatusCode::GATEWAY_TIMEOUT);
+        let timeout = (StatusCode::GATEWAY_TIMEOUT, Responder::Timeout);
+        let timeout = self.visit.endpoint.is_some().then_some(timeout);
+        if let Some((code, responder)) = self.visit.held_by.or(timeout)
+            && self.since.is_some_and(is_late)
+        {
+            self.visit.responder = responder;
+            self.end(code);
         }
     }
 }

@@ -129,7 +129,7 @@ fn a_trusted_certificate_is_issued_and_renewed() {
         cluster.fetch_from_all_nodes()
     });
     for page in &first_pages {
-        assert!(page.contains("there is no Service default/web"), "{page}");
+        assert!(page.contains("This site is not available"), "{page}");
         assert!(page.contains("BEGIN CERTIFICATE"), "{page}");
     }
     let challenge_config_map = ["configmap", "kagero-acme-challenges"];

@@ -4,6 +4,7 @@
 //! `Endpoints` object per Service, for programs that still use this older kind. [`EndpointsMirror`] copies hand-written
 //! `Endpoints` into EndpointSlices.
 
+mod awaited_pod;
 mod members;
 mod mirror;
 mod packing;

@@ -3,10 +3,12 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kagero_resource::cache::ingresses::AWAITS_POD;
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::{Cache, ObjectKey, Writer};
 use rand::RngCore;
 
+use super::awaited_pod::awaits_pod;
 use super::{SliceOwner, endpoint_labels, is_live, members, selector, services_selecting_pod};
 use crate::claim::owners;
 use crate::patches::controller_reference;
@@ -53,7 +55,11 @@ impl Controller for EndpointSlices {
             return Ok(outcome);
         };
         let (mut groups, mut families) = (Vec::new(), Vec::new());
+        let mut labels = endpoint_labels(service);
         if let Some(selector) = selector(service) {
+            if awaits_pod(cache, &key.namespace, selector) {
+                labels.insert(AWAITS_POD.into(), "true".into());
+            }
             let pods: Vec<_> = members::selected_pods(cache, &key.namespace, selector).collect();
             families = ip_families(service);
             let groups_of =
@@ -67,7 +73,7 @@ impl Controller for EndpointSlices {
             manager: "endpointslice-controller.k8s.io",
             service: key.clone(),
             reference: controller_reference("v1", "Service", &service.metadata),
-            labels: endpoint_labels(service),
+            labels,
             families_needing_a_slice: families,
         };
         owner.sync(cache, groups, &mut outcome);

@@ -477,3 +477,37 @@ fn a_service_with_the_maximum_number_of_ports_gets_a_slice() {
     settle(&mut world);
     assert_eq!(slices(&world)[0].ports.as_ref().unwrap().len(), 1_024);
 }
+
+#[test]
+fn slices_tell_an_ingress_whether_a_pod_is_on_its_way() {
+    let mut world = World::new();
+    let awaits_pod = |world: &mut World| {
+        settle(world);
+        let labels = slices(world)[0].metadata.labels.clone().unwrap();
+        labels.contains_key(kagero_resource::cache::ingresses::AWAITS_POD)
+    };
+    create_service(&mut world, "web", json!({}));
+    let (meta, labels) = (
+        json!({"name": "web", "namespace": "default"}),
+        json!({"app": "web"}),
+    );
+    let pod = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let spec = json!({"selector": {"matchLabels": labels}, "template": pod});
+    world.create("deployments.apps", json!({"metadata": meta, "spec": spec}));
+    assert!(!awaits_pod(&mut world));
+    let spec = json!({"defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}});
+    world.create(
+        "ingresses.networking.k8s.io",
+        json!({"metadata": meta, "spec": spec}),
+    );
+    assert!(awaits_pod(&mut world));
+    world.merge(
+        "deployments.apps/default/web",
+        json!({"spec": {"replicas": 0}}),
+    );
+    assert!(!awaits_pod(&mut world));
+    create_pod(&mut world, "p1", "10.42.0.1", json!({}));
+    assert!(!awaits_pod(&mut world));
+    set_ready(&mut world, "p1", false);
+    assert!(awaits_pod(&mut world));
+}

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::AccessLog;
 use super::line::{Asked, Line};
 use crate::bodies::{BodyError, BoxedBody};
+use crate::error_page::Cause;
 use crate::visit::Visit;
 
 /// What nginx logs if the visitor leaves before the response begins.
@@ -27,6 +28,7 @@ pub(crate) struct Entry {
     pub(crate) visit: Visit,
     pub(crate) code: u16,
     body_bytes: u64,
+    cause: Option<Cause>,
 }
 
 impl AccessLog {
@@ -44,6 +46,7 @@ impl AccessLog {
             visit,
             code: CLIENT_CLOSED_REQUEST,
             body_bytes: 0,
+            cause: None,
         })
     }
 }
@@ -52,9 +55,10 @@ impl Entry {
     /// Moves into the body of the response, to count its bytes and to end with it.
     pub(crate) fn follow(
         mut self: Box<Self>,
-        response: Response<BoxedBody>,
+        mut response: Response<BoxedBody>,
     ) -> Response<BoxedBody> {
         self.code = response.status().as_u16();
+        self.cause = response.extensions_mut().remove();
         response.map(|body| CountedBody { body, entry: self }.boxed())
     }
 }
@@ -68,6 +72,7 @@ impl Drop for Entry {
             visit: &self.visit,
             code: self.code,
             body_bytes: self.body_bytes,
+            cause: self.cause.as_ref().map(|cause| cause.0.as_str()),
             duration: self.started_at.elapsed(),
         };
         self.log.push(line.text(self.log.0.format).as_bytes());

@@ -96,6 +96,8 @@ pub(super) struct Line<'a> {
     pub(super) visit: &'a Visit,
     pub(super) code: u16,
     pub(super) body_bytes: u64,
+    /// Why the proxy has sent an error page.
+    pub(super) cause: Option<&'a str>,
     pub(super) duration: Duration,
 }
 
@@ -157,14 +159,20 @@ impl Line<'_> {
             let value = Field(text, bytes_max, Escaping::Json);
             write!(out, r#""{name}":"{value}","#)?;
         }
-        writeln!(
+        write!(
             out,
-            r#""status":{},"body_bytes_sent":{},"request_time":{}.{:03}}}"#,
+            r#""status":{},"body_bytes_sent":{},"request_time":{}.{:03}"#,
             self.code,
             self.body_bytes,
             self.duration.as_secs(),
             self.duration.subsec_millis()
-        )
+        )?;
+        if let Some(cause) = self.cause {
+            out.push_str(r#","error":""#);
+            let room = LINE_BYTES_MAX - out.len() - CUT_MARK.len() - "\"}\n".len();
+            write!(out, "{}\"", Field(cause.as_bytes(), room, Escaping::Json))?;
+        }
+        writeln!(out, "}}")
     }
 }
 
@@ -260,6 +268,7 @@ mod tests {
             visit: &visit,
             code: 200,
             body_bytes: u64::MAX,
+            cause: Some(&"c".repeat(LINE_BYTES_MAX)),
             duration: Duration::MAX,
         };
         [AccessLogFormat::Combined, AccessLogFormat::Json].map(|format| line.text(format))
@@ -315,7 +324,7 @@ mod tests {
             prop_assert_eq!((parts.len(), parts[0].split(' ').count()), (7, 6));
             prop_assert_eq!(json.matches(char::is_control).count(), 1);
             let json: Value = serde_json::from_str(&json).unwrap();
-            prop_assert_eq!(json.as_object().unwrap().len(), 15);
+            prop_assert_eq!(json.as_object().unwrap().len(), 16);
         }
     }
 }

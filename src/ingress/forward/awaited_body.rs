@@ -1,6 +1,7 @@
-//! Awaits a request's body of unknown length, so that the backend gets a `Content-Length`.
+//! Awaits a request's body, so that a slow upload holds no worker of the backend, and so that it has a `Content-Length`.
 //!
-//! Django and other WSGI applications take a chunked body for an empty one. They rely on a proxy like nginx.
+//! gunicorn and other WSGI servers have few workers, and Django takes a chunked body for an empty one. They rely on a
+//! proxy like nginx.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -15,23 +16,27 @@ use tokio::time::timeout;
 use super::{payload_too_large, text_response};
 use crate::bodies::{BodyError, BoxedBody};
 use crate::budget::{Budget, Share};
+use crate::http1::client::ONE_READ_BYTES_MAX;
+use crate::http1::known_length;
 use crate::table::{Protocol, Route};
 
-/// A longer body is passed on as it comes.
+/// A body that announces at most this length is awaited whole, while the budget has room to spare.
+const ANNOUNCED_BYTES_MAX: usize = 32 << 20;
+/// So much of any other body is awaited. The rest is passed on as it comes.
 const AWAITED_BYTES_MAX: usize = 1 << 20;
 /// So much of a body needs no budget, so that slow strangers cannot make small requests lose their length.
 const FREE_BYTES: usize = 16 << 10;
 /// The backend's connection copies a whole frame.
 const FRAME_BYTES_MAX: usize = 16 << 10;
 
-/// Whether the body has no length, and its backend may need one.
+/// Whether the body is to be awaited here. The client for HTTP/1 awaits a small one by itself.
 pub(super) fn is_due(route: &Route, headers: &HeaderMap, body: &BoxedBody) -> bool {
     let is_grpc = || {
         let content_type = headers.get(header::CONTENT_TYPE);
         content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
     };
     !body.is_end_stream()
-        && !headers.contains_key(header::CONTENT_LENGTH)
+        && known_length(body, headers).is_none_or(|length| length > ONE_READ_BYTES_MAX)
         && !headers.contains_key(header::TRAILER)
         && !route.streams_requests
         && matches!(route.protocol, Protocol::Http | Protocol::Https)
@@ -46,6 +51,11 @@ pub(super) async fn await_body(
     budget: &Budget,
 ) -> Result<BoxedBody, Box<Response<BoxedBody>>> {
     let (mut start, mut share) = (Vec::new(), budget.share());
+    let announced = known_length(&body, headers);
+    let bytes_max = announced
+        .and_then(|length| usize::try_from(length).ok())
+        .filter(|length| *length <= ANNOUNCED_BYTES_MAX)
+        .unwrap_or(AWAITED_BYTES_MAX);
     let rest = loop {
         let Ok(frame) = timeout(route.read_timeout, body.frame()).await else {
             let message = "the rest of the request's body has not come";
@@ -62,8 +72,13 @@ pub(super) async fn await_body(
         if route.body_bytes_max.is_some_and(|max| length as u64 > max) {
             return Err(payload_too_large().into());
         }
-        let capacity = length.next_power_of_two();
-        let fits = length <= AWAITED_BYTES_MAX && share.resize(capacity.saturating_sub(FREE_BYTES));
+        let capacity = length.next_power_of_two().min(bytes_max);
+        let cost = capacity.saturating_sub(FREE_BYTES);
+        let more = cost.saturating_sub(share.bytes());
+        // A body without a length needs the budget more: its backend may not read it otherwise.
+        let fits = length <= bytes_max
+            && (announced.is_none() || more == 0 || budget.can_spare(more))
+            && share.resize(cost);
         start.reserve_exact(if fits { capacity } else { length } - start.len());
         start.extend_from_slice(&data);
         if !fits {

@@ -18,6 +18,7 @@ use super::{
     rewrite_headers_for_backend, text_response,
 };
 use crate::bodies::BoxedBody;
+use crate::error_page::error_page;
 use crate::path::normalize;
 use crate::table::{AuthOptions, ExternalAuth, Route};
 
@@ -182,7 +183,7 @@ impl Forwarder {
         let body = BoxedBody::default();
         // The authentication server is not the site's backend.
         let visit = &mut client.visit();
-        let (response, _) = self.relay(&route, &parts, Some(&path), body, visit).await?;
+        let response = self.relay(&route, &parts, Some(&path), body, visit).await?;
         if !response.status().is_success() {
             let name = &route.name;
             return Err(Box::new(refusal_response(
@@ -210,7 +211,7 @@ impl Forwarder {
     ) -> Result<(Route, String), Box<Response<BoxedBody>>> {
         let unavailable = |reason: String| {
             let reason = format!("the authentication server does not answer: {reason}");
-            Box::new(text_response(StatusCode::SERVICE_UNAVAILABLE, reason))
+            Box::new(error_page(StatusCode::SERVICE_UNAVAILABLE, reason))
         };
         let uri =
             Uri::try_from(&path).map_err(|error| unavailable(format!("auth-url: {error}")))?;
@@ -257,9 +258,6 @@ impl Forwarder {
                 "{} is closed, or needs authentication itself",
                 route.name
             )));
-        }
-        if route.endpoints.is_empty() {
-            return Err(unavailable(format!("{} has no ready endpoint", route.name)));
         }
         let endpoints = round_robin(&route.endpoints, &self.auth_request_counter);
         Ok((copy_for_request(route, route, endpoints), path))
@@ -321,7 +319,7 @@ fn auth_request(
 }
 
 /// Builds the response for a client that the authentication server has refused. `name` is the authentication server's
-/// name for messages.
+/// name for the logs.
 fn refusal_response<B>(
     auth: &ExternalAuth,
     original: &Variables,
@@ -334,11 +332,11 @@ fn refusal_response<B>(
     let mut refusal = match code {
         _ if location.is_some() => text_response(StatusCode::FOUND, "sign in first"),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            text_response(code, format!("{name} does not let you pass"))
+            error_page(code, format!("the authentication server {name} refuses"))
         }
         _ => {
             let reason = format!("the authentication server {name} answers {code}");
-            text_response(StatusCode::INTERNAL_SERVER_ERROR, reason)
+            error_page(StatusCode::INTERNAL_SERVER_ERROR, reason)
         }
     };
     let headers = refusal.headers_mut();

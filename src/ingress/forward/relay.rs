@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
@@ -11,9 +12,12 @@ use hyper::{Method, Response, StatusCode, header};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::headers::remove_hop_by_hop;
+use super::routing::round_robin;
 use super::{ENDPOINTS_TRIED_MAX, Forwarder, payload_too_large, text_response};
 use crate::bodies::{BoxedBody, ClientBody, Download};
 use crate::connector::Spare;
+use crate::error_page::error_page;
+use crate::holding::WaitingRoom;
 use crate::send_error::SendError;
 use crate::site::Responder;
 use crate::table::Route;
@@ -23,10 +27,20 @@ use crate::visit::Visit;
 /// No machine becomes suspect in less time.
 const SILENCE_CHECK_DELAY: Duration = Duration::from_millis(300);
 
+/// A request on its way to a backend.
+struct Delivery<'a> {
+    route: &'a Route,
+    parts: &'a Parts,
+    body: &'a ClientBody,
+    request: BackendRequest<'a>,
+    visit: &'a mut Visit,
+    /// Whether an endpoint may have read it, and has not answered.
+    was_lost: bool,
+}
+
 impl Forwarder {
-    /// Sends a request to the first endpoint of `route`, and retries with the next ones where that is safe. `target`
-    /// replaces the client's path and query. Returns the response and the index of the endpoint that gave it, or the
-    /// proxy's own response.
+    /// Sends a request to the endpoints of `route`, or to their successors. `target` replaces the client's path and
+    /// query. Returns the response of the endpoint that `visit` names, or the proxy's own.
     pub(super) async fn relay(
         &self,
         route: &Route,
@@ -34,7 +48,7 @@ impl Forwarder {
         target: Option<&str>,
         body: BoxedBody,
         visit: &mut Visit,
-    ) -> Result<(Response<BoxedBody>, usize), Box<Response<BoxedBody>>> {
+    ) -> Result<Response<BoxedBody>, Box<Response<BoxedBody>>> {
         if parts.method == Method::CONNECT {
             return Err(text_response(
                 StatusCode::METHOD_NOT_ALLOWED,
@@ -50,30 +64,69 @@ impl Forwarder {
             return Err(text_response(StatusCode::BAD_REQUEST, "the path is not valid").into());
         };
         let body = ClientBody::new(body, route.body_bytes_max);
-        let mut request = BackendRequest::new(route.protocol, parts, target, &body);
-        let (name, mut attempts) = (&route.name, 0);
-        let order = self.order_of(&route.endpoints);
-        let index_of = |attempt: usize| order[attempt % route.endpoints.len()];
+        let mut delivery = Delivery {
+            route,
+            parts,
+            body: &body,
+            request: BackendRequest::new(route.protocol, parts, target, &body),
+            visit,
+            was_lost: false,
+        };
+        let result = match self.try_endpoints(&route.endpoints, &mut delivery).await {
+            Ok(response) => return Ok(response),
+            Err(error) => match &route.waiting_room {
+                Some(room) => Box::pin(self.hold(room, error, &mut delivery)).await,
+                None => Err(error),
+            },
+        };
+        result.map_err(|error| {
+            if body.progress.is_too_long() {
+                return payload_too_large().into();
+            }
+            let (code, responder) = failure_after(&error);
+            delivery.visit.responder = responder;
+            Box::new(match error {
+                SendError::Upload(cause) => text_response(code, cause),
+                _ => error_page(code, format!("{}: {error}", route.name)),
+            })
+        })
+    }
+
+    /// Sends a request to the first of `endpoints`, and retries with the next ones where that is safe.
+    async fn try_endpoints(
+        &self,
+        endpoints: &Arc<[String]>,
+        delivery: &mut Delivery<'_>,
+    ) -> Result<Response<BoxedBody>, SendError> {
+        if endpoints.is_empty() {
+            return Err(SendError::NoEndpoint);
+        }
+        let (route, body) = (delivery.route, delivery.body);
+        let (request, visit) = (&mut delivery.request, &mut *delivery.visit);
+        let (order, mut attempts) = (self.order_of(endpoints), 0);
+        let index_of = |attempt: usize| order[attempt % endpoints.len()];
         loop {
             let first = index_of(attempts);
             // One lost packet must not take a session from its pod.
-            let has_spare = route.endpoints.len() > 1
+            let has_spare = endpoints.len() > 1
                 && attempts + 1 < ENDPOINTS_TRIED_MAX
                 && route.affinity.is_none();
-            let spare = has_spare.then(|| Spare::new(&route.endpoints[index_of(attempts + 1)]));
-            visit.endpoint = Some((route.endpoints.clone(), first));
+            let spare = has_spare.then(|| Spare::new(&endpoints[index_of(attempts + 1)]));
+            visit.endpoint = Some((endpoints.clone(), first));
             let result = {
-                let (endpoint, spare) = (&route.endpoints[first], spare.as_ref());
+                let (endpoint, spare) = (&endpoints[first], spare.as_ref());
                 let spare_for_repeat = spare.filter(|_| request.is_repeatable);
-                let sending = pin!(self.upstream.send(endpoint, spare, &mut request));
+                let sending = pin!(self.upstream.send(endpoint, spare, request));
                 let sending = pin!(self.unless_silent(sending, endpoint, spare_for_repeat));
-                with_read_timeout(sending, route.read_timeout, &body).await
+                with_read_timeout(sending, route.read_timeout, body).await
             };
             attempts += usize::from(spare.is_some_and(|it| it.is_used()));
             let index = index_of(attempts);
-            let endpoint = &route.endpoints[index];
             if index != first {
-                visit.endpoint = Some((route.endpoints.clone(), index));
+                visit.endpoint = Some((endpoints.clone(), index));
+            }
+            if let (Ok(_), Some(room)) = (&result, &route.waiting_room) {
+                room.on_answer();
             }
             let error = match result {
                 Ok(mut response) if response.status() != StatusCode::SWITCHING_PROTOCOLS => {
@@ -81,23 +134,22 @@ impl Forwarder {
                     remove_hop_by_hop(response.headers_mut());
                     let download =
                         |it| Download::new(it, route.read_timeout, body.progress.clone()).boxed();
-                    return Ok((response.map(download), index));
+                    return Ok(response.map(download));
                 }
-                Ok(response) if parts.headers.contains_key(header::UPGRADE) => {
+                Ok(response) if delivery.parts.headers.contains_key(header::UPGRADE) => {
                     visit.responder = Responder::Backend;
-                    return Ok((response, index));
+                    return Ok(response);
                 }
                 Ok(_) => {
                     SendError::Malformed("it changes the protocol without being asked".to_owned())
                 }
                 Err(error) => error,
             };
-            if body.progress.is_too_long() {
-                return Err(payload_too_large().into());
-            }
-            tracing::debug!(route = %name, %endpoint, %error, "an endpoint failed");
+            let endpoint = &endpoints[index];
+            tracing::debug!(route = %route.name, %endpoint, %error, "an endpoint failed");
+            delivery.was_lost |= !error.is_unsent();
             attempts += 1;
-            let attempts_max = match (&error, route.endpoints.len()) {
+            let attempts_max = match (&error, endpoints.len()) {
                 (SendError::Timeout(_), _)
                 | (SendError::Connect(_) | SendError::Handshake(_), 1) => 1,
                 // The first attempt may have used a stale connection.
@@ -105,10 +157,55 @@ impl Forwarder {
                 _ => ENDPOINTS_TRIED_MAX,
             };
             if attempts >= attempts_max || !request.prepare_retry(&error) {
-                visit.responder = responder_after(&error);
-                return Err(failure_response(name, &error).into());
+                return Err(error);
             }
         }
+    }
+
+    /// Holds a request that has failed with `error` for the backend's next pod, if the last one is gone.
+    async fn hold(
+        &self,
+        room: &WaitingRoom,
+        mut error: SendError,
+        delivery: &mut Delivery<'_>,
+    ) -> Result<Response<BoxedBody>, SendError> {
+        if !self.may_wait(&error, delivery).await {
+            return Err(error);
+        }
+        let site = match &delivery.visit.site {
+            Some(site) => format!("{} {}", site.ingress, site.host),
+            None => delivery.route.name.clone(),
+        };
+        let Some(mut seat) = self.seats.take(site, room) else {
+            return Err(error);
+        };
+        delivery.was_lost = false;
+        loop {
+            delivery.visit.held_by = Some(failure_after(&error));
+            let endpoints = seat.wait().await.ok_or(error)?;
+            delivery.visit.held_by = None;
+            let endpoints = round_robin(&endpoints, &self.request_counter);
+            error = match seat.attempt(self.try_endpoints(&endpoints, delivery)).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            // A request that makes its program crash must not do so again and again.
+            if delivery.was_lost || !self.may_wait(&error, delivery).await {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Whether `error` shows that no program listens, and it is safe to send the request again.
+    async fn may_wait(&self, error: &SendError, delivery: &mut Delivery<'_>) -> bool {
+        delivery.request.prepare_retry(error)
+            && match (error, &delivery.visit.endpoint) {
+                (SendError::NoEndpoint | SendError::Connect(_) | SendError::Stale(_), _) => true,
+                (SendError::Handshake(_) | SendError::NoResponse(_), Some((all, index))) => {
+                    self.upstream.stops_listening(&all[*index]).await
+                }
+                _ => false,
+            }
     }
 
     /// The indexes of a request's endpoints, those on silent machines last. An only endpoint's machine is not probed.
@@ -174,40 +271,16 @@ async fn with_read_timeout<T>(
     }
 }
 
-fn responder_after(error: &SendError) -> Responder {
+/// The status for the client, and who counts as its cause.
+fn failure_after(error: &SendError) -> (StatusCode, Responder) {
     match error {
-        SendError::Upload(_) => Responder::Proxy,
-        SendError::Timeout(_) => Responder::Timeout,
-        SendError::Connect(_) => Responder::Unreachable,
+        SendError::Upload(_) => (StatusCode::BAD_REQUEST, Responder::Proxy),
+        SendError::NoEndpoint => (StatusCode::SERVICE_UNAVAILABLE, Responder::Proxy),
+        SendError::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, Responder::Timeout),
+        SendError::Connect(_) => (StatusCode::BAD_GATEWAY, Responder::Unreachable),
         SendError::Handshake(_)
         | SendError::Malformed(_)
         | SendError::Stale(_)
-        | SendError::NoResponse(_) => Responder::BrokenAnswer,
+        | SendError::NoResponse(_) => (StatusCode::BAD_GATEWAY, Responder::BrokenAnswer),
     }
-}
-
-/// Tells the client why the backend `name` has given no response.
-fn failure_response(name: &str, error: &SendError) -> Response<BoxedBody> {
-    let message = match error {
-        SendError::Upload(cause) => return text_response(StatusCode::BAD_REQUEST, cause),
-        SendError::Timeout(time) => {
-            let message = format!("{name} did not answer within {} s", time.as_secs());
-            return text_response(StatusCode::GATEWAY_TIMEOUT, message);
-        }
-        SendError::Connect(_) => {
-            format!(
-                "no endpoint of {name} takes connections; do its pods listen at its targetPort?"
-            )
-        }
-        SendError::Handshake(cause) => {
-            format!(
-                "the TLS handshake with {name} failed: {cause}; do its pods speak TLS 1.2 or 1.3?"
-            )
-        }
-        SendError::Malformed(cause) => format!("the answer of {name} cannot be used: {cause}"),
-        SendError::Stale(_) | SendError::NoResponse(_) => {
-            format!("{name} ended the connection without an answer")
-        }
-    };
-    text_response(StatusCode::BAD_GATEWAY, message)
 }

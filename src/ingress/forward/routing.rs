@@ -20,6 +20,7 @@ use super::{
 use crate::affinity::{Session, random};
 use crate::bodies::{BoxedBody, text_body};
 use crate::cors::Cors;
+use crate::error_page::error_page;
 use crate::path::{as_java_or_windows_path, has_parent_segment, normalize};
 use crate::table::{AddressRanges, Route, RouteMatch};
 use crate::visit::Visit;
@@ -128,7 +129,7 @@ impl Forwarder {
             headers.push((FORWARDED_PREFIX, header_value(variables.expand(prefix))?));
         }
         check_body_length(route, request.headers())?;
-        let (route, session) = self.choose_endpoints(&route_match, request.headers())?;
+        let (route, session) = self.choose_endpoints(&route_match, request.headers());
         Ok(Destination {
             route,
             host,
@@ -144,15 +145,11 @@ impl Forwarder {
         &self,
         found: &RouteMatch,
         request: &HeaderMap,
-    ) -> Result<(Route, Option<Session>), OwnResponse> {
+    ) -> (Route, Option<Session>) {
         let backend = chosen_canary(found, request).unwrap_or(found.route);
         let Route {
             name, endpoints, ..
         } = backend;
-        if endpoints.is_empty() {
-            let message = format!("{name} has no ready endpoint");
-            return Err(text_response(StatusCode::SERVICE_UNAVAILABLE, message).into());
-        }
         let next_index = || self.request_counter.fetch_add(1, Ordering::Relaxed);
         let affinity = backend.affinity.as_ref();
         let session =
@@ -161,7 +158,7 @@ impl Forwarder {
             Some(session) => session.rank(endpoints, ENDPOINTS_TRIED_MAX),
             None => round_robin(endpoints, &self.request_counter),
         };
-        Ok((copy_for_request(found.route, backend, endpoints), session))
+        (copy_for_request(found.route, backend, endpoints), session)
     }
 }
 
@@ -191,7 +188,7 @@ fn chosen_canary<'a>(found: &RouteMatch<'a>, request: &HeaderMap) -> Option<&'a 
 
 fn check_access(route: &Route, client: Client) -> Result<(), OwnResponse> {
     if let Some(message) = &route.closed_reason {
-        return Err(text_response(StatusCode::SERVICE_UNAVAILABLE, message.as_str()).into());
+        return Err(error_page(StatusCode::SERVICE_UNAVAILABLE, message).into());
     }
     let contains_client = |ranges: &AddressRanges| ranges.contains(client.address);
     if !route.allowed_from.as_ref().is_none_or(contains_client)
@@ -275,7 +272,7 @@ pub(super) fn header_value(expanded: Option<String>) -> Result<HeaderValue, OwnR
 fn unusable_result() -> Response<BoxedBody> {
     let reason =
         "the Ingress's rewrite-target, redirect or header becomes too long for this request";
-    text_response(StatusCode::SERVICE_UNAVAILABLE, reason)
+    error_page(StatusCode::SERVICE_UNAVAILABLE, reason)
 }
 
 /// The endpoints that one request may try, in that order.
@@ -292,6 +289,7 @@ pub(super) fn copy_for_request(route: &Route, backend: &Route, endpoints: Arc<[S
     Route {
         name: backend.name.clone(),
         endpoints,
+        waiting_room: backend.waiting_room.clone(),
         protocol: backend.protocol,
         host: route.host.clone(),
         read_timeout: route.read_timeout,

@@ -23,20 +23,19 @@ use tokio::io::Interest;
 use tokio::time::timeout;
 
 use super::decode::{Decoder, take_whole_body};
-use super::encode::{Outgoing, Spelling, WriteError, known_length};
+use super::encode::{Outgoing, WriteError, known_length};
 use super::head::{Framing, Head, HeadError, parse_response};
 use super::pool::{Connection, Pool};
+use super::spelling::Spelling;
 use crate::bodies::{BodyError, BoxedBody, Upload};
-use crate::connector::{Connector, Spare, socket_of};
+use crate::connector::{Connector, RESET_TIMEOUT, Spare, socket_of};
 use crate::send_error::SendError;
 
 /// Servers take a request of up to so many bytes with one read. Of a larger one, they may have acted on the beginning
 /// although the end is unread. A body of this size is awaited before its request is sent.
-const ONE_READ_BYTES_MAX: u64 = 4 << 10;
+pub(crate) const ONE_READ_BYTES_MAX: u64 = 4 << 10;
 /// Servers keep an unused connection for a second at least, so they do not close one that was used within this time.
 const RECENT_USE: Duration = Duration::from_millis(500);
-/// How long the proxy waits for a reset after a backend has closed a connection. It comes within one round trip.
-const RESET_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A request, ready for any endpoint.
 pub(crate) struct Http1Request {
@@ -91,7 +90,7 @@ impl Http1Request {
             outgoing: Some(Outgoing::new(
                 &start.map(str::as_bytes),
                 &parts.headers,
-                Spelling::Usual,
+                Spelling::USUAL,
                 framing,
                 body,
             )),
@@ -208,9 +207,7 @@ impl Http1Client {
         match error.map(|error| error.kind()) {
             Some(ErrorKind::BrokenPipe) if connection.used_at.is_some() => true,
             Some(ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => {
-                self.connector
-                    .stops_listening(endpoint, RESET_TIMEOUT)
-                    .await
+                self.connector.stops_listening(endpoint).await
             }
             _ => false,
         }

@@ -10,6 +10,7 @@ use hyper::header::{self, HeaderMap, HeaderName};
 use tokio::io::AsyncWrite;
 
 use super::head::{Framing, HEADERS_MAX, content_length, tokens};
+use super::spelling::Spelling;
 use crate::bodies::BodyError;
 
 /// Most heads, and many whole messages, fit into so many bytes.
@@ -33,45 +34,6 @@ const NEVER_TRAILERS: [HeaderName; 12] = [
     header::TRAILER,
     header::TRANSFER_ENCODING,
 ];
-
-/// The names whose usual spelling has other capitals than the first letter of each word.
-const ODD_NAMES: [&str; 8] = [
-    "Content-MD5",
-    "DNT",
-    "Sec-WebSocket-Extensions",
-    "Sec-WebSocket-Key",
-    "Sec-WebSocket-Protocol",
-    "Sec-WebSocket-Version",
-    "SOAPAction",
-    "TE",
-];
-
-/// How the names of headers are written.
-#[derive(Clone, Copy)]
-pub(super) enum Spelling {
-    /// `content-length`
-    Lower,
-    /// `Content-Length`. Routers, cameras and other small servers understand no other.
-    Usual,
-}
-
-impl Spelling {
-    fn push(self, buffer: &mut Vec<u8>, name: &HeaderName) {
-        let (name, start) = (name.as_str(), buffer.len());
-        buffer.extend_from_slice(name.as_bytes());
-        if let Self::Usual = self {
-            let written = &mut buffer[start..];
-            match ODD_NAMES.iter().find(|odd| odd.eq_ignore_ascii_case(name)) {
-                Some(odd) => written.copy_from_slice(odd.as_bytes()),
-                None => {
-                    for word in written.split_inclusive_mut(|byte| *byte == b'-') {
-                        word[0].make_ascii_uppercase();
-                    }
-                }
-            }
-        }
-    }
-}
 
 /// Which side has failed.
 #[derive(Debug, thiserror::Error)]
@@ -97,7 +59,7 @@ pub(super) struct Outgoing<B> {
 }
 
 /// The length of a body, if it is known. A body from HTTP/2 has it only in its header.
-pub(super) fn known_length(body: &impl Body, headers: &HeaderMap) -> Option<u64> {
+pub(crate) fn known_length(body: &impl Body, headers: &HeaderMap) -> Option<u64> {
     if body.is_end_stream() {
         return Some(0);
     }
@@ -111,7 +73,7 @@ impl<B: Body<Data = Bytes, Error = BodyError> + Unpin> Outgoing<B> {
     pub(super) fn new(
         start: &[&[u8]],
         headers: &HeaderMap,
-        spelling: Spelling,
+        spelling: &Spelling,
         framing: Framing,
         body: Option<B>,
     ) -> Self {
@@ -119,18 +81,16 @@ impl<B: Body<Data = Bytes, Error = BodyError> + Unpin> Outgoing<B> {
         for piece in start {
             buffer.extend_from_slice(piece);
         }
-        push_fields(&mut buffer, headers, spelling, |name| {
+        push_fields(&mut buffer, headers, Some(spelling), |name| {
             name != header::CONTENT_LENGTH && name != header::TRANSFER_ENCODING
         });
         let mut trailer_names = Vec::new();
         match framing {
             Framing::Length(length) => {
-                spelling.push(&mut buffer, &header::CONTENT_LENGTH);
-                write!(buffer, ": {length}\r\n").expect("a Vec takes all");
+                write!(buffer, "Content-Length: {length}\r\n").expect("a Vec takes all");
             }
             Framing::Chunked => {
-                spelling.push(&mut buffer, &header::TRANSFER_ENCODING);
-                buffer.extend_from_slice(b": chunked\r\n");
+                buffer.extend_from_slice(b"Transfer-Encoding: chunked\r\n");
                 let names = tokens(headers, &header::TRAILER).take(HEADERS_MAX);
                 let names = names.filter_map(|name| HeaderName::from_bytes(name).ok());
                 trailer_names.extend(names.filter(|name| !NEVER_TRAILERS.contains(name)));
@@ -247,7 +207,7 @@ impl<B: Body<Data = Bytes, Error = BodyError> + Unpin> Outgoing<B> {
             Framing::Chunked => {
                 self.buffer.extend_from_slice(b"0\r\n");
                 if let Some(trailers) = trailers {
-                    push_fields(&mut self.buffer, trailers, Spelling::Lower, |name| {
+                    push_fields(&mut self.buffer, trailers, None, |name| {
                         self.trailer_names.contains(name)
                     });
                 }
@@ -258,14 +218,18 @@ impl<B: Body<Data = Bytes, Error = BodyError> + Unpin> Outgoing<B> {
     }
 }
 
+/// Without `spelling`, the names are in lower case.
 fn push_fields(
     buffer: &mut Vec<u8>,
     fields: &HeaderMap,
-    spelling: Spelling,
+    spelling: Option<&Spelling>,
     is_wanted: impl Fn(&HeaderName) -> bool,
 ) {
     for (name, value) in fields.iter().filter(|(name, _)| is_wanted(name)) {
-        spelling.push(buffer, name);
+        match spelling {
+            Some(spelling) => spelling.push(buffer, name),
+            None => buffer.extend_from_slice(name.as_str().as_bytes()),
+        }
         buffer.extend_from_slice(b": ");
         buffer.extend_from_slice(value.as_bytes());
         buffer.extend_from_slice(b"\r\n");

@@ -9,6 +9,7 @@ use hyper::ext::ReasonPhrase;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, Uri, Version};
 
+use super::spelling::Spelling;
 use crate::bodies::HEAD_BYTES_MAX;
 
 /// The maximum number of headers of a request, and of trailers. Apache has the same default.
@@ -145,8 +146,13 @@ pub(super) fn parse_response(
     {
         message.extensions_mut().insert(reason);
     }
+    let text = HeadText::new(&input[..length])?;
+    let names = parsed.headers.iter().map(|field| field.name);
+    if let Some(spelling) = Spelling::of(names, |name| text.share(name)) {
+        message.extensions_mut().insert(spelling);
+    }
     let headers = message.headers_mut();
-    *headers = HeadText::new(&input[..length])?.headers(parsed.headers, 0)?;
+    *headers = text.headers(parsed.headers, 0)?;
     let mut keeps_alive = keeps_alive(version(parsed.version), headers);
     input.advance(length);
 

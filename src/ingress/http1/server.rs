@@ -16,10 +16,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::client::Upgraded;
 use super::decode::{Decoder, take_whole_body};
-use super::encode::{Outgoing, Spelling, WriteError, known_length};
+use super::encode::{Outgoing, WriteError, known_length};
 use super::head::{
     Framing, Head, HeadError, allows_body, content_length, has_token, parse_request,
 };
+use super::spelling::Spelling;
 use super::wire::Wire;
 use crate::bodies::{BodyError, BoxedBody};
 use crate::closing::{Closing, HEAD_TIMEOUT, LINGER_TIMEOUT};
@@ -221,8 +222,8 @@ impl Connection {
         let connection_line = match (wishes.keeps_alive, wishes.version) {
             _ if code == StatusCode::SWITCHING_PROTOCOLS => "",
             (true, Version::HTTP_11) => "",
-            (true, _) => "connection: keep-alive\r\n",
-            (false, _) => "connection: close\r\n",
+            (true, _) => "Connection: keep-alive\r\n",
+            (false, _) => "Connection: close\r\n",
         };
         let begun_continue = shared
             .unsent_continue
@@ -241,7 +242,7 @@ impl Connection {
         Outgoing::new(
             &start,
             headers,
-            Spelling::Lower,
+            head.extensions.get().unwrap_or(Spelling::USUAL),
             framing,
             has_body.then_some(body),
         )

@@ -103,7 +103,7 @@ proptest! {
         let framing = if is_chunked { Framing::Chunked } else { Framing::Length(body.len() as u64) };
         let untrue = HeaderMap::from_iter([(hyper::header::CONTENT_LENGTH, 1.into())]);
         let start = [first_line(is_request).as_bytes()];
-        let mut outgoing = Outgoing::new(&start, &untrue, super::encode::Spelling::Usual, framing, Some(text_body(body.clone())));
+        let mut outgoing = Outgoing::new(&start, &untrue, super::spelling::Spelling::USUAL, framing, Some(text_body(body.clone())));
         let mut bytes = Vec::new();
         run(poll_fn(|cx| outgoing.poll_write(cx, &mut bytes))).unwrap();
         prop_assert_eq!(run(hypers_bodies(&bytes, is_request)), [body]);

@@ -11,6 +11,7 @@ use hyper::{Method, StatusCode};
 use crate::affinity::Affinity;
 use crate::canary::CanaryRule;
 use crate::cors::Cors;
+use crate::holding::WaitingRoom;
 use crate::passwords::Users;
 use crate::site::Site;
 
@@ -21,7 +22,7 @@ use crate::site::Site;
     reason = "each is a setting of its own"
 )]
 pub struct Route {
-    /// The backend's name in error messages, e.g. `Service default/web`.
+    /// The backend's name in the logs, e.g. `Service default/web`.
     pub name: String,
     /// Whose rule this is; see [`Table::reserve_host`](super::Table::reserve_host).
     pub namespace: String,
@@ -30,6 +31,8 @@ pub struct Route {
     /// The ready endpoints: `address:port`, or `name:port` for servers outside of the cluster. Routes share this list,
     /// because thousands of paths may lead to one Service.
     pub endpoints: Arc<[String]>,
+    /// Where requests wait while no endpoint takes them. Without it, they fail at once.
+    pub waiting_room: Option<Arc<WaitingRoom>>,
     /// The `Host` header to send to the backend. If `None`, the client's `Host` header is sent.
     pub host: Option<String>,
     /// The protocol of the backend.
@@ -38,7 +41,7 @@ pub struct Route {
     pub read_timeout: Duration,
     /// The maximum size of a request body, in bytes. `None` means no limit.
     pub body_bytes_max: Option<u64>,
-    /// Whether a request's body of unknown length is passed on as it comes. Otherwise a small one is awaited.
+    /// Whether a request's body is passed on as it comes. Otherwise it is awaited, as far as memory allows.
     pub streams_requests: bool,
     /// Whether plain HTTP requests are redirected to HTTPS.
     pub needs_tls: bool,
@@ -53,7 +56,7 @@ pub struct Route {
     pub users: Option<Arc<Users>>,
     /// If set, this authentication server decides whether a request may pass.
     pub external_auth: Option<Arc<ExternalAuth>>,
-    /// If set, all requests are refused with this reason.
+    /// If set, all requests are refused. Only the logs get this reason.
     pub closed_reason: Option<String>,
     /// If set, all requests are redirected, and no endpoints are needed.
     pub redirect: Option<Arc<Redirect>>,
@@ -85,7 +88,7 @@ pub struct Redirect {
 pub struct Canary {
     /// Which requests it gets.
     pub rule: Arc<CanaryRule>,
-    /// Only the name, the endpoints, the protocol and the affinity are used.
+    /// Only the name, the endpoints, the waiting room, the protocol and the affinity are used.
     pub backend: Route,
 }
 

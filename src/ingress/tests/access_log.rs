@@ -79,3 +79,40 @@ async fn a_line_in_json_names_the_ingress_and_the_endpoint_that_has_answered() {
     });
     assert_eq!(line, expected);
 }
+
+#[tokio::test]
+async fn the_cause_of_an_error_page_is_only_in_the_log() {
+    let closed = Route {
+        closed_reason: Some("closed: there is no Secret default/users".to_owned()),
+        ..route(&[])
+    };
+    let refusing = sites::start_fixed_backend("HTTP/1.0 403 No\r\n\r\n").await;
+    let guarded = |server: Route| Route {
+        external_auth: ExternalAuth::new("http://auth/", None, "", |_, _| Some(server))
+            .map(Arc::new),
+        ..route(&[])
+    };
+    let routes = vec![
+        ("/0", route(&[])),
+        ("/1", route(&[closed_address().await])),
+        ("/2", closed),
+        ("/3", guarded(route(&[]))),
+        ("/4", guarded(route(&[refusing]))),
+    ];
+    let visit = async |proxy| {
+        for (path, code) in [503, 502, 503, 503, 403].into_iter().enumerate() {
+            let page = get(proxy, &format!("/{path}")).await;
+            assert!(page.starts_with(&format!("HTTP/1.1 {code}")), "{page}");
+            assert!(
+                !page.contains("default") && !page.contains("127."),
+                "{page}"
+            );
+        }
+    };
+    let lines = lines_of(AccessLogFormat::Json, routes, visit).await;
+    assert_eq!(lines.len(), 5);
+    for line in lines {
+        let line: Value = serde_json::from_str(&line).unwrap();
+        assert!(line["error"].as_str().unwrap().contains(" default/"));
+    }
+}

@@ -58,7 +58,7 @@ async fn a_post_that_a_backend_has_read_is_not_sent_again() {
         drop(backend);
         assert!(
             client
-                .until("without an answer\n")
+                .until("again later.\n")
                 .await
                 .contains("doneHTTP/1.1 502")
         );
@@ -98,7 +98,7 @@ async fn a_draining_proxy_serves_but_keeps_no_connection() {
     proxy.inner.set_draining(true);
     let response = Peer::client(&proxy, POST).await.rest().await;
     assert!(
-        response.starts_with("HTTP/1.1 200 OK\r\nconnection: close\r\n"),
+        response.starts_with("HTTP/1.1 200 OK\r\nConnection: close\r\n"),
         "{response}"
     );
 
@@ -136,7 +136,7 @@ async fn a_stopping_proxy_frees_its_ports_and_finishes_its_requests() {
             .is_err()
     );
     Peer::accept(&listener).await.answer(OK).await;
-    assert!(client.head().await.contains("connection: close\r\n"));
+    assert!(client.head().await.contains("Connection: close\r\n"));
     assert_eq!(client.rest().await, "done");
     soon(stopped).await;
 }

@@ -72,7 +72,7 @@ fn sticky(route: Route, is_persistent: bool) -> Route {
 }
 
 fn cookie_from(response: &str) -> String {
-    format!("Cookie: {}", header_of(response, "set-cookie").unwrap())
+    format!("Cookie: {}", header_of(response, "Set-Cookie").unwrap())
 }
 
 fn with_password(route: Route) -> Route {
@@ -132,7 +132,7 @@ async fn a_cookie_leads_through_every_proxy_to_the_pod_that_answered() {
             for proxy in proxies.iter().cycle().take(4) {
                 let next = send(proxy, "GET /", &[&cookie_from(&first)]).await;
                 assert_eq!(header_of(&next, "pod"), header_of(&first, "pod"));
-                assert_eq!(header_of(&next, "set-cookie"), None);
+                assert_eq!(header_of(&next, "Set-Cookie"), None);
             }
         }
     }
@@ -230,12 +230,12 @@ async fn only_allowed_origins_get_cors_headers_and_a_preflight_without_a_passwor
             ("OPTIONS /login", preflight),
         ] {
             let response = send(&proxy, request, &[&format!("Origin: {origin}")]).await;
-            assert_has(&response, &[code, "vary: Origin"]);
+            assert_has(&response, &[code, "Vary: Origin"]);
             assert_eq!(
-                header_of(&response, "access-control-allow-origin"),
+                header_of(&response, "Access-Control-Allow-Origin"),
                 is_allowed.then_some(origin)
             );
-            assert_eq!(response.contains("max-age: 5"), is_allowed);
+            assert_eq!(response.contains("Max-Age: 5"), is_allowed);
         }
     }
 }
@@ -265,8 +265,8 @@ async fn rewrites_redirects_and_prefixes_use_the_groups_of_the_path() {
             ["GET /w/x?a&b=/../\n", "x-forwarded-prefix: /wiki\n"],
         ),
         ("GET /wiki../a", ["1.1 400", "`..`"]),
-        ("GET /url/x?b", ["1.1 302", "location: https://new/x?b\r"]),
-        ("GET /moved/x?b", ["1.1 301", "location: https://new/x\r"]),
+        ("GET /url/x?b", ["1.1 302", "Location: https://new/x?b\r"]),
+        ("GET /moved/x?b", ["1.1 301", "Location: https://new/x\r"]),
     ] {
         assert_has(&send(&proxy, request, &[]).await, &parts);
     }
@@ -313,7 +313,7 @@ async fn the_authentication_server_gets_its_query_method_and_headers() {
     assert_has(&send(&proxy, "DELETE /open", &[]).await, &seen);
     assert_has(
         &send(&proxy, "GET /shut", &[]).await,
-        &["location: https://in?rm=GET&next=http%3A%2F%2Fa%2Fshut\r"],
+        &["Location: https://in?rm=GET&next=http%3A%2F%2Fa%2Fshut\r"],
     );
 }
 
@@ -389,7 +389,7 @@ async fn only_a_trusted_proxy_speaks_for_its_visitor() {
     );
     assert_has(
         &send(&proxy, "GET /tls", &["X-Forwarded-Proto: http"]).await,
-        &["location: https://a/tls"],
+        &["Location: https://a/tls"],
     );
     for (list, code) in [
         ("192.0.2.8, 192.0.2.7:5000, 10.0.0.1", "1.1 200"),

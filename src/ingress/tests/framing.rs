@@ -6,6 +6,7 @@ pub(super) const GET: &str = "GET / HTTP/1.1\r\nHost: a\r\n\r\n";
 pub(super) const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ndone";
 const POST: &str = "POST / HTTP/1.1\r\nHost: a\r\n";
 const CHUNKED: &str = "Transfer-Encoding: chunked\r\n\r\n";
+const BAD_GATEWAY: &str = "This site does not answer. Please try again later.\n";
 
 /// A client or a backend.
 pub(super) struct Peer(pub(super) TcpStream);
@@ -147,7 +148,7 @@ async fn pipelined_requests_are_told_apart_however_they_arrive() {
             .filter_map(|line| line.strip_prefix("bytes: "));
         assert!(sizes.eq(["3", "12", "1", "0", "0"]), "{responses}");
         assert!(
-            responses.contains("GET /?b\n") && responses.contains("connection: keep-alive\r\n"),
+            responses.contains("GET /?b\n") && responses.contains("Connection: keep-alive\r\n"),
             "{responses}"
         );
     }
@@ -156,10 +157,10 @@ async fn pipelined_requests_are_told_apart_however_they_arrive() {
 #[tokio::test]
 async fn a_backends_connection_is_kept_only_after_a_response_with_a_clear_end() {
     let (chunks, nothing) = (
-        "transfer-encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n",
+        "Transfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n",
         "GMT\r\n\r\n",
     );
-    let sized = "content-length: 2\r\n\r\nab";
+    let sized = "Content-Length: 2\r\n\r\nab";
     for (method, response, expected, is_kept) in [
         ("GET", "200 OK\r\nContent-Length: 2\r\n\r\nab", sized, true),
         ("GET", &format!("200 OK\r\n{chunks}"), chunks, true),
@@ -172,14 +173,14 @@ async fn a_backends_connection_is_kept_only_after_a_response_with_a_clear_end() 
         (
             "HEAD",
             "200 OK\r\nContent-Length: 2\r\n\r\n",
-            "content-length: 2\r\n\r\n",
+            "Content-Length: 2\r\n\r\n",
             true,
         ),
         ("HEAD", &format!("200 OK\r\n{CHUNKED}"), nothing, true),
         (
             "GET",
             "304 \r\nContent-Length: 2\r\n\r\n",
-            "content-length: 2\r\n\r\n",
+            "Content-Length: 2\r\n\r\n",
             true,
         ),
         ("GET", "204 \r\n\r\n", nothing, true),
@@ -200,10 +201,10 @@ async fn a_backends_connection_is_kept_only_after_a_response_with_a_clear_end() 
         (
             "POST",
             &format!("200 OK\r\nContent-Length: 1\r\n{sized}"),
-            "Content-Length is not valid\n",
+            BAD_GATEWAY,
             false,
         ),
-        ("POST", "101 \r\n\r\n", "without being asked\n", false),
+        ("POST", "101 \r\n\r\n", BAD_GATEWAY, false),
     ] {
         let (proxy, listener) = start().await;
         let mut client = Peer::client(&proxy, &(GET.replace("GET", method) + GET)).await;
@@ -305,13 +306,13 @@ async fn large_bodies_arrive_unchanged() {
 
 #[tokio::test]
 async fn an_early_answer_reaches_the_client_and_the_unread_body_is_no_request() {
-    let (proxy, listener) = start().await;
+    let (proxy, listener) = super::like_nginx::start(|route| route.streams_requests = true).await;
     let mut client = Peer::client(&proxy, &format!("{POST}Content-Length: 9999999\r\n\r\n")).await;
     let mut backend = Peer::accept(&listener).await;
     backend.answer(OK).await;
     assert_eq!(backend.rest().await, "");
     client.send(&GET.repeat(100_000)).await;
-    assert!(client.head().await.contains("connection: close\r\n"));
+    assert!(client.head().await.contains("Connection: close\r\n"));
     assert_eq!(client.rest().await, "done");
 }
 
@@ -377,7 +378,7 @@ async fn a_head_that_never_ends_times_out() {
         b"GET /",
         &closing,
         handle,
-        crate::forward::text_response,
+        crate::bodies::text_response,
     );
     let trickling = async {
         let mut count = 0;

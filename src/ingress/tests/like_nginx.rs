@@ -8,7 +8,7 @@ use crate::http2::server::PREFACE;
 
 const CHUNKED_POST: &str = "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
 
-async fn start(change: impl FnOnce(&mut Route)) -> (TestProxy, TcpListener) {
+pub(super) async fn start(change: impl FnOnce(&mut Route)) -> (TestProxy, TcpListener) {
     let listener = bind_any_port().await;
     let mut route = route(&[listener.local_addr().unwrap()]);
     change(&mut route);
@@ -72,8 +72,42 @@ async fn header_names_have_their_usual_spelling() {
 }
 
 #[tokio::test]
+async fn the_names_in_a_response_keep_their_spelling() {
+    let (proxy, listener) = start(|_| {}).await;
+    let mut client = Peer::client(&proxy, GET).await;
+    let lines = "Content-Type: a\r\nETag: b\r\nx-my-KEY: c\r\nWww-Authenticate: d\r\n";
+    let response = format!("HTTP/1.1 200 OK\r\n{lines}content-length: 0\r\n\r\n");
+    Peer::accept(&listener).await.answer(&response).await;
+    let head = client.head().await;
+    for part in [lines, "\nDate: ", "\nContent-Length: 0"] {
+        assert!(head.contains(part), "{head}");
+    }
+}
+
+#[tokio::test]
+async fn a_slow_upload_takes_no_connection_of_the_backend() {
+    for bytes in [100, 12_000, 900_000] {
+        let (proxy, listener) = start(|_| {}).await;
+        let head = format!("PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: {bytes}\r\n\r\n");
+        let mut slow = Peer::client(&proxy, &(head + &"x".repeat(bytes - 1))).await;
+        let _other = Peer::client(&proxy, GET).await;
+        let mut first = Peer::accept(&listener).await;
+        assert!(first.head().await.starts_with("GET "));
+        slow.send("!").await;
+        let mut second = Peer::accept(&listener).await;
+        assert!(second.head().await.contains(&format!("Length: {bytes}\r")));
+        let mut body = vec![0; bytes];
+        soon(second.0.read_exact(&mut body)).await.unwrap();
+        assert!(body.ends_with(b"x!"));
+    }
+}
+
+#[tokio::test]
 async fn an_upload_keeps_an_early_response_alive() {
-    let (proxy, listener) = start(|route| route.read_timeout = Duration::from_secs(1)).await;
+    let (proxy, listener) = start(|route| {
+        (route.read_timeout, route.streams_requests) = (Duration::from_secs(1), true);
+    })
+    .await;
     let request = "PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 10000\r\n\r\n";
     let mut client = Peer::client(&proxy, request).await;
     let mut backend = Peer::accept(&listener).await;

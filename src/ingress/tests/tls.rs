@@ -28,10 +28,7 @@ async fn a_backend_may_have_a_version_1_certificate_but_must_have_its_key() {
     let own = parse_certificate(VERSION_1, VERSION_1).unwrap();
     let other = self_signed().unwrap();
     for version in [&TLS12, &TLS13] {
-        for (key, expected) in [
-            (&own.key, "\r\n\r\ndone"),
-            (&other.key, "the TLS handshake with"),
-        ] {
+        for (key, expected) in [(&own.key, "\r\n\r\ndone"), (&other.key, "502 Bad Gateway")] {
             let identity = SingleCertAndKey::from(CertifiedKey::new(own.cert.clone(), key.clone()));
             let provider = Arc::new(rustls::crypto::ring::default_provider());
             let config = rustls::ServerConfig::builder_with_provider(provider)

@@ -389,7 +389,7 @@ impl<'a> Check<'a> {
             ),
             Origin::Proxy => (
                 "the proxy cannot pass requests on",
-                "visit it: the answer names the cause",
+                "check its `auth-url` and its paths. The access log names the cause, with `--ingress-access-log-format json`",
             ),
         };
         let summary = format!(

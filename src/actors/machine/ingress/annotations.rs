@@ -15,6 +15,7 @@ use kagero_ingress::{AddressRanges, Affinity, AuthOptions, CanaryRule, Cors, Pro
 pub(super) use kagero_records::traffic::BasicAuthSettings;
 use kagero_records::traffic::basic_auth;
 use kagero_resource::cache::crossings::LOGIN_NAMESPACE;
+use kagero_resource::cache::ingress_hosts::HTTPS_REDIRECT;
 use kagero_resource::validate::ingress::is_unenforced_access_rule;
 use kagero_resource::validate::ingress::served::{BadValue, Dialect, NGINX, Values};
 use kagero_resource::validate::ingress::syntax::{
@@ -96,7 +97,9 @@ pub(super) enum HttpsRedirect {
     ByClass,
     /// No clients.
     Never,
-    /// Clients that ask for a host that has a certificate.
+    /// Clients that ask for a host whose certificate is in its Secret.
+    OnceCertified,
+    /// Clients that ask for a host for which the Ingress names a certificate.
     HostsWithCertificate,
     /// All clients.
     Always,
@@ -106,6 +109,7 @@ pub(super) enum HttpsRedirect {
 pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> AnnotationSettings {
     let values = values_of(&NGINX, annotations);
     let text = |name: &str| values.text(name).map(str::to_owned);
+    let own = |name: &str| annotations?.get(name);
     let mut unread_reason = None;
     let mut ranges = |name: &str| {
         let ranges = AddressRanges::parse(values.text(name)?);
@@ -122,7 +126,7 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         .and_then(parse_seconds)
         .expect("the table has a default");
     AnnotationSettings {
-        login_namespaces: annotations.and_then(|all| all.get(LOGIN_NAMESPACE).cloned()),
+        login_namespaces: own(LOGIN_NAMESPACE).cloned(),
         protocol: values.text("backend-protocol").map(|name| match name {
             "HTTPS" => Protocol::Https,
             "GRPC" => Protocol::Grpc,
@@ -139,6 +143,9 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
             _ if values.is_true("force-ssl-redirect") => HttpsRedirect::Always,
             Some(true) => HttpsRedirect::HostsWithCertificate,
             Some(false) => HttpsRedirect::Never,
+            None if own(HTTPS_REDIRECT).is_some_and(|it| it == "true") => {
+                HttpsRedirect::OnceCertified
+            }
             None => HttpsRedirect::ByClass,
         },
         // Both annotations mean the same. As in ingress-nginx, the newer name `allowlist` takes precedence.

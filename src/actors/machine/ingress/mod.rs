@@ -30,6 +30,7 @@ mod sources;
 mod tests;
 mod troubles;
 mod validity;
+mod waiting_rooms;
 
 use std::net::SocketAddr;
 use std::rc::Rc;

@@ -16,7 +16,8 @@ pub(super) use crossings::UNGUARDED;
 use k8s_openapi::api::core::v1::ServiceSpec;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
 use kagero_ingress::{
-    Affinity, ExternalAuth, LookAhead, PathMatch, Route, Rule, Site, is_redirect_target,
+    Affinity, Certificates, ExternalAuth, LookAhead, PathMatch, Pods, Route, Rule, Site,
+    WaitingRoom, is_redirect_target,
 };
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::crossings::service_of_dns_name;
@@ -32,6 +33,7 @@ use super::annotations::{
     self, AnnotationSettings, BasicAuthSettings, HttpsRedirect, REASON_BYTES_MAX, ServiceSettings,
 };
 use super::passwords::UsersResult;
+use super::waiting_rooms::PortKey;
 use crate::services::slices::Slice;
 
 /// The Ingresses of these classes were written for another controller, and get some of its defaults.
@@ -59,6 +61,8 @@ pub(super) trait ObjectLookup {
     fn slices(&self, key: &ObjectKey) -> Vec<Arc<Slice>>;
     /// The users that may access an Ingress, given its namespace and its settings for basic authentication.
     fn users(&self, namespace: &str, basic_auth: &BasicAuthSettings) -> UsersResult;
+    /// The room in which the requests for a Service port wait for these pods.
+    fn waiting_room(&self, port: &PortKey, pods: Pods) -> Arc<WaitingRoom>;
     /// Whether an address is in the ranges of pods or of Services.
     fn is_inside(&self, address: IpAddr) -> bool;
 }
@@ -108,8 +112,8 @@ pub(super) fn oldest_first<'a>(
     ingresses
 }
 
-/// Endpoint addresses, by Service and port name.
-type EndpointsByPort = BTreeMap<(ObjectKey, String), Arc<[String]>>;
+/// The addresses of a backend, and where its requests wait if it is in the cluster.
+type Endpoints = (Arc<[String]>, Option<Arc<WaitingRoom>>);
 
 /// An Ingress, as far as all its rules have it in common.
 struct Origin {
@@ -144,10 +148,12 @@ impl Draft {
 /// Collects the proxy rules of all Ingresses.
 pub(super) struct RulesBuilder<'a> {
     lookup: &'a dyn ObjectLookup,
+    /// Without them, no host counts as having a certificate.
+    pub(super) certificates: Option<&'a Certificates>,
     drafts: Vec<Draft>,
     problems: Problems,
     /// A cache, so that all paths to the same Service port share one list of endpoints.
-    endpoints: RefCell<EndpointsByPort>,
+    endpoints: RefCell<BTreeMap<PortKey, Endpoints>>,
     /// How many more endpoints may be listed before [`ALL_ENDPOINTS_MAX`] is reached.
     endpoint_budget: Cell<usize>,
 }
@@ -157,6 +163,7 @@ impl<'a> RulesBuilder<'a> {
     pub(super) fn new(lookup: &'a dyn ObjectLookup) -> Self {
         Self {
             lookup,
+            certificates: None,
             drafts: Vec::new(),
             problems: Problems::default(),
             endpoints: RefCell::default(),
@@ -321,6 +328,10 @@ impl<'a> RulesBuilder<'a> {
                 route.prefers_tls = origin.class == NGINX_CLASS && origin.tls_hosts.contains(&host);
             }
             HttpsRedirect::Never => {}
+            HttpsRedirect::OnceCertified => {
+                route.prefers_tls = origin.tls_hosts.contains(&host)
+                    && self.certificates.is_some_and(|all| all.has(&host));
+            }
             HttpsRedirect::HostsWithCertificate => {
                 route.needs_tls = origin.tls_hosts.contains(&host);
             }

@@ -8,11 +8,15 @@ use std::sync::Arc;
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kagero_cluster::replica::{Objects, StateUpdate};
-use kagero_ingress::{AddressRanges, CertificateError, Certificates, State, Table};
+use kagero_ingress::{
+    AddressRanges, CertificateError, Certificates, Pods, State, Table, WaitingRoom,
+};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::addresses::{ADDRESS, LEASE_KEY_PREFIX, asks_for_address};
 use kagero_resource::cache::crossings::LOGIN_NAMESPACE;
-use kagero_resource::cache::ingress_hosts::{HOST_PLACES, HostOwners, SHARE_HOSTS_WITH};
+use kagero_resource::cache::ingress_hosts::{
+    HOST_PLACES, HTTPS_REDIRECT, HostOwners, SHARE_HOSTS_WITH,
+};
 use kagero_resource::cache::ingresses::{class_of, is_served_by_kagero};
 use kagero_resource::limits::{CAUSE_BYTES_MAX, without_middle};
 use kagero_resource::validate::ingress::{
@@ -28,6 +32,7 @@ use super::passwords::{UserLists, UsersResult};
 use super::picked::Picked;
 use super::routes::{self, Problem, RulesBuilder, Service};
 use super::sites::Sites;
+use super::waiting_rooms::{PortKey, WaitingRooms};
 use super::{acme, annotations, hosts, problems, rule_limit, secrets};
 use crate::services::slices::{Slice, SliceIndex};
 
@@ -75,6 +80,7 @@ pub(super) struct Sources {
     pub(super) inside: AddressRanges,
     /// Those of the last build.
     sites: Arc<Sites>,
+    waiting_rooms: WaitingRooms,
 }
 
 /// Removes the parts of an Ingress that neither the proxy nor the ACME client reads.
@@ -86,6 +92,7 @@ pub(super) fn trim_ingress(ingress: &mut Ingress) {
                     CLASS_ANNOTATION,
                     ADDRESS,
                     HOST_PLACES,
+                    HTTPS_REDIRECT,
                     SHARE_HOSTS_WITH,
                     LOGIN_NAMESPACE,
                 ]
@@ -130,6 +137,7 @@ impl Sources {
             trusted_proxies,
             inside: AddressRanges::default(),
             sites: Arc::default(),
+            waiting_rooms: WaitingRooms::default(),
         }
     }
 
@@ -143,6 +151,7 @@ impl Sources {
         if self.ingresses.iter().next().is_none() {
             // Nothing is built without an Ingress.
             self.sites = Arc::default();
+            self.waiting_rooms.close_unused();
         }
         affects_proxy |= !self.classes.update(state_update).await.is_empty();
         let mut changed_services = self.services.update(state_update).await;
@@ -220,20 +229,21 @@ impl Sources {
         let mut sites = Sites::default();
         for (door, ingresses) in by_door {
             let (added, too_large): (Vec<_>, Vec<_>) = ingresses.into_iter().partition(fits);
-            let mut table = self.table(
-                &added,
-                &too_large,
-                &written,
-                &mut built.problems,
-                &mut sites,
-            );
-            hosts::reserve(&mut table, &owners, &added);
             let certificates = self.certificates(
                 view,
                 door,
                 &hosts::for_certificates(&owners, &added),
                 &mut built.problems,
             )?;
+            let mut table = self.table(
+                &added,
+                &too_large,
+                &written,
+                &certificates,
+                &mut built.problems,
+                &mut sites,
+            );
+            hosts::reserve(&mut table, &owners, &added);
             let challenges = challenges.clone();
             built.states.insert(
                 door,
@@ -244,6 +254,7 @@ impl Sources {
                 },
             );
         }
+        self.waiting_rooms.close_unused();
         self.sites = Arc::new(sites);
         built.sites = self.sites.clone();
         Ok(built)
@@ -271,10 +282,12 @@ impl Sources {
         added: &[Keyed<'_>],
         left_out: &[Keyed<'_>],
         written: &Paths<'_>,
+        certificates: &Certificates,
         found: &mut BTreeSet<Problem>,
         sites: &mut Sites,
     ) -> Table {
         let (mut rules, mut used_services) = (RulesBuilder::new(&*self), BTreeSet::new());
+        rules.certificates = Some(certificates);
         let served = Paths::of(added.iter().map(|&(_, ingress)| &**ingress));
         for &(key, ingress) in added {
             let services = routes::used_services(key, ingress, &*self);
@@ -377,6 +390,10 @@ impl routes::ObjectLookup for Sources {
 
     fn users(&self, namespace: &str, basic_auth: &annotations::BasicAuthSettings) -> UsersResult {
         self.users.get(namespace, basic_auth)
+    }
+
+    fn waiting_room(&self, port: &PortKey, pods: Pods) -> Arc<WaitingRoom> {
+        self.waiting_rooms.update(port, pods)
     }
 
     fn is_inside(&self, address: IpAddr) -> bool {

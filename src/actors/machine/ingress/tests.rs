@@ -1,6 +1,7 @@
 //! Tests the Ingress server with a real store and real sockets. The rest of the node is simulated.
 #![expect(clippy::disallowed_types, reason = "these tests need real sockets")]
 
+mod holding;
 mod sharing;
 mod traffic;
 
@@ -250,7 +251,7 @@ async fn an_ingress_that_does_not_fit_closes_its_hosts_and_gets_an_event() {
         json!({"metadata": metadata, "spec": spec}),
     );
     node.set(key, Some(&ingress));
-    node.wait_for_response("too many rules").await;
+    node.wait_for_response("HTTP/1.1 503").await;
     node.wait_for_event("TooManyRules").await;
     node.set(key, None);
     node.wait_for_response("open").await;
@@ -341,4 +342,24 @@ async fn a_server_that_stops_answers_the_request_in_flight() {
     };
     tokio::join!(node.wait_for_response("late"), backend);
     assert!(node.handle.has_visitors());
+}
+
+#[actix::test]
+async fn a_host_is_redirected_to_https_once_it_has_its_certificate() {
+    let mut node = TestNode::start(reserve_address());
+    node.add_ingress(start_backend("plain").await);
+    let redirect = json!({kagero_resource::cache::ingress_hosts::HTTPS_REDIRECT: "true"});
+    let spec = json!({"rules": [{"host": "a"}]});
+    node.merge(
+        INGRESS_KEY,
+        &json!({"metadata": {"annotations": redirect}, "spec": spec}),
+    );
+    node.wait_for_response("plain").await;
+    let made = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap();
+    let encoded = |pem: String| k8s_openapi::ByteString(pem.into_bytes());
+    let data = json!({"tls.crt": encoded(made.cert.pem()), "tls.key": encoded(made.signing_key.serialize_pem())});
+    node.set("secrets/default/broken", Some(&json!({"data": data})));
+    node.wait_for_response("Location: https://a").await;
+    node.set("secrets/default/broken", Some(&json!({"data": {}})));
+    node.wait_for_response("plain").await;
 }

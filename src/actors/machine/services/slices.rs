@@ -8,6 +8,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint as StoredEndpoint, EndpointPort};
 use kagero_pod_network::IpFamily;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::SERVICE_NAME_LABEL;
+use kagero_resource::cache::ingresses::AWAITS_POD;
 use serde::Deserialize;
 
 /// The fields of an EndpointSlice that routing needs. The whole decoded object would take about six times as much
@@ -21,6 +22,8 @@ pub(crate) struct Slice {
     pub(crate) address_type: String,
     /// The endpoints that have an IP address.
     pub(crate) endpoints: Box<[Endpoint]>,
+    /// Whether the slice has the label [`AWAITS_POD`].
+    pub(crate) awaits_pod: bool,
     /// Sorted by name for a binary search. A Service may have a thousand ports, and each port is looked up in each
     /// slice.
     pub(super) ports: Box<[EndpointPort]>,
@@ -34,7 +37,7 @@ pub(crate) struct Endpoint {
     /// An endpoint without conditions counts as ready.
     pub(crate) is_ready: bool,
     pub(crate) is_serving: bool,
-    pub(super) is_terminating: bool,
+    pub(crate) is_terminating: bool,
     pub(super) hostname: Option<Box<str>>,
     pub(super) node_name: Option<Box<str>>,
     pub(super) zone: Option<Box<str>>,
@@ -65,6 +68,7 @@ impl From<StoredSlice> for Slice {
             service: service.map(|name| name.as_str().into()),
             address_type: stored.address_type,
             endpoints: endpoints.filter_map(Endpoint::from_stored).collect(),
+            awaits_pod: stored.metadata.labels.contains_key(AWAITS_POD),
             ports: ports.into(),
         }
     }

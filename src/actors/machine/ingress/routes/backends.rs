@@ -1,17 +1,21 @@
 //! Finds the endpoints and the protocol of a backend or of an authentication server.
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ServicePort;
 use k8s_openapi::api::networking::v1::IngressBackend;
-use kagero_ingress::{Protocol, Route, has_only_host_characters, is_remote_address};
+use kagero_ingress::{
+    Pods, Prospect, Protocol, Route, has_only_host_characters, is_remote_address,
+};
 use kagero_resource::ObjectKey;
 
 use super::{
-    NGINX_CLASS, Origin, PORT_ENDPOINTS_MIN, RulesBuilder, TRAEFIK_CLASS, service_of_dns_name,
+    Endpoints, NGINX_CLASS, Origin, PORT_ENDPOINTS_MIN, PortKey, RulesBuilder, TRAEFIK_CLASS,
+    service_of_dns_name,
 };
 use crate::services::slices::Slice;
 
@@ -35,9 +39,11 @@ impl RulesBuilder<'_> {
         let name = spec
             .and_then(|spec| spec.external_name.as_deref())
             .unwrap_or(name);
+        let (endpoints, waiting_room) = self.endpoints_by_name(name, port)?;
         Ok(Route {
             name: host.to_owned(),
-            endpoints: self.endpoints_by_name(name, port)?,
+            endpoints,
+            waiting_room,
             protocol,
             read_timeout: AUTH_SERVER_TIMEOUT,
             ..Route::default()
@@ -45,7 +51,7 @@ impl RulesBuilder<'_> {
     }
 
     /// The backend addresses for a DNS name and port. The name may be inside or outside of the cluster.
-    fn endpoints_by_name(&self, name: &str, port: i32) -> Result<Arc<[String]>, String> {
+    fn endpoints_by_name(&self, name: &str, port: i32) -> Result<Endpoints, String> {
         let Some(key) = service_of_dns_name(name) else {
             let is_local_address = name
                 .parse::<IpAddr>()
@@ -55,7 +61,7 @@ impl RulesBuilder<'_> {
                     "it points to {name:?}, which is not the name of another machine"
                 ));
             }
-            return Ok([format!("{name}:{port}")].into());
+            return Ok(([format!("{name}:{port}")].into(), None));
         };
         let service = self.lookup.service(&key);
         let ports = service
@@ -68,11 +74,12 @@ impl RulesBuilder<'_> {
         Ok(self.endpoints(&key, port))
     }
 
-    fn endpoints(&self, service: &ObjectKey, port: &ServicePort) -> Arc<[String]> {
+    fn endpoints(&self, service: &ObjectKey, port: &ServicePort) -> Endpoints {
         let port = port.name.clone().unwrap_or_default();
         let mut cache = self.endpoints.borrow_mut();
         let entry = cache.entry((service.clone(), port));
-        let compute = |(service, port): &(ObjectKey, String)| {
+        let compute = |key: &PortKey| {
+            let (service, port) = key;
             let mut slices = self.lookup.slices(service);
             // A pod appears in one slice per IP family of its Service. Only the first family is used.
             let service_object = self.lookup.service(service);
@@ -84,9 +91,11 @@ impl RulesBuilder<'_> {
                 slices.retain(is_first_family);
             }
             let budget = self.endpoint_budget.get();
-            let found = endpoint_addresses(&slices, port, budget.max(PORT_ENDPOINTS_MIN));
-            self.endpoint_budget.set(budget.saturating_sub(found.len()));
-            found
+            let found = pods_at(&slices, port, budget.max(PORT_ENDPOINTS_MIN));
+            let endpoints = found.endpoints.clone();
+            self.endpoint_budget
+                .set(budget.saturating_sub(endpoints.len()));
+            (endpoints, Some(self.lookup.waiting_room(key, found)))
         };
         entry.or_insert_with_key(compute).clone()
     }
@@ -99,9 +108,10 @@ impl RulesBuilder<'_> {
         backend: &IngressBackend,
         route: &mut Route,
     ) -> Result<(), String> {
-        let service_ref = backend.service.as_ref();
-        let service_ref =
-            service_ref.ok_or("this Ingress leads to a resource that is not a Service")?;
+        let Some(service_ref) = &backend.service else {
+            let reason = "this Ingress leads to a resource that is not a Service";
+            return Err(self.refuse(origin, reason.to_owned()));
+        };
         let key = ObjectKey::new(&origin.key.namespace, &service_ref.name);
         route.name = format!("Service {key}");
         let service = self.lookup.service(&key);
@@ -148,27 +158,39 @@ impl RulesBuilder<'_> {
             });
         if let Some(alias) = service.as_deref().filter(|_| is_external_name) {
             let target = spec.external_name.as_deref().unwrap_or_default();
-            let found = self
-                .check_alias(&origin.key, alias, target)
-                .and_then(|()| self.endpoints_by_name(target, number));
-            route.endpoints = found.map_err(|reason| format!("{}: {reason}", route.name))?;
+            self.check_alias(&origin.key, alias, target)
+                .map_err(|reason| format!("{}: {reason}", route.name))?;
+            (route.endpoints, route.waiting_room) = self
+                .endpoints_by_name(target, number)
+                .map_err(|reason| self.refuse(origin, format!("{}: {reason}", route.name)))?;
         } else if let Some(port) = port {
-            route.endpoints = self.endpoints(&key, port);
+            (route.endpoints, route.waiting_room) = self.endpoints(&key, port);
         }
         Ok(())
     }
+
+    /// Reports a reason that `status` cannot see in the objects, and returns it.
+    fn refuse(&mut self, origin: &Origin, reason: String) -> String {
+        let message = format!("{reason}. Its requests get 503");
+        self.problems.add(&origin.key, "BadBackend", message);
+        reason
+    }
 }
 
-/// The addresses of a port's ready endpoints. If no endpoint is ready, returns the terminating endpoints that still
-/// serve. Returns at most `count_max` addresses.
-fn endpoint_addresses(slices: &[Arc<Slice>], port: &str, count_max: usize) -> Arc<[String]> {
+/// The pods at a port. The endpoints are those that are ready, or else the terminating ones that still serve, and at most
+/// `count_max`.
+fn pods_at(slices: &[Arc<Slice>], port: &str, count_max: usize) -> Pods {
     let (mut ready, mut terminating) = (BTreeSet::new(), BTreeSet::new());
+    let mut is_coming = slices.iter().any(|slice| slice.awaits_pod);
+    let mut fingerprint = DefaultHasher::new();
     for slice in slices {
         let found = slice.ports_named(port).first();
         let Some(port) = found.and_then(|port| u16::try_from(port.port?).ok()) else {
             continue;
         };
         for endpoint in &slice.endpoints {
+            (endpoint.address, endpoint.is_terminating).hash(&mut fingerprint);
+            is_coming |= !endpoint.is_terminating;
             let list = match (endpoint.is_ready, endpoint.is_serving) {
                 (true, _) => &mut ready,
                 (false, true) => &mut terminating,
@@ -179,6 +201,14 @@ fn endpoint_addresses(slices: &[Arc<Slice>], port: &str, count_max: usize) -> Ar
             }
         }
     }
-    let addresses = if ready.is_empty() { terminating } else { ready };
-    addresses.iter().map(ToString::to_string).collect()
+    let (addresses, prospect) = match (ready.is_empty(), is_coming) {
+        (false, _) => (ready, Prospect::Ready),
+        (true, true) => (terminating, Prospect::Coming),
+        (true, false) => (terminating, Prospect::Nobody),
+    };
+    Pods {
+        endpoints: addresses.iter().map(ToString::to_string).collect(),
+        prospect,
+        fingerprint: fingerprint.finish(),
+    }
 }

@@ -28,6 +28,10 @@ impl ObjectLookup for FakeServices {
         })
     }
 
+    fn waiting_room(&self, _: &PortKey, pods: Pods) -> Arc<WaitingRoom> {
+        Arc::new(WaitingRoom::new(pods))
+    }
+
     fn is_inside(&self, _: IpAddr) -> bool {
         false
     }
@@ -237,6 +241,10 @@ fn an_external_name_service_may_point_outside_or_inside_the_cluster() {
 
         fn users(&self, namespace: &str, basic_auth: &BasicAuthSettings) -> UsersResult {
             self.1.users(namespace, basic_auth)
+        }
+
+        fn waiting_room(&self, _: &PortKey, pods: Pods) -> Arc<WaitingRoom> {
+            Arc::new(WaitingRoom::new(pods))
         }
 
         fn is_inside(&self, address: IpAddr) -> bool {

@@ -49,7 +49,7 @@ async fn another_namespace_gets_no_path_of_a_host_until_it_is_shared() {
         INGRESS_KEY,
         &json!({"metadata": {"annotations": {SHARE_HOSTS_WITH: "third, other\n"}}}),
     );
-    node.wait_for_response("Service other/web").await;
+    node.wait_for_response("HTTP/1.1 503").await;
 }
 
 #[test]
@@ -144,7 +144,7 @@ async fn an_ingress_with_its_own_address_is_served_only_there() {
     );
     node.set("ingresses.networking.k8s.io/other/web", Some(&public));
     let at_own = std::mem::replace(&mut node.http, at_node);
-    node.wait_for_response("Service other/web").await;
+    node.wait_for_response("HTTP/1.1 503").await;
     assert!(get(at_own).await.unwrap().contains("private"));
 }
 

@@ -41,7 +41,7 @@ async fn a_site_keeps_its_counts_until_it_is_removed() {
         let mut node = TestNode::start(reserve_address());
         node.set(SHOP_KEY, Some(&shop(&["*.Example.com", "old", "unseen"])));
         node.add_ingress(reserve_address());
-        node.wait_for_response("takes connections").await;
+        node.wait_for_response("HTTP/1.1 502").await;
         for host in ["a.example.com", "b.example.com", "old", "stranger"] {
             assert!(visit(&node, host).await.starts_with("HTTP/1.1 502"));
         }

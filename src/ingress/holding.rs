@@ -1,0 +1,219 @@
+//! Holds requests while the next pod of their backend is on its way.
+//!
+//! Each backend has a [`WaitingRoom`], which outlives the routing tables. A held request has one of the proxy's
+//! [`Seats`]. The first few in a room have a turn: they look for an endpoint and try it, while the others only queue.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// The longest that a request is held, and that a backend is waited for unless it gets other pods.
+const HOLD_MAX: Duration = Duration::from_secs(30);
+/// How long the cluster may need to tell of a pod's end.
+const NEWS_DELAY: Duration = Duration::from_secs(1);
+/// So many requests of a room connect at once. Small servers let only five connections wait.
+const TURNS: usize = 4;
+/// The pause between the attempts of a turn. A turn also passes on if its answer takes this long.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Whether a backend's pods are worth waiting for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Prospect {
+    /// No pod is ready, and none is wanted.
+    #[default]
+    Nobody,
+    /// No pod is ready, but one is on its way.
+    Coming,
+    /// A pod is ready. Its program may not listen yet, or not any more.
+    Ready,
+}
+
+/// What the cluster knows of a backend's pods.
+#[derive(Clone, Debug, Default)]
+pub struct Pods {
+    /// Like [`Route::endpoints`](crate::Route::endpoints).
+    pub endpoints: Arc<[String]>,
+    /// Whether they are worth waiting for.
+    pub prospect: Prospect,
+    /// Changes when a pod comes or goes, but not when its readiness changes.
+    pub fingerprint: u64,
+}
+
+/// What requests have found since the pods last changed. Each time is the one until which they are held.
+#[derive(Clone, Copy, Debug)]
+enum Standing {
+    Untried(Instant),
+    Answers,
+    Absent(Instant),
+}
+
+/// Where the requests for one backend wait.
+#[derive(Debug)]
+pub struct WaitingRoom {
+    known: Mutex<(Pods, Standing)>,
+    /// Whether the standing is [`Standing::Answers`], so that an answer takes no lock.
+    answers: AtomicBool,
+    turns: Semaphore,
+}
+
+impl WaitingRoom {
+    /// Pods that are ready when they are first seen have had their time to start.
+    pub fn new(pods: Pods) -> Self {
+        let until = match pods.prospect {
+            Prospect::Coming => Instant::now() + HOLD_MAX,
+            Prospect::Nobody | Prospect::Ready => Instant::now(),
+        };
+        Self {
+            known: Mutex::new((pods, Standing::Untried(until))),
+            answers: AtomicBool::new(false),
+            turns: Semaphore::new(TURNS),
+        }
+    }
+
+    /// Other pods get time anew. A pod that crashes again and again without an answer does not.
+    pub fn update(&self, pods: Pods) {
+        let (known, standing) = &mut *self.known();
+        let are_others =
+            pods.fingerprint != known.fingerprint || known.prospect == Prospect::Nobody;
+        if are_others || pods.prospect != known.prospect && !matches!(standing, Standing::Absent(_))
+        {
+            self.set(standing, Standing::Untried(Instant::now() + HOLD_MAX));
+        }
+        *known = pods;
+    }
+
+    pub(crate) fn on_answer(&self) {
+        if !self.answers.load(Ordering::Relaxed) {
+            self.set(&mut self.known().1, Standing::Answers);
+        }
+    }
+
+    /// Notes that a request has found no pod. Returns whether it should wait for one.
+    fn on_absence(&self) -> bool {
+        let ((pods, standing), now) = (&mut *self.known(), Instant::now());
+        let until = match *standing {
+            Standing::Answers => now + HOLD_MAX,
+            Standing::Untried(until) if pods.prospect == Prospect::Ready => {
+                until.max(now + NEWS_DELAY)
+            }
+            Standing::Untried(until) | Standing::Absent(until) => until,
+        };
+        self.set(standing, Standing::Absent(until));
+        pods.prospect != Prospect::Nobody && now < until
+    }
+
+    fn set(&self, standing: &mut Standing, next: Standing) {
+        *standing = next;
+        let answers = matches!(next, Standing::Answers);
+        self.answers.store(answers, Ordering::Relaxed);
+    }
+
+    fn known(&self) -> MutexGuard<'_, (Pods, Standing)> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Limits the held requests of a proxy. A site gets no more seats than stay free for the others.
+#[derive(Debug)]
+pub(crate) struct Seats(Mutex<Occupancy>);
+
+#[derive(Debug)]
+struct Occupancy {
+    free: usize,
+    by_site: BTreeMap<String, usize>,
+}
+
+impl Seats {
+    pub(crate) fn new(free: usize) -> Self {
+        let by_site = BTreeMap::new();
+        Self(Mutex::new(Occupancy { free, by_site }))
+    }
+
+    /// For a request that has found no pod. `None` if it is not to be held.
+    pub(crate) fn take<'a>(&'a self, site: String, room: &'a WaitingRoom) -> Option<Seat<'a>> {
+        let is_worth_it = room.on_absence();
+        let Occupancy { free, by_site } = &mut *self.occupancy();
+        if !is_worth_it || by_site.get(&site).copied().unwrap_or(0) >= *free {
+            return None;
+        }
+        *free -= 1;
+        *by_site.entry(site.clone()).or_default() += 1;
+        Some(Seat {
+            seats: self,
+            site,
+            room,
+            deadline: Instant::now() + HOLD_MAX,
+            turn: None,
+        })
+    }
+
+    fn occupancy(&self) -> MutexGuard<'_, Occupancy> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The place of a held request. Dropping it, as when the client leaves, frees it.
+pub(crate) struct Seat<'a> {
+    seats: &'a Seats,
+    site: String,
+    room: &'a WaitingRoom,
+    deadline: Instant,
+    turn: Option<SemaphorePermit<'a>>,
+}
+
+impl Seat<'_> {
+    /// Waits until the request may make its next attempt, and returns the endpoints. `None` if it should give up.
+    pub(crate) async fn wait(&mut self) -> Option<Arc<[String]>> {
+        let (room, turn) = (self.room, &mut self.turn);
+        // A request whose slow attempts cost it its turn must give up too.
+        if Instant::now() >= self.deadline || turn.is_none() && !room.on_absence() {
+            return None;
+        }
+        let waiting = async {
+            loop {
+                if turn.is_none() {
+                    *turn = Some(room.turns.acquire().await.expect("it is never closed"));
+                } else if room.on_absence() {
+                    sleep(PAUSE).await;
+                } else {
+                    return None;
+                }
+                let endpoints = room.known().0.endpoints.clone();
+                if !endpoints.is_empty() {
+                    return Some(endpoints);
+                }
+            }
+        };
+        let endpoints = timeout_at(self.deadline, waiting).await;
+        endpoints.ok().flatten()
+    }
+
+    /// Awaits an attempt. A slow one does not keep the other requests waiting.
+    pub(crate) async fn attempt<T>(&mut self, attempt: impl Future<Output = T>) -> T {
+        let mut attempt = pin!(attempt);
+        if let Ok(result) = timeout(PAUSE, &mut attempt).await {
+            return result;
+        }
+        self.turn = None;
+        attempt.await
+    }
+}
+
+impl Drop for Seat<'_> {
+    fn drop(&mut self) {
+        let Occupancy { free, by_site } = &mut *self.seats.occupancy();
+        *free += 1;
+        match by_site.get_mut(&self.site) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(by_site.remove(&self.site)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
