@@ -8,8 +8,8 @@ use kagero_client::output::{OutputFormat, print, print_stderr, table};
 use serde_json::{Value, json};
 
 use crate::json::{
-    condition, containers, final_exit, has_failed, is_among, is_complete, is_terminating, items,
-    kind, name, service, text,
+    condition, containers, final_exit, has_failed, is_among, is_terminating, items, kind, name,
+    service, text,
 };
 use crate::namespace::Namespace;
 use crate::{addresses, power, removal};
