@@ -47,6 +47,7 @@ mod revoked_nodes;
 mod roles;
 mod root_ca;
 mod stateful_set;
+mod trial;
 mod version_setting;
 pub mod volumes;
 #[doc(hidden)] // an in-memory cluster for tests; public because other crates' tests use it

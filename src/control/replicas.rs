@@ -13,7 +13,7 @@ use kagero_resource::cache::endings::is_complete;
 use kagero_resource::cache::pods::{condition, is_bound, is_ready, phase};
 
 /// The time at which the pod became ready. `None` if the pod is not ready; the Unix epoch if the time is missing.
-fn ready_since(pod: &Pod) -> Option<Timestamp> {
+pub(crate) fn ready_since(pod: &Pod) -> Option<Timestamp> {
     let condition = condition(pod, "Ready").filter(|c| c.status == "True")?;
     let since = condition.last_transition_time.as_ref();
     Some(since.map_or(Timestamp::UNIX_EPOCH, |t| t.0))

@@ -76,6 +76,9 @@ fn kubectl_manages_a_deployment() {
 
     dev.kubectl_ok(&["scale", "deployment/web", "--replicas=5"]);
     until("five pods run", STEP_TIMEOUT, || running_pods(&dev, 5));
+    // These pods have no probe, so each wave of a rollout takes some seconds.
+    let one_wave = r#"{"spec":{"strategy":{"rollingUpdate":{"maxSurge":"100%"}}}}"#;
+    dev.kubectl_ok(&["patch", "deployment/web", "--patch", one_wave]);
     dev.kubectl_ok(&["set", "env", "deployment/web", "COLOUR=blue"]);
     dev.kubectl_ok(&["rollout", "status", "deployment/web", "--timeout=60s"]);
     let blue_pods = until("five new pods run", STEP_TIMEOUT, || running_pods(&dev, 5));

@@ -7,6 +7,7 @@ use kagero_resource::cache::pods::is_active;
 use kagero_resource::{PatchType, ResourceName, Verb};
 
 use super::*;
+use crate::trial::TRIAL_END;
 use crate::world::{Reconcile, World, key, template};
 
 const SET: &str = "daemonsets.apps/default/d";
@@ -61,6 +62,7 @@ fn finish_rollout(world: &mut World) {
         world.settle(&[&DaemonSets]);
         world.remove_terminating_pods();
         run_all_pods(world);
+        world.advance_clock(TRIAL_END);
     }
     world.settle(&[&DaemonSets]);
 }
@@ -252,8 +254,30 @@ fn an_update_with_surge_never_leaves_a_node_without_a_daemon() {
         for (key, pod) in world.pods() {
             world.run_pod(&key.name, target_node(&pod).unwrap());
         }
+        world.advance_clock(TRIAL_END);
     }
     assert_eq!(images(&world), ["d:2"; 3]);
+}
+
+#[test]
+fn pods_that_keep_starting_replace_no_other() {
+    for (surge, old_count) in [(0, 2), (1, 3)] {
+        let rolling = json!({"maxSurge": surge, "maxUnavailable": 1 - surge});
+        let mut world = world(3, json!({"updateStrategy": {"rollingUpdate": rolling}}));
+        finish_rollout(&mut world);
+        set_image(&mut world, "d:2");
+        for _ in 0..10 {
+            world.settle(&[&DaemonSets]);
+            world.remove_terminating_pods();
+            for (key, pod) in world.pods() {
+                world.run_pod(&key.name, target_node(&pod).unwrap());
+            }
+            world.advance_clock(TRIAL_END / 2);
+        }
+        let mut pods = world.pods();
+        pods.retain(|(_, pod)| json!(pod.spec)["containers"][0]["image"] == "d:1");
+        assert_eq!(pods.len(), old_count, "maxSurge {surge}");
+    }
 }
 
 /// Conformance: `daemonset-rollback`.

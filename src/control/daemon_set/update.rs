@@ -1,11 +1,13 @@
 //! Rolling updates of a DaemonSet: replaces the pods of old templates, a few nodes at a time.
 
+use k8s_openapi::api::core::v1::Pod;
 use kagero_resource::Deletion;
 
 use super::{DaemonPods, NodePods, OwnedPod};
 use crate::Outcome;
 use crate::pod_control::PodControl;
 use crate::replicas::resolve_int_or_percent;
+use crate::trial::is_on_trial;
 
 impl DaemonPods<'_> {
     /// `maxSurge` and `maxUnavailable` as numbers of nodes. They are never both 0.
@@ -36,12 +38,21 @@ impl DaemonPods<'_> {
         if strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("OnDelete") {
             return;
         }
+        let mut pods = self.nodes.values().flat_map(|node_pods| &node_pods.pods);
+        if pods.all(|(_, pod)| self.is_updated(pod)) {
+            return;
+        }
         let (surge, unavailable) = self.max_surge_and_unavailable();
         if surge > 0 {
             self.roll_with_surge(surge, control, outcome);
         } else {
             self.roll_without_surge(unavailable, control, outcome);
         }
+    }
+
+    /// Whether an old pod may go for this new one.
+    fn is_proven(&self, new: &Pod, outcome: &mut Outcome) -> bool {
+        self.is_available(new, outcome) && !is_on_trial(new, self.now, outcome)
     }
 
     /// A node's pod with the current template, and its pod with an old template.
@@ -68,7 +79,7 @@ impl DaemonPods<'_> {
         for node_pods in self.nodes.values().filter(|node_pods| node_pods.should_run) {
             match self.new_and_old_pod(node_pods) {
                 (Some((_, new)), _) => {
-                    unavailable_nodes += usize::from(!self.is_available(new, outcome));
+                    unavailable_nodes += usize::from(!self.is_proven(new, outcome));
                 }
                 (None, Some(old)) if self.is_available(old.1, outcome) => {
                     available_old_pods.push(old);
@@ -103,7 +114,7 @@ impl DaemonPods<'_> {
         {
             match self.new_and_old_pod(node_pods) {
                 (Some((_, new)), Some((key, old))) => {
-                    if self.is_available(new, outcome) {
+                    if self.is_proven(new, outcome) {
                         control.delete(key, old, Deletion::default(), outcome);
                     } else {
                         surge_pods += 1;

@@ -10,19 +10,23 @@ mod status;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kagero_resource::cache::pods::is_active;
 use kagero_resource::cache::templates::HASH_LABEL;
 use kagero_resource::cache::{Cached, Change, controller_of};
 use kagero_resource::{Cache, ObjectKey, Request, Writer};
 use rand::RngCore;
 
 use super::claim::{ControllerRefManager, ManagedObjects, adopters, controlling_owners, may_adopt};
-use super::replicas::resolve_int_or_percent;
+use super::replicas::{resolve_int_or_percent, time_until_available};
+use super::trial::is_on_trial;
 use super::{Adopters, Controller, EventSource, Level, Outcome, ReconcileError, event};
 
 pub(crate) use revision::{hash as template_hash, next_collision_count};
@@ -90,7 +94,8 @@ impl Controller for Deployments {
             // No new ReplicaSet could match this selector, so the controller would create ReplicaSets endlessly.
             return Err(ReconcileError::SelectsByHash(key.clone()));
         }
-        let rollout = Rollout::new(cache, key, deployment, spec, sets);
+        let mut rollout = Rollout::new(cache, key, deployment, spec, sets);
+        rollout.watch_trials(cache, now, &mut outcome);
         let mut step = Step {
             now,
             entropy,
@@ -147,6 +152,15 @@ struct Rollout<'a> {
     max_unavailable: i32,
     new: Option<(&'a ObjectKey, &'a Arc<ReplicaSet>)>,
     old: ManagedObjects<'a, ReplicaSet>,
+    /// The pods of each ReplicaSet that would replace others, by the ReplicaSet's name.
+    trials: BTreeMap<&'a str, Trials>,
+}
+
+/// How many pods of a ReplicaSet are on trial, and how many are available and past it.
+#[derive(Clone, Copy, Default)]
+struct Trials {
+    running: i32,
+    passed: i32,
 }
 
 impl<'a> Rollout<'a> {
@@ -173,7 +187,36 @@ impl<'a> Rollout<'a> {
             max_unavailable,
             new,
             old: sets,
+            trials: BTreeMap::new(),
         }
+    }
+
+    /// Looks at the pods of all ReplicaSets but the first that has any, which is also the first to shrink.
+    fn watch_trials(&mut self, cache: &Cache, now: Timestamp, outcome: &mut Outcome) {
+        let sets = self.all().filter(|(_, set)| spec_replicas(set) > 0);
+        let count = |(key, set): (&'a ObjectKey, &Arc<ReplicaSet>)| {
+            let seconds = set.spec.as_ref().and_then(|spec| spec.min_ready_seconds);
+            let min_ready = Duration::from_secs(seconds.unwrap_or(0).try_into().unwrap_or(0));
+            let uid = set.metadata.uid.as_deref().unwrap_or_default();
+            let mut trials = Trials::default();
+            let pods = cache.owned_by::<Pod>(&key.namespace, uid);
+            for (_, pod) in pods.filter(|(_, pod)| is_active(pod)) {
+                if is_on_trial(pod, now, outcome) {
+                    trials.running += 1;
+                } else if time_until_available(pod, min_ready, now) == Some(Duration::ZERO) {
+                    trials.passed += 1;
+                }
+            }
+            (key.name.as_str(), trials)
+        };
+        self.trials = sets.skip(1).map(count).collect();
+    }
+
+    /// The number of a ReplicaSet's available pods for which older pods may go.
+    fn proven_replicas(&self, set: &ReplicaSet) -> i32 {
+        let name = set.metadata.name.as_deref().unwrap_or_default();
+        let passed = self.trials.get(name).map_or(i32::MAX, |it| it.passed);
+        available_replicas(set).min(passed)
     }
 
     /// All ReplicaSets, the new one last.

@@ -51,7 +51,7 @@ impl Rollout<'_> {
     fn shrink_old_sets(&self, new: &ReplicaSet, step: &mut Step<'_>) -> bool {
         let total = saturating_sum(self.all().map(|(_, set)| spec_replicas(set)));
         let min_available = self.replicas - self.max_unavailable;
-        let unavailable_new_pods = spec_replicas(new) - available_replicas(new);
+        let unavailable_new_pods = spec_replicas(new) - self.proven_replicas(new);
         let mut removable_pods = total - unavailable_new_pods - min_available;
         let mut sizes: Vec<_> = self.old.iter().map(|(_, set)| spec_replicas(set)).collect();
         for (size, (_, set)) in sizes.iter_mut().zip(&self.old) {
@@ -59,7 +59,7 @@ impl Rollout<'_> {
             *size -= unavailable;
             removable_pods -= unavailable;
         }
-        let total_available = saturating_sum(self.all().map(|(_, set)| available_replicas(set)));
+        let total_available = saturating_sum(self.all().map(|(_, set)| self.proven_replicas(set)));
         let mut removable_available_pods = (total_available - min_available).min(removable_pods);
         for size in &mut sizes {
             let removed = (*size).clamp(0, removable_available_pods.max(0));

@@ -10,7 +10,7 @@ use kagero_resource::ObjectKey;
 use serde_json::{Map, json};
 
 use super::revision::{DESIRED_REPLICAS, MAX_REPLICAS};
-use super::{Rollout, Step, WRITER, available_replicas, saturating_sum, spec_replicas};
+use super::{Rollout, Step, WRITER, saturating_sum, spec_replicas};
 use crate::patches::version_precondition;
 
 impl Rollout<'_> {
@@ -86,7 +86,7 @@ impl Rollout<'_> {
     /// Whether this ReplicaSet alone has all the Deployment's pods, and all of them are available.
     fn has_all_replicas(&self, set: &ReplicaSet) -> bool {
         spec_replicas(set) == self.replicas
-            && available_replicas(set) == self.replicas
+            && self.proven_replicas(set) == self.replicas
             && annotation(set, DESIRED_REPLICAS) == Some(&self.replicas.to_string())
     }
 

@@ -200,10 +200,11 @@ impl<'a> Rollout<'a> {
         if was_complete && counts.replicas == counts.updated_replicas {
             return;
         }
+        let is_on_trial = self.trials.values().any(|trials| trials.running > 0);
         if self.is_complete_with(counts) {
             let message = format!("{message_subject} has successfully progressed.");
             refresh_progressing(conditions, "True", NEW_SET_AVAILABLE, message, step);
-        } else if has_progressed(old_status, counts) || current.is_none() {
+        } else if has_progressed(old_status, counts, is_on_trial) || current.is_none() {
             let message = format!("{message_subject} is progressing.");
             refresh_progressing(conditions, "True", "ReplicaSetUpdated", message, step);
         } else if let Some(current) = current.filter(|_| !was_complete) {
@@ -249,15 +250,21 @@ fn check_deadline(
     }
 }
 
-/// Whether any count moved towards completion since the last status.
-fn has_progressed(old_status: &DeploymentStatus, new_status: &DeploymentStatus) -> bool {
+/// Whether any count moved towards completion since the last status. Readiness does not count while pods are on trial,
+/// or a crash loop would put the deadline off forever.
+fn has_progressed(
+    old_status: &DeploymentStatus,
+    new_status: &DeploymentStatus,
+    is_on_trial: bool,
+) -> bool {
     let count = |value: Option<i32>| value.unwrap_or_default();
     let old_pods =
         |s: &DeploymentStatus| count(s.replicas).saturating_sub(count(s.updated_replicas));
+    let is_readier = count(new_status.ready_replicas) > count(old_status.ready_replicas)
+        || count(new_status.available_replicas) > count(old_status.available_replicas);
     count(new_status.updated_replicas) > count(old_status.updated_replicas)
         || old_pods(new_status) < old_pods(old_status)
-        || count(new_status.ready_replicas) > count(old_status.ready_replicas)
-        || count(new_status.available_replicas) > count(old_status.available_replicas)
+        || is_readier && !is_on_trial
 }
 
 fn find_condition<'a>(

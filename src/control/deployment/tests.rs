@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
-use kagero_resource::cache::pods::{is_active, is_bound, is_ready};
+use kagero_resource::cache::pods::{is_active, is_bound, is_ready, node_name};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::Deployments;
+use crate::trial::TRIAL_END;
 use crate::world::{Reconcile, World, key, template};
 use crate::{Controller, ReplicaSets};
 
@@ -43,7 +44,7 @@ fn settle_all(world: &mut World) {
         if world.cache.revision() == before {
             return;
         }
-        world.advance_clock(Duration::from_secs(1));
+        world.advance_clock(TRIAL_END);
     }
     panic!("the world does not settle");
 }
@@ -209,6 +210,73 @@ fn a_roll_out_whose_pods_never_become_ready_stalls_and_times_out() {
     settle_all(&mut world);
     assert_eq!(replica_set_sizes(&world), ["broken 0", "web:1 4"]);
     assert_eq!(condition(&world, "Progressing").1, "NewReplicaSetAvailable");
+}
+
+/// Lets each pod with the image be ready for three seconds, and then crash.
+fn start_and_crash(world: &mut World, image: &str) {
+    let mut pods = world.pods();
+    pods.retain(|(_, pod)| json!(pod.spec)["containers"][0]["image"] == image);
+    for (key, _) in &pods {
+        world.run_pod(&key.name, "n1");
+    }
+    world.settle(&CONTROLLERS);
+    world.advance_clock(Duration::from_secs(3));
+    world.settle(&CONTROLLERS);
+    for (key, _) in &pods {
+        let conditions = json!([{"type": "Ready", "status": "False"}]);
+        world.merge(
+            &format!("pods/{key}"),
+            json!({"status": {"conditions": conditions}}),
+        );
+    }
+    world.settle(&CONTROLLERS);
+}
+
+#[test]
+fn a_crash_loop_replaces_no_pod_and_times_out() {
+    let mut world = world(&json!({"replicas": 1}));
+    settle_all(&mut world);
+    set_image(&mut world, "crash:1");
+    world.settle(&CONTROLLERS);
+    for _ in 0..4 {
+        start_and_crash(&mut world, "crash:1");
+        world.advance_clock(Duration::from_secs(200));
+    }
+    assert_eq!(replica_set_sizes(&world), ["crash:1 1", "web:1 1"]);
+    assert_eq!(
+        condition(&world, "Progressing").1,
+        "ProgressDeadlineExceeded"
+    );
+    world.patch(DEPLOYMENT, json!({"spec": {"paused": true}}));
+    start_and_crash(&mut world, "crash:1");
+    assert_eq!(replica_set_sizes(&world), ["crash:1 1", "web:1 1"]);
+    // The next version arrives just when the crashing one is ready.
+    for (key, pod) in world.pods().iter().filter(|(_, pod)| !is_ready(pod)) {
+        world.run_pod(&key.name, node_name(pod).unwrap());
+    }
+    world.patch(DEPLOYMENT, json!({"spec": {"paused": false}}));
+    set_image(&mut world, "crash:2");
+    world.settle(&CONTROLLERS);
+    assert_eq!(replica_set_sizes(&world).last().unwrap(), "web:1 1");
+}
+
+#[test]
+fn only_a_roll_out_waits_for_a_trial() {
+    let mut world = world(&json!({"replicas": 1}));
+    let start = |world: &mut World| {
+        world.settle(&CONTROLLERS);
+        world.run_pods();
+        world.settle(&CONTROLLERS);
+        let outcome =
+            Deployments.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
+        let available = world.get(DEPLOYMENT).unwrap()["status"]["availableReplicas"].clone();
+        (available, outcome.unwrap().requeue_after)
+    };
+    assert_eq!(start(&mut world), (json!(1), None));
+    set_image(&mut world, "web:2");
+    assert_eq!(start(&mut world), (json!(2), Some(TRIAL_END)));
+    world.advance_clock(TRIAL_END);
+    assert_eq!(start(&mut world), (json!(1), None));
 }
 
 /// Conformance: `deployment-recreate`.
@@ -402,6 +470,7 @@ enum Action {
     PodStarts(usize),
     PodEnds(usize),
     SetImage(u8),
+    TrialsEnd,
 }
 
 fn action() -> impl Strategy<Value = Action> {
@@ -410,6 +479,7 @@ fn action() -> impl Strategy<Value = Action> {
         6 => (0_usize..8).prop_map(Action::ReplicaSet),
         6 => (0_usize..32).prop_map(Action::PodStarts),
         4 => (0_usize..32).prop_map(Action::PodEnds),
+        4 => Just(Action::TrialsEnd),
         1 => (0_u8..3).prop_map(Action::SetImage),
     ]
 }
@@ -440,6 +510,7 @@ fn apply_action(world: &mut World, action: &Action) {
                 world.remove(&format!("pods/default/{}", key.name));
             }
         }
+        Action::TrialsEnd => world.advance_clock(TRIAL_END),
         Action::SetImage(version) => set_image(world, &format!("web:{version}")),
     }
 }
@@ -484,6 +555,7 @@ fn assert_within_bounds(replicas: usize, surge: usize, unavailable: usize, actio
             "too few ready pods ({serving}) after action {index} of {actions:?}"
         );
     }
+    world.advance_clock(TRIAL_END);
     settle_all(&mut world);
     let mut replica_set_sizes = replica_set_sizes(&world);
     replica_set_sizes.retain(|size| !size.ends_with(" 0"));

@@ -21,10 +21,9 @@ use crate::disruption::{BUDGET_CHECK_INTERVAL, Removal};
 use crate::notice::NoticedPod;
 use crate::pod_control::PodControl;
 use crate::replicas::time_until_available;
+use crate::trial::TRIAL_TIME;
 use crate::{Level, Outcome};
 
-/// A replacement must be ready for at least this long, because a pod without a probe is ready until it crashes.
-const PROOF_TIME: Duration = Duration::from_secs(5);
 /// How long a replacement may take to get ready. It is enough to pull a large image.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often a move that waits checks the machines and the Deployment.
@@ -152,7 +151,7 @@ impl<'a> Attempt<'a> {
         if replicas > wanted || hindrance(cache, self.set, old).is_some() {
             return Step::Cancel;
         }
-        let min_ready = desired.min_ready.max(PROOF_TIME);
+        let min_ready = desired.min_ready.max(TRIAL_TIME);
         let elapsed = Duration::try_from(now.duration_since(self.mark.since)).unwrap_or_default();
         let wait_or_fail = |time: Duration, why| {
             if elapsed < START_TIMEOUT + min_ready {

@@ -30,6 +30,7 @@ use super::claim::{ControllerRefManager, adopters, controlling_owners, may_adopt
 use super::history::{self, History, REVISION_LABEL};
 use super::pod_control::{PodControl, Workload, is_namespace_terminating};
 use super::replicas::{resolve_int_or_percent, time_until_available};
+use super::trial::is_on_trial;
 use super::{Adopters, Controller, Outcome, ReconcileError};
 
 const COMPONENT: &str = "statefulset-controller";
@@ -333,13 +334,21 @@ impl<'a> StatefulPods<'a> {
 
     /// Deletes outdated pods, from the highest ordinal down, as far as `maxUnavailable` allows. No pod may be surplus.
     fn update_next_pods(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+        let is_updated = |pod: &Pod| revision_name_of_pod(pod) == self.update_revision_name();
+        let is_outdated = |ordinal: i32, pod: &Pod| ordinal >= self.partition() && !is_updated(pod);
+        if !self
+            .pods
+            .iter()
+            .any(|(ordinal, (_, pod))| is_outdated(*ordinal, pod))
+        {
+            return;
+        }
         let (mut unavailable_count, mut outdated) = (self.ordinals().len(), Vec::new());
         for (ordinal, (key, pod)) in self.pods.iter().rev() {
-            let is_available = self.is_available(pod, outcome);
+            let is_available = self.is_available(pod, outcome)
+                && !(is_updated(pod) && is_on_trial(pod, self.now, outcome));
             unavailable_count -= usize::from(is_available);
-            let is_outdated = *ordinal >= self.partition()
-                && revision_name_of_pod(pod) != self.update_revision_name();
-            if is_outdated && !is_terminating(pod) && !is_terminated(pod) {
+            if is_outdated(*ordinal, pod) && !is_terminating(pod) && !is_terminated(pod) {
                 outdated.push((key, pod, is_available));
             }
         }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::GarbageCollector;
+use crate::trial::TRIAL_END;
 use crate::world::{Reconcile, World, template};
 
 const SET_KEY: &str = "statefulsets.apps/default/db";
@@ -26,6 +27,7 @@ fn run_to_completion(world: &mut World) {
     for _ in 0..20 {
         world.remove_terminating_pods();
         world.run_pods();
+        world.advance_clock(TRIAL_END);
         world.settle(&[&StatefulSets]);
     }
 }
@@ -220,6 +222,13 @@ fn a_new_template_is_rolled_out_one_pod_at_a_time() {
         world.remove_terminating_pods();
         world.settle(&[&StatefulSets]);
         world.run_pods();
+        world.settle(&[&StatefulSets]);
+        assert_eq!(
+            live_pods(&world).len(),
+            3,
+            "the new pod has only just started"
+        );
+        world.advance_clock(TRIAL_END);
     }
     run_to_completion(&mut world);
     assert_eq!(images(&world), ["db:2"; 3]);
