@@ -61,7 +61,7 @@ pub fn size(path: &Path) -> u64 {
 }
 
 /// Whether something is mounted on a path. A subvolume of Btrfs is no mount, though it has its own device number.
-fn is_mount(path: &Path) -> bool {
+pub(crate) fn is_mount(path: &Path) -> bool {
     let file = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
     file.is_ok_and(|file| file.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }

@@ -18,6 +18,7 @@ mod mounted;
 mod moved;
 mod reserve;
 mod sized;
+mod survey;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -36,6 +37,7 @@ pub use self::errors::{RemoveError, VolumeError};
 pub(crate) use self::folder::give_to_group;
 #[cfg(any(test, feature = "testing"))]
 pub use self::memory_disk::MemoryDisk;
+pub use self::survey::{REGISTRY_FOLDER, Reach, RuntimeFolders};
 use super::trees;
 
 /// Mode of the directories in a ConfigMap, Secret or token volume, as in Kubernetes. Each file's own mode says who may
@@ -71,6 +73,7 @@ pub struct VolumeStore {
     large_write_lock: Arc<Mutex<()>>,
     /// Holds the folders of PersistentVolumes instead of `data_dir`, in tests and in the simulation.
     other_disk: Option<Arc<dyn FolderDisk>>,
+    runtime_folders: Option<RuntimeFolders>,
 }
 
 impl VolumeStore {
@@ -84,6 +87,7 @@ impl VolumeStore {
             sees_host: false,
             large_write_lock: Arc::default(),
             other_disk: None,
+            runtime_folders: None,
         }
     }
 

@@ -53,10 +53,11 @@ pub(super) fn start(
         let measuring = agent.send(MeasureSpace);
         Box::pin(async move {
             // No answer means that the node is stopping.
-            let (disk, volumes) = measuring.await.unwrap_or_default();
+            let space = measuring.await.unwrap_or_default();
             Vitals {
-                disk,
-                volumes,
+                disk: space.disk,
+                disk_use: space.disk_use,
+                volumes: space.volumes,
                 ..known
             }
         })

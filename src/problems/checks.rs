@@ -4,6 +4,7 @@ mod certificates;
 mod claims;
 mod cluster;
 mod devices;
+mod disks;
 mod drivers;
 mod fleet;
 mod folders;

@@ -1,5 +1,7 @@
 //! What only a node itself knows about its health. The leader asks for it, for the list of problems.
 
+use std::cmp::Reverse;
+
 use kagero_resource::ObjectKey;
 use serde::{Deserialize, Serialize};
 
@@ -8,12 +10,26 @@ use crate::settings::Report;
 use crate::site_traffic::SiteTraffic;
 use crate::usage::Supply;
 
+/// No disk or volume is filling while this much is free.
+pub const AMPLE_BYTES: u64 = 20 << 30;
+const DISK_FREE_PERCENT_MIN: u128 = 15;
+const DISK_PARTS_MAX: usize = 5;
+
+/// Whether a disk is nearly full. That begins before it is short.
+pub fn is_filling(disk: Supply) -> bool {
+    disk.available < AMPLE_BYTES
+        && u128::from(disk.available) * 100 < u128::from(disk.capacity) * DISK_FREE_PERCENT_MIN
+}
+
 /// One node's answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Vitals {
     /// The pods' disk, in bytes.
     pub disk: Option<Supply>,
+    /// What takes the room on that disk, while it [`is_filling`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_use: Option<DiskUse>,
     /// The claims that its running pods use.
     pub volumes: Vec<VolumeSpace>,
     /// The sites that have had visitors here.
@@ -37,6 +53,52 @@ pub struct Vitals {
     /// `None` from earlier releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<Report>,
+}
+
+/// What takes the room on a disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskUse {
+    /// Where the disk is mounted.
+    pub top: String,
+    /// The largest parts, by falling size.
+    pub largest: Vec<DiskPart>,
+}
+
+impl DiskUse {
+    /// Keeps those of `parts` that are among the largest.
+    pub fn add(&mut self, parts: impl IntoIterator<Item = DiskPart>) {
+        self.largest.extend(parts);
+        self.largest.sort_by_key(|part| Reverse(part.bytes));
+        self.largest.truncate(DISK_PARTS_MAX);
+    }
+}
+
+/// Something that takes room on a disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskPart {
+    /// What it is.
+    pub content: DiskContent,
+    /// A path, unless `content` says otherwise.
+    pub name: String,
+    /// Its size.
+    pub bytes: u64,
+}
+
+/// What a [`DiskPart`] is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum DiskContent {
+    /// A PersistentVolume, by the name of its folder.
+    Volume,
+    /// The logs, emptyDirs and changed files of a pod, by `NAMESPACE/NAME`.
+    Pod,
+    /// The runtime's images.
+    Images,
+    /// The images that were pushed to the cluster.
+    PushedImages,
+    /// Any other file or folder.
+    #[serde(other)]
+    Files,
 }
 
 /// The file system of a claim.

@@ -1,5 +1,6 @@
 //! Evicts pods when the node runs short of a resource, and evicts pods that exceed their storage limits. The order of
-//! eviction and the messages are the same as in the kubelet's eviction manager.
+//! eviction and the messages are the same as in the kubelet's eviction manager. Unlike the kubelet, a node with a
+//! nearly full disk evicts only pods whose eviction frees space: see [`disk_bytes_to_evict`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,12 +14,16 @@ use super::super::machine_resources::{
     Measurement, PRESSURE_TRANSITION_PERIOD, PodDiskUse, Resource, Supply, format_quantity,
 };
 use super::super::pod::PodState;
-use super::super::types::{PodUsage, Uid};
+use super::super::types::{Assignment, PodUsage, Uid};
 use super::Agent;
 
 /// Pods with this priority or a higher one are never evicted for a shortage (Kubernetes' `SystemCriticalPriority`).
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
+/// A pod's files are large if they take the disk's threshold divided by this number.
+const LARGE_FILES_DIVISOR: u64 = 10;
+/// On a disk with no room left, files of this size are large too. It is more than a container's logs.
+const LARGE_FILES_BYTES_MIN: u64 = 32 << 20;
 
 impl Agent {
     /// The resources that the node is short of, or was short of recently.
@@ -28,6 +33,12 @@ impl Agent {
             .iter()
             .filter(|(_, until)| **until > now);
         current.map(|(resource, _)| *resource).collect()
+    }
+
+    /// The pods that are assigned to the node, whether they run or not.
+    #[doc(hidden)]
+    pub fn assignments(&self) -> impl Iterator<Item = &Assignment> {
+        self.pods.values().filter_map(|pod| pod.desired.as_ref())
     }
 
     /// The pods whose disk usage must be measured: pods with storage limits, or all pods if the disk is nearly full.
@@ -89,6 +100,12 @@ impl Agent {
             Some((used > request, Reverse(priority), overuse))
         };
         let pods = self.pods.iter().filter(|(_, state)| is_evictable(state));
+        let used = |uid: &Uid| pod_usage.get(uid).copied().unwrap_or(0);
+        let used_min = match resource {
+            Resource::Disk => disk_bytes_to_evict(supply, pods.clone().map(|(uid, _)| used(uid))),
+            Resource::Memory | Resource::Pids => 0,
+        };
+        let pods = pods.filter(|(uid, _)| used(uid) >= used_min);
         let victim = pods.max_by_key(|(uid, state)| eviction_rank(uid, state));
         let victim = victim.map(|(uid, state)| {
             let reason = eviction_message(resource, supply, state, uid, measurement);
@@ -100,6 +117,22 @@ impl Agent {
             let frees_disk = resource == Resource::Disk;
             state.evict(reason, frees_disk);
         }
+    }
+}
+
+/// How much of a short disk a pod must use to be evicted. `used` has the bytes of each pod that could be.
+///
+/// Pods with large files go if that can end the shortage. Otherwise the room is taken by something else, and a pod goes
+/// only if that at least doubles the free space. So no pod can fill the disk, and none stops in vain.
+fn disk_bytes_to_evict(disk: Supply, used: impl Iterator<Item = u64>) -> u64 {
+    let threshold = Resource::Disk.threshold(disk);
+    let large = (threshold / LARGE_FILES_DIVISOR).max(1);
+    let doubling = disk.available.max(large.min(LARGE_FILES_BYTES_MIN));
+    let freed: u64 = used.filter(|bytes| *bytes >= large).sum();
+    if disk.available.saturating_add(freed) >= threshold {
+        large.min(doubling)
+    } else {
+        doubling
     }
 }
 
@@ -253,4 +286,32 @@ fn eviction_message(
         ))
     });
     text + &container_messages.collect::<String>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_disk_evicts_only_pods_whose_files_matter() {
+        // In MiB. The threshold is 2,048.
+        let cases: [(u64, &[u64], &[u64]); 7] = [
+            (1_500, &[0, 20, 300], &[]),
+            (1_500, &[20, 300, 400], &[300, 400]),
+            (2_040, &[20, 100], &[]),
+            (700, &[20, 300, 800], &[800]),
+            (90, &[20, 100, 100], &[100, 100]),
+            (0, &[0, 20], &[]),
+            (0, &[20, 40], &[40]),
+        ];
+        for (free, pods, expected) in cases {
+            let disk = Supply {
+                available: free << 20,
+                capacity: 100 << 30,
+            };
+            let used_min = disk_bytes_to_evict(disk, pods.iter().map(|used| used << 20));
+            let evictable = pods.iter().copied().filter(|used| used << 20 >= used_min);
+            assert_eq!(evictable.collect::<Vec<_>>(), expected, "{free} {pods:?}");
+        }
+    }
 }

@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use kagero_env::runtime::RuntimeOptions;
+pub(super) use kagero_env::volumes::REGISTRY_FOLDER;
 use kagero_node::RegistryOptions;
 use kagero_settings::choices::UserNamespaces;
 
 use super::Run;
 use crate::cli::RuntimeChoice;
-
-/// The folder of pushed images, in `--data-dir`.
-pub(super) const REGISTRY_FOLDER: &str = "registry";
 
 impl Run {
     /// The runtime options that these flags set. The caller replaces the others, such as the node's directories.

@@ -19,6 +19,7 @@ use serde_json::json;
 
 pub(super) use notice::CORDONED_FOR_NOTICE;
 
+use kagero_records::usage::Resource;
 use kagero_resource::cache::nodes;
 use kagero_resource::cache::pods::{
     are_readiness_gates_met, condition, is_ready, is_terminated, node_name,
@@ -38,6 +39,7 @@ const WRITER: Writer = Writer {
     user: "system:kagero:node-controller",
 };
 const NO_SCHEDULE: &str = "NoSchedule";
+const PREFER_NO_SCHEDULE: &str = "PreferNoSchedule";
 const NO_EXECUTE: &str = "NoExecute";
 /// The `reason` of a pod's `Ready` condition, if this controller set the condition to false.
 const NOT_READY_REASON: &str = "NodeNotReady";
@@ -219,7 +221,16 @@ fn wanted_taints(node: &Node, health: &Health) -> Vec<(&'static str, &'static st
     }
     for (condition, taint) in PRESSURE_TAINTS {
         if nodes::condition(node, condition).is_some_and(|found| found.status == "True") {
-            wanted.push((taint, NO_SCHEDULE));
+            // Most pods write little, so a nearly full disk is better for them than no node at all.
+            let is_disk = condition == Resource::Disk.condition();
+            wanted.push((
+                taint,
+                if is_disk {
+                    PREFER_NO_SCHEDULE
+                } else {
+                    NO_SCHEDULE
+                },
+            ));
         }
     }
     if let Some(taint) = health.taint_key {

@@ -123,7 +123,7 @@ fn a_pressure_condition_taints_the_node_while_it_is_true() {
         ),
         (
             "DiskPressure",
-            "node.kubernetes.io/disk-pressure:NoSchedule",
+            "node.kubernetes.io/disk-pressure:PreferNoSchedule",
         ),
         ("PIDPressure", "node.kubernetes.io/pid-pressure:NoSchedule"),
     ] {

@@ -17,7 +17,7 @@ use super::EMPTY_DIR_MODE;
 use super::mounted::{is_mounted, run_program, unmount_stacked};
 
 /// The suffix of the file that holds a folder's file system.
-const IMAGE_SUFFIX: &str = ".ext4";
+pub(super) const IMAGE_SUFFIX: &str = ".ext4";
 /// The suffix of an image file whose file system is not complete yet.
 const UNFINISHED_SUFFIX: &str = ".ext4.new";
 /// An empty file in the folder, which the mount covers. Without it, a folder that has lost its image file would pass

@@ -48,7 +48,9 @@ use kagero_env::runtime::{
     RuntimeVersion, SandboxError, StartError, StartedContainer, StartedSandbox, StopError,
     VersionError, VolumeError, credentials_of,
 };
-use kagero_env::volumes::{CLOSED_MODE, VolumeStore, run_blocking, run_blocking_with_permit};
+use kagero_env::volumes::{
+    CLOSED_MODE, RuntimeFolders, VolumeStore, run_blocking, run_blocking_with_permit,
+};
 use kagero_images::{Credentials, ImageError, ImageStore};
 use kagero_records::image_facts::ImageFacts;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -212,6 +214,10 @@ impl Inner {
             ..kagero_images::Options::default()
         };
         let images = ImageStore::open(&options.image_dir, image_options);
+        let folders = RuntimeFolders {
+            images: options.image_dir.clone(),
+            containers: settings.state.clone(),
+        };
         let inner = Self {
             network: Arc::new(NodeNetwork::open(
                 &options.run_dir,
@@ -222,7 +228,8 @@ impl Inner {
             settings,
             images: images.map_err(io::Error::other)?,
             volumes: VolumeStore::new(&options.run_dir, &options.data_dir)
-                .for_host_processes(CLOSED_MODE),
+                .for_host_processes(CLOSED_MODE)
+                .with_runtime_folders(folders),
             pids_max: limits::container_pids_max(),
             app_armor: kagero_containers::load_app_armor().unwrap_or_else(|error| {
                 warn!(%error, "containers run without AppArmor");

@@ -8,7 +8,7 @@ use kagero_csi::volumes::is_registered;
 use kagero_records::backup_tasks::ClaimData;
 use kagero_records::problems::{Object, Reason, Volume};
 use kagero_records::usage::Supply;
-use kagero_records::vitals::VolumeSpace;
+use kagero_records::vitals::{AMPLE_BYTES, VolumeSpace};
 use kagero_records::volume_leases::FAILOVER_CONDITION;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::storage::{
@@ -17,7 +17,7 @@ use kagero_resource::cache::storage::{
 };
 
 use super::folders;
-use super::machines::{AMPLE_BYTES, is_below};
+use super::machines::is_below;
 use crate::evidence::last_warning;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
 use crate::words::{bytes, count, kubectl, span};

@@ -7,18 +7,18 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
 use kagero_records::machines::Power;
 use kagero_records::problems::{Object, Reason};
 use kagero_records::usage::Supply;
-use kagero_records::vitals::Vitals;
+use kagero_records::vitals::{Vitals, is_filling};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::nodes::{
     STATE_UNSAVED, announced_termination_of, condition, is_ready, join_token,
 };
 use kagero_resource::cache::shutdown::shuts_down;
 
-use super::{fleet, settings};
+use super::{disks, fleet, settings};
 use crate::evidence::recent_warning;
 use crate::facts::Facts;
-use crate::finding::{Finding, Findings, minutes, object_of, time_of};
-use crate::words::{bytes, count, kubectl, span};
+use crate::finding::{Finding, Findings, id_of, minutes, object_of, time_of};
+use crate::words::{count, kubectl, span};
 
 /// A cloud may have no Spot capacity for half an hour.
 pub(super) const EVICTED_PATIENCE: SignedDuration = minutes(60);
@@ -40,9 +40,6 @@ const FLAPS_MIN: usize = 3;
 const FLAP_WINDOW: SignedDuration = minutes(15);
 /// How long a pod's eviction for lack of memory or disk stays on the list.
 const EVICTION_MEMORY: SignedDuration = minutes(15);
-/// A disk is filling when less than this share is free, and less than [`AMPLE_BYTES`]. Pods are evicted at 10 %.
-const DISK_FREE_PERCENT_MIN: u64 = 15;
-pub(super) const AMPLE_BYTES: u64 = 20 << 30;
 
 /// When each node has stopped being ready, without a notice and within [`FLAP_WINDOW`].
 #[derive(Default)]
@@ -88,7 +85,7 @@ pub(super) fn check(findings: &mut Findings<'_>, outages: &Outages) {
         if is_ready(node) {
             let losses = outages.0.get(&key.name).map_or(0, Vec::len);
             found.extend((losses >= FLAPS_MIN).then(|| flapping(node, losses)));
-            found.extend(conditions(node));
+            found.extend(conditions(facts, node));
             found.extend(pods_on(facts, node, loads[&key.name]));
             found.extend(alarms(facts, node));
             match facts.nodes.get(&key.name) {
@@ -194,7 +191,7 @@ fn flapping(node: &Node, losses: usize) -> Finding {
         .remedy("check its network and its free memory, and read `journalctl -u kagero` on it")
 }
 
-fn conditions(node: &Node) -> Vec<Finding> {
+fn conditions(facts: &Facts, node: &Node) -> Vec<Finding> {
     let pressure = |what: &str, remedy: &str| {
         about(node, Reason::NodePressure, &format!("is short of {what}"))
             .cause(format!(
@@ -203,15 +200,17 @@ fn conditions(node: &Node) -> Vec<Finding> {
             .remedy(remedy)
             .patience(minutes(1))
     };
-    let describe = |condition: &NodeCondition| match &*condition.type_ {
+    let describe = |condition: &NodeCondition| {
+        match &*condition.type_ {
         "MemoryPressure" => Some(pressure(
             "memory",
             "find the largest pods with `kubectl top pods -A`, and give them memory limits, or add a machine",
         )),
-        "DiskPressure" => Some(pressure(
-            "disk space",
-            "delete files or images (`kagero image list`) on it, or enlarge its disk",
-        )),
+        "DiskPressure" => Some(
+            pressure("disk space", &disks::without_sizes(None))
+                .cause("it evicts pods whose files fill its disk, and takes only those that have nowhere else to go")
+                .because(has_filling_disk(facts, node).then(|| id_of(&object_of(node), Reason::DiskFilling))),
+        ),
         "PIDPressure" => Some(pressure(
             "process ids",
             "find the pod that starts so many processes",
@@ -232,6 +231,7 @@ fn conditions(node: &Node) -> Vec<Finding> {
             .critical(),
         ),
         _ => None,
+    }
     };
     let all = node
         .status
@@ -240,6 +240,12 @@ fn conditions(node: &Node) -> Vec<Finding> {
     all.filter(|condition| condition.status == "True")
         .filter_map(|condition| Some(describe(condition)?.since(changed_at(condition))))
         .collect()
+}
+
+fn has_filling_disk(facts: &Facts, node: &Node) -> bool {
+    let answer = facts.nodes.get(&object_of(node).name);
+    let disk = answer.and_then(|answer| answer.as_ref().ok()?.disk);
+    disk.is_some_and(is_filling)
 }
 
 /// The pods of one node.
@@ -332,16 +338,11 @@ fn unmeasured(node: &Node, why: &str) -> Finding {
 }
 
 fn of_vitals(facts: &Facts, node: &Node, vitals: &Vitals) -> Vec<Finding> {
-    let is_filling =
-        |disk: &Supply| disk.available < AMPLE_BYTES && is_below(*disk, DISK_FREE_PERCENT_MIN);
-    let disk = vitals.disk.filter(is_filling).map(|disk| {
+    let disk = vitals.disk.filter(|disk| is_filling(*disk)).map(|disk| {
+        let (name, found) = (object_of(node).name, vitals.disk_use.as_ref());
         about(node, Reason::DiskFilling, "has a nearly full disk")
-            .cause(format!(
-                "{} of {} are free",
-                bytes(disk.available),
-                bytes(disk.capacity)
-            ))
-            .remedy("delete files or images (`kagero image list`) on it, or enlarge its disk")
+            .cause(disks::cause(&facts.cache, &name, disk, found))
+            .remedy(disks::remedy(disk, found))
     });
     let journal = vitals.journal_failure.as_ref().map(|why| {
         about(node, Reason::StateNotKept, "has no journal")

@@ -282,6 +282,48 @@ fn what_only_a_node_knows() {
 }
 
 #[test]
+fn a_nearly_full_disk_names_what_takes_its_room() {
+    use kagero_records::vitals::DiskContent::{Files, Images, Pod, Volume};
+    use kagero_records::vitals::{DiskPart, DiskUse};
+
+    let mut lab = Lab::new();
+    lab.set_conditions("n1", &[("Ready", "True"), ("DiskPressure", "True")]);
+    let mut problem = |top: &str, parts: &[(_, &str, u64)]| {
+        let part = |&(content, name, mib): &(_, &str, u64)| DiskPart {
+            content,
+            name: name.to_owned(),
+            bytes: mib << 20,
+        };
+        let vitals = Vitals {
+            disk: Some(Supply {
+                available: 1 << 30,
+                capacity: 20 << 30,
+            }),
+            disk_use: Some(DiskUse {
+                top: top.to_owned(),
+                largest: parts.iter().map(part).collect(),
+            }),
+            ..Vitals::default()
+        };
+        lab.set_vitals("n1", vitals);
+        let problem = lab.expect(1, &["DiskFilling", "NodePressure"]);
+        (problem.cause, problem.remedy)
+    };
+    let (dump, images) = ((Files, "/srv/dump", 10_240), (Images, "/i", 2_048));
+    let (cause, remedy) = problem("/srv", &[dump, images, (Pod, "shop/web", 1)]);
+    assert_eq!(
+        cause,
+        "1.0 GiB of 20.0 GiB are free. The room is taken by /srv/dump (10.0 GiB), \
+         other files of the machine (7.0 GiB), images (2.0 GiB)"
+    );
+    assert_has(&remedy, "du -xah /srv |");
+    assert_has(&problem("/; reboot", &[dump]).1, "du -xah / |");
+    let (cause, remedy) = problem("/", &[(Volume, "db", 19_400)]);
+    assert!(cause.ends_with("by the volume folder db (18.9 GiB)"));
+    assert_has(&remedy, "kubectl exec");
+}
+
+#[test]
 fn one_failed_call_to_the_cloud_does_not_make_a_short_pool_a_problem() {
     let mut lab = Lab::new();
     let fleet = &mut lab.facts.fleet;

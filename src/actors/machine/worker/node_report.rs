@@ -1,8 +1,9 @@
 //! [`Reporter`] computes what the kubelet serves to monitoring programs: `/metrics`, `/metrics/cadvisor`,
 //! `/metrics/resource` and `/stats/summary`.
 //!
-//! Nothing is measured or kept between requests. Files are read and texts are written on other threads.
+//! Nothing is measured between requests. Files are read and texts are written on other threads.
 
+mod room;
 mod series;
 mod summary;
 #[cfg(test)]
@@ -23,12 +24,13 @@ use kagero_env::runtime::stats::{ContainerStats, Stats};
 use kagero_env::runtime::{ContainerRuntime, ListError};
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_protocol::streams::NodeReport;
-use kagero_records::vitals::VolumeSpace;
+use kagero_records::vitals::{DiskUse, VolumeSpace};
 use kagero_resource::{ObjectKey, Status};
 use prometheus::{Registry, TextEncoder};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{sleep, timeout};
 
+use self::room::Surveyor;
 pub(super) use self::volumes::Measuring;
 use self::volumes::{ClaimStats, ClaimUse, Gauges, VolumeMeter};
 
@@ -48,8 +50,20 @@ pub struct Reporter {
     clock: Rc<dyn Clock>,
     workers: WorkerThreads,
     volumes: VolumeMeter,
+    surveyor: Surveyor,
     /// Each kind of report is computed once at a time, so that many clients delay each other, and not the node.
     turns: [Mutex<()>; NodeReport::ALL.len()],
+}
+
+/// The room on a node's disk and in its claims.
+#[derive(Default)]
+pub struct Space {
+    /// The pods' disk.
+    pub disk: Option<Supply>,
+    /// What takes its room, if it is nearly full.
+    pub disk_use: Option<DiskUse>,
+    /// Each claim that a running pod uses.
+    pub volumes: Vec<VolumeSpace>,
 }
 
 /// Everything that a report is written from. Each kind of report measures only what it shows.
@@ -94,6 +108,7 @@ impl Reporter {
             clock: Rc::clone(&env.clock),
             workers: env.workers.for_flow("system:kagero:node-report"),
             volumes: VolumeMeter::default(),
+            surveyor: Surveyor::default(),
             turns: Default::default(),
         }
     }
@@ -147,11 +162,17 @@ impl Reporter {
         self: Rc<Self>,
         agent: &Agent,
         gauges: Gauges<'_>,
-    ) -> impl Future<Output = (Option<Supply>, Vec<VolumeSpace>)> + use<> {
+    ) -> impl Future<Output = Space> + use<> {
         let claims = volumes::claims_of(agent.running_pods(), self.runtime.volume_store(), gauges);
+        let pods = room::pod_names(agent);
         async move {
-            let ((disk, _), claims) =
-                futures::join!(self.runtime.disk_usage(&[]), self.volumes.measure(claims));
+            let disk = async {
+                let (disk, _) = self.runtime.disk_usage(&[]).await;
+                let disk_use = self.surveyor.disk_use(&self.runtime, disk?, pods).await;
+                Some((disk?, disk_use))
+            };
+            let (disk, claims) = futures::join!(disk, self.volumes.measure(claims));
+            let (disk, disk_use) = disk.unzip();
             let space = |(claim, stats): ClaimStats| VolumeSpace {
                 claim: ObjectKey::new(claim.namespace, claim.claim),
                 bytes: Supply {
@@ -163,7 +184,11 @@ impl Reporter {
                     capacity: stats.inodes,
                 },
             };
-            (disk, claims.into_iter().map(space).collect())
+            Space {
+                disk,
+                disk_use: disk_use.flatten(),
+                volumes: claims.into_iter().map(space).collect(),
+            }
         }
     }
 
