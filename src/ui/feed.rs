@@ -40,6 +40,7 @@ pub(crate) fn lines(cluster: Rc<Cluster>) -> LocalBoxStream<'static, String> {
         cluster,
         differences: RefCell::default(),
         missed_pulses: Cell::new(0),
+        namespace_of_pods: RefCell::default(),
     });
     let readers = FuturesUnordered::new();
     readers.push(feed.clone().check_pulse().boxed_local());
@@ -62,6 +63,8 @@ struct Feed {
     cluster: Rc<Cluster>,
     differences: RefCell<Differences>,
     missed_pulses: Cell<u64>,
+    /// `None` if the pods of all namespaces are listed.
+    namespace_of_pods: RefCell<Option<String>>,
 }
 
 /// Where a watch goes on.
@@ -113,7 +116,8 @@ impl Feed {
             }
             let client = self.cluster.client().clone();
             let client = client.with_timeout(PULSE_TIMEOUT + source.interval);
-            match client.get(source.path).await {
+            let path = source.path(self.namespace_of_pods.borrow().as_deref());
+            match client.get(&path).await {
                 Ok(document) => {
                     let document = match &self.cluster.only {
                         Some(only) => (source.narrow)(document, only),
@@ -191,6 +195,9 @@ impl Feed {
             }
             token = byte_serialize(metadata(&page, "continue").as_bytes()).collect();
             if token.is_empty() {
+                if source.resource == "pods" {
+                    self.namespace_of_pods.replace(namespace.map(str::to_owned));
+                }
                 self.differences.borrow_mut().replace(source.resource, rows);
                 self.report_success(source.resource, namespace);
                 return Ok(metadata(&page, "resourceVersion").to_owned());

@@ -5,9 +5,9 @@ macro_rules! files {
 }
 
 const FILES: &[(&str, &str)] = files!(
-    "index.html" "icon.svg" "theme.css" "layout.css" "machines.css" "panels.css" "problems.css"
-    "api.js" "controls.js" "detail.js" "dom.js" "format.js" "history.js" "lists.js" "machines.js" "main.js" "model.js"
-    "pods.js" "problems.js" "raft.js" "sites.js" "summary.js" "tenants.js" "travel.js" "volumes.js"
+    "index.html" "icon.svg" "theme.css" "layout.css" "applications.css" "machines.css" "panels.css" "problems.css"
+    "api.js" "applications.js" "controls.js" "detail.js" "dom.js" "format.js" "history.js" "lists.js" "machines.js"
+    "main.js" "model.js" "pods.js" "problems.js" "raft.js" "sites.js" "summary.js" "tenants.js" "travel.js" "volumes.js"
 );
 
 /// The content type and the text of the file at a URL's path.

@@ -11,17 +11,18 @@ pub(crate) struct Watched {
     pub resource: &'static str,
     pub is_namespaced: bool,
     group_path: &'static str,
-    label: &'static str,
+    /// The query that selects its objects.
+    selector: &'static str,
     /// The fields that the page needs, as JSON for [`prune`].
     pub shape: &'static str,
 }
 
-pub(crate) static WATCHED: [Watched; 4] = [
+pub(crate) static WATCHED: [Watched; 5] = [
     Watched {
         resource: "nodes",
         is_namespaced: false,
         group_path: "/api/v1",
-        label: "",
+        selector: "labelSelector=",
         shape: r#"{"metadata":{"name":1,"labels":1,"annotations":{"kagero.dev/eviction":1,"kagero.dev/incarnation":1}},
             "spec":{"unschedulable":1},"status":{"capacity":1,"conditions":{"type":1,"status":1}}}"#,
     },
@@ -29,19 +30,20 @@ pub(crate) static WATCHED: [Watched; 4] = [
         resource: "pods",
         is_namespaced: true,
         group_path: "/api/v1",
-        label: "",
+        selector: "labelSelector=",
         shape: r#"{"metadata":{"name":1,"namespace":1,"creationTimestamp":1,"deletionTimestamp":1,"ownerReferences":{"kind":1,"name":1},
-            "labels":{"kagero.dev/tenant":1,"kagero.dev/tenant-role":1},
-            "annotations":{"kagero.dev/tenant-address":1,"kagero.dev/tenant-members":1,"kagero.dev/tenant-version":1}},
+            "labels":{"kagero.dev/tenant":1,"kagero.dev/tenant-role":1,"compose.kagero.dev/service":1},
+            "annotations":{"kagero.dev/tenant-address":1,"kagero.dev/tenant-members":1,"kagero.dev/tenant-version":1,"kagero.dev/restart":1}},
             "spec":{"nodeName":1,"containers":{"name":1},"initContainers":{"name":1}},
             "status":{"phase":1,"reason":1,"message":1,"conditions":{"type":1,"status":1,"reason":1,"message":1},
-            "containerStatuses":{"restartCount":1,"state":{"waiting":1}},"initContainerStatuses":{"restartCount":1,"state":{"waiting":1}}}}"#,
+            "containerStatuses":{"name":1,"restartCount":1,"state":{"waiting":1,"terminated":{"exitCode":1}}},
+            "initContainerStatuses":{"restartCount":1,"state":{"waiting":1}}}}"#,
     },
     Watched {
         resource: "events",
         is_namespaced: true,
         group_path: "/api/v1",
-        label: "",
+        selector: "labelSelector=",
         shape: r#"{"metadata":{"namespace":1,"creationTimestamp":1,"resourceVersion":1},"involvedObject":{"kind":1,"name":1,"uid":1},
             "type":1,"reason":1,"message":1,"count":1,"lastTimestamp":1,"series":1}"#,
     },
@@ -49,28 +51,37 @@ pub(crate) static WATCHED: [Watched; 4] = [
         resource: "jobs",
         is_namespaced: true,
         group_path: "/apis/batch/v1",
-        label: "kagero.dev%2Fbatch",
+        selector: "labelSelector=kagero.dev%2Fbatch",
         shape: r#"{"metadata":{"name":1,"namespace":1,"annotations":{"kagero.dev/batch-progress":1}}}"#,
+    },
+    Watched {
+        resource: "configmaps",
+        is_namespaced: true,
+        group_path: "/api/v1",
+        selector: "fieldSelector=metadata.name%3Dkagero-compose-versions",
+        shape: r#"{"metadata":{"namespace":1,"annotations":{"compose.kagero.dev/version":1}}}"#,
     },
 ];
 
 impl Watched {
     /// The path of the list, with a query to which more can be added.
     pub fn path(&self, namespace: Option<&str>) -> String {
-        let scope = namespace.map(|name| format!("/namespaces/{name}"));
-        let (group, scope) = (self.group_path, scope.unwrap_or_default());
-        format!(
-            "{group}{scope}/{}?labelSelector={}",
-            self.resource, self.label
-        )
+        let (group, scope) = (self.group_path, scope(namespace));
+        format!("{group}{scope}/{}?{}", self.resource, self.selector)
     }
+}
+
+fn scope(namespace: Option<&str>) -> String {
+    let scope = namespace.map(|name| format!("/namespaces/{name}"));
+    scope.unwrap_or_default()
 }
 
 /// A document that is fetched again and again.
 pub(crate) struct Polled {
     /// Its key in the table `documents`.
     pub name: &'static str,
-    pub path: &'static str,
+    /// `*` stands for the namespace in which pods are listed, if there is one.
+    path: &'static str,
     pub interval: Duration,
     /// It is fetched only while a pod has this label, which the pods' shape must keep.
     pub needed_label: Option<&'static str>,
@@ -79,7 +90,16 @@ pub(crate) struct Polled {
     pub narrow: fn(Value, &str) -> Result<Value, serde_json::Error>,
 }
 
-pub(crate) static POLLED: [Polled; 5] = [
+impl Polled {
+    pub fn path(&self, namespace_of_pods: Option<&str>) -> String {
+        self.path.replace("/*", &scope(namespace_of_pods))
+    }
+}
+
+const POD_MEMORY_SHAPE: &str =
+    r#"{"items":{"metadata":{"namespace":1},"containers":{"usage":{"memory":1}}}}"#;
+
+pub(crate) static POLLED: [Polled; 6] = [
     Polled {
         name: "problems",
         path: problems::PATH,
@@ -114,10 +134,18 @@ pub(crate) static POLLED: [Polled; 5] = [
     },
     Polled {
         name: "tenants",
-        path: "/apis/metrics.k8s.io/v1beta1/pods?labelSelector=kagero.dev%2Ftenant",
+        path: "/apis/metrics.k8s.io/v1beta1/*/pods?labelSelector=kagero.dev%2Ftenant",
         interval: Duration::from_secs(5),
         needed_label: Some("kagero.dev/tenant"),
-        shape: r#"{"items":{"metadata":{"namespace":1},"containers":{"usage":{"memory":1}}}}"#,
+        shape: POD_MEMORY_SHAPE,
+        narrow: whole,
+    },
+    Polled {
+        name: "projects",
+        path: "/apis/metrics.k8s.io/v1beta1/*/pods?labelSelector=compose.kagero.dev%2Fservice",
+        interval: Duration::from_secs(5),
+        needed_label: Some("compose.kagero.dev/service"),
+        shape: POD_MEMORY_SHAPE,
         narrow: whole,
     },
 ];

@@ -28,6 +28,8 @@ interface Pod {
   restarts: number;
   /** Like all times here, in milliseconds since 1970. */
   created: number;
+  /** Only on the pods of `kagero compose`. */
+  service?: string;
   /** Only on the pods of `kagero tenant`. */
   tenant?: { name: string; role?: string; members: number; version?: string; address?: string };
 }
@@ -115,6 +117,9 @@ interface Risk {
   loses: "everything" | "recentWrites" | "nothing" | "unknown";
   text: string;
 }
+
+/** A project of `kagero compose`. Its name is its namespace. */
+interface Project { name: string; pods: Pod[]; sites: Site[]; volumes: Volume[]; version?: string; memory?: number }
 
 interface Overview { problems: Problem[]; pending: Problem[]; silenced: Problem[]; omitted: number; isPartial: boolean; sites: Site[]; volumes: Volume[]; risks?: Risk[] }
 

@@ -2,7 +2,7 @@
 import { ask } from "./api.js";
 import { choice, h, heading, note, redraw } from "./dom.js";
 import { bytes, money, rough, whole } from "./format.js";
-import { hidden } from "./model.js";
+import { hidden, isOneServer } from "./model.js";
 
 /** How often each range is fetched. @type {Record<string, number>} */
 const REFRESH_MS = { "1h": 5000, "24h": 60_000, "90d": 600_000 };
@@ -16,6 +16,8 @@ const UNITS = {
   per_second: (value) => `${rough(value)}/s`,
   seconds: (value) => (value < 1 ? `${rough(value * 1000)} ms` : `${rough(value)} s`),
 };
+/** These say little about one server. */
+const OF_CLUSTERS = ["nodes_ready", "nodes_not_ready", "term", "voters", "state_size"];
 const moment = new Intl.DateTimeFormat("en", { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", hourCycle: "h23" }).format;
 
 let range = "1h";
@@ -66,11 +68,13 @@ function point(place) {
   redraw();
 }
 
-export function historyPanel() {
+/** @param {Scene} scene */
+export function historyPanel(scene) {
   if (Date.now() >= due) load();
   const { series = [], shapes = [], start = 0, stepSeconds = 0 } = recording ?? {};
   const index = Math.round((cursor ?? 0) * (series[0]?.values.length - 1));
   const charts = series.map(({ name, title, unit, values }, number) => {
+    if (isOneServer(scene) && OF_CLUSTERS.includes(name)) return false;
     const value = cursor === undefined ? values.slice(-3).findLast((each) => each !== null) : values[index];
     const format = UNITS[unit] ?? rough;
     return h("figure", { key: name, "data-unit": unit, title: `${title}: at most ${format(Math.max(...values.map(Number)))}`, onpointermove: (event) => point(event.offsetX / event.target.clientWidth) },
@@ -82,7 +86,7 @@ export function historyPanel() {
     redraw();
   });
   return [
-    heading("History", h("span", {}, charts.length > 0 && `${cursor === undefined ? "since" : "at"} ${moment((start + index * stepSeconds) * 1000)}, from ${recording?.node}`), ranges),
+    heading("History", h("span", {}, charts.length > 0 && `${cursor === undefined ? "since" : "at"} ${moment((start + index * stepSeconds) * 1000)}${isOneServer(scene) ? "" : `, from ${recording?.node}`}`), ranges),
     charts.length > 0 && h("div.charts", {
       tabindex: 0, role: "group", "aria-label": "Charts; the arrow keys move through time",
       onpointerleave: () => point(),

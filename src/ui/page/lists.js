@@ -28,8 +28,7 @@ export function waitingPanel({ pods }) {
         h("small", {}, `${count(group.length, "pod")} · ${age(created)}`)),
       note(message));
   });
-  const remark = waiting.length ? count(waiting.length, "pod") : tables.sources.get("pods")?.code === 403 ? "hidden with the pods" : "no pod waits";
-  return [heading("Waiting", h("span", {}, remark)), h("ul.scroll", {}, rows)];
+  return rows.length > 0 && [heading("Waiting", h("span", {}, count(waiting.length, "pod"))), h("ul.scroll", {}, rows)];
 }
 
 export function batchPanel() {
@@ -56,7 +55,7 @@ export function batchPanel() {
       h("p.facts", {}, facts.map(([label, value, format]) => Number.isFinite(value) && h("span", {}, h("b", {}, format(value)), ` ${label}`))));
   });
   const problem = problemOf("jobs");
-  return [heading("Batch", h("span", { title: problem }, problem || (rows.length ? count(rows.length, "run") : "no run"))), h("ul.scroll", {}, rows)];
+  return rows.length > 0 && [heading("Batch", h("span", { title: problem }, problem || count(rows.length, "run"))), h("ul.scroll", {}, rows)];
 }
 
 /** The newest of the wanted Events. @param {(event: ClusterEvent) => boolean} isWanted */
@@ -65,12 +64,13 @@ export function eventList(isWanted, isFolded = false) {
   // The same routine news about the pods of one workload, within a minute, takes one row.
   const groups = Map.groupBy(events.slice(0, EVENTS_MAX), ({ uid, namespace, about, isWarning, reason, time }) =>
     isWarning || !isFolded || about.kind === "Node" ? uid : [namespace, about.name?.replace(/-\w{5}$/, ""), reason, Math.floor(time / 60_000)].join());
-  const rows = [...groups].slice(0, ROWS_MAX).map(([key, [{ about, isWarning, reason, message, count: times, time }, ...alike]]) => {
+  const rows = [...groups].slice(0, ROWS_MAX).map(([key, [{ namespace, about, isWarning, reason, message, count: times, time }, ...alike]]) => {
     const link = about.kind === "Node" ? { "data-node": about.name } : tables.pods.has(about.uid ?? "") && { "data-pod": about.uid };
     return h(isWarning ? "li.warning" : "li", { key },
       h("div.line", {},
         h("b", {}, isWarning && "▲ ", reason, times > 1 && ` ×${times}`),
-        h(link ? "button.about" : "span.about", { ...link, title: `${about.kind} ${about.name}` }, about.name),
+        h(link ? "button.about" : "span.about", { ...link, title: `${about.kind} ${about.name}` },
+          isFolded && about.kind !== "Node" && h("small", {}, `${namespace}/`), about.name),
         alike.length > 0 && h("span.badge", { title: "Similar Events; filter by a name to see each" }, `+${alike.length}`),
         h("small", {}, age(time))),
       note(message));

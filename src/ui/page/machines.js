@@ -1,7 +1,7 @@
 // A card for each machine, with its pods.
 import { bar, h, heading, note } from "./dom.js";
 import { bytes, count, duration, rough, whole } from "./format.js";
-import { filter, isDown, isShown, problemOf, tables } from "./model.js";
+import { filter, isDown, isOneServer, isShown, problemOf, tables } from "./model.js";
 import { cells, legend, tally } from "./pods.js";
 import { hasLeft, moves } from "./travel.js";
 
@@ -18,7 +18,7 @@ const isDrawn = (pod) => isShown(pod) && !hasLeft(pod);
 export function machinesPanel(scene) {
   const pods = scene.pods.filter(isDrawn);
   const machines = scene.machines
-    .map((machine) => ({ ...machine, pods: machine.pods.filter(isDrawn) }))
+    .map((machine) => ({ ...machine, role: isOneServer(scene) ? "" : machine.role, pods: machine.pods.filter(isDrawn) }))
     .filter((machine) => machine.pods.length || machine.name.includes(filter.name));
   const hasCells = pods.length <= CELLS_MAX;
   const isDense = machines.length > LARGE_CARDS_MAX;
@@ -26,7 +26,7 @@ export function machinesPanel(scene) {
   if (isDense) machines.sort((a, b) => Number(a.state === "ready") - Number(b.state === "ready"));
   const refused = ["pods", "nodes", "usage"].filter((name) => tables.sources.get(name)?.code === 403);
   return [
-    heading("Machines", tally(pods)),
+    heading(isOneServer(scene) ? "Machine" : "Machines", tally(pods)),
     h(`div.machines${isDense ? ".dense" : ""}${pods.length > LARGE_CELLS_MAX ? ".crowded" : ""}${hasCells ? "" : ".counted"}`, {}, machines.map((each) => card(each, hasCells))),
     legend(pods),
     [...new Set(refused.map(problemOf))].map(note),

@@ -1,5 +1,6 @@
 // Starts the page, and draws it whenever something has changed.
 import { follow, logIn } from "./api.js";
+import { applicationsPanel } from "./applications.js";
 import { listen, namespaceOptions } from "./controls.js";
 import { drawDetail } from "./detail.js";
 import { byId, note, patch, redraw } from "./dom.js";
@@ -22,6 +23,7 @@ const PANELS = {
   old: oldBanner,
   summary: summaryPanel,
   problems: problemsPanel,
+  applications: applicationsPanel,
   sites: sitesPanel,
   volumes: volumesPanel,
   risks: risksPanel,

@@ -13,6 +13,7 @@ export const tables = {
   /** @type {Map<string, Source>} */ sources: new Map(),
   /** @type {Map<string, Json>} */ nodes: new Map(),
   /** @type {Map<string, Json>} */ jobs: new Map(),
+  /** @type {Map<string, Json>} */ configmaps: new Map(),
   /** @type {Map<string, Json>} */ documents: new Map(),
 };
 /** When the command was last heard, when the picture was last current, and what keeps it from being so. */
@@ -25,7 +26,7 @@ let listedAt = 0;
 document.addEventListener("visibilitychange", () => Object.assign(contact, { heard: Date.now(), problem: "the tab was hidden, and catches up" }));
 
 export function onOpen() {
-  inherited = new Set(["pods", "nodes", "events", "jobs"]);
+  inherited = new Set(["pods", "nodes", "events", "jobs", "configmaps"]);
 }
 
 /** @param {Record<string, Json>} rows */
@@ -71,13 +72,28 @@ export function hidden(refusal = "") {
 
 /** @type {(namespace: string, ...names: (string | undefined)[]) => boolean} */
 export const matches = (namespace, ...names) =>
-  (!filter.namespace || namespace === filter.namespace) && names.some((name = "") => name.toLowerCase().includes(filter.name));
+  (!filter.namespace || namespace === filter.namespace) && names.some((name = "") => `${namespace}/${name}`.toLowerCase().includes(filter.name));
 
 /** @param {Pod} pod */
 export const isShown = (pod) => matches(pod.namespace, pod.name, pod.node, pod.tenant?.name);
 
 /** @param {Member} member */
 export const isSilent = (member) => member.silentMs > SILENT_MS;
+
+/** Whether the state has one copy, so that there are no elections. @param {Scene} scene */
+export const hasOneMember = ({ members }) => members.length === 1;
+
+/** @param {Scene} scene */
+export const isOneServer = (scene) => hasOneMember(scene) && scene.machines.length === 1;
+
+/** The memory of the pods in a document of `sources.rs`. @type {(document: string) => Map<string, number>} */
+export function memoryByNamespace(document) {
+  const sums = new Map();
+  for (const { metadata: { namespace }, containers } of tables.documents.get(document)?.items ?? []) {
+    for (const { usage } of containers) sums.set(namespace, (sums.get(namespace) ?? 0) + quantity(usage.memory));
+  }
+  return sums;
+}
 
 /** @param {Machine} machine */
 export const isDown = (machine) => machine.state === "lost" || machine.state === "silent";
@@ -94,6 +110,18 @@ export function embedded(text = "null") {
 /** @type {(status: Json, type: string) => Json} */
 const condition = (status, type) => status?.conditions?.find((/** @type {Json} */ each) => each.type === type);
 
+/** The containers that stay ended, as in `resource/cache/endings.rs`. @type {(metadata: Json, status: Json) => {code: number, isComplete: boolean}[]} */
+function readEndings({ annotations }, status) {
+  const { reason, message = "" } = condition(status, "ContainersReady") ?? {};
+  const names = reason === "ContainersEnded" ? message.split(" ") : [];
+  /** @type {string[]} */
+  const rules = annotations?.["kagero.dev/restart"]?.split(" ") ?? [];
+  return names.map((/** @type {string} */ name) => {
+    const code = status.containerStatuses?.find((/** @type {Json} */ each) => each.name === name)?.state?.terminated?.exitCode;
+    return { code, isComplete: code === 0 && !rules.some((rule) => rule.startsWith(`${name}=`) && rule.endsWith(",serves")) };
+  });
+}
+
 /** @type {(uid: string, object: Json) => Pod} */
 function readPod(uid, { metadata, spec, status = {} }) {
   const { name, namespace } = metadata;
@@ -103,6 +131,8 @@ function readPod(uid, { metadata, spec, status = {} }) {
   const waits = statuses.flatMap((each) => each.state?.waiting ?? []);
   const fault = waits.find((wait) => !STARTING.includes(wait.reason));
   const ready = condition(status, "Ready");
+  const endings = readEndings(metadata, status);
+  const failure = endings.find((each) => !each.isComplete);
   /** The first that applies gives the state and its cause. @type {[unknown, PodState, Json?][]} */
   const cases = [
     [status.phase === "Succeeded", "done"],
@@ -110,6 +140,8 @@ function readPod(uid, { metadata, spec, status = {} }) {
     [metadata.deletionTimestamp, "stopping"],
     [status.phase === "Failed", "failing", { reason: "Failed", ...status }],
     [fault, "failing", fault],
+    [failure, "failing", { reason: "Ended", message: `It exited with code ${failure?.code}, and is not restarted.` }],
+    [endings.length === spec.containers.length, "done"],
     [ready?.status === "True", "running"],
     [!spec.nodeName, "waiting", condition(status, "PodScheduled") ?? { reason: "Not scheduled yet" }],
   ];
@@ -126,6 +158,7 @@ function readPod(uid, { metadata, spec, status = {} }) {
     containers: [...spec.containers, ...(spec.initContainers ?? [])].map((each) => each.name),
     restarts: statuses.reduce((sum, each) => sum + (each.restartCount ?? 0), 0),
     created: Date.parse(metadata.creationTimestamp),
+    service: metadata.labels?.["compose.kagero.dev/service"],
     tenant,
   };
 }

@@ -12,8 +12,12 @@ const hues = new Map();
 const HUES_KEPT_MAX = 5000;
 const LEGEND_MAX = 8;
 
+/** Namespaces often use the same names. @param {Pod} pod */
+const fullWorkload = ({ namespace, workload }) => `${namespace}/${workload}`;
+
 /** @param {Pod} pod */
-function hueOf({ workload }) {
+export function hueOf(pod) {
+  const workload = fullWorkload(pod);
   if (hues.size > HUES_KEPT_MAX) hues.clear();
   if (!hues.has(workload)) hues.set(workload, HUES[hues.size % HUES.length]);
   return hues.get(workload);
@@ -39,12 +43,15 @@ export const cells = (pods) =>
 
 /** The largest workloads with their colours. A click filters by one. @param {Pod[]} pods */
 export function legend(pods) {
-  const groups = [...Map.groupBy(pods.filter((pod) => !pod.hasEnded && pod.state !== "stopping"), (pod) => pod.workload)];
+  const groups = [...Map.groupBy(pods.filter((pod) => !pod.hasEnded && !["stopping", "done"].includes(pod.state)), fullWorkload)];
   const largest = groups.sort(([, a], [, b]) => b.length - a.length).slice(0, LEGEND_MAX);
-  return h("div.legend", { key: "legend" }, largest.map(([name, group]) =>
-    h("button", { key: name, "data-filter": name, style: `--hue:${hueOf(group[0])}` },
-      h("i.sign.running", { "aria-hidden": true }, name[0]), name,
-      h("small", {}, `${whole(group.filter((pod) => pod.state === "running").length)} of ${whole(group.length)}`))));
+  return h("div.legend", { key: "legend" }, largest.map(([key, group]) => {
+    const [{ workload, tenant }] = group;
+    const name = tenant ? workload : key;
+    return h("button", { key, "data-filter": name, style: `--hue:${hueOf(group[0])}` },
+      h("i.sign.running", { "aria-hidden": true }, workload[0]), name,
+      h("small", {}, `${whole(group.filter((pod) => pod.state === "running").length)} of ${whole(group.length)}`));
+  }));
 }
 
 /** @param {PodState} state */

@@ -1,7 +1,7 @@
 // Raft's members: their term and index, and a lane with their roles during the last minute.
 import { h, heading, note } from "./dom.js";
 import { byName, duration, whole } from "./format.js";
-import { isSilent, problemOf } from "./model.js";
+import { hasOneMember, isSilent, problemOf, tables } from "./model.js";
 import { isOld } from "./summary.js";
 
 const WINDOW_MS = 60_000;
@@ -33,11 +33,13 @@ function record(members, term, now) {
 }
 
 /** @param {Scene} scene */
-export function raftPanel({ status, members }) {
+export function raftPanel(scene) {
+  const { status, members } = scene;
   const problem = problemOf("status");
-  if (!status) return [heading("Raft"), note(problem)];
+  if (!status) return tables.sources.has("status") && [heading("Raft"), note(problem)];
   const now = Date.now();
   if (!problem && !isOld()) record(members, status.term, now);
+  if (hasOneMember(scene) && lanes.size <= 1) return false;
   const isLearner = (/** @type {Member} */ member) => Number(member.role === "learner");
   const voters = members.filter((member) => !isLearner(member) && !isSilent(member));
   // One or two machines cannot have the wanted number.

@@ -1,7 +1,7 @@
 // The top of the page: whether the picture is current, the cluster in one sentence, and its main figures.
 import { h } from "./dom.js";
 import { age, count, money, whole } from "./format.js";
-import { contact, embedded, isDown, problemOf, tables } from "./model.js";
+import { contact, embedded, hasOneMember, isDown, isOneServer, problemOf, tables } from "./model.js";
 import { judged } from "./problems.js";
 import { titleOf } from "./sites.js";
 import { hasLeft, moves } from "./travel.js";
@@ -38,8 +38,9 @@ function headline(overview) {
 }
 
 /** @param {Scene} scene */
-export function summaryPanel({ machines, pods: all, status, overview }) {
-  const pods = all.filter((pod) => !pod.hasEnded && !pod.isDeleted && !hasLeft(pod));
+export function summaryPanel(scene) {
+  const { machines, pods: all, status, overview } = scene;
+  const pods = all.filter((pod) => !pod.hasEnded && pod.state !== "done" && !pod.isDeleted && !hasLeft(pod));
   const [title, tone] = headline(overview);
   const source = tables.sources.get("pods");
   const lost = pods.filter((pod) => pod.state === "lost").length;
@@ -49,7 +50,7 @@ export function summaryPanel({ machines, pods: all, status, overview }) {
     !overview && !isOld() && tables.sources.get("problems")?.problem,
     source?.code === 403 && "Name a namespace that you may read: kagero ui --namespace NAME",
     source?.namespace && `You see only the namespace ${source.namespace}`,
-    status && !problemOf("status") && `${status.leader} leads in term ${status.term}`,
+    status && !problemOf("status") && !hasOneMember(scene) && `${status.leader} leads in term ${status.term}`,
     lost && `${count(lost, "pod")} went down with ${lost === 1 ? "its" : "their"} machine`,
     moves.size && `${count(moves.size, "pod")} moved to other machines`,
   ];
@@ -59,8 +60,8 @@ export function summaryPanel({ machines, pods: all, status, overview }) {
     h("div.headline", {}, h("h1", { "aria-live": "polite" }, title), h("p", {}, story.filter(Boolean).join(" · "))),
     h("dl", {},
       figure("Pods", "pods", [whole(pods.filter((pod) => pod.state === "running").length), `of ${whole(pods.length)} run`]),
-      figure("Machines", "nodes", [whole(machines.filter((each) => !isDown(each)).length), `of ${whole(machines.length)} are up`]),
-      figure("Cost this month", "cost", cost()),
+      !isOneServer(scene) && figure("Machines", "nodes", [whole(machines.filter((each) => !isDown(each)).length), `of ${whole(machines.length)} are up`]),
+      tables.documents.has("cost") && figure("Cost this month", "cost", cost()),
       figure("Objects saved", "status", saved(status))),
   ];
 }
@@ -68,12 +69,12 @@ export function summaryPanel({ machines, pods: all, status, overview }) {
 /** @type {(label: string, source: string, texts: string[]) => View} */
 function figure(label, source, texts) {
   const [value, remark, title] = tables.sources.get(source)?.code === 403 ? ["–", "hidden: no right to read", problemOf(source)] : texts;
-  return h("div", { title }, h("dt", {}, label), h("dd.value", {}, value), h("dd", {}, remark));
+  return h("div", { key: source, title }, h("dt", {}, label), h("dd.value", {}, value), h("dd", {}, remark));
 }
 
 function cost() {
   const ledger = embedded(tables.documents.get("cost")?.data?.month);
-  if (!ledger?.sizes || problemOf("cost")) return ["–", tables.sources.get("cost")?.code === 404 ? "no cloud machines" : "not known"];
+  if (!ledger?.sizes || problemOf("cost")) return ["–", "not known"];
   const sum = (/** @type {(size: Json) => number} */ part) => Object.values(ledger.sizes).reduce((total, size) => total + part(size), 0);
   if (!sum((size) => size.price + size.cost)) return ["–", "no prices are set"];
   const budget = ledger.budget ? `of ${whole(ledger.budget)} · ` : "";

@@ -1,22 +1,13 @@
 // The clusters of `kagero tenant`, as their pods describe them.
 import { h, heading, table } from "./dom.js";
-import { byName, bytes, count, quantity } from "./format.js";
-import { isShown, problemOf, tables } from "./model.js";
+import { byName, bytes, count } from "./format.js";
+import { isShown, memoryByNamespace, problemOf } from "./model.js";
 import { entriesOf, toneOf } from "./problems.js";
 
 const TITLES = ["Name", "Members", "Version", "Address", "Memory"];
 
 /** @param {Pod[]} pods */
 const countReady = (pods) => pods.filter((pod) => pod.state === "running").length;
-
-/** @returns {Map<string, number>} */
-function memoryByNamespace() {
-  const sums = new Map();
-  for (const { metadata: { namespace }, containers } of tables.documents.get("tenants")?.items ?? []) {
-    for (const { usage } of containers) sums.set(namespace, (sums.get(namespace) ?? 0) + quantity(usage.memory));
-  }
-  return sums;
-}
 
 /** @type {(pods: Pod[], tone: string, memory?: number) => View} */
 function row(pods, tone, memory) {
@@ -39,7 +30,7 @@ function row(pods, tone, memory) {
 export function tenantsPanel({ pods, overview }) {
   const groups = Map.groupBy(pods.filter((pod) => pod.tenant && !pod.hasEnded), (pod) => pod.namespace);
   const shown = [...groups].filter(([, group]) => group.some(isShown)).sort(([a], [b]) => byName(a, b));
-  const memory = memoryByNamespace();
+  const memory = memoryByNamespace("tenants");
   const entries = overview && entriesOf(overview);
   const isWhole = overview && !overview.isPartial && !overview.omitted;
   const tone = (/** @type {string} */ namespace) => {

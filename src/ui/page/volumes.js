@@ -39,12 +39,12 @@ export function volumesPanel({ overview }) {
 export function risksPanel({ overview }) {
   const risks = overview?.risks?.filter(({ object, path, node }) => matches(object.namespace, object.name, path ?? "", node ?? ""));
   if (!risks?.length) return false;
-  const rows = risks.slice(0, ROWS_MAX).map(({ object: { kind, namespace, name }, path, node, text }) => {
+  const rows = risks.slice(0, ROWS_MAX).map(({ object: { kind, namespace, name }, path, node, loses, text }) => {
     const subject = `${path ? `${path} of ${kind} ` : ""}${namespace}/${name}`;
     return h("tr", { key: `${subject} ${node}` },
       h("th", { scope: "row", title: subject }, subject),
       h("td", {}, node ? h("button.about", { "data-node": node }, node) : "–"),
-      h("td", {}, text));
+      h("td", { "data-loses": loses }, text));
   });
   return [
     heading("If its machine vanished now"),

@@ -19,6 +19,7 @@ from threading import Thread
 
 from cluster import NAMES, Cluster, Json, address, pod_spec, until
 from first_screen import dead_sites, failing_backup, unknown_problems
+from one_server import one_server
 from playwright.sync_api import expect, sync_playwright
 from visit import Visit
 
@@ -230,7 +231,7 @@ def batch(visit: Visit) -> None:
     visit.sees("#batch", "runs/a", "6,210 of 10,000", "3 failed", "1,204,518", "40 s left", "41.00")
     visit.shoot("batch")
     visit.cluster.request("DELETE", job)
-    visit.sees("#batch", "no run")
+    expect(visit.page.locator("#batch")).to_be_hidden()
 
 
 def tenants(visit: Visit) -> None:
@@ -438,6 +439,7 @@ CHECKS: list[Callable[[Visit], str | None]] = [
     dead_sites,
     failing_backup,
     unknown_problems,
+    one_server,
     batch,
     tenants,
     history_with_the_pages_role,

@@ -1,4 +1,4 @@
-"""Three real nodes on the `closed-host`, whose pods are processes, and the objects that the checks give them."""
+"""Real nodes on the `closed-host`, whose pods are processes, and the objects that the checks give them."""
 
 import base64
 import http.client
@@ -46,14 +46,15 @@ def address(name: str) -> str:
 class Cluster:
     """The `closed-host` ends its processes and removes its files."""
 
-    def __init__(self, logs: Path) -> None:
+    def __init__(self, logs: Path, names: list[str] = NAMES) -> None:
+        self.names = names
         self.logs, self.files = logs, Path(tempfile.mkdtemp())
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(self.files)}
         self.secret = self.files / "secret"
         self.secret.touch(0o600)
         self.secret.write_bytes(subprocess.run([KAGERO, "secret"], capture_output=True, check=True).stdout)
         (self.files / "store").mkdir()
-        self.asked = "n1"
+        self.asked = names[0]
         parts = re.findall(r'-data"?: "?([\w+/=]+)', self.kubeconfig().read_text())
         authority, *identity = (base64.b64decode(part).decode() for part in parts)
         (self.files / "admin.pem").write_text("\n".join(identity))
@@ -62,13 +63,13 @@ class Cluster:
         self.tls.load_cert_chain(self.files / "admin.pem")
         self.connections = threading.local()
         self.nodes: dict[str, subprocess.Popen[bytes]] = {}
-        for name in NAMES:
+        for name in self.names:
             subprocess.run(["ip", "address", "add", host(name), "dev", "eth0"], check=True)
         self.heal()
 
     def heal(self) -> None:
         """Starts the nodes that do not run, and waits until all are ready."""
-        for name, zone in zip(NAMES, "abc", strict=True):
+        for name, zone in zip(self.names, "abc", strict=False):
             if name in self.nodes:
                 continue
             flags = {
@@ -76,7 +77,7 @@ class Cluster:
                 "secret": self.secret,
                 "listen": f"{host(name)}:7443",
                 "api": address(name),
-                "seeds": ",".join(f"{host(other)}:7443" for other in NAMES),
+                "seeds": ",".join(f"{host(other)}:7443" for other in self.names),
                 "runtime": "process",
                 "cloud": "none",
                 "ingress": f"{host(name)}:80,{host(name)}:443",
@@ -90,7 +91,7 @@ class Cluster:
             command = [KAGERO, "run", *(f"--{flag}={value}" for flag, value in flags.items())]
             with (self.logs / f"{name}.log").open("a") as log:
                 self.nodes[name] = subprocess.Popen(command, stdout=log, stderr=log, env=self.environment)
-        for name in NAMES:
+        for name in self.names:
             self.asked = name
             until(f"{self.asked} is ready", lambda: self.request("GET", "/readyz"))
 
@@ -103,7 +104,7 @@ class Cluster:
         process = self.nodes.pop(name)
         process.kill()
         process.wait()
-        self.asked = min(self.nodes)
+        self.asked = min(self.nodes, default=name)
 
     def kagero(self, *arguments: str) -> str:
         command = [KAGERO, *arguments, f"--secret={self.secret}"]
@@ -142,9 +143,11 @@ class Cluster:
         self.request("POST", path, {"apiVersion": version, "kind": kind, "metadata": metadata, **fields})
         return f"{path}/{name}"
 
-    def deploy(self, name: str, replicas: int, spec: Json) -> str:
-        labels = {"app": name.split("/")[1]}
-        template = {"metadata": {"labels": labels}, "spec": spec}
+    def deploy(self, name: str, replicas: int, spec: Json, metadata: Json | None = None) -> str:
+        """`metadata` is that of the pods."""
+        metadata = metadata or {}
+        labels = {"app": name.split("/")[1], **metadata.get("labels", {})}
+        template = {"metadata": metadata | {"labels": labels}, "spec": spec}
         spec = {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}
         return self.create("apps/v1", "Deployment", name, spec=spec)
 
