@@ -1,8 +1,11 @@
 //! Where each service is reached.
 
-use anyhow::bail;
+use anyhow::{Context, bail};
+use kagero_apply::Api;
 use kagero_client::output::{print_stderr, table};
+use kagero_resource::cache::dns_aliases::ALIAS_PLACES;
 use kagero_resource::cache::ingress_hosts::{HOST_PLACES, HostOwners};
+use kagero_resource::{PatchType, ResourceName, Verb, Writer};
 use serde_json::{Value, json};
 
 use crate::json::{containers, is_terminating, items, kind, name, number, service, text};
@@ -37,6 +40,32 @@ pub fn summary<'a>(
         ]);
     }
     rows.trim_fmt() + "\n"
+}
+
+/// Names the aliases of these Services that others had first. Only the API sees all of them, and warns at a dry run.
+pub async fn warn_of_lost_aliases(namespace: &Namespace, objects: &[Value]) -> anyhow::Result<()> {
+    let is_queued = |it: &&Value| it["metadata"]["annotations"][ALIAS_PLACES].is_string();
+    for object in objects
+        .iter()
+        .filter(|it| kind(it) == "Service")
+        .filter(is_queued)
+    {
+        let mut request = Writer { user: "compose" }.request(
+            ResourceName::new("", "v1", "services"),
+            &namespace.name,
+            Some(name(object)),
+            Verb::Patch(PatchType::Merge, json!({})),
+        );
+        request.options.dry_run = true;
+        let written = namespace.client.write(request).await;
+        let written = written.map_err(|status| anyhow::Error::msg(status.message));
+        let written =
+            written.with_context(|| format!("checking the aliases of {}", service(object)))?;
+        for warning in written.warnings {
+            print_stderr(format_args!("warning: {warning}"));
+        }
+    }
+    Ok(())
 }
 
 /// Fails if another namespace has the host of one of these Ingresses.

@@ -189,6 +189,7 @@ async fn conclude(
     mut objects: Vec<Value>,
 ) -> anyhow::Result<()> {
     objects.retain(|it| namespace.owns(it) && !plan.untouched.contains(service(it)));
+    addresses::warn_of_lost_aliases(namespace, &objects).await?;
     addresses::check_hosts(namespace, &objects).await?;
     let mut outcome = certificates::wait(namespace, &objects).await;
     if objects.iter().any(|it| kind(it) == "Ingress") {

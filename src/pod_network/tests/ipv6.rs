@@ -305,6 +305,24 @@ fn services_follow_their_endpoints() {
 }
 
 #[test]
+fn a_whole_address_forwards_all_ports() {
+    let (node, _outside) = dual_stack_machines();
+    let network = node.open_network(IPV6_ONLY, NODE_NAME);
+    let [server, client] = ["2", "3"].map(|name| attach_pod(&network, name));
+    let backends = Backends {
+        endpoints: [(ip("fd42:0:0:1::2"), 0)].into(),
+        sticky: true,
+    };
+    let whole = [(Binding::all_ports(ip("fd43::20")), backends)];
+    open_services(&node).replace(&whole.into()).unwrap();
+    let web = "[fd43::20]:80";
+    assert_eq!(client.ask(web).unwrap(), "2 saw fd42:0:0:1::3");
+    assert_eq!(server.ask(web).unwrap(), "2 saw fd42:0:0:1::1");
+    let udp_socket = client.udp_from("[::]:0", web);
+    assert_eq!(ask_udp(&udp_socket).unwrap(), "2 saw fd42:0:0:1::3");
+}
+
+#[test]
 fn a_policy_is_enforced_in_both_families() {
     let (node, _outside) = dual_stack_machines();
     let network = node.open_network(DUAL_STACK, NODE_NAME);

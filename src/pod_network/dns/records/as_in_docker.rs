@@ -142,7 +142,8 @@ mod tests {
             let found = match records.answer(&query, pod(client)) {
                 Answer::Outside(_) => "outside".to_owned(),
                 Answer::Complete(reply) => {
-                    Vec::from_iter(reply.answers.iter().map(|it| it.data.to_string())).join(" ")
+                    let data = reply.answers.iter().map(|it| it.data.to_string());
+                    data.collect::<Vec<_>>().join(" ")
                 }
             };
             assert_eq!(found, expected, "{client} asks for {name}");
