@@ -73,11 +73,12 @@ pub async fn execute(
     if arguments.volumes {
         spare_claims(&scope, named, &going, &mut spared);
     }
-    let keeps_volumes = |(kind, name): &(String, String)| {
-        let mut claims = contents.iter().filter(|it| key(it) == (kind, name));
-        claims.any(|it| bound_path(it).is_none())
+    // The claim of a bind mount outlives its project.
+    let goes_on = |(kind, name): &(String, String)| {
+        let mut live = contents.iter().filter(|it| key(it) == (kind, name));
+        live.any(|it| bound_path(it).is_none())
     };
-    let ends = arguments.volumes && named.is_empty() && !spared.iter().any(keeps_volumes);
+    let ends = arguments.volumes && named.is_empty() && !spared.iter().any(goes_on);
     if !ends {
         spared.extend(versions::kept_files(contents)?);
     }

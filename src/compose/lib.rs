@@ -294,13 +294,7 @@ impl ComposeArgs {
             "only `up` and `down` have --dry-run"
         );
         let namespace = async || options.namespace(cluster.client(), Deadline::NEVER).await;
-        let to_change = async |deadline| {
-            anyhow::Ok(
-                scope::Scope::open(options, cluster, deadline)
-                    .await?
-                    .namespace,
-            )
-        };
+        let to_change = async |deadline| scope::Scope::open(options, cluster, deadline).await;
         // Boxed, or each caller's future would hold those of all verbs.
         let verb = match &self.command {
             Up(it) => up::execute(options, &it.own, cluster).boxed_local(),
@@ -339,7 +333,7 @@ impl ComposeArgs {
             Config(it) => return passed::execute(options, "config", it),
             Version(it) => return passed::execute(options, "version", it),
             Cp(it) if it.own.is_upload() => {
-                async { cp::execute(&to_change(Deadline::NEVER).await?, &it.own).await }
+                async { cp::execute(&to_change(Deadline::NEVER).await?.namespace, &it.own).await }
                     .boxed_local()
             }
             Cp(it) => async { cp::execute(&namespace().await?, &it.own).await }.boxed_local(),

@@ -11,11 +11,12 @@ use kagero_client::wait::{Deadline, Timeout, UNLIMITED};
 use serde_json::Value;
 
 use crate::json::{has_node_path, key, service};
-use crate::namespace::{CLAIM, Namespace};
+use crate::namespace::CLAIM;
 use crate::plan::WAIT_SECONDS;
+use crate::scope::Scope;
 use crate::versions::data::{self, Occasion};
 use crate::versions::update::WITHOUT_BACKUP;
-use crate::versions::way_back::{self, Goal, WayBack};
+use crate::versions::way_back::{Goal, WayBack};
 use crate::versions::{self, History, Ledger, Parting, Present, Services, Version, objects};
 use crate::{helper, power, translate};
 
@@ -56,18 +57,19 @@ impl RollbackArgs {
 
 /// A project, and the version to which it returns.
 struct Rollback<'a> {
+    scope: &'a Scope<'a>,
     history: History<'a>,
     present: Present,
     version: Version,
     objects: Vec<Value>,
 }
 
-pub async fn execute(namespace: &Namespace, arguments: &RollbackArgs) -> anyhow::Result<()> {
-    let contents = namespace.contents().await?;
+pub async fn execute(scope: &Scope<'_>, arguments: &RollbackArgs) -> anyhow::Result<()> {
+    let (namespace, contents) = (&scope.namespace, &scope.contents);
     if !arguments.with_data {
-        versions::ensure_data_fits(&contents)?;
+        versions::ensure_data_fits(contents)?;
     }
-    let (mut history, present) = History::open(namespace, &contents).await?;
+    let (mut history, present) = History::open(namespace, contents).await?;
     let version = choose(&history.ledger, !present.astray.is_empty(), arguments)
         .with_context(|| format!("{} stays as it is", namespace.project))?;
     history.note_one_offs(&present).await?;
@@ -78,6 +80,7 @@ pub async fn execute(namespace: &Namespace, arguments: &RollbackArgs) -> anyhow:
         .context("another command has displaced that version")?;
     let objects = History::objects_of(&version, &namespace.contents().await?)?;
     let rollback = Rollback {
+        scope,
         history,
         present,
         version,
@@ -168,9 +171,7 @@ impl Rollback<'_> {
     }
 
     fn warn(&self, way: &WayBack) {
-        for warning in way_back::warnings(&way.applied, &self.present.live) {
-            print_stderr(format_args!("warning: {warning}"));
-        }
+        way.warn(&self.present.live);
         for workload in objects::workloads(&way.applied).filter(|it| has_node_path(it)) {
             print_stderr(format_args!(
                 "{}: the files in its folders on the node stay as they are",
@@ -190,6 +191,7 @@ impl Rollback<'_> {
             self.changed(),
             self.history.ledger.current.unwrap_or_default(),
         );
+        self.scope.ensure_has(&services)?;
         let way = self.way(services.clone(), self.stopped(), &self.present);
         self.warn(&way);
         let mounted = objects::claims_of(&self.objects, &services);

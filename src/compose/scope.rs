@@ -1,16 +1,20 @@
 //! [`Scope`]: what a verb may change that creates no service. That is what its files declare, or with `-p` and no file
 //! the whole project.
 
+use std::collections::BTreeSet;
+
 use anyhow::Context;
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::wait::Deadline;
 use serde_json::Value;
 
+use crate::Options;
 use crate::file::{File, LeaveOut};
-use crate::json::{runs_any, text};
+use crate::json::{is_workload, runs_any, service, text};
 use crate::namespace::Namespace;
+use crate::origin::{self, Origin};
 use crate::program::{self, Compose};
-use crate::{Options, origin};
+use crate::state::State;
 
 pub struct Scope<'a> {
     pub namespace: Namespace,
@@ -70,6 +74,30 @@ impl<'a> Scope<'a> {
             );
         }
         Ok(workloads)
+    }
+
+    /// Fails if one of these services, which a command would change, comes from another file.
+    pub fn ensure_has(&self, services: &BTreeSet<String>) -> anyhow::Result<()> {
+        let Some((compose, file)) = &self.source else {
+            return Ok(());
+        };
+        let (state, origin) = (State::read(&self.contents)?, Origin::of(compose.options())?);
+        let workloads = self.contents.iter().filter(|it| is_workload(it));
+        for name in workloads
+            .filter(|it| file.keys_in(it).is_empty())
+            .map(service)
+        {
+            if let Some(files) = state.origins.other_files(name, &origin)
+                && services.contains(name)
+            {
+                anyhow::bail!(
+                    "this would change {name}, which is a service of {files}. If you mean that, name its files too, or \
+                     name all of the project with `-p {}` and no file",
+                    self.namespace.project
+                );
+            }
+        }
+        Ok(())
     }
 }
 

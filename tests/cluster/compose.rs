@@ -124,15 +124,20 @@ fn what_is_not_the_projects_stays_as_it_is() {
     project.define(json!({"theirs": idle()}));
     project.expect("up", 1, "my-shop/theirs exists, and is not this project's");
     project.expect("-p my-shop down", 1, "holds the project my_shop");
+    project.expect("down", 0, "does not declare them: old, web");
     project.expect(
-        "down --dry-run",
+        "down --dry-run --remove-orphans",
         0,
         "Deployment my-shop/old would be deleted",
     );
     assert_eq!(deployments(&dev), "debug old theirs web");
 
     project.define(json!({"web": idle()}));
-    project.expect("up", 0, "debug: left as it is");
+    fs::create_dir(project.folder.path().join("other")).unwrap();
+    for verb in ["up", "down -v", "stop"] {
+        project.expect(&format!("-f other/a.yaml {verb}"), 1, "--same-project");
+    }
+    project.expect("up --remove-orphans", 0, "debug: left as it is");
     assert_eq!(deployments(&dev), "debug theirs web");
     project.expect("-p my_shop down -v", 0, "stays: it holds Deployment theirs");
     assert_eq!(deployments(&dev), "theirs");

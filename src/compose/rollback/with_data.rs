@@ -14,7 +14,7 @@ use kagero_client::output::print_stderr;
 use serde_json::Value;
 
 use super::{Rollback, RollbackArgs, STEP_LIMIT};
-use crate::json::{claims, condition, key, kind, service};
+use crate::json::{claims, key, kind, service};
 use crate::namespace::{CLAIM, Namespace};
 use crate::versions::data::{self, Occasion, Restore};
 use crate::versions::way_back::WayBack;
@@ -88,6 +88,7 @@ impl<'a> WithData<'a> {
         if let Some(restoring) = &rollback.history.ledger.restoring {
             services.extend(restoring.stopped.iter().cloned());
         }
+        rollback.scope.ensure_has(&services)?;
         Ok(Self {
             rollback,
             backup,
@@ -204,9 +205,7 @@ impl<'a> WithData<'a> {
     fn running(&self) -> Vec<Value> {
         let Present { live, one_offs, .. } = &self.rollback.present;
         let has_ended = |it: &Value| match kind(it) {
-            "Job" => ["Complete", "Failed"]
-                .iter()
-                .any(|end| condition(it, end, "True").is_some()),
+            "Job" => power::has_ended(it),
             _ => one_offs.contains(service(it)),
         };
         let own = objects::workloads(live).filter(|it| self.services.contains(service(it)));
@@ -285,16 +284,15 @@ impl<'a> WithData<'a> {
         &(&self.services & &there) | &restoring.stopped
     }
 
-    /// A later migration must not count as done for this data, and a pod whose claim switches would run again.
+    /// A later migration must not count as done for this data.
     fn outdated_one_offs(&self) -> impl Iterator<Item = &Value> {
         let Present { live, one_offs, .. } = &self.rollback.present;
         objects::workloads(live).filter(move |it| {
             let own = objects::find(&self.rollback.objects, it).map(objects::revision);
-            let restarts =
-                kind(it) != "Job" && claims(it).any(|it| self.restore.backups.contains_key(it));
+
             self.services.contains(service(it))
                 && one_offs.contains(service(it))
-                && (own != Some(objects::revision(it)) || restarts)
+                && own != Some(objects::revision(it))
         })
     }
 }

@@ -23,7 +23,7 @@ step 'the folders move only while no service writes, and only from the home'
 refused 'compose down. first' compose up --in-claims
 compose down
 cp n1/srv/site/compose.yaml "$home/site"
-refused 'the data is on n1' kagero compose up --in-claims
+refused 'the data is on n1' kagero compose up --in-claims --same-project
 compose up --in-claims
 [ "$(in_db cat /data/row)" = old ]
 in_db sh -c 'echo kept >/data/row'
