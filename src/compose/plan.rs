@@ -60,7 +60,8 @@ pub struct PlanArgs {
     pub leave_out: LeaveOut,
     #[command(flatten)]
     timeout: Timeout<WAIT_SECONDS>,
-    /// Like --timeout, but so long for the images, and again for the services; 0 is without a limit
+    /// Like --timeout, but so long for the images, and again for the services; 0 is without a limit. Without either
+    /// flag, a new version must answer within 2 minutes, or within 5 if it goes on writing to its log
     #[arg(long, value_name = "SECONDS", conflicts_with = "timeout")]
     wait_timeout: Option<u32>,
 }
@@ -162,6 +163,7 @@ impl Plan {
             .workloads()
             .flat_map(|it| file.keys_in(it))
             .collect::<Vec<_>>();
+        plan.check_donors(file, &keys)?;
         let mut built = images::built(&file.config);
         if arguments.no_build {
             images::check_named(&file.config)?;
@@ -263,6 +265,21 @@ impl Plan {
     /// The object as it was before the command.
     pub fn live(&self, object: &Value) -> Option<&Value> {
         self.contents.iter().find(|it| key(it) == key(object))
+    }
+
+    /// A service with `volumes_from` must not be the first to fill its donor's volumes.
+    fn check_donors(&self, file: &File, keys: &[String]) -> anyhow::Result<()> {
+        for key in keys {
+            for donor in translate::donors(&file.config["services"][key]) {
+                let live = self.contents.iter().filter(|it| is_workload(it));
+                ensure!(
+                    live.chain(self.workloads())
+                        .any(|it| runs_any(it, &[donor.to_owned()])),
+                    "services.{key}.volumes_from: the cluster has no service {donor}; leave out --no-deps"
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Finds what the cluster would refuse, without a write.

@@ -10,6 +10,7 @@ mod field;
 mod files;
 mod home;
 mod image;
+mod inherited;
 mod keys;
 mod labels;
 mod machine;
@@ -47,6 +48,7 @@ pub(crate) use field::unescaped;
 use field::{Field, Notes};
 pub use home::Home;
 pub(crate) use image::name_of as image_of;
+pub(crate) use inherited::donors;
 pub use machine::{Machine, ThisMachine};
 pub(crate) use names::object_name;
 use output::Output;
@@ -218,6 +220,7 @@ pub fn translate(input: &Input<'_>) -> Result<Project, Refusals> {
 fn translate_with(input: &Input<'_>, jobs: &BTreeSet<&str>) -> Result<Project, Refusals> {
     let (mut config, notes) = (unescaped(input.config), Notes::default());
     image::add_defaults(&mut config, input);
+    inherited::drop_hidden_volumes(&mut config);
     let root = Field::root(&config, &notes);
     let namespace =
         namespace(root.get("name").text().unwrap_or_default()).unwrap_or_else(|refusals| {
@@ -242,6 +245,7 @@ fn translate_with(input: &Input<'_>, jobs: &BTreeSet<&str>) -> Result<Project, R
             devices::translate(service, &mut pod);
             placement::translate(service, &mut pod);
             volumes::translate(service, &binds, &mut pod, &mut output);
+            inherited::translate(service, &services, &binds, &mut pod, &mut output);
             files::translate(input, &service.field, &mut pod, &mut output);
             steps::translate(service, &mut pod);
             open_ports.extend(published.translate(service, &mut pod, &mut output));

@@ -118,11 +118,6 @@ const VERDICTS: &[(&str, &str, Verdict)] = &[
         Refused("a pod has its node's name only with `network_mode: host`; remove the key"),
     ),
     (
-        "services",
-        "volumes_from",
-        Refused("mount a named volume in both services instead"),
-    ),
-    (
         "services.deploy.update_config",
         "delay failure_action monitor parallelism",
         Ignored("a Job is replaced as a whole"),

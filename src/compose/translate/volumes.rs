@@ -21,22 +21,7 @@ const ANONYMOUS: &str = "anonymous:";
 
 pub fn translate(service: &Service<'_>, binds: &Binds<'_>, pod: &mut Pod<'_>, output: &mut Output) {
     for mount in service.field.get("volumes").items() {
-        let target = Target::of(&mount);
-        // Compose puts the options `z` and `Z` there for each type of mount.
-        mount.get("bind");
-        match mount.get("type").text() {
-            Some("volume") => volume(service, &target, pod, output),
-            Some("bind") => binds.mount(service, &target, pod, output),
-            Some("tmpfs") => in_memory(&target, mount.get("tmpfs").get("size").number(), pod),
-            Some("image") => {
-                let volume =
-                    pod.volume(json!({"image": {"reference": mount.get("source").text()}}));
-                pod.mount(&target, &volume, mount.get("image").get("subpath").text());
-            }
-            _ => mount.refuse(
-                "a cluster has no mounts of this type; use `volume`, `bind`, `tmpfs` or `image`",
-            ),
-        }
+        self::mount(service, &Target::of(&mount), binds, pod, output);
     }
     for item in service.field.get("tmpfs").items() {
         tmpfs(&item, pod);
@@ -54,6 +39,36 @@ pub fn translate(service: &Service<'_>, binds: &Binds<'_>, pod: &mut Pod<'_>, ou
     binds.mount_inner_folders(service, pod, output);
 }
 
+/// An item of the service's `volumes`.
+pub fn mount(
+    service: &Service<'_>,
+    target: &Target<'_>,
+    binds: &Binds<'_>,
+    pod: &mut Pod<'_>,
+    output: &mut Output,
+) {
+    let mount = &target.origin;
+    // Compose puts the options `z` and `Z` there for each type of mount.
+    mount.get("bind");
+    match mount.get("type").text() {
+        Some("volume") => volume(service, target, pod, output),
+        Some("bind") => binds.mount(service, target, pod, output),
+        Some("tmpfs") => in_memory(target, mount.get("tmpfs").get("size").number(), pod),
+        Some("image") => {
+            let volume = pod.volume(json!({"image": {"reference": mount.get("source").text()}}));
+            pod.mount(target, &volume, mount.get("image").get("subpath").text());
+        }
+        _ => mount.refuse(
+            "a cluster has no mounts of this type; use `volume`, `bind`, `tmpfs` or `image`",
+        ),
+    }
+}
+
+/// Whether its anonymous volumes outlive a pod.
+pub fn has_anonymous_claims(service: &Service<'_>) -> bool {
+    !service.spreads() && service.is_single() && service.kind != Kind::Job
+}
+
 fn volume(service: &Service<'_>, target: &Target<'_>, pod: &mut Pod<'_>, output: &mut Output) {
     let mount = &target.origin;
     let source = if let Some(key) = mount.get("source").text() {
@@ -62,7 +77,7 @@ fn volume(service: &Service<'_>, target: &Target<'_>, pod: &mut Pod<'_>, output:
             Some(path) => home::node_path(service, mount, Path::new(path), Some("Directory"), pod),
             None => named(key, &definition, output),
         }
-    } else if service.spreads() || !service.is_single() || service.kind == Kind::Job {
+    } else if !has_anonymous_claims(service) {
         // Each of its containers has its own.
         json!({"emptyDir": {}})
     } else {
