@@ -2,6 +2,7 @@
 //!
 //! Each backend has a [`WaitingRoom`], which outlives the routing tables. A held request has one of the proxy's
 //! [`Seats`]. The first few in a room have a turn: they look for an endpoint and try it, while the others only queue.
+//! After the first answer, the queue empties at a steady pace, or faster if the turns pass on faster.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -9,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// The longest that a request is held, and that a backend is waited for unless it gets other pods.
 const HOLD_MAX: Duration = Duration::from_secs(30);
@@ -18,8 +19,12 @@ const HOLD_MAX: Duration = Duration::from_secs(30);
 const NEWS_DELAY: Duration = Duration::from_secs(1);
 /// So many requests of a room connect at once. Small servers let only five connections wait.
 const TURNS: usize = 4;
-/// The pause between the attempts of a turn. A turn also passes on if its answer takes this long.
+/// The pause between the attempts of a turn.
 const PAUSE: Duration = Duration::from_millis(50);
+/// A turn passes on if its attempt takes this long.
+const ATTEMPT_MAX: Duration = Duration::from_millis(250);
+/// The time between two requests that leave the queue without a turn.
+const PACE: Duration = Duration::from_millis(10);
 
 /// Whether a backend's pods are worth waiting for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,7 +63,10 @@ pub struct WaitingRoom {
     known: Mutex<(Pods, Standing)>,
     /// Whether the standing is [`Standing::Answers`], so that an answer takes no lock.
     answers: AtomicBool,
+    first_answer: Notify,
     turns: Semaphore,
+    /// When the last request has left, or will leave, without a turn.
+    last_release: Mutex<Instant>,
 }
 
 impl WaitingRoom {
@@ -71,13 +79,15 @@ impl WaitingRoom {
         Self {
             known: Mutex::new((pods, Standing::Untried(until))),
             answers: AtomicBool::new(false),
+            first_answer: Notify::new(),
             turns: Semaphore::new(TURNS),
+            last_release: Mutex::new(Instant::now()),
         }
     }
 
     /// Other pods get time anew. A pod that crashes again and again without an answer does not.
     pub fn update(&self, pods: Pods) {
-        let (known, standing) = &mut *self.known();
+        let (known, standing) = &mut *lock(&self.known);
         let are_others =
             pods.fingerprint != known.fingerprint || known.prospect == Prospect::Nobody;
         if are_others || pods.prospect != known.prospect && !matches!(standing, Standing::Absent(_))
@@ -89,13 +99,29 @@ impl WaitingRoom {
 
     pub(crate) fn on_answer(&self) {
         if !self.answers.load(Ordering::Relaxed) {
-            self.set(&mut self.known().1, Standing::Answers);
+            self.set(&mut lock(&self.known).1, Standing::Answers);
+            *lock(&self.last_release) = Instant::now();
+            self.first_answer.notify_waiters();
         }
+    }
+
+    /// Completes when the backend answers, and it is this request's time to leave.
+    async fn release(&self) {
+        let first_answer = self.first_answer.notified();
+        if !self.answers.load(Ordering::Relaxed) {
+            first_answer.await;
+        }
+        let time = {
+            let mut last = lock(&self.last_release);
+            *last += PACE;
+            *last
+        };
+        sleep_until(time).await;
     }
 
     /// Notes that a request has found no pod. Returns whether it should wait for one.
     fn on_absence(&self) -> bool {
-        let ((pods, standing), now) = (&mut *self.known(), Instant::now());
+        let ((pods, standing), now) = (&mut *lock(&self.known), Instant::now());
         let until = match *standing {
             Standing::Answers => now + HOLD_MAX,
             Standing::Untried(until) if pods.prospect == Prospect::Ready => {
@@ -112,10 +138,10 @@ impl WaitingRoom {
         let answers = matches!(next, Standing::Answers);
         self.answers.store(answers, Ordering::Relaxed);
     }
+}
 
-    fn known(&self) -> MutexGuard<'_, (Pods, Standing)> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Limits the held requests of a proxy. A site gets no more seats than stay free for the others.
@@ -137,7 +163,7 @@ impl Seats {
     /// For a request that has found no pod. `None` if it is not to be held.
     pub(crate) fn take<'a>(&'a self, site: String, room: &'a WaitingRoom) -> Option<Seat<'a>> {
         let is_worth_it = room.on_absence();
-        let Occupancy { free, by_site } = &mut *self.occupancy();
+        let Occupancy { free, by_site } = &mut *lock(&self.0);
         if !is_worth_it || by_site.get(&site).copied().unwrap_or(0) >= *free {
             return None;
         }
@@ -150,10 +176,6 @@ impl Seats {
             deadline: Instant::now() + HOLD_MAX,
             turn: None,
         })
-    }
-
-    fn occupancy(&self) -> MutexGuard<'_, Occupancy> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -170,33 +192,36 @@ impl Seat<'_> {
     /// Waits until the request may make its next attempt, and returns the endpoints. `None` if it should give up.
     pub(crate) async fn wait(&mut self) -> Option<Arc<[String]>> {
         let (room, turn) = (self.room, &mut self.turn);
-        // A request whose slow attempts cost it its turn must give up too.
-        if Instant::now() >= self.deadline || turn.is_none() && !room.on_absence() {
+        if Instant::now() >= self.deadline || !room.on_absence() {
             return None;
         }
-        let waiting = async {
+        let endpoints = || lock(&room.known).0.endpoints.clone();
+        let by_turn = async {
             loop {
-                if turn.is_none() {
-                    *turn = Some(room.turns.acquire().await.expect("it is never closed"));
-                } else if room.on_absence() {
-                    sleep(PAUSE).await;
-                } else {
-                    return None;
+                match turn {
+                    None => *turn = Some(room.turns.acquire().await.expect("it is never closed")),
+                    Some(_) => sleep(PAUSE).await,
                 }
-                let endpoints = room.known().0.endpoints.clone();
+                let endpoints = endpoints();
                 if !endpoints.is_empty() {
                     return Some(endpoints);
+                } else if !room.on_absence() {
+                    return None;
                 }
             }
         };
-        let endpoints = timeout_at(self.deadline, waiting).await;
-        endpoints.ok().flatten()
+        tokio::select! {
+            biased;
+            endpoints = by_turn => endpoints,
+            () = room.release() => Some(endpoints()),
+            () = sleep_until(self.deadline) => None,
+        }
     }
 
     /// Awaits an attempt. A slow one does not keep the other requests waiting.
     pub(crate) async fn attempt<T>(&mut self, attempt: impl Future<Output = T>) -> T {
         let mut attempt = pin!(attempt);
-        if let Ok(result) = timeout(PAUSE, &mut attempt).await {
+        if let Ok(result) = timeout(ATTEMPT_MAX, &mut attempt).await {
             return result;
         }
         self.turn = None;
@@ -206,7 +231,7 @@ impl Seat<'_> {
 
 impl Drop for Seat<'_> {
     fn drop(&mut self) {
-        let Occupancy { free, by_site } = &mut *self.seats.occupancy();
+        let Occupancy { free, by_site } = &mut *lock(&self.seats.0);
         *free += 1;
         match by_site.get_mut(&self.site) {
             Some(count @ 2..) => *count -= 1,

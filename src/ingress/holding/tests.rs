@@ -75,29 +75,48 @@ fn a_site_leaves_seats_for_the_others() {
     let taken = ["a", "b", "c"].map(fill);
     assert_eq!(taken.each_ref().map(Vec::len), [8, 4, 2]);
     drop(taken);
-    assert!(seats.occupancy().by_site.is_empty());
+    assert!(lock(&seats.0).by_site.is_empty());
     assert_eq!(fill("c").len(), 8);
 }
 
-#[tokio::test(start_paused = true)]
-async fn requests_are_let_go_in_order_and_a_few_at_a_time() {
+/// How long after the pod's readiness each of 40 held requests is sent. Its answer takes `latency`.
+async fn release_times(latency: Duration) -> Vec<Duration> {
     let shared = Arc::new((Seats::new(100), WaitingRoom::new(pods(Coming, 1))));
     let mut requests = Vec::new();
-    for _ in 0..3 * TURNS {
+    for _ in 0..40 {
         let shared = shared.clone();
         requests.push(tokio::spawn(async move {
-            let mut seat = shared.0.take(String::new(), &shared.1).unwrap();
+            let (seats, room) = &*shared;
+            let mut seat = seats.take(String::new(), room).unwrap();
             seat.wait().await.unwrap();
             let sent_at = Instant::now();
-            seat.attempt(sleep(HOLD_MAX)).await;
+            seat.attempt(sleep(latency)).await;
+            room.on_answer();
             sent_at
         }));
     }
     sleep(PAUSE / 2).await;
     shared.1.update(pods(Ready, 1));
-    let ready_at = Instant::now();
-    for (number, request) in requests.into_iter().enumerate() {
-        let pauses = (request.await.unwrap() - ready_at).as_millis() / PAUSE.as_millis();
-        assert_eq!(pauses as usize, number / TURNS);
+    let (ready_at, mut times) = (Instant::now(), Vec::new());
+    for request in requests {
+        times.push(request.await.unwrap() - ready_at);
     }
+    times
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_few_requests_go_first_and_the_others_at_a_pace() {
+    let times = release_times(HOLD_MAX).await;
+    for (number, time) in times.iter().enumerate() {
+        assert_eq!(
+            time.as_millis() / ATTEMPT_MAX.as_millis(),
+            (number / TURNS) as u128
+        );
+    }
+    let latency = ATTEMPT_MAX / 5 * 4;
+    let mut times = release_times(latency).await;
+    times.sort();
+    assert!(times[39] < PAUSE + latency + 40 * PACE, "{times:?}");
+    let is_herd = |some: &[Duration]| some[0] == some[TURNS + 1];
+    assert!(!times.windows(TURNS + 2).any(is_herd), "{times:?}");
 }

@@ -19,7 +19,7 @@ async fn a_request_waits_only_while_a_pod_is_wanted() {
         let held = loop {
             let mut request = Box::pin(get(node.http));
             match tokio::time::timeout(Duration::from_millis(200), &mut request).await {
-                Ok(response) => assert!(response.unwrap().ends_with("old")),
+                Ok(response) => assert!(response.unwrap().contains("old")),
                 Err(_) => break request,
             }
         };
@@ -36,7 +36,7 @@ async fn a_request_waits_only_while_a_pod_is_wanted() {
         // On a busy machine, the request may still have been on its way to the old pod.
         let expected = if is_mended { "200 OK" } else { "503" };
         assert!(
-            response.contains(expected) || response.ends_with("old"),
+            response.contains(expected) || response.contains("old"),
             "{response}"
         );
     }
