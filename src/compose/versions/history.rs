@@ -58,10 +58,13 @@ impl Present {
         };
         let mut present = Self::default();
         for workload in objects::workloads(&snapshot.objects) {
-            let state = snapshot.state_of(workload);
+            let state = match kind(workload) {
+                "CronJob" => Some(State::Ready),
+                _ => snapshot.state_of(workload),
+            };
             if kind(workload) == "Job" || state == Some(State::Complete) {
                 present.one_offs.insert(service(workload).to_owned());
-            } else if state.is_none_or(|it| it == State::Ready) && !power::is_stopped(workload) {
+            } else if state == Some(State::Ready) && !power::is_stopped(workload) {
                 present.ready.insert(service(workload).to_owned());
             }
         }

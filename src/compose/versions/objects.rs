@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::{Keys, Services};
-use crate::json::{claims, entries, is_workload, items, key, kind, name, pod_spec, service, text};
+use crate::json::{
+    claims, entries, is_workload, items, key, kind, name, pod_spec, service, template, text,
+};
 use crate::namespace::CLAIM;
 use crate::power;
 use crate::translate::REVISION_LABEL;
@@ -53,9 +55,7 @@ pub fn files(objects: &[Value]) -> Keys {
 
 /// The hash of a workload's pods.
 pub fn revision(workload: &Value) -> &str {
-    let job = &workload["spec"]["jobTemplate"];
-    let owner = if job.is_object() { job } else { workload };
-    text(&owner["spec"]["template"]["metadata"]["labels"][REVISION_LABEL])
+    text(&template(workload)["metadata"]["labels"][REVISION_LABEL])
 }
 
 /// The version that has the objects of `new` for the services that it takes, and those of `old` for the others.

@@ -14,7 +14,7 @@ use super::{History, Parting, Present, Services, Version, objects};
 use crate::json::{claims, kind, service};
 use crate::namespace::Namespace;
 use crate::plan::{Plan, WAIT_SECONDS};
-use crate::{logs, power};
+use crate::{logs, power, rollout};
 
 pub const WITHOUT_BACKUP: &str = "the backup has failed, so no service has changed. Mend that, or go on without one with --no-backup";
 const AGAIN: &str = "Mend the cause, and run `up` again";
@@ -148,7 +148,10 @@ impl<'a> Update<'a> {
         let back = self.command(&format!("rollback {current}"));
         let mut lines = Vec::new();
         let services = self.going_back();
-        match self.earlier().filter(|_| !services.is_empty()) {
+        match self
+            .earlier()
+            .filter(|_| !services.is_empty() && !rollout::must_stay(error))
+        {
             None => {
                 lines.push(format!(
                     "{error:#}\nThe objects stay in the cluster. {AGAIN}"
@@ -220,7 +223,9 @@ impl<'a> Update<'a> {
             services,
             stopped,
         };
-        let way = WayBack::new(&goal, &Present::read(&namespace, &contents).await?);
+        let now = Present::read(&namespace, &contents).await?;
+        let way = WayBack::new(&goal, &now);
+        way.warn(&now.live);
         way.take(&namespace, Duration::from_secs(WAIT_SECONDS))
             .await?;
         let files = objects::files(&self.objects);

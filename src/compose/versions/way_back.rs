@@ -11,7 +11,8 @@ use serde_json::Value;
 use super::{Present, Services, objects};
 use crate::init_words::WAIT_SUBCOMMAND;
 use crate::json::{
-    claims, containers, has_node_path, is_workload, items, key, kind, name, pod_spec, service, text,
+    claims, containers, has_node_path, is_workload, items, key, kind, name, pod_spec, service,
+    template, text,
 };
 use crate::namespace::{CLAIM, Namespace};
 use crate::rollout::Rollout;
@@ -105,6 +106,13 @@ impl WayBack {
         }
     }
 
+    /// `live` are the project's objects.
+    pub fn warn(&self, live: &[Value]) {
+        for warning in warnings(&self.applied, live) {
+            print_stderr(format_args!("warning: {warning}"));
+        }
+    }
+
     /// Makes the changes, and waits until the services are ready. The logs of the replaced pods stay readable.
     pub async fn take(&self, namespace: &Namespace, limit: Duration) -> anyhow::Result<()> {
         let replaced = &objects::services(&self.applied) | &objects::services(&self.leaving);
@@ -187,7 +195,7 @@ fn stop_waiting_for(names: &[&str], workload: &mut Value) {
 }
 
 /// What the user may expect back, and does not get.
-pub fn warnings(applied: &[Value], live: &[Value]) -> Vec<String> {
+fn warnings(applied: &[Value], live: &[Value]) -> Vec<String> {
     let mut warnings = Vec::new();
     let hosts = |ingress: &Value| -> Vec<String> {
         let rules = items(&ingress["spec"]["rules"]);
@@ -231,7 +239,7 @@ pub fn warnings(applied: &[Value], live: &[Value]) -> Vec<String> {
         for container in containers(object).filter(|_| is_workload(object)) {
             let id = |workload: &Value| {
                 let key = format!("image.compose.kagero.dev/{}", text(&container["name"]));
-                workload["spec"]["template"]["metadata"]["annotations"][key].clone()
+                template(workload)["metadata"]["annotations"][key].clone()
             };
             let has_name = |it: &Value| containers(it).any(|it| it["image"] == container["image"]);
             if id(object).is_string() && now.is_some_and(|it| has_name(it) && id(it) != id(object))

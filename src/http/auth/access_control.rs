@@ -182,6 +182,7 @@ pub(crate) async fn admit(
         && ![
             push::PATH,
             push::PROGRAM_PATH,
+            kagero_records::claim_requests::STORE_PATH,
             kagero_records::problems::PATH,
         ]
         .contains(&path)
