@@ -112,9 +112,7 @@ impl Snapshot {
             State::Waiting("waiting for its old pod to stop".to_owned())
         } else if self.new_pods(workload).next().is_some() && self.old_pods(workload).any(is_ready)
         {
-            State::Waiting(
-                "the new version is ready; the old one stays until it has proved good".to_owned(),
-            )
+            State::Waiting("the old version stays until the new one has proved good".to_owned())
         } else {
             self.waiting("starting", workload)
         }
@@ -266,7 +264,7 @@ impl Snapshot {
             .warnings_about(object)
             .filter(|it| it["reason"] != "FailedScheduling");
         let newest = relevant.max_by_key(|event| text(&event["lastTimestamp"]))?;
-        Some(text(&newest["message"]).trim())
+        Some(text(&newest["message"]).trim().trim_end_matches(':'))
     }
 
     /// How often there has been a warning about the object with this reason.

@@ -76,6 +76,16 @@ impl<'a> Culprit<'a> {
         self.status["state"]["running"].is_object()
     }
 
+    /// Why its node cannot prepare the pod.
+    pub fn obstacle(self) -> Option<&'a str> {
+        let waiting = &self.status["state"]["waiting"];
+        let is_prepared = !matches!(
+            text(&waiting["reason"]),
+            "ContainerCreating" | "PodInitializing"
+        );
+        Some(text(&waiting["message"])).filter(|it| !it.is_empty() && !is_prepared)
+    }
+
     /// The port of its site on which it must answer next.
     pub fn port(self) -> Option<u16> {
         let port = |probe: &str| self.spec()[probe]["tcpSocket"]["port"].as_u64();

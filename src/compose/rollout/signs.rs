@@ -18,7 +18,7 @@ const TABLE_HEADING: &str = "local_address";
 const LISTENING: &str = "0A";
 
 /// Each is `None` if it cannot be read.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Default)]
 pub struct Signs {
     /// With its time.
     pub last_line: Option<String>,

@@ -97,6 +97,8 @@ struct Trial {
 #[derive(Clone, Debug, PartialEq)]
 enum Phase {
     Unscheduled,
+    /// Its node fails to give it its volumes or its network.
+    Blocked,
     /// No container of a service holds it up while running.
     Preparing,
     /// This container runs, after so many exits of the pod.
@@ -115,6 +117,8 @@ impl Phase {
             Self::Ready(exits(pod))
         } else if condition(pod, "PodScheduled", "False").is_some() {
             Self::Unscheduled
+        } else if Culprit::in_pod(pod).and_then(Culprit::obstacle).is_some() {
+            Self::Blocked
         } else if let Some(culprit) = running {
             Self::Unready(culprit.name().to_owned(), exits(pod))
         } else {
@@ -222,11 +226,12 @@ impl Watch {
     /// Returns what the user should know of them.
     pub fn learn(&mut self, culprit: Culprit<'_>, signs: Signs) -> Option<String> {
         let (now, trial) = (self.now?, self.pods.get_mut(name(culprit.pod))?);
-        // The first reading cannot tell for how long all has been as it is.
-        if trial.read_at.replace(now).is_some() && trial.signs != signs {
+        let known = &mut trial.signs;
+        let has_written = renew(&mut known.last_line, signs.last_line);
+        if renew(&mut known.listeners, signs.listeners) || has_written {
             trial.stirred_at = now;
         }
-        trial.signs = signs;
+        trial.read_at = Some(now);
         elsewhere(culprit, &trial.signs)
     }
 
@@ -234,7 +239,12 @@ impl Watch {
     pub fn may_make_room(&mut self, snapshot: &Snapshot, workload: &Value) -> bool {
         let spec = &workload["spec"];
         let strategy = spec.get("strategy").unwrap_or(&spec["updateStrategy"]);
-        let is_busy = |trial: &Trial| matches!(trial.phase, Phase::Preparing | Phase::Unready(..));
+        let is_busy = |trial: &Trial| {
+            matches!(
+                trial.phase,
+                Phase::Blocked | Phase::Preparing | Phase::Unready(..)
+            )
+        };
         let may = strategy["rollingUpdate"]["maxUnavailable"] == 0
             && !self.rules.must_start_first
             && (condition(workload, "ReplicaFailure", "True").is_some()
@@ -265,6 +275,7 @@ impl Watch {
             let unready = || {
                 let (words, culprit) = match self.pods[name(pod)].phase {
                     Phase::Unscheduled => (self.without_node(snapshot, workload, pod)?, None),
+                    Phase::Blocked => (self.blocked(Culprit::in_pod(pod)?)?, None),
                     Phase::Unready(..) => {
                         let culprit = Culprit::in_pod(pod)?;
                         (self.unready(snapshot, culprit)?, Some(culprit))
@@ -328,6 +339,15 @@ impl Watch {
             "If a node is on its way, allow more with --wait-timeout"
         };
         Some(format!("no node takes it: {cause}\n{remedy}"))
+    }
+
+    fn blocked(&self, culprit: Culprit<'_>) -> Option<String> {
+        let (cause, age) = (
+            culprit.obstacle()?,
+            self.age(self.pods[name(culprit.pod)].since),
+        );
+        (self.occasion == Occasion::Update && age >= SHORT_PATIENCE)
+            .then(|| format!("cannot be created: {cause}"))
     }
 
     fn unready(&self, snapshot: &Snapshot, culprit: Culprit<'_>) -> Option<String> {
@@ -399,6 +419,13 @@ impl Trial {
             stirred_at: now,
         }
     }
+}
+
+/// Returns whether it has changed. Neither a first reading nor a failed one says so.
+fn renew<T: PartialEq>(known: &mut Option<T>, read: Option<T>) -> bool {
+    let has_changed = known.is_some() && read.is_some() && *known != read;
+    *known = read.or(known.take());
+    has_changed
 }
 
 fn checking_time(probe: &Value) -> Duration {

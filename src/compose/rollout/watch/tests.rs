@@ -98,6 +98,17 @@ fn an_exit_fails_an_update_but_no_first_start() {
 }
 
 #[test]
+fn only_an_error_cuts_the_creation_of_a_pod_short() {
+    for (message, expected) in [("", None), ("no file", Some("cannot be created: no file"))] {
+        let waiting = json!({"reason": "ContainerCreating", "message": message});
+        let status = json!({"name": "web", "state": {"waiting": waiting}});
+        let mut stage = Stage::new(Occasion::Update, probed());
+        assert_eq!(stage.at(0, &status), None);
+        assert_eq!(stage.at(15, &status).as_deref(), expected);
+    }
+}
+
+#[test]
 fn exits_are_excused_while_another_service_starts() {
     let mut stage = Stage::new(Occasion::Update, probed());
     stage.company = Company::Starting;
