@@ -22,9 +22,9 @@ pub struct CpArgs {
     /// Keep the owners
     #[arg(short, long)]
     archive: bool,
-    /// Which of the service's containers
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
-    index: u16,
+    /// Which of the service's containers [default: to all, and from the first]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    index: Option<u16>,
 }
 
 impl CpArgs {
@@ -95,18 +95,24 @@ pub async fn execute(namespace: &Namespace, arguments: &CpArgs) -> anyhow::Resul
         (None, Some(place)) => (place, true),
         _ => bail!("exactly one of the two paths must be SERVICE:PATH"),
     };
-    let instance = Instance::running(namespace, key, arguments.index).await?;
-    let container = Container {
-        namespace,
-        instance,
+    let instances = match arguments.index {
+        None if is_upload => Instance::all_running(namespace, key).await?,
+        index => vec![Instance::running(namespace, key, index.unwrap_or(1)).await?],
     };
     // Docker's paths begin at the root, not at the working folder.
     let path = format!("/{}", path.trim_start_matches('/'));
-    if is_upload {
-        upload(&container, source, &path, arguments.archive).await
-    } else {
-        download(&container, &path, destination, arguments.archive).await
+    for instance in instances {
+        let container = Container {
+            namespace,
+            instance,
+        };
+        if is_upload {
+            upload(&container, source, &path, arguments.archive).await?;
+        } else {
+            download(&container, &path, destination, arguments.archive).await?;
+        }
     }
+    Ok(())
 }
 
 async fn upload(

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, bail};
 use clap::Args;
 use kagero_client::output::{OutputFormat, print, print_stderr, table};
+use kagero_resource::cache::lasting_address::ALL_PORTS;
 use serde_json::{Value, json};
 
 use crate::json::{
@@ -50,16 +51,24 @@ impl Instance {
         instances
     }
 
-    /// The `index`th one that runs, from 1.
-    pub async fn running(namespace: &Namespace, key: &str, index: u16) -> anyhow::Result<Self> {
+    /// Those that run. Fails if there is none.
+    pub async fn all_running(namespace: &Namespace, key: &str) -> anyhow::Result<Vec<Self>> {
         let named = [key.to_owned()];
         namespace.workloads(&named).await?;
         let mut all = Self::of(&namespace.pods().await?, &named);
         all.retain(|it| it.status["state"]["running"].is_object() && !is_terminating(&it.pod));
+        if all.is_empty() {
+            bail!("{key} does not run; `kagero compose ps --all` says why");
+        }
+        Ok(all)
+    }
+
+    /// The `index`th one that runs, from 1.
+    pub async fn running(namespace: &Namespace, key: &str, index: u16) -> anyhow::Result<Self> {
+        let all = Self::all_running(namespace, key).await?;
         let count = all.len();
         match all.into_iter().nth(usize::from(index) - 1) {
             Some(instance) => Ok(instance),
-            None if count == 0 => bail!("{key} does not run; `kagero compose ps --all` says why"),
             None => bail!("--index {index}: only {count} of {key} run"),
         }
     }
@@ -248,6 +257,8 @@ fn publishers<'a>(services: impl Iterator<Item = &'a Value>, container: &Value) 
             ports.insert((target, protocol, published.unwrap_or(0), host));
         }
     };
+    // A lasting address lists a port only because it must.
+    let services = services.filter(|it| it["metadata"]["annotations"][ALL_PORTS].is_null());
     for spec in services.map(|it| &it["spec"]) {
         let published = if spec["type"] == "LoadBalancer" {
             "port"

@@ -2,6 +2,7 @@
 
 use kagero_resource::cache::endings::{Policy, Rule};
 
+use super::field::is_blank;
 use super::workload::Kind;
 use super::{Field, Service, sites};
 
@@ -61,7 +62,8 @@ fn is_of_stack(service: &Field<'_>) -> bool {
         .into_iter()
         .flatten();
     deploy["mode"] == "global"
-        || OF_STACKS.iter().any(|key| !deploy[key].is_null())
+        // Compose prints an empty `placement` in each `deploy`.
+        || OF_STACKS.iter().any(|key| !is_blank(&deploy[key]))
         || networks.any(|(_, network)| network["driver"] == "overlay")
 }
 
@@ -110,7 +112,10 @@ mod tests {
         for (service, expected) in [
             (json!({}), Some("a=no")),
             (json!({"restart": "no"}), Some("a=no")),
-            (json!({"deploy": {"replicas": 2}}), Some("a=no")),
+            (
+                json!({"deploy": {"replicas": 2, "placement": {}}}),
+                Some("a=no"),
+            ),
             (json!({"restart": "on-failure:3"}), Some("a=on-failure:3")),
             (
                 json!({"labels": {HOST: "a.example:80"}}),

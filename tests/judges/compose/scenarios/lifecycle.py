@@ -381,12 +381,12 @@ def _(p):
 
 @follows("TestStartSingleServiceAndDependency")
 def _(p):
-    p.file(top=idle(depends_on=["middle"]), middle=idle(depends_on=["base"]), base=idle(), aside=idle())
-    p.do("create top")
-    p.exited("top", "middle", "base")
-    p.unstarted("top", "middle", "base")
-    p.do("start top")
-    p.running("top", "middle", "base")
+    p.file(upper=idle(depends_on=["middle"]), middle=idle(depends_on=["base"]), base=idle(), aside=idle())
+    p.do("create upper")
+    p.exited("upper", "middle", "base")
+    p.unstarted("upper", "middle", "base")
+    p.do("start upper")
+    p.running("upper", "middle", "base")
     p.absent("aside")
 
 
