@@ -40,7 +40,7 @@ fn all_names_of_a_pod_give_one_address_with_all_ports() {
 #[test]
 fn dnsrr_gives_the_pods() {
     let all = services_of(&json!({"db": {"expose": ["1"], "deploy": {"endpoint_mode": "dnsrr"}}}));
-    assert_eq!(Vec::from_iter(all.keys()), ["db"]);
+    assert_eq!(all.keys().collect::<Vec<_>>(), ["db"]);
     assert_eq!(all["db"]["spec"]["clusterIP"], "None");
     assert_eq!(
         all["db"]["metadata"]["annotations"],
