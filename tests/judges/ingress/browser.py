@@ -12,6 +12,7 @@ from sites import DOORS, Request, Site
 
 Facts = dict[str, str]
 NOTED_HEADERS = re.compile("access-control-.*|vary|www-authenticate|strict-transport-security")
+SPELT_HEADERS = re.compile("x-odd-name|etag", re.IGNORECASE)
 PATIENCE_SECONDS = 20
 
 
@@ -55,6 +56,7 @@ class Browser:
         facts = {"status": str(response.status)} | servers.seen
         for name in filter(NOTED_HEADERS.fullmatch, map(str.lower, response.headers)):
             facts[name] = response.getheader(name, "").replace(", ", ",")
+        facts["spelling"] = " ".join(sorted(filter(SPELT_HEADERS.fullmatch, response.headers)))
         if location := response.getheader("Location"):
             facts["location"] = destination(urljoin(f"{scheme}://{host}{request.target}", location))
         for line in response.headers.get_all("Set-Cookie", []):

@@ -46,6 +46,8 @@ class Application(Handler):
         seen.update(pod=pod, service=next(name for name, pods in SERVICES.items() if pod in pods))
         status = re.fullmatch(r"/status/(\d+)", self.path)
         headers = {"Access-Control-Allow-Origin": "https://own.test"} if self.path == "/own-cors" else {}
+        if self.path == "/spelling":
+            headers = {"x-ODD-name": "1", "ETag": '"1"'}
         return int(status[1]) if status else 200, headers
 
 

@@ -80,6 +80,7 @@ PLAIN = [
     Site("plain", {}, [*gets("/", "/a%20b/%C3%A4?q=%26+x", "/a%2Fb", "/status/404"), POST, Request(method="HEAD")]),
     Site("prefix", {}, gets("/app", "/app/", "/app/a", "/apple", "/App"), path="/app"),
     Site("vhost", {"upstream-vhost": "inner.test"}, gets("/")),
+    Site("spelling", {}, gets("/spelling")),
 ]
 
 AFFINITY = [
