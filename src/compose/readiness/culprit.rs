@@ -9,7 +9,7 @@ use crate::json::{containers, final_exit, has_failed, items, text};
 pub struct Culprit<'a> {
     pub pod: &'a Value,
     pub status: &'a Value,
-    /// Whether the run before its present one matters.
+    /// Whether the run that has ended matters, even if another has begun.
     pub is_about_last_run: bool,
 }
 
@@ -105,7 +105,7 @@ impl<'a> Culprit<'a> {
     #[must_use]
     pub fn at_last_exit(self) -> Self {
         Self {
-            is_about_last_run: self.is_running(),
+            is_about_last_run: true,
             ..self
         }
     }

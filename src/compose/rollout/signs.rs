@@ -11,7 +11,9 @@ use crate::namespace::Namespace;
 use crate::readiness::Culprit;
 
 const LOG_LINES: usize = 10;
-/// A node that is slow to tell must not hold up the way back.
+/// A node that is slow to tell must not hold up the way back for long.
+const LOG_TIME_MAX: Duration = Duration::from_secs(10);
+/// Signs are soon read again.
 const READING_TIME_MAX: Duration = Duration::from_secs(3);
 const SOCKETS: [&str; 3] = ["cat", "/proc/net/tcp", "/proc/net/tcp6"];
 const TABLE_HEADING: &str = "local_address";
@@ -28,7 +30,12 @@ pub struct Signs {
 
 pub async fn read(namespace: &Namespace, culprit: Culprit<'_>) -> Signs {
     let (last_line, table) = futures::join!(
-        tail(namespace, culprit, "tailLines=1&timestamps=true"),
+        tail(
+            namespace,
+            culprit,
+            "tailLines=1&timestamps=true",
+            READING_TIME_MAX
+        ),
         Deadline::after(READING_TIME_MAX).bound("no answer", sockets(namespace, culprit)),
     );
     Signs {
@@ -42,18 +49,27 @@ pub async fn log(namespace: &Namespace, culprit: Option<Culprit<'_>>) -> String 
     let Some(culprit) = culprit.filter(|it| it.has_log()) else {
         return String::new();
     };
-    let previous = culprit.is_about_last_run;
-    let query = format!("tailLines={LOG_LINES}&previous={previous}");
-    let log = tail(namespace, culprit, &query).await;
+    let query = format!("tailLines={LOG_LINES}");
+    let mut log = tail(namespace, culprit, &query, LOG_TIME_MAX).await;
+    // The container may start again at any moment. Until it has, there is no previous run, or one that failed too.
+    if culprit.is_about_last_run {
+        let query = format!("{query}&previous=true");
+        log = tail(namespace, culprit, &query, LOG_TIME_MAX).await.or(log);
+    }
     let log = log.unwrap_or_else(|error| format!("(no log: {error})"));
     log.lines().flat_map(|line| ["\n  | ", line]).collect()
 }
 
-async fn tail(namespace: &Namespace, culprit: Culprit<'_>, query: &str) -> anyhow::Result<String> {
+async fn tail(
+    namespace: &Namespace,
+    culprit: Culprit<'_>,
+    query: &str,
+    limit: Duration,
+) -> anyhow::Result<String> {
     let (pod, container) = (name(culprit.pod), culprit.name());
     let resource = format!("pods/{pod}/log?container={container}&{query}");
     let path = namespace.path("api/v1", &resource);
-    let log = Deadline::after(READING_TIME_MAX).bound("no answer", namespace.client.text(&path));
+    let log = Deadline::after(limit).bound("no answer", namespace.client.text(&path));
     Ok(log.await??)
 }
 
