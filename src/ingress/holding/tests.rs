@@ -1,3 +1,5 @@
+//! Which requests are held, for how long, and how they leave.
+
 use super::Prospect::{Coming, Nobody, Ready};
 use super::*;
 

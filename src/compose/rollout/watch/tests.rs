@@ -1,3 +1,5 @@
+//! When an update counts as failed.
+
 use serde_json::json;
 
 use super::*;
