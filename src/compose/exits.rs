@@ -46,18 +46,22 @@ impl<'a> Watch<'a> {
             self.namespace.path("api/v1", &query),
         );
         loop {
-            if let Some(stream) = &mut self.stream {
-                if let Ok(Some(mut event)) = stream.next(SILENCE_MAX).await
-                    && event["type"] != "ERROR"
-                {
-                    return Ok(event["object"].take());
-                }
-                // A lasting fault shows when the watch is opened again.
-                self.stream = None;
-                tokio::time::sleep(REOPEN_PAUSE).await;
+            if let Some(stream) = &mut self.stream
+                && let Ok(Some(mut event)) = stream.next(SILENCE_MAX).await
+                && event["type"] != "ERROR"
+            {
+                return Ok(event["object"].take());
             }
-            let open = async || Ok(client.watch(&path).await?);
-            let opened = wait::until(Deadline::after(OUTAGE_MAX), open).await;
+            // A lasting fault shows when the watch is opened again, after a pause.
+            let mut has_ended = self.stream.take().is_some();
+            let open = async || {
+                if std::mem::take(&mut has_ended) {
+                    return wait::not_yet("the watch has ended");
+                }
+                Ok(client.watch(&path).await?)
+            };
+            let reopening = wait::Wait::new(Deadline::after(OUTAGE_MAX)).every(REOPEN_PAUSE);
+            let opened = reopening.until(open).await;
             self.stream = Some(opened.context("watching the services' pods")?);
         }
     }
