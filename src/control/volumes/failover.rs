@@ -20,6 +20,7 @@ use kagero_records::claim_backups::{Backup, interval_of};
 use kagero_records::volume_leases::{FAILOVER_AFTER, LEASE, VolumeLease};
 use kagero_resource::cache::PodSummary;
 use kagero_resource::cache::claim_phase::Phase;
+use kagero_resource::cache::drain::is_held;
 use kagero_resource::cache::pods::is_terminated;
 use kagero_resource::cache::storage::{
     LOCAL_PATH, annotation, claim_reference, claims_of, class_of, folder_node, is_movable, phase,
@@ -216,13 +217,15 @@ impl<'a> Bound<'a> {
         folder_node(self.volume).unwrap_or_default()
     }
 
-    /// The claim's pods that have not ended, with or without a node.
+    /// The claim's pods that have not ended, with or without a node. A held pod stands for its successor, which a
+    /// StatefulSet makes only afterwards.
     fn pods(self) -> Vec<(&'a ObjectKey, &'a Arc<Pod>)> {
         let pods = self
             .cache
             .pods_matching(&self.key.namespace, PodSummary::has_claims);
         pods.filter(|(_, pod)| {
-            !is_terminated(pod) && claims_of(pod).any(|used| used.claim == self.key.name)
+            (!is_terminated(pod) || is_held(pod))
+                && claims_of(pod).any(|used| used.claim == self.key.name)
         })
         .collect()
     }

@@ -45,7 +45,8 @@ impl ClaimReconciler<'_> {
         );
         let backup = backup.filter(|it| it.claim.namespace == self.key.namespace);
         let (claim, now) = ((self.claim, Some(volume)), self.events.now);
-        let after_others = FillAhead::of(&volume.metadata).map_or(0, |(it, _)| it.generation + 1);
+        let after_others =
+            FillAhead::of(&volume.metadata).map_or(0, |(it, _)| it.generation.saturating_add(1));
         RestoreAnswer {
             id: order.id,
             generation: refill_generation(claim, &record, backup.as_ref(), now).max(after_others),

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use actix::Recipient;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::raft::peer::archive::TakeSnapshot;
 use kagero_cluster::raft::peer::snapshot::encode;
 use kagero_cluster::replica::StoreHandle;
 use kagero_cluster::task_budget::spend;
 use kagero_records::backups::{STATE_NAMESPACE, VolumeBackup};
-use kagero_records::claim_backups::ClaimBackups;
+use kagero_records::claim_backups::{Backup, ClaimBackups};
 use kagero_records::claim_requests::held_backups;
 use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::storage::{annotation, phase};
@@ -209,7 +210,7 @@ pub(super) async fn awaited_backups(view: &View, prefix: &str) -> BTreeSet<Strin
     for (_, record) in view.range(&prefix) {
         spend(record.value.len()).await;
         let claim = serde_json::from_slice::<PersistentVolumeClaim>(&record.value).ok();
-        awaited.extend(claim.iter().flat_map(|it| held_backups(&it.metadata)));
+        awaited.extend(claim.iter().flat_map(|it| own_holds(&it.metadata)));
         if let Some(claim) = claim.filter(|claim| phase(claim) != "Bound") {
             awaited.extend(annotation(&claim.metadata, RESTORE_FROM).map(str::to_owned));
             if let Phase::Refilling(refill) = Phase::of(&claim, None) {
@@ -220,4 +221,29 @@ pub(super) async fn awaited_backups(view: &View, prefix: &str) -> BTreeSet<Strin
         }
     }
     awaited
+}
+
+/// A claim holds no backup of another namespace.
+fn own_holds(claim: &ObjectMeta) -> impl Iterator<Item = String> {
+    let is_own = |backup: Backup| claim.namespace.as_ref() == Some(&backup.claim.namespace);
+    held_backups(claim).filter(move |name| Backup::parse(name).is_some_and(is_own))
+}
+
+#[cfg(test)]
+mod tests {
+    use kagero_records::claim_requests::HOLD;
+
+    use super::*;
+
+    #[test]
+    fn a_claim_holds_only_backups_of_its_namespace() {
+        let names = ["shop", "bank"]
+            .map(|it| format!("backups/volumes/{it}/data/000001_20260101T000000Z_u_0_m"));
+        let claim = ObjectMeta {
+            namespace: Some("shop".to_owned()),
+            annotations: Some([(HOLD.to_owned(), names.join(" "))].into()),
+            ..ObjectMeta::default()
+        };
+        assert_eq!(Vec::from_iter(own_holds(&claim)), names[..1]);
+    }
 }

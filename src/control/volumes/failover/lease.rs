@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kagero_records::volume_leases::{ANSWER_CONDITION, FENCED, NOT_FENCED, VolumeLease};
 use kagero_resource::ObjectKey;
+use kagero_resource::cache::drain::is_held;
 use kagero_resource::cache::nodes::INCARNATION;
 use kagero_resource::cache::pods::{condition, node_name};
 use kagero_resource::cache::storage::annotation;
@@ -41,7 +42,7 @@ fn answer_of(pod: &Pod) -> Answer<'_> {
 impl<'a> Bound<'a> {
     fn answers(self) -> Vec<Answer<'a>> {
         let pods = self.pods().into_iter();
-        let pods = pods.filter(|(_, pod)| node_name(pod) == Some(self.node()));
+        let pods = pods.filter(|(_, pod)| node_name(pod) == Some(self.node()) && !is_held(pod));
         pods.map(|(_, pod)| answer_of(pod)).collect()
     }
 

@@ -2,6 +2,7 @@
 
 use kagero_records::claim_backups::{ClaimBackups, ENTRY, REFILL_FROM};
 use kagero_records::volume_leases::{ANSWER_CONDITION, FENCED, NOT_FENCED};
+use kagero_resource::cache::drain::AWAITS_BACKUP;
 use kagero_resource::cache::nodes::INCARNATION;
 use kagero_resource::cache::pods::is_tied;
 use kagero_resource::cache::storage::{GENERATION, LEAVING, SAVED, SELECTED_NODE};
@@ -178,6 +179,16 @@ fn only_a_move_that_has_saved_the_volume_goes_first() {
             count
         );
     }
+}
+
+#[test]
+fn a_pod_that_a_drain_holds_needs_its_claim_and_denies_no_lease() {
+    let (mut world, _) = protected_world();
+    let metadata = json!({"deletionTimestamp": world.now, "deletionGracePeriodSeconds": 1});
+    let held = json!({"type": AWAITS_BACKUP, "status": "True"});
+    let status = json!({"phase": "Failed", "conditions": [held]});
+    world.merge(POD_KEY, json!({"metadata": metadata, "status": status}));
+    assert_eq!(plan(&world.cache, &key("data")).unwrap().pods.len(), 1);
 }
 
 #[test]
