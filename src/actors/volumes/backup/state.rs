@@ -244,6 +244,6 @@ mod tests {
             annotations: Some([(HOLD.to_owned(), names.join(" "))].into()),
             ..ObjectMeta::default()
         };
-        assert_eq!(Vec::from_iter(own_holds(&claim)), names[..1]);
+        assert_eq!(own_holds(&claim).collect::<Vec<_>>(), names[..1]);
     }
 }
