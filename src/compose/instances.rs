@@ -107,7 +107,7 @@ impl Instance {
             let is_oom = state["terminated"]["reason"] == "OOMKilled";
             (
                 "exited",
-                format!("{code}{}", if is_oom { ", out of memory" } else { "" }),
+                format!("code {code}{}", if is_oom { ", out of memory" } else { "" }),
             )
         } else if is_terminating(&self.pod) {
             ("removing", String::new())
@@ -316,7 +316,7 @@ fn render(rows: &[Value], arguments: &PsArgs) -> String {
             "Addresses",
         ]
         .map(|key| text(&row[key]));
-        let status = match details {
+        let status = match details.trim_start_matches("code ") {
             "" => state.to_owned(),
             details => format!("{state} ({details})"),
         };

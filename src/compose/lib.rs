@@ -7,6 +7,7 @@
 //! `origin` of the project. `in_pod` has the programs of the init containers and `helper` pods.
 
 mod addresses;
+mod anonymous;
 mod archive;
 mod attach;
 mod certificates;

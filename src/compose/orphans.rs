@@ -108,7 +108,8 @@ impl Others {
             }
             let before = contents.iter().filter(|it| service(it) == successor);
             let before: Vec<_> = before.flat_map(written).collect();
-            let may_write = !power::is_stopped(old) && !power::has_ended(old);
+            // `start` or `rollback` may start a stopped one.
+            let may_write = !power::has_ended(old);
             for place in written(new).filter(|it| may_write && !before.contains(it)) {
                 let line = format!("{successor} would write to {place}, as {orphan} does");
                 match (
@@ -259,6 +260,9 @@ mod tests {
             refusal(&new, alone, false).unwrap(),
             "new would write to the volume rows, as old does"
         );
+        let mut stopped = old.clone();
+        json_patch::merge(&mut stopped, &power::switch(&old, None));
+        assert!(refusal(&new, &[stopped], false).is_some());
         assert_eq!(refusal(&new, alone, true), None);
         assert_eq!(refusal(&mounting("new", claim(), true), alone, false), None);
         assert_eq!(refusal(&new, &[old.clone(), new.clone()], false), None);

@@ -41,6 +41,9 @@ pub struct PlanArgs {
     /// Leave the services alone that the named ones depend on
     #[arg(long)]
     pub no_deps: bool,
+    /// Take no backup of the volumes before an update, although the cluster has an object store
+    #[arg(long)]
+    pub no_backup: bool,
     /// When to pull images [default: each service's `pull_policy`]
     #[arg(long, value_enum, value_name = "WHEN")]
     pull: Option<Policy>,

@@ -10,11 +10,10 @@ use serde_json::Value;
 use crate::down::{self, DownArgs};
 use crate::file::LeaveOut;
 use crate::instances::Instance;
-use crate::json::{containers, is_workload, kind, runs_any, service, text};
-use crate::namespace::CLAIM;
+use crate::json::{containers, is_workload, kind, name, runs_any, service, text};
 use crate::scope::Scope;
-use crate::translate::{anonymous_path, claim_source, object_name};
-use crate::{Options, power, question, stages};
+use crate::translate::object_name;
+use crate::{Options, anonymous, power, question, stages};
 
 #[derive(Args, Debug)]
 pub struct RmArgs {
@@ -54,13 +53,20 @@ pub async fn execute(
         ensure!(agrees, "nothing is removed");
     }
     down::execute(options, &DownArgs::of(&keys), cluster).await?;
-    let is_doomed = |claim: &&Value| {
-        let is_of = |key: &String| anonymous_path(claim_source(claim), &object_name(key)).is_some();
-        arguments.volumes && scope.namespace.owns(claim) && keys.iter().any(is_of)
-    };
-    let claims = scope.contents.iter().filter(|it| kind(it) == CLAIM);
-    for claim in claims.filter(is_doomed) {
-        stages::delete(&scope.namespace, claim).await?;
+    if !arguments.volumes {
+        return Ok(());
+    }
+    let own = scope.contents.iter().filter(|it| scope.namespace.owns(it));
+    let names = keys.iter().map(|key| object_name(key)).collect::<Vec<_>>();
+    for (claim, users) in anonymous::with_users(&own.collect::<Vec<_>>(), &names) {
+        match users.iter().find(|it| !runs_any(it, &keys)) {
+            Some(user) => print_stderr(format_args!(
+                "the volume {} stays, because {} uses it",
+                name(claim),
+                service(user)
+            )),
+            None => stages::delete(&scope.namespace, claim).await?,
+        }
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::versions::data::{self, Occasion};
 use crate::versions::update::WITHOUT_BACKUP;
 use crate::versions::way_back::{Goal, WayBack};
 use crate::versions::{self, History, Ledger, Parting, Present, Services, Version, objects};
-use crate::{helper, power, translate};
+use crate::{helper, power, question, translate};
 
 /// For the services to become ready, unless the command has a deadline.
 const STEP_LIMIT: Duration = Duration::from_secs(WAIT_SECONDS);
@@ -39,7 +39,7 @@ pub struct RollbackArgs {
     /// Which of the version's backups [default: its last]
     #[arg(long, value_name = "NUMBER", requires = "with_data")]
     backup: Option<u32>,
-    /// Replace the data without a question
+    /// Ask no question before the data is replaced, or a site loses its present passwords
     #[arg(short, long)]
     yes: bool,
     /// Take no backup first
@@ -129,6 +129,15 @@ fn choose(ledger: &Ledger, is_astray: bool, arguments: &RollbackArgs) -> anyhow:
     previous.with_context(|| format!("no version before {} is kept; {kept}", current.number))
 }
 
+async fn confirm(words: &str) -> anyhow::Result<()> {
+    ensure!(
+        question::can_ask(),
+        "there is no terminal to ask at; confirm this with --yes"
+    );
+    ensure!(question::ask(words.to_owned()).await?, "you have said no");
+    Ok(())
+}
+
 impl Rollback<'_> {
     /// The services that may differ from the version, without those that `down` has removed while others run.
     fn changed(&self) -> Services {
@@ -171,7 +180,7 @@ impl Rollback<'_> {
     }
 
     fn warn(&self, way: &WayBack) {
-        way.warn(&self.present.live);
+        way.warn(&self.present);
         for workload in objects::workloads(&way.applied).filter(|it| has_node_path(it)) {
             print_stderr(format_args!(
                 "{}: the files in its folders on the node stay as they are",
@@ -192,8 +201,16 @@ impl Rollback<'_> {
             self.history.ledger.current.unwrap_or_default(),
         );
         self.scope.ensure_has(&services)?;
-        let way = self.way(services.clone(), self.stopped(), &self.present);
+        let mut way = self.way(services.clone(), self.stopped(), &self.present);
+        way.replaced.clone_from(&self.present.live);
         self.warn(&way);
+        if way.opens_site(&self.present) && !arguments.yes {
+            let confirmed = confirm("Go back without the present passwords").await;
+            confirmed.with_context(|| format!("{} stays as it is", namespace.project))?;
+        }
+        for name in &self.stopped() & &objects::services(&self.objects) {
+            print_stderr(format_args!("{name}: stays stopped until `start`"));
+        }
         let mounted = objects::claims_of(&self.objects, &services);
         for claim in &self.present.live {
             if let Some(path) = translate::bound_path(claim)

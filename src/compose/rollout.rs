@@ -74,6 +74,16 @@ impl<'a> Rollout<'a> {
         }
     }
 
+    /// Tries the new pods of the services that ran `before` as in an update, but lets them start slowly.
+    #[must_use]
+    pub fn replacing(self, before: &'a [Value]) -> Self {
+        Self {
+            before,
+            has_given_limit: true,
+            ..self
+        }
+    }
+
     /// Is stricter with the services that ran when the plan was made, and that get new pods.
     pub fn of_plan(namespace: &'a Namespace, plan: &'a Plan) -> Self {
         let has_given_limit = plan.has_given_limit;

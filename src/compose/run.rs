@@ -19,6 +19,8 @@ use crate::namespace::Namespace;
 use crate::plan::{Plan, PlanArgs};
 use crate::program::Compose;
 use crate::translate::{self, object_name};
+use crate::versions::objects;
+use crate::versions::update::Update;
 use crate::{Options, one_off, stages, up};
 
 /// What only the service itself has.
@@ -125,6 +127,9 @@ pub async fn execute(
             entrypoint,
             words,
         )?;
+        if plan.workloads().any(|it| replaces(it, &plan.contents)) {
+            Box::pin(Update::begin(&namespace, &plan, !arguments.plan.no_backup)).await?;
+        }
         up::move_in(&namespace, &plan, async || Ok(())).await?;
         let mut objects = plan.project.objects.iter();
         let job = objects.position(|it| kind(it) == "Job" && service(it) == name);
@@ -148,6 +153,12 @@ pub async fn execute(
             .await
     })
     .await
+}
+
+/// Whether the service is in the cluster with other pods. So `run` updates a dependency, and saves the data first.
+fn replaces(workload: &Value, contents: &[Value]) -> bool {
+    let mut live = objects::workloads(contents).filter(|it| service(it) == service(workload));
+    live.any(|it| !stages::is_same_revision(it, workload))
 }
 
 /// A service that runs once, with the settings of another.
@@ -257,4 +268,18 @@ fn idling(mut pod: Value) -> Value {
     container["command"] = json!(command_line("serve", true));
     translate::push(&mut container["volumeMounts"], mount);
     pod
+}
+
+#[cfg(test)]
+mod tests {
+    use super::objects::tests::deployment;
+    use super::*;
+
+    #[test]
+    fn only_a_changed_dependency_is_an_update() {
+        let live = [deployment("db", "1")];
+        assert!(replaces(&deployment("db", "2"), &live));
+        assert!(!replaces(&deployment("db", "1"), &live));
+        assert!(!replaces(&deployment("web-run", "2"), &live));
+    }
 }

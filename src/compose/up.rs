@@ -1,6 +1,6 @@
 //! `kagero compose up`: makes a plan, moves the user's files in, applies in the order of `depends_on`, and waits.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use kagero_client::cluster_choice::ClusterChoice;
@@ -14,17 +14,19 @@ use crate::create::{self, CreateArgs};
 use crate::file::{File, Given};
 use crate::init_words::{FILL_SUBCOMMAND, FROM_ARCHIVE};
 use crate::json::{
-    claims, containers, is_among, is_terminating, items, kind, name, runs_any, service, text,
+    claims, containers, is_among, is_terminating, items, key, kind, name, runs_any, service, text,
 };
 use crate::namespace::{CLAIM, Namespace};
 use crate::plan::{Plan, PlanArgs};
 use crate::program::Compose;
 use crate::scale::{self, Scale, ScaleArgs};
 use crate::stages::{delete, print_changes, roll_out, set};
+use crate::translate::Project;
 use crate::translate::tree::ROOT;
-use crate::translate::{self, Project};
 use crate::versions::update::Update;
-use crate::{Options, addresses, certificates, helper, images, level, own_folders, transfer};
+use crate::{
+    Options, addresses, anonymous, certificates, helper, images, level, own_folders, transfer,
+};
 
 #[derive(Args, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
@@ -41,9 +43,6 @@ pub struct UpArgs {
     /// Delete the data of the services' anonymous volumes, and of their images' VOLUMEs
     #[arg(short = 'V', long)]
     renew_anon_volumes: bool,
-    /// Take no backup of the volumes before an update, although the cluster has an object store
-    #[arg(long)]
-    no_backup: bool,
     /// Only create the services that are missing, for `start`
     #[arg(long, conflicts_with_all = ["force_recreate", "renew_anon_volumes", "AttachArgs"])]
     no_start: bool,
@@ -111,9 +110,9 @@ pub async fn execute(
         arguments.plan.deadline(),
     );
     let namespace = Namespace::new(client, text(&file.config["name"]), deadline)?;
+    // Even before the plan, helpers and ended services are deleted. Those of a namesake must stay.
+    crate::origin::admit(&namespace, options).await?;
     let up = Box::pin(helper::cleaning_up(&namespace, async {
-        // A namesake's helpers may be at work.
-        crate::origin::admit(&namespace, options).await?;
         helper::delete_leftovers(&namespace)
             .await
             .or_else(|error| {
@@ -135,7 +134,7 @@ pub async fn execute(
         let manner = Manner {
             is_forced: &is_forced,
             emptied: arguments.renew_anon_volumes.then_some(named),
-            skips_backup: arguments.no_backup,
+            skips_backup: arguments.plan.no_backup,
         };
         let objects = carry_out(&namespace, &mut plan, &manner).await?;
         conclude(&namespace, &plan, objects).await
@@ -279,17 +278,25 @@ async fn delete_anonymous_volumes(
     plan: &Plan,
     named: &[String],
 ) -> anyhow::Result<()> {
-    for workload in plan.workloads() {
-        let is_own = |claim: &&Value| {
-            let source = translate::claim_source(claim);
-            let mut containers = containers(workload).filter(|it| is_among(named, it));
-            containers.any(|it| translate::anonymous_path(source, text(&it["name"])).is_some())
-        };
-        let claims = plan.contents.iter().filter(is_own).collect::<Vec<_>>();
-        let user = plan.live(workload).filter(|_| !claims.is_empty());
-        for object in user.into_iter().chain(claims) {
-            delete(namespace, object).await?;
+    let chosen = plan.workloads().flat_map(containers);
+    let chosen = chosen.filter(|it| is_among(named, it));
+    let names: Vec<_> = chosen.map(|it| text(&it["name"]).to_owned()).collect();
+    let own = plan.contents.iter().filter(|it| namespace.owns(it));
+    let doomed = anonymous::with_users(&own.collect::<Vec<_>>(), &names);
+    let mut all_users = BTreeMap::new();
+    for (claim, users) in &doomed {
+        for &user in users {
+            anyhow::ensure!(
+                !plan.untouched.contains(service(user)),
+                "--renew-anon-volumes: {} uses the volume {} too; name that service as well, or remove it",
+                service(user),
+                name(claim)
+            );
+            all_users.insert(key(user), user);
         }
+    }
+    for object in all_users.into_values().chain(doomed.iter().map(|it| it.0)) {
+        delete(namespace, object).await?;
     }
     Ok(())
 }

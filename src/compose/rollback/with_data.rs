@@ -13,13 +13,13 @@ use anyhow::{Context, anyhow, ensure};
 use kagero_client::output::print_stderr;
 use serde_json::Value;
 
-use super::{Rollback, RollbackArgs, STEP_LIMIT};
+use super::{Rollback, RollbackArgs, STEP_LIMIT, confirm};
 use crate::json::{claims, key, kind, service};
 use crate::namespace::{CLAIM, Namespace};
 use crate::versions::data::{self, Occasion, Restore};
 use crate::versions::way_back::WayBack;
 use crate::versions::{Backup, Parting, Present, Restoring, Services, objects, shown_time};
-use crate::{helper, logs, power, question, stages};
+use crate::{helper, logs, power, stages};
 
 struct WithData<'a> {
     rollback: Rollback<'a>,
@@ -121,14 +121,7 @@ impl<'a> WithData<'a> {
             ));
         }
         if !is_granted {
-            ensure!(
-                question::can_ask(),
-                "there is no terminal to ask at; confirm this with --yes"
-            );
-            ensure!(
-                question::ask("Replace the data".to_owned()).await?,
-                "you have said no"
-            );
+            confirm("Replace the data").await?;
         }
         Ok(())
     }

@@ -94,6 +94,10 @@ mod tests {
             .collect();
         let [db, saver] = [0, 1].map(|index| claims(workloads[index]).collect::<Vec<_>>());
         assert_eq!((db.len(), &db), (1, &saver));
+        let objects = Vec::from_iter(&project.objects);
+        let own = |name: &str| crate::anonymous::with_users(&objects, &[name.to_owned()]);
+        assert_eq!(own("db")[0].1, workloads);
+        assert!(own("saver").is_empty());
         let mounts = &containers(workloads[1]).next().unwrap()["volumeMounts"];
         assert_eq!(mounts[0]["readOnly"], true);
         assert_eq!(

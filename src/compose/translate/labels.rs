@@ -64,11 +64,19 @@ pub fn check(root: &Field<'_>) {
                 "services" => {
                     check_keys(&member.peek("labels"), &OF_SERVICES);
                     check_keys(&member.peek("deploy").peek("labels"), &OF_SERVICES);
+                    check_annotations(&member.peek("annotations"));
                 }
                 "volumes" => check_keys(&member.peek("labels"), &OF_VOLUMES),
                 _ => check_keys(&member.peek("labels"), &[]),
             }
         }
+    }
+}
+
+fn check_annotations(annotations: &Field<'_>) {
+    let keys = OF_SITES.into_iter().chain([SCHEDULE]);
+    for misplaced in keys.map(|key| annotations.peek(key)).filter(Field::is_set) {
+        misplaced.refuse("acts only as a label; move it to the service's `labels`");
     }
 }
 

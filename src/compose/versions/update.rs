@@ -225,7 +225,7 @@ impl<'a> Update<'a> {
         };
         let now = Present::read(&namespace, &contents).await?;
         let way = WayBack::new(&goal, &now);
-        way.warn(&now.live);
+        way.warn(&now);
         way.take(&namespace, Duration::from_secs(WAIT_SECONDS))
             .await?;
         let files = objects::files(&self.objects);

@@ -19,6 +19,7 @@ use crate::rollout::Rollout;
 use crate::{dormant, logs, power, stages};
 
 const PASSWORD_SECRET: &str = "nginx.ingress.kubernetes.io/auth-secret";
+const REDIRECT: &str = "nginx.ingress.kubernetes.io/permanent-redirect";
 
 /// Where to go.
 pub struct Goal<'a> {
@@ -41,6 +42,8 @@ pub struct WayBack {
     skipped: Services,
     /// What runs in the place of those.
     to_stop: Vec<Value>,
+    /// The services among these objects get their new pods on trial, as in an update.
+    pub replaced: Vec<Value>,
 }
 
 impl WayBack {
@@ -103,14 +106,24 @@ impl WayBack {
                 .cloned()
                 .collect(),
             skipped,
+            replaced: Vec::new(),
         }
     }
 
-    /// `live` are the project's objects.
-    pub fn warn(&self, live: &[Value]) {
-        for warning in warnings(&self.applied, live) {
+    pub fn warn(&self, now: &Present) {
+        for warning in [
+            openings(&self.applied, now),
+            warnings(&self.applied, &now.live),
+        ]
+        .concat()
+        {
             print_stderr(format_args!("warning: {warning}"));
         }
+    }
+
+    /// Whether it may let in visitors whom a site keeps out now.
+    pub fn opens_site(&self, now: &Present) -> bool {
+        !openings(&self.applied, now).is_empty()
     }
 
     /// Makes the changes, and waits until the services are ready. The logs of the replaced pods stay readable.
@@ -155,7 +168,8 @@ impl WayBack {
         let stopped = stopped.map(service).collect::<Vec<_>>();
         let awaited = awaited.iter().filter(|it| !stopped.contains(&service(it)));
         let (workloads, others): (Vec<_>, Vec<_>) = awaited.partition(|it| is_workload(it));
-        let mut rollout = Rollout::new(namespace, namespace.deadline.or_after(limit));
+        let deadline = namespace.deadline.or_after(limit);
+        let mut rollout = Rollout::new(namespace, deadline).replacing(&self.replaced);
         rollout.await_all(&workloads).await?;
         for object in self.leaving.iter().filter(|it| !is_in_the_way(it)) {
             stages::delete(namespace, object).await?;
@@ -194,39 +208,45 @@ fn stop_waiting_for(names: &[&str], workload: &mut Value) {
     });
 }
 
+/// The sites that lose their password, or get earlier ones. After `down`, the current version tells what they have.
+fn openings(applied: &[Value], now: &Present) -> Vec<String> {
+    fn hosts(ingress: &Value) -> impl Iterator<Item = &str> {
+        items(&ingress["spec"]["rules"]).map(|rule| text(&rule["host"]))
+    }
+    let has = |it: &Value, annotation: &str| it["metadata"]["annotations"][annotation].is_string();
+    let is_open = |it: &Value| !has(it, PASSWORD_SECRET) && !has(it, REDIRECT);
+    let known = || now.live.iter().chain(&now.recorded);
+    let mut openings = Vec::new();
+    for object in applied {
+        let (own, site) = (known().find(|it| key(it) == key(object)), service(object));
+        let is_protected = |host: &&str| {
+            let mut protected = known().filter(|it| has(it, PASSWORD_SECRET));
+            protected.any(|it| service(it) == site || hosts(it).any(|it| it == *host))
+        };
+        match kind(object) {
+            "Ingress" if is_open(object) && !own.is_some_and(is_open) => {
+                openings.extend(hosts(object).filter(is_protected).map(|host| {
+                    format!(
+                        "{host} has no password in that version, so it will be open to everybody"
+                    )
+                }));
+            }
+            "Secret" if own.is_some_and(|it| it["data"] != object["data"]) => {
+                openings.push(format!("the site of {site} gets its earlier passwords"));
+            }
+            _ => {}
+        }
+    }
+    openings
+}
+
 /// What the user may expect back, and does not get.
 fn warnings(applied: &[Value], live: &[Value]) -> Vec<String> {
     let mut warnings = Vec::new();
-    let hosts = |ingress: &Value| -> Vec<String> {
-        let rules = items(&ingress["spec"]["rules"]);
-        rules.map(|rule| text(&rule["host"]).to_owned()).collect()
-    };
-    let has_password = |it: &&Value| it["metadata"]["annotations"][PASSWORD_SECRET].is_string();
-    let protected = live
-        .iter()
-        .filter(has_password)
-        .flat_map(hosts)
-        .collect::<Vec<_>>();
     for object in applied {
         let now = objects::find(live, object);
-        match key(object) {
-            ("Ingress", _) if !has_password(&object) => {
-                for host in hosts(object).iter().filter(|it| protected.contains(it)) {
-                    warnings.push(format!(
-                        "{host} has no password in that version, so it will be open to everybody"
-                    ));
-                }
-            }
-            ("Secret", _) if now.is_some_and(|it| it["data"] != object["data"]) => {
-                warnings.push(format!(
-                    "the site of {} gets its earlier passwords",
-                    service(object)
-                ));
-            }
-            (CLAIM, name) => {
-                warnings.push(format!("the volume {name} was deleted, and starts empty"));
-            }
-            _ => {}
+        if let (CLAIM, name) = key(object) {
+            warnings.push(format!("the volume {name} was deleted, and starts empty"));
         }
         for claim in now.into_iter().flat_map(claims) {
             if !claims(object).any(|it| it == claim) {
@@ -303,12 +323,32 @@ mod tests {
 
     #[test]
     fn a_site_that_loses_its_password_is_named() {
-        let mut open = object("Ingress", "web", "web");
-        open["spec"] = json!({"rules": [{"host": "shop.test"}]});
-        let mut protected = open.clone();
-        protected["metadata"]["annotations"] = json!({PASSWORD_SECRET: "web-site-users"});
-        let (open, protected) = ([open], [protected]);
-        assert!(warnings(&open, &protected)[0].starts_with("shop.test has no password"));
-        assert!(warnings(&protected, &open).is_empty());
+        let site = |service: &str, host: &str, annotation: &str| {
+            let mut site = object("Ingress", &format!("{service}.{host}"), service);
+            site["spec"] = json!({"rules": [{"host": host}]});
+            site["metadata"]["annotations"] = json!({annotation: "x"});
+            site
+        };
+        let sites = [
+            site("web", "shop.test", PASSWORD_SECRET),
+            site("api", "shop.test", "other"),
+        ];
+        let (mut running, mut down) = (Present::default(), Present::default());
+        (running.live, down.recorded) = (sites.to_vec(), sites.to_vec());
+        for (earlier, opens) in [
+            (site("web", "shop.test", "other"), true),
+            (site("web", "old.test", "other"), true),
+            (site("renamed", "shop.test", "other"), true),
+            (site("web", "shop.test", PASSWORD_SECRET), false),
+            (site("web", "www.shop.test", REDIRECT), false),
+            (site("api", "shop.test", "other"), false),
+        ] {
+            let way = WayBack {
+                applied: vec![earlier],
+                ..WayBack::default()
+            };
+            let found = [&running, &down].map(|now| way.opens_site(now));
+            assert_eq!(found, [opens; 2], "{}", way.applied[0]);
+        }
     }
 }

@@ -140,6 +140,13 @@ fn a_password_covers_all_hosts_and_is_nowhere_in_the_clear() {
 }
 
 #[test]
+fn a_password_among_the_annotations_is_refused() {
+    let web = json!({"labels": {HOST: "a.test:80"}, "annotations": {PASSWORD: "a:long enough"}});
+    let refusals = attempt(json!({"services": {"web": web}}), &[]).unwrap_err();
+    assert!(refusals.to_string().contains("only as a label"));
+}
+
+#[test]
 fn another_proxys_protection_never_leaves_a_site_open() {
     for (key, value, protects) in [
         ("nginx.ingress.kubernetes.io/auth-type", "basic", true),
