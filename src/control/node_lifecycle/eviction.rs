@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
+use kagero_resource::cache::drain;
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::pods::{is_terminated, is_terminating, is_tied, is_unique};
 use kagero_resource::cache::shutdown::last_shutdown;
@@ -82,7 +83,9 @@ pub(super) fn evict(
                 return;
             }
             let has_own_delay = tolerations(pod, taint).next().is_some();
-            if is_due_to_health && !has_own_delay && is_held(cache, node, pod, now) {
+            // A drain would end with the pod, as if its volumes were saved.
+            let waits = drain::is_held(pod) || !has_own_delay && is_held(cache, node, pod, now);
+            if is_due_to_health && waits {
                 // The claim may be deleted, or get another volume. Neither is a change of the node or the pod.
                 outcome.requeue_within(HELD_RETRY_DELAY);
                 continue;

@@ -7,6 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim};
 use kagero_records::backups::{Answer, REQUEST};
 use kagero_records::claim_backups::interval_of;
+use kagero_records::claim_requests::held_backups;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::nodes::is_ready;
@@ -122,12 +123,13 @@ impl ClaimReconciler<'_> {
     }
 
     /// Notes a deletion on purpose, if the claim may leave a folder or backups. A deleted namespace may be an accident,
-    /// unless the claim has backups only for its moves.
+    /// unless the claim has backups only for its moves, or for the versions of a Compose project.
     fn note_purpose(&mut self, volume: Option<&PersistentVolume>) {
         let (cache, claim) = (self.cache, self.claim);
         let (meta, class) = (&claim.metadata, class_of(cache, claim));
         let uid = meta.uid.as_deref().unwrap_or_default();
         let follows = asks_to_follow(claim, class.map(|class| &**class));
+        let holds = held_backups(meta).next().is_some();
         let namespace = cache.get::<Namespace>(&ObjectKey::new("", &self.key.namespace));
         let is_alone = namespace.is_some_and(|it| it.metadata.deletion_timestamp.is_none());
         let has_backups = record_of(cache, self.key)
@@ -139,7 +141,7 @@ impl ClaimReconciler<'_> {
             || former_nodes(meta).next().is_some()
             || !self.found_folders().is_empty();
         let requests = if is_alone && (has_backups || follows || may_leave_folder)
-            || follows && interval_of(meta).is_none() && !may_leave_folder
+            || (follows || holds) && interval_of(meta).is_none() && !may_leave_folder
         {
             DeletedClaims::add(cache, uid, self.events.now)
         } else {

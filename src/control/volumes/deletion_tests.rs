@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use kagero_records::backups::{ANSWER, INTERVAL, REQUEST};
 use kagero_records::claim_backups::is_users_request;
+use kagero_records::claim_requests::HOLD;
 use kagero_resource::cache::storage::FOLLOW_PODS;
 use serde_json::{Value, json};
 
@@ -103,14 +104,15 @@ fn delete(world: &mut World, with_namespace: bool) {
 
 #[test]
 fn a_deletion_is_noted_only_for_a_claim_that_leaves_something() {
-    for (follow, with_namespace, expected) in [
-        ("false", false, false),
-        ("true", false, true),
-        ("true", true, true),
+    for (key, value, with_namespace, expected) in [
+        (FOLLOW_PODS, "false", false, false),
+        (FOLLOW_PODS, "true", false, true),
+        (FOLLOW_PODS, "true", true, true),
+        (HOLD, "a-backup", true, true),
     ] {
         let (mut world, _) = world_with_bound_claim(None);
         let uid = read_claim(&world).metadata.uid.unwrap();
-        annotate(&mut world, FOLLOW_PODS, follow);
+        annotate(&mut world, key, value);
         delete(&mut world, with_namespace);
         assert_eq!(DeletedClaims::of(&world.cache).has(&uid), expected);
     }

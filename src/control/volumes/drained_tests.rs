@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use super::follow_tests::{add_termination_notice, cordon, make_worker, read_volume};
 use super::local_path::{mark_saved_request, pending_move_id};
 use super::tests::{CLAIM_KEY, run_pod_with_claim, settle, world_with_bound_claim};
-use crate::world::World;
+use crate::NodeLifecycle;
+use crate::world::{Reconcile, World};
 
 const POD_KEY: &str = "pods/default/db";
 const USER: &str = "admin";
@@ -166,6 +167,8 @@ fn a_pod_stays_while_its_node_is_silent_and_has_ways_out() {
         let silent = json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": world.now});
         world.merge("nodes//n1", json!({"status": {"conditions": [silent]}}));
         settle(&mut world);
+        world.now += Duration::from_secs(60);
+        world.settle(&[&NodeLifecycle]);
         let pod = world.get(POD_KEY).unwrap().to_string();
         assert!(pod.contains("Node n1 is not ready"), "{pod}");
         way_out(&mut world);
