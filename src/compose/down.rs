@@ -105,12 +105,13 @@ pub async fn execute(
     remove(namespace, arguments, &staying, &spared).await?;
     if staying.is_empty() {
         logs::previous::forget(namespace).await?;
-        if let Some(logins) = logins::find(contents) {
-            namespace.client.delete(&namespace.path_of(logins)).await?;
-        }
     }
     if ends {
         versions::end(namespace, contents).await?;
+        // A version needs them for its images.
+        if let Some(logins) = logins::find(contents) {
+            namespace.client.delete(&namespace.path_of(logins)).await?;
+        }
     }
     if let Some(state) = state::find(contents).filter(|_| forgets) {
         namespace.client.delete(&namespace.path_of(state)).await?;

@@ -37,6 +37,7 @@ pub struct Given {
     pub claims: BTreeMap<String, String>,
     /// The hosts that the project serves now without a redirect to HTTPS.
     pub plain_hosts: BTreeSet<String>,
+    pub entrances: Vec<translate::Entrance>,
     /// The names of the project's Jobs that have not failed.
     pub jobs: BTreeSet<String>,
     /// The registries for which the project has a login.
@@ -87,6 +88,7 @@ impl File {
             home: &given.state.home,
             claims: &given.claims,
             plain_hosts: &given.plain_hosts,
+            entrances: &given.entrances,
             jobs: &given.jobs,
             logins: &given.logins,
             may_use_home: given.may_use_home,

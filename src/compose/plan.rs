@@ -112,6 +112,7 @@ impl Plan {
                 .map(|it| (name(it).to_owned(), translate::claim_source(it).to_owned()))
                 .collect(),
             plain_hosts: translate::plain_hosts(&contents),
+            entrances: translate::entrances(&contents),
             jobs: namespace.standing_jobs(&contents),
             logins: logins::registries(&contents)?,
             may_use_home: true,

@@ -223,7 +223,7 @@ impl Snapshot {
         if !container.is_running() {
             self.waiting("pulling its image, or starting", pod)
         } else if container.awaits_others() {
-            let awaited = self.awaited_by(container.spec());
+            let awaited = self.awaited_by(container.spec()).join(", ");
             State::Waiting(format!("waiting for {awaited} (depends_on)"))
         } else if container.fills_volumes() {
             State::Waiting("filling its volumes".to_owned())
@@ -236,8 +236,14 @@ impl Snapshot {
         }
     }
 
+    /// Whether a pod of the workload waits for this service.
+    pub fn awaits(&self, workload: &Value, service: &str) -> bool {
+        let waiting = self.culprit(workload).filter(|it| it.awaits_others());
+        waiting.is_some_and(|it| self.awaited_by(it.spec()).contains(&service))
+    }
+
     /// The services behind the names on the container's command line.
-    fn awaited_by(&self, container: &Value) -> String {
+    fn awaited_by<'a>(&'a self, container: &'a Value) -> Vec<&'a str> {
         let hosts = items(&container["command"])
             .skip(2)
             .filter_map(|host| text(host).split('.').next());
@@ -247,7 +253,7 @@ impl Snapshot {
                 .find(|object| name(object) == host)
                 .map_or(host, service)
         };
-        hosts.map(service_of).collect::<Vec<_>>().join(", ")
+        hosts.map(service_of).collect()
     }
 
     /// Adds the newest warning about the object.

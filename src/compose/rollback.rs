@@ -39,7 +39,8 @@ pub struct RollbackArgs {
     /// Which of the version's backups [default: its last]
     #[arg(long, value_name = "NUMBER", requires = "with_data")]
     backup: Option<u32>,
-    /// Ask no question before the data is replaced, or a site loses its present passwords
+    /// Ask no question before the data is replaced, a site loses its present passwords, or a service returns to a
+    /// folder that `--in-claims` has left
     #[arg(short, long)]
     yes: bool,
     /// Take no backup first
@@ -201,11 +202,20 @@ impl Rollback<'_> {
             self.history.ledger.current.unwrap_or_default(),
         );
         self.scope.ensure_has(&services)?;
-        let mut way = self.way(services.clone(), self.stopped(), &self.present);
-        way.replaced.clone_from(&self.present.live);
+        let way = self.way(services.clone(), self.stopped(), &self.present);
         self.warn(&way);
-        if way.opens_site(&self.present) && !arguments.yes {
-            let confirmed = confirm("Go back without the present passwords").await;
+        let questions = [
+            (
+                way.opens_site(&self.present),
+                "Go back without the present passwords",
+            ),
+            (
+                way.leaves_data(&self.present),
+                "Go back to the outdated folders",
+            ),
+        ];
+        for (_, words) in questions.iter().filter(|it| it.0 && !arguments.yes) {
+            let confirmed = confirm(words).await;
             confirmed.with_context(|| format!("{} stays as it is", namespace.project))?;
         }
         for name in &self.stopped() & &objects::services(&self.objects) {

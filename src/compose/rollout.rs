@@ -15,10 +15,11 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use self::watch::{Fault, Occasion, Watch, seconds};
-use crate::json::{is_workload, key, kind, number, service, template};
+use crate::json::{condition, is_workload, key, kind, number, service, template};
 use crate::namespace::Namespace;
 use crate::plan::Plan;
 use crate::readiness::{Snapshot, State};
+use crate::stages::is_same_revision;
 use crate::translate::UpdateRules;
 
 /// Each look lists several kinds.
@@ -41,6 +42,14 @@ pub fn must_stay(error: &anyhow::Error) -> bool {
     error.downcast_ref().is_some_and(|it: &Failure| it.stays)
 }
 
+/// The error of a rollout in which all is ready, but for services that had failed before it and keep their pods.
+#[derive(Debug, thiserror::Error)]
+#[error("{words}")]
+pub struct StillFailing {
+    words: String,
+    pub services: BTreeSet<String>,
+}
+
 type Key<'a> = (&'a str, &'a str);
 
 pub struct Rollout<'a> {
@@ -50,6 +59,12 @@ pub struct Rollout<'a> {
     before: &'a [Value],
     /// Whether the user has said how long to wait.
     has_given_limit: bool,
+    /// The services whose pods are tried as in an update, whatever ran before.
+    tried: BTreeSet<String>,
+    /// The workloads whose failure does not end the wait for the others.
+    excused: BTreeSet<Key<'a>>,
+    /// Why those have failed at the last look, by service.
+    still_failing: BTreeMap<String, String>,
     /// Each object's state, and when it began.
     states: BTreeMap<Key<'a>, (State, Instant)>,
     /// Those of Deployments and DaemonSets.
@@ -57,6 +72,17 @@ pub struct Rollout<'a> {
     /// The last look, and the objects that were not done in it.
     last: (Snapshot, Vec<&'a Value>),
     said: BTreeSet<String>,
+}
+
+/// Whether the workload lacks ready pods, and keeps its template.
+fn fails_as_it_is(live: &Value, wanted: &Value) -> bool {
+    let status = &live["status"];
+    let lacks_pods = match kind(live) {
+        "Job" => condition(live, "Failed", "True").is_some(),
+        "DaemonSet" => number(&status["numberReady"]) < number(&status["desiredNumberScheduled"]),
+        _ => number(&status["readyReplicas"]) < number(&live["spec"]["replicas"]),
+    };
+    lacks_pods && is_same_revision(live, wanted)
 }
 
 impl<'a> Rollout<'a> {
@@ -67,6 +93,9 @@ impl<'a> Rollout<'a> {
             deadline,
             before: &[],
             has_given_limit: false,
+            tried: BTreeSet::new(),
+            excused: BTreeSet::new(),
+            still_failing: BTreeMap::new(),
             states: BTreeMap::new(),
             watches: BTreeMap::new(),
             last: Default::default(),
@@ -74,17 +103,18 @@ impl<'a> Rollout<'a> {
         }
     }
 
-    /// Tries the new pods of the services that ran `before` as in an update, but lets them start slowly.
+    /// Tries the pods of these services as in an update, but lets them start slowly.
     #[must_use]
-    pub fn replacing(self, before: &'a [Value]) -> Self {
+    pub fn trying(self, tried: BTreeSet<String>) -> Self {
         Self {
-            before,
+            tried,
             has_given_limit: true,
             ..self
         }
     }
 
-    /// Is stricter with the services that ran when the plan was made, and that get new pods.
+    /// Is stricter with the services that ran when the plan was made, and that get new pods. Call
+    /// [`Self::conclude`] at the end.
     pub fn of_plan(namespace: &'a Namespace, plan: &'a Plan) -> Self {
         let has_given_limit = plan.has_given_limit;
         let own_time = |workload: &Value| {
@@ -99,11 +129,21 @@ impl<'a> Rollout<'a> {
         };
         let longest = plan.workloads().map(own_time).max().unwrap_or_default();
         let limit = plan.step_limit.saturating_add(longest + SETTLING_TIME);
+        let has_failed = |it: &&Value| plan.live(it).is_some_and(|live| fails_as_it_is(live, it));
         Self {
             before: &plan.contents,
+            excused: plan.workloads().filter(has_failed).map(key).collect(),
             has_given_limit,
             ..Self::new(namespace, namespace.deadline.or_after(limit))
         }
+    }
+
+    /// Fails with [`StillFailing`] if the wait has left a service behind.
+    pub fn conclude(self) -> anyhow::Result<()> {
+        let (services, lines): (BTreeSet<_>, Vec<_>) = self.still_failing.into_iter().unzip();
+        let words = lines.join("\n");
+        anyhow::ensure!(services.is_empty(), StillFailing { words, services });
+        Ok(())
     }
 
     /// Returns the workloads, Services and Ingresses with their status.
@@ -121,6 +161,8 @@ impl<'a> Rollout<'a> {
         jobs: &[&String],
     ) -> anyhow::Result<()> {
         let is_awaited = |object: &Value| jobs.iter().any(|job| key(object) == ("Job", job));
+        self.excused
+            .retain(|(kind, name)| *kind != "Job" || !jobs.iter().any(|job| job == name));
         self.follow(objects, &|object, state, _| {
             !is_awaited(object) || *state == State::Complete
         })
@@ -138,7 +180,22 @@ impl<'a> Rollout<'a> {
             .until(async || self.check(objects, is_done).await)
             .await
         {
-            Err(error) if error.is::<TimedOut>() => Err(self.timed_out(&error).await.into()),
+            Err(error) if error.is::<TimedOut>() => {
+                let (failure, (snapshot, unfinished)) = (self.timed_out(&error).await, &self.last);
+                let is_excused = |it: &&Value| self.excused.contains(&key(it));
+                if unfinished.is_empty() || !unfinished.iter().all(is_excused) {
+                    return Err(failure.into());
+                }
+                // The failure's words name them all.
+                let mut words = Some(failure.words);
+                for object in unfinished {
+                    let line = words
+                        .take()
+                        .unwrap_or_else(|| format!("{}: is not ready", service(object)));
+                    self.still_failing.insert(service(object).to_owned(), line);
+                }
+                Ok(snapshot.objects.clone())
+            }
             other => other,
         }
     }
@@ -174,17 +231,41 @@ impl<'a> Rollout<'a> {
         })?;
         self.watch(&snapshot, objects).await?;
         let (mut unfinished, mut lines) = (Vec::new(), Vec::new());
+        let mut known = std::mem::take(&mut self.still_failing);
         for &object in objects {
             let Some(state) = snapshot.state_of(object) else {
                 continue;
             };
             let age = self.note(object, &state);
             if let Some(fault) = self.fault(&snapshot, object, &state, age) {
-                let log = signs::log(self.namespace, fault.culprit).await;
+                let name = service(object);
+                let words = if let Some(words) = known.remove(name) {
+                    words
+                } else {
+                    let log = signs::log(self.namespace, fault.culprit).await;
+                    format!("{name}: {}{log}", fault.words)
+                };
+                let is_needed =
+                    |it: &&Value| !self.excused.contains(&key(it)) && snapshot.awaits(it, name);
+                if self.excused.contains(&key(object)) && !objects.iter().any(is_needed) {
+                    self.still_failing.insert(name.to_owned(), words);
+                    continue;
+                }
                 return Err(Unmet::Failed(anyhow!(Failure {
-                    words: format!("{}: {}{log}", service(object), fault.words),
+                    words,
                     stays: UpdateRules::of(object).stays,
                 })));
+            }
+            if self.excused.contains(&key(object))
+                && self
+                    .still_failing
+                    .keys()
+                    .any(|it| snapshot.awaits(object, it))
+            {
+                let name = service(object);
+                self.still_failing
+                    .insert(name.to_owned(), format!("{name}: {state}"));
+                continue;
             }
             let watch = self.watches.get(&key(object));
             let is_on_trial = state == State::Ready && watch.is_some_and(Watch::is_on_trial);
@@ -249,6 +330,7 @@ impl<'a> Rollout<'a> {
             number(&status["readyReplicas"]) + number(&status["numberReady"]) > 0
         };
         match earlier {
+            _ if self.tried.contains(service(live)) => Occasion::Update,
             Some(earlier) if !has_served(earlier) => Occasion::Start,
             Some(earlier) if template(earlier) == template(live) => Occasion::Unchanged,
             Some(_) => Occasion::Update,

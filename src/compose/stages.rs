@@ -71,6 +71,7 @@ pub async fn roll_out(
         .collect::<BTreeSet<_>>();
     let awaited: BTreeSet<_> = chosen.iter().flat_map(|workload| &workload.after).collect();
     let mut woken = BTreeSet::new();
+    let meanwhile = translate::bridged(&project.objects, contents);
     loop {
         let (due, held): (Vec<&&translate::Workload>, Vec<_>) = chosen
             .iter()
@@ -81,7 +82,7 @@ pub async fn roll_out(
             |object: &Value| kind(object) != "Namespace" && !untouched.contains(service(object));
         let spared = dormant::objects_of(&untouched, contents);
         // Until the new pods are ready, an old one may have to start again with its old files.
-        let stage = set(namespace, project, is_due)?.sparing(move |object| {
+        let stage = set_of(namespace, &meanwhile, is_due)?.sparing(move |object| {
             is_listed(&spared, object) || matches!(&*object.kind, "ConfigMap" | "Secret")
         });
         print_changes(&kagero_apply::apply(&namespace.client, &stage).await?);
@@ -108,7 +109,7 @@ pub async fn roll_out(
             let report = kagero_apply::apply(&namespace.client, &last).await?;
             print_changes(&report);
             print_remarks(&report);
-            return Ok(ready);
+            return rollout.conclude().map(|()| ready);
         }
         let jobs: Vec<_> = due
             .iter()
@@ -157,8 +158,15 @@ pub fn set(
     project: &Project,
     is_included: impl Fn(&Value) -> bool,
 ) -> anyhow::Result<Set> {
-    let objects = project
-        .objects
+    set_of(namespace, &project.objects, is_included)
+}
+
+fn set_of(
+    namespace: &Namespace,
+    objects: &[Value],
+    is_included: impl Fn(&Value) -> bool,
+) -> anyhow::Result<Set> {
+    let objects = objects
         .iter()
         .filter(|object| is_included(object))
         .map(|object| {

@@ -6,6 +6,7 @@
 mod binds;
 mod container;
 mod devices;
+mod entrances;
 mod field;
 mod files;
 mod home;
@@ -44,6 +45,8 @@ use kagero_resource::request::names::dns_label_error;
 use serde_json::Value;
 
 pub(crate) use binds::{bound_path, check_claims, folders};
+pub use entrances::Entrance;
+pub(crate) use entrances::{bridged, entrances};
 pub(crate) use field::unescaped;
 use field::{Field, Notes};
 pub use home::Home;
@@ -59,6 +62,8 @@ pub(crate) use sites::plain_hosts;
 pub(crate) use traefik::LEFT_OUT;
 pub use tree::{Content, Entry, Tree};
 pub(crate) use update::UpdateRules;
+#[cfg(test)]
+pub(crate) use volumes::SOURCE_ANNOTATION;
 pub(crate) use volumes::{anonymous_path, claim_source};
 pub use workload::REVISION_LABEL;
 pub(crate) use workload::SPREADS;
@@ -84,6 +89,8 @@ pub struct Input<'a> {
     pub leaves_folders: bool,
     /// The hosts that the project serves now without a redirect to HTTPS.
     pub plain_hosts: &'a BTreeSet<String>,
+    /// The routes that the project serves now.
+    pub entrances: &'a [Entrance],
     /// The names of the project's Jobs that have not failed.
     pub jobs: &'a BTreeSet<String>,
     /// The registries for which the project has a login.
@@ -236,6 +243,7 @@ fn translate_with(input: &Input<'_>, jobs: &BTreeSet<&str>) -> Result<Project, R
     let mut pods = Vec::new();
     for members in services.chunk_by(|one, other| one.pod_name == other.pod_name) {
         let (mut pod, mut open_ports) = (Pod::new(input), BTreeSet::new());
+        let mut site_ports = Vec::new();
         for service in members {
             pod.add_container(service);
             names::search_links(service, &mut pod, &namespace);
@@ -249,15 +257,20 @@ fn translate_with(input: &Input<'_>, jobs: &BTreeSet<&str>) -> Result<Project, R
             files::translate(input, &service.field, &mut pod, &mut output);
             steps::translate(service, &mut pod);
             open_ports.extend(published.translate(service, &mut pod, &mut output));
-            open_ports.extend(sites::translate(
-                input,
-                service,
+            site_ports.extend(sites::translate(
+                (service, &members[0]),
+                &mut pod,
                 &mut published,
                 &mut output,
             ));
         }
         placement::keep_claims_together(&mut pod);
-        networks::translate(&members[0], &open_ports, &mut pod, &mut output);
+        networks::translate(
+            &members[0],
+            (&open_ports, &site_ports),
+            &mut pod,
+            &mut output,
+        );
         pods.push((members, pod));
     }
     binds.warn_of_own_folders(&services, &root.get("services"));

@@ -9,17 +9,19 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
+use kagero_client::client::ClientError;
 use kagero_client::output::print_stderr;
 use serde_json::Value;
 
 use super::{Rollback, RollbackArgs, STEP_LIMIT, confirm};
-use crate::json::{claims, key, kind, service};
+use crate::json::{claims, is_terminating, key, kind, name, service, text};
 use crate::namespace::{CLAIM, Namespace};
+use crate::readiness::is_over;
 use crate::versions::data::{self, Occasion, Restore};
 use crate::versions::way_back::WayBack;
 use crate::versions::{Backup, Parting, Present, Restoring, Services, objects, shown_time};
-use crate::{helper, logs, power, stages};
+use crate::{helper, logs, power, removal, stages};
 
 struct WithData<'a> {
     rollback: Rollback<'a>,
@@ -32,6 +34,9 @@ struct WithData<'a> {
 pub async fn execute(rollback: Rollback<'_>, arguments: &RollbackArgs) -> anyhow::Result<()> {
     let unchanged = format!("{} stays as it is", rollback.history.namespace.project);
     let mut work = WithData::new(rollback, arguments.backup).context(unchanged.clone())?;
+    work.ensure_no_strangers()
+        .await
+        .context(unchanged.clone())?;
     work.ask(arguments.yes).await.context(unchanged)?;
     let result = helper::cleaning_up(work.restore.namespace, work.carry_out()).await;
     if let Err(error) = work.restore.withdraw().await {
@@ -97,6 +102,35 @@ impl<'a> WithData<'a> {
         })
     }
 
+    /// Fails if a pod that does not stop with the services, such as one of `run`, would write on into a replaced volume.
+    async fn ensure_no_strangers(&self) -> anyhow::Result<()> {
+        let namespace = self.restore.namespace;
+        let strangers = async || {
+            let mut pods = namespace.pods().await?;
+            pods.retain(|pod| {
+                !is_over(pod)
+                    && (helper::is_helper(pod) || !self.services.contains(service(pod)))
+                    && claims(pod).any(|it| self.restore.backups.contains_key(it))
+            });
+            Ok::<_, ClientError>(pods)
+        };
+        let pods = strangers().await?;
+        if let Some(pod) = pods.iter().find(|it| !is_terminating(it)) {
+            let owner = &pod["metadata"]["ownerReferences"][0];
+            let holder = match kind(owner) {
+                "Job" => format!("job {}", text(&owner["name"])),
+                _ => format!("pod {}", name(pod)),
+            };
+            bail!(
+                "the pod {} uses a volume that would be replaced, and does not stop with the services. Wait for its end, \
+                 or end it: kubectl -n {} delete {holder}",
+                name(pod),
+                namespace.name
+            );
+        }
+        removal::await_all(namespace, strangers).await
+    }
+
     async fn ask(&self, is_granted: bool) -> anyhow::Result<()> {
         let (rollback, version) = (&self.rollback, &self.rollback.version);
         rollback.warn(&rollback.way(self.services.clone(), Services::new(), &rollback.present));
@@ -153,6 +187,7 @@ impl<'a> WithData<'a> {
         let parting = Parting::new(state.clone());
         let saved = async {
             stop.await?;
+            self.ensure_no_strangers().await?;
             // Data that is half restored is worth nothing, and what came before it is saved.
             match earlier {
                 Some(earlier) => Ok(earlier.back),

@@ -229,7 +229,8 @@ impl Watch {
         let known = &mut trial.signs;
         let has_written = renew(&mut known.last_line, signs.last_line);
         if renew(&mut known.listeners, signs.listeners) || has_written {
-            trial.stirred_at = now;
+            // It may have been that early, and the time that a reading takes must not add to a site's outage.
+            trial.stirred_at = trial.read_at.unwrap_or(now);
         }
         trial.read_at = Some(now);
         elsewhere(culprit, &trial.signs)

@@ -7,12 +7,13 @@ use kagero_resource::request::names::label_value_error;
 use serde_json::{Value, json};
 
 use super::output::{dns_label, push, short_hash};
-use super::ports::Port;
+use super::ports::{Port, TCP};
 use super::{Field, Output, Pod, Service};
 
+/// Any client may reach the `published` ports, and those `of_sites`, which are names or numbers.
 pub fn translate(
     service: &Service<'_>,
-    open_ports: &BTreeSet<Port>,
+    (published, of_sites): (&BTreeSet<Port>, &[Value]),
     pod: &mut Pod<'_>,
     output: &mut Output,
 ) {
@@ -37,10 +38,15 @@ pub fn translate(
     if !peers.is_empty() {
         push(&mut spec["ingress"], json!({"from": peers}));
     }
-    if !open_ports.is_empty() {
-        let ports = open_ports
+    if !published.is_empty() || !of_sites.is_empty() {
+        let ports = published
             .iter()
-            .map(|port| json!({"port": port.number, "protocol": port.protocol}));
+            .map(|port| json!({"port": port.number, "protocol": port.protocol}))
+            .chain(
+                of_sites
+                    .iter()
+                    .map(|port| json!({"port": port, "protocol": TCP})),
+            );
         push(
             &mut spec["ingress"],
             json!({"ports": ports.collect::<Value>()}),
@@ -135,7 +141,7 @@ fn is_on_bridge(service: &Field<'_>) -> bool {
 }
 
 /// The key that asks for the node's own network. A stack file joins the network named `host`.
-fn host_network<'a>(service: &Field<'a>) -> Option<Field<'a>> {
+pub fn host_network<'a>(service: &Field<'a>) -> Option<Field<'a>> {
     if mode(service) == Some("host") {
         return Some(service.get("network_mode"));
     }

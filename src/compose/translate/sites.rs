@@ -13,8 +13,10 @@ use kagero_resource::request::names::dns_subdomain_error;
 use serde_json::{Value, json};
 
 use super::labels::{self, HOST, OF_SITES, PASSWORD, REDIRECT_FROM};
+use super::output::push;
 use super::ports::{Port, Published, TCP, known_ports};
-use super::{Field, Input, Output, Service, traefik};
+use super::workload::Kind;
+use super::{Field, Input, Output, Pod, Service, entrances, networks, traefik};
 use crate::json::{kind, text};
 
 pub const INGRESS_PORTS: [u16; 2] = [80, 443];
@@ -63,13 +65,14 @@ pub fn is_host(host: &str) -> bool {
     dns_subdomain_error(host).is_none() && host.parse::<IpAddr>().is_err()
 }
 
-/// Adds the objects, and returns the ports behind them.
+/// Adds the objects, and returns the names or numbers of the ports behind them. `owner` is the pod's first service.
 pub fn translate(
-    input: &Input<'_>,
-    service: &Service<'_>,
+    (service, owner): (&Service<'_>, &Service<'_>),
+    pod: &mut Pod<'_>,
     published: &mut Published,
     output: &mut Output,
-) -> BTreeSet<Port> {
+) -> Vec<Value> {
+    let input = pod.input;
     let Some(site) = Site::of(service) else {
         if labels::find(&service.field, HOST).is_none() {
             for label in OF_SITES
@@ -79,8 +82,9 @@ pub fn translate(
                 label.refuse(format!("is for a site, and the service has none; add the label `{HOST}`, or remove this one"));
             }
         }
-        return BTreeSet::new();
+        return Vec::new();
     };
+    let outer = entrances::service_ports(&backend_name(service), &site.routes, input.entrances);
     for port in INGRESS_PORTS.into_iter().filter(|_| !site.is_foreign) {
         published.take(
             &site.origin,
@@ -98,6 +102,7 @@ pub fn translate(
             service,
             host,
             site.routes.iter().filter(|it| it.host == host),
+            &outer,
         );
         let has_certificate = ingress["spec"]["tls"].is_array();
         let annotations = &mut ingress["metadata"]["annotations"];
@@ -118,9 +123,28 @@ pub fn translate(
         );
     }
     if let Some(label) = labels::find(&service.field, REDIRECT_FROM) {
-        site.add_redirects(service, &label, output);
+        site.add_redirects(service, &label, &outer, output);
     }
-    site.add_backend(service, output)
+    // A Job has no successor beside it. In the machine's network, a listed port would be a host port.
+    let has_names = matches!(owner.kind, Kind::Deployment | Kind::DaemonSet)
+        && networks::host_network(&owner.field).is_none();
+    site.add_backend(
+        service,
+        &outer,
+        has_names.then_some(&mut pod.container),
+        output,
+    )
+}
+
+fn name_port(container: &mut Value, number: u16, name: &str) {
+    let mut listed = container["ports"].as_array_mut().into_iter().flatten();
+    match listed.find(|it| it["containerPort"] == number && it["protocol"] == TCP) {
+        Some(port) => port["name"] = name.into(),
+        None => push(
+            &mut container["ports"],
+            json!({"name": name, "containerPort": number, "protocol": TCP}),
+        ),
+    }
 }
 
 /// Returns the Secret's name.
@@ -240,7 +264,13 @@ impl<'a> Site<'a> {
         !stays_plain
     }
 
-    fn add_redirects(&self, service: &Service<'_>, label: &Field<'_>, output: &mut Output) {
+    fn add_redirects(
+        &self,
+        service: &Service<'_>,
+        label: &Field<'_>,
+        outer: &BTreeMap<u16, u16>,
+        output: &mut Output,
+    ) {
         let hosts = label.typed(
             "hosts without ports, such as www.example.com, with commas between them",
             |value| list(value).filter(|hosts| hosts.iter().all(|host| is_host(host))),
@@ -262,7 +292,7 @@ impl<'a> Site<'a> {
                 has_certificate: target.has_certificate,
                 ..whole_host(&host, target.port)
             };
-            let mut ingress = ingress(service, &host, [&route].into_iter());
+            let mut ingress = ingress(service, &host, [&route].into_iter(), outer);
             ingress["metadata"]["annotations"] = json!({
                 format!("{NGINX}permanent-redirect"): format!("{scheme}://{}$request_uri", target.host),
                 format!("{NGINX}permanent-redirect-code"): "308",
@@ -271,18 +301,32 @@ impl<'a> Site<'a> {
         }
     }
 
-    fn add_backend(&self, service: &Service<'_>, output: &mut Output) -> BTreeSet<Port> {
-        let mut ports = BTreeMap::new();
+    /// `outer` has the Service's port for each of the container's. With a `container`, those get names.
+    fn add_backend(
+        &self,
+        service: &Service<'_>,
+        outer: &BTreeMap<u16, u16>,
+        mut container: Option<&mut Value>,
+        output: &mut Output,
+    ) -> Vec<Value> {
+        let (backend, mut ports) = (backend_name(service), BTreeMap::new());
         for route in &self.routes {
-            let (number, protocol) = (route.port, TCP);
-            let port = Port { number, protocol };
-            let mut forwarded = port.forwarded_to(port);
+            let [port, target] = [outer[&route.port], route.port].map(|number| Port {
+                number,
+                protocol: TCP,
+            });
+            let mut forwarded = port.forwarded_to(target);
+            if let Some(container) = &mut container {
+                let name = entrances::port_name(&backend, port.number);
+                name_port(container, route.port, &name);
+                forwarded["targetPort"] = name.into();
+            }
             forwarded["appProtocol"] = route.is_port_secure.then_some("https").into();
             ports.insert(port, forwarded);
         }
         let spec = json!({"ports": ports.values().collect::<Vec<_>>()});
-        output.add_service(&self.origin, &backend_name(service), service, spec);
-        ports.into_keys().collect()
+        output.add_service(&self.origin, &backend, service, spec);
+        ports.values().map(|it| it["targetPort"].clone()).collect()
     }
 }
 
@@ -294,12 +338,12 @@ fn ingress<'a>(
     service: &Service<'_>,
     host: &str,
     routes: impl Iterator<Item = &'a Route>,
+    outer: &BTreeMap<u16, u16>,
 ) -> Value {
     let (mut paths, mut has_certificate) = (BTreeMap::new(), false);
     for route in routes {
         let kind = if route.is_exact { "Exact" } else { "Prefix" };
-        let backend =
-            json!({"service": {"name": backend_name(service), "port": {"number": route.port}}});
+        let backend = json!({"service": {"name": backend_name(service), "port": {"number": outer[&route.port]}}});
         paths.insert(
             (&route.path, kind),
             json!({"path": route.path, "pathType": kind, "backend": backend}),

@@ -61,6 +61,7 @@ pub(super) fn attempt_with(
         home: &given.state.home,
         claims: &given.claims,
         plain_hosts: &given.plain_hosts,
+        entrances: &given.entrances,
         jobs: &given.jobs,
         logins: &given.logins,
         may_use_home: given.may_use_home,

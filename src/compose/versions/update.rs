@@ -14,6 +14,7 @@ use super::{History, Parting, Present, Services, Version, objects};
 use crate::json::{claims, kind, service};
 use crate::namespace::Namespace;
 use crate::plan::{Plan, WAIT_SECONDS};
+use crate::rollout::StillFailing;
 use crate::{logs, power, rollout};
 
 pub const WITHOUT_BACKUP: &str = "the backup has failed, so no service has changed. Mend that, or go on without one with --no-backup";
@@ -93,11 +94,16 @@ impl<'a> Update<'a> {
         let refilled: &Services = &refilled.map(|it| service(it).to_owned()).collect();
         let result = logs::previous::keeping(namespace, &replaced, Box::pin(roll_out)).await;
         parting.unsaid();
-        let value = match result {
-            Ok(value) => value,
-            Err(error) => return Err(self.fail(&error, refilled).await),
-        };
         let changed = &self.changed | refilled;
+        let is_of_others =
+            |it: &StillFailing| !changed.is_empty() && it.services.is_disjoint(&changed);
+        let result = match result {
+            Err(error) if error.downcast_ref().is_some_and(is_of_others) => Err(anyhow!(
+                "{error:#}\nThat had failed before this update, which is good and stays. {AGAIN}"
+            )),
+            Err(error) => return Err(self.fail(&error, refilled).await),
+            done => done,
+        };
         if !changed.is_empty() {
             let recorded = async {
                 let workloads = namespace.list_kinds(|it| !matches!(it, "Secret" | "ConfigMap"));
@@ -114,7 +120,7 @@ impl<'a> Update<'a> {
                 namespace.project
             ));
         }
-        Ok(value)
+        result
     }
 
     /// The version that ran before this update.

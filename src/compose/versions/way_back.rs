@@ -2,6 +2,7 @@
 //!
 //! It runs no one-off, starts no stopped service, and touches no other service.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use kagero_apply::{Object, Set};
@@ -16,7 +17,7 @@ use crate::json::{
 };
 use crate::namespace::{CLAIM, Namespace};
 use crate::rollout::Rollout;
-use crate::{dormant, logs, power, stages};
+use crate::{dormant, logs, power, stages, translate};
 
 const PASSWORD_SECRET: &str = "nginx.ingress.kubernetes.io/auth-secret";
 const REDIRECT: &str = "nginx.ingress.kubernetes.io/permanent-redirect";
@@ -42,8 +43,10 @@ pub struct WayBack {
     skipped: Services,
     /// What runs in the place of those.
     to_stop: Vec<Value>,
-    /// The services among these objects get their new pods on trial, as in an update.
-    pub replaced: Vec<Value>,
+    /// The services that are in the cluster, and get new pods. Those are on trial, as in an update.
+    tried: Services,
+    /// `applied`, as it must be until the present pods are replaced.
+    meanwhile: Vec<Value>,
 }
 
 impl WayBack {
@@ -98,7 +101,14 @@ impl WayBack {
                 && !now.one_offs.contains(service(it))
                 && !power::is_stopped(it)
         };
+        let gets_pods = |it: &&Value| {
+            objects::find(&now.live, it)
+                .is_some_and(|live| power::is_stopped(live) || !stages::is_same_revision(live, it))
+        };
+        let tried = objects::workloads(&applied).filter(gets_pods);
         Self {
+            tried: tried.map(|it| service(it).to_owned()).collect(),
+            meanwhile: translate::bridged(&applied, &now.live),
             applied,
             leaving: now.live.iter().filter(leaves).cloned().collect(),
             to_stop: objects::workloads(&now.live)
@@ -106,13 +116,13 @@ impl WayBack {
                 .cloned()
                 .collect(),
             skipped,
-            replaced: Vec::new(),
         }
     }
 
     pub fn warn(&self, now: &Present) {
         for warning in [
             openings(&self.applied, now),
+            stale_folders(&self.applied, now),
             warnings(&self.applied, &now.live),
         ]
         .concat()
@@ -124,6 +134,11 @@ impl WayBack {
     /// Whether it may let in visitors whom a site keeps out now.
     pub fn opens_site(&self, now: &Present) -> bool {
         !openings(&self.applied, now).is_empty()
+    }
+
+    /// Whether a service returns to a folder whose data has moved to a claim.
+    pub fn leaves_data(&self, now: &Present) -> bool {
+        !stale_folders(&self.applied, now).is_empty()
     }
 
     /// Makes the changes, and waits until the services are ready. The logs of the replaced pods stay readable.
@@ -146,15 +161,7 @@ impl WayBack {
         for workload in self.leaving.iter().filter(|it| is_in_the_way(it)) {
             stages::delete(namespace, workload).await?;
         }
-        if self.applied.is_empty() {
-            return Ok(());
-        }
-        let objects = self.applied.iter();
-        let objects = objects.map(|it| Ok(Object::new(&namespace.project, it.clone())?));
-        let objects = objects.collect::<anyhow::Result<_>>()?;
-        let set = Set::new(namespace.set_id(), &namespace.name, objects)?.sparing(|_| true);
-        stages::print_changes(&kagero_apply::apply(&namespace.client, &set).await?);
-        Ok(())
+        apply(namespace, self.meanwhile.iter()).await
     }
 
     /// What the version lacks serves until the workloads among `awaited` are ready, but may have a port of the others.
@@ -169,13 +176,28 @@ impl WayBack {
         let awaited = awaited.iter().filter(|it| !stopped.contains(&service(it)));
         let (workloads, others): (Vec<_>, Vec<_>) = awaited.partition(|it| is_workload(it));
         let deadline = namespace.deadline.or_after(limit);
-        let mut rollout = Rollout::new(namespace, deadline).replacing(&self.replaced);
+        let mut rollout = Rollout::new(namespace, deadline).trying(self.tried.clone());
         rollout.await_all(&workloads).await?;
+        let held_back = self
+            .applied
+            .iter()
+            .filter(|it| !self.meanwhile.contains(it));
+        apply(namespace, held_back).await?;
         for object in self.leaving.iter().filter(|it| !is_in_the_way(it)) {
             stages::delete(namespace, object).await?;
         }
         rollout.await_all(&others).await.map(drop)
     }
+}
+
+async fn apply(namespace: &Namespace, objects: impl Iterator<Item = &Value>) -> anyhow::Result<()> {
+    let objects = objects.map(|it| Ok(Object::new(&namespace.project, it.clone())?));
+    let objects = objects.collect::<anyhow::Result<Vec<_>>>()?;
+    if !objects.is_empty() {
+        let set = Set::new(namespace.set_id(), &namespace.name, objects)?.sparing(|_| true);
+        stages::print_changes(&kagero_apply::apply(&namespace.client, &set).await?);
+    }
+    Ok(())
 }
 
 /// Whether it may write to the files of the version's services, or have their ports.
@@ -240,6 +262,42 @@ fn openings(applied: &[Value], now: &Present) -> Vec<String> {
     openings
 }
 
+/// The folders of a node that a version mounts, although `up --in-claims` has moved their data to claims since.
+fn stale_folders(applied: &[Value], now: &Present) -> Vec<String> {
+    let (mut found, mounted) = (
+        Vec::new(),
+        applied.iter().flat_map(claims).collect::<Vec<_>>(),
+    );
+    for claim in now.live.iter().filter(|it| !mounted.contains(&name(it))) {
+        let Some(source) = translate::bound_path(claim) else {
+            continue;
+        };
+        // A source begins with `.`, `..` or `~`, and only the project's state has said where those are.
+        let inner: PathBuf = Path::new(source).iter().skip(1).collect();
+        for workload in objects::workloads(applied) {
+            let mut later = objects::workloads(&now.live).chain(objects::workloads(&now.recorded));
+            let has_it = |it: &Value| {
+                service(it) == service(workload) && claims(it).any(|it| it == name(claim))
+            };
+            let is_whole = inner.as_os_str().is_empty();
+            let is_meant = !is_whole || later.any(has_it);
+            let volumes = items(&pod_spec(workload)["volumes"]);
+            let mut folders = volumes.filter_map(|it| it["hostPath"]["path"].as_str());
+            let is_in_it =
+                |folder: &&str| Path::new(folder).ancestors().any(|it| it.ends_with(&inner));
+            if let Some(folder) = folders.find(is_in_it).filter(|_| is_meant) {
+                found.push(format!(
+                    "in that version, {} uses the folder {folder}, which lacks all that was written since {source} moved \
+                     to the claim {}. The next `up` returns to the claim, without what is written meanwhile",
+                    service(workload),
+                    name(claim)
+                ));
+            }
+        }
+    }
+    found
+}
+
 /// What the user may expect back, and does not get.
 fn warnings(applied: &[Value], live: &[Value]) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -280,6 +338,7 @@ mod tests {
 
     use super::objects::tests::{deployment, object};
     use super::*;
+    use crate::translate::SOURCE_ANNOTATION;
 
     fn names(names: &[&str]) -> Services {
         names.iter().map(|it| (*it).to_owned()).collect()
@@ -319,6 +378,30 @@ mod tests {
         assert!(way.leaving.iter().map(name).eq(["added"]));
         assert_eq!(way.skipped, names(&["migrate", "seed"]));
         assert!(way.to_stop.is_empty());
+        assert_eq!(way.tried, names(&["idle", "web"]));
+    }
+
+    #[test]
+    fn a_folder_whose_data_has_moved_to_a_claim_is_named() {
+        for (source, folder, is_stale) in [
+            ("./data", "/srv/shop/data", true),
+            ("./data", "/srv/shop/data/db", true),
+            (".", "/srv/shop", true),
+            ("./data", "/var/log", false),
+            ("data", "/srv/shop/data", false),
+        ] {
+            let (mut claim, mut earlier) = (object(CLAIM, "web", ""), deployment("web", "1"));
+            claim["metadata"]["annotations"][SOURCE_ANNOTATION] = source.into();
+            earlier["spec"]["template"]["spec"]["volumes"] =
+                json!([{"hostPath": {"path": folder}}]);
+            let mut now = Present::default();
+            now.live = vec![claim, deployment("web", "2")];
+            let way = WayBack {
+                applied: vec![earlier],
+                ..WayBack::default()
+            };
+            assert_eq!(way.leaves_data(&now), is_stale, "{source} {folder}");
+        }
     }
 
     #[test]

@@ -156,6 +156,18 @@ fn patience_with_a_closed_port_depends_on_what_the_program_does() {
 }
 
 #[test]
+fn a_late_reading_does_not_prolong_the_patience_with_a_wrong_port() {
+    let mut stage = Stage::new(Occasion::Update, probed());
+    stage.signs.listeners = Some(Vec::new());
+    for second in [0, 4] {
+        assert_eq!(stage.at(second, &running(false, 0)), None);
+    }
+    let mut stage = stage.listening("0.0.0.0:81");
+    let end = (8..30).find(|second| stage.at(*second, &running(false, 0)).is_some());
+    assert_eq!(end, Some(19));
+}
+
+#[test]
 fn a_failing_health_check_ends_an_update_or_a_dependency() {
     for (occasion, is_awaited, start_seconds, expected) in [
         (Occasion::Update, false, 0, Some(32)),
