@@ -1,6 +1,6 @@
 //! Tests the placement of pods that use PersistentVolumeClaims, and the messages for pods that must wait.
 
-use kagero_resource::cache::storage::{LOCAL_PATH, RESTORE_FROM};
+use kagero_resource::cache::storage::{LOCAL_PATH, RESTORE, RESTORE_FROM};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};

@@ -1,3 +1,5 @@
+//! Tests which host paths a restore names as lost.
+
 use kagero_cluster::testing::store::write;
 use kagero_protocol::testing::contact;
 use kagero_resource::Verb;
