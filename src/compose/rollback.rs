@@ -36,7 +36,7 @@ pub struct RollbackArgs {
     /// Also bring back the volumes as that version left them. The services stop meanwhile, and the present data is saved
     #[arg(long)]
     with_data: bool,
-    /// Which of the version's backups [default: its last]
+    /// Which of the version's backups [default: its last, unless several updates followed that version]
     #[arg(long, value_name = "NUMBER", requires = "with_data")]
     backup: Option<u32>,
     /// Ask no question before the data is replaced, a site loses its present passwords, or a service returns to a

@@ -135,15 +135,27 @@ impl Ledger {
         dropped
     }
 
-    /// Adds it to the current version. Its first one stays, since a failed update may have damaged all later ones.
+    /// Adds it to the current version. If that has too many, the one goes that follows its predecessor most closely: a
+    /// retry's backup has whatever damage the attempt before it has done.
     fn add_backup(&mut self, mut backup: Backup, needed: Option<u32>) {
         self.last_backup += 1;
         backup.number = self.last_backup;
-        if let Some(Version { backups, .. }) = self.current_mut() {
-            backups.push(backup);
-            if backups.len() > BACKUPS_PER_VERSION_MAX {
-                backups.remove(1 + usize::from(Some(backups[1].number) == needed));
-            }
+        let Some(version) = self.current_mut() else {
+            return;
+        };
+        let before_all = version.attempts().first().map(|it| it.number);
+        let backups = &mut version.backups;
+        // A rollback ends a series of attempts, also once its own backup has gone.
+        for earlier in backups.iter_mut() {
+            earlier.precedes_update &= backup.precedes_update;
+        }
+        backups.push(backup);
+        if backups.len() > BACKUPS_PER_VERSION_MAX {
+            let may_go =
+                |index: &usize| ![needed, before_all].contains(&Some(backups[*index].number));
+            let gap = |index: &usize| backups[*index].time.duration_since(backups[index - 1].time);
+            let closest = (1..backups.len() - 1).filter(may_go).min_by_key(gap);
+            backups.remove(closest.expect("at most four must stay"));
         }
     }
 
@@ -163,6 +175,14 @@ pub fn ensure_data_fits(contents: &[Value]) -> anyhow::Result<()> {
     match Ledger::read(contents)?.and_then(|ledger| ledger.restoring) {
         Some(restoring) => bail!("{}", restoring.advice()),
         None => Ok(()),
+    }
+}
+
+impl Version {
+    /// The backups from before each of the last updates whose effects on the data are all still there, oldest first.
+    pub fn attempts(&self) -> &[Backup] {
+        let other = self.backups.iter().rposition(|it| !it.precedes_update);
+        &self.backups[other.map_or(0, |index| index + 1)..]
     }
 }
 
@@ -294,5 +314,35 @@ mod tests {
         }
         let kept = ledger.versions[0].backups.iter().map(|it| it.number);
         assert_eq!(kept.collect::<Vec<_>>(), [1, 2, 6, 7, 8]);
+    }
+
+    #[test]
+    fn retries_never_displace_the_backup_from_before_their_first_attempt() {
+        // After a restore, and a day after a harmless failure.
+        for (second_precedes_update, pause) in [(false, 1), (true, 86_400)] {
+            let mut ledger = Ledger::default();
+            ledger.add(Version::default());
+            let retries = (0..8).map(|retry| (true, 1 + pause + retry * 60));
+            for (precedes_update, second) in [(true, 0), (second_precedes_update, 1)]
+                .into_iter()
+                .chain(retries)
+            {
+                let time = Timestamp::from_second(second).unwrap();
+                ledger.add_backup(
+                    Backup {
+                        time,
+                        precedes_update,
+                        ..Backup::default()
+                    },
+                    None,
+                );
+            }
+            assert!(
+                ledger.versions[0]
+                    .attempts()
+                    .iter()
+                    .any(|it| it.number == 3)
+            );
+        }
     }
 }

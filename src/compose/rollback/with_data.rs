@@ -51,6 +51,23 @@ impl<'a> WithData<'a> {
     /// Fails unless each volume can come back.
     fn new(rollback: Rollback<'a>, asked: Option<u32>) -> anyhow::Result<Self> {
         let (version, live) = (&rollback.version, &rollback.present.live);
+        if asked.is_none() && version.attempts().len() > 1 {
+            let choices = version.attempts().iter().map(|it| {
+                let words = rollback.words(&format!(
+                    "{} --with-data --backup {}",
+                    version.number, it.number
+                ));
+                format!(
+                    "\n  before that of {}: kagero compose {words}",
+                    shown_time(it.time)
+                )
+            });
+            anyhow::bail!(
+                "version {} was followed by several updates, and any may have damaged the data. Choose a backup:{}",
+                version.number,
+                choices.collect::<Vec<_>>().concat()
+            );
+        }
         let mut backups = version.backups.iter().rev();
         let backup = backups.find(|it| asked.is_none_or(|number| number == it.number));
         let backup = backup.cloned().with_context(|| {

@@ -192,8 +192,16 @@ impl<'a> Update<'a> {
             ));
         }
         if self.saving == Saving::Done {
-            let restore = self.command(&format!("rollback {current} --with-data"));
-            lines.push(format!("If the update has damaged your data: {restore}"));
+            let attempts = self.history.ledger.current().map(Version::attempts);
+            for (index, backup) in attempts.unwrap_or_default().iter().enumerate() {
+                let (number, time) = (backup.number, super::shown_time(backup.time));
+                let restore =
+                    self.command(&format!("rollback {current} --with-data --backup {number}"));
+                let which = if index == 0 { "" } else { "only " };
+                lines.push(format!(
+                    "If {which}the update of {time} has damaged your data: {restore}"
+                ));
+            }
         }
         anyhow!("{}", lines.join("\n"))
     }
