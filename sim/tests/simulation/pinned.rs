@@ -212,3 +212,9 @@ fn a_chosen_folder_is_not_its_clone() {
 fn a_clone_with_the_same_machine_id_does_not_take_the_store() {
     assert_passes_without(&[], "copies", 12);
 }
+
+/// An emptied store counted backups from 1 again, so a rolled-back folder took the next one for an earlier one.
+#[test]
+fn a_backup_in_an_emptied_store_is_later_than_a_rolled_back_folder() {
+    assert_passes_without(&[], "copies", 78);
+}

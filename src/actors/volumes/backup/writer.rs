@@ -124,7 +124,8 @@ impl<'a> FolderWriter<'a> {
         is_extra: bool,
     ) -> Result<Backup, Failure> {
         let before = self.comparison.clone().current()?;
-        let after = before.map_or(0, |before| before.sequence);
+        let recorded_after = self.holding.last_backup.map_or(0, |last| last.after);
+        let after = recorded_after.max(before.map_or(0, |before| before.sequence));
         let mark = LastBackup::next_mark(self.holding.last_backup, time);
         let last = LastBackup { after, time, mark };
         // A full disk must not prevent a backup.

@@ -22,7 +22,7 @@ use crate::backup::source::volume_of;
 /// crash makes a folder look older than it is. The default is that of a folder without any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastBackup {
-    /// The sequence of the backup before it.
+    /// The highest sequence that a backup before it has had.
     pub after: u64,
     /// The moment that it holds.
     pub time: Timestamp,

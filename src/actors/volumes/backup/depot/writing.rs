@@ -152,9 +152,11 @@ impl MemberDepot {
             claim: key.clone(),
             sequence: known
                 .map(|backup| backup.sequence)
+                // Also in an emptied store, it must count as later than each image of the folder's disk.
+                .chain(holding.last_backup.map(|last| last.after))
                 .max()
                 .unwrap_or_default()
-                + 1,
+                .saturating_add(1),
             time: jiff::Timestamp::from_second(new.time.as_second().max(0)).unwrap_or_default(),
             uid: holding.claim.uid.clone(),
             generation: holding.generation,
