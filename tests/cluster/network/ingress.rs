@@ -64,7 +64,8 @@ pub fn run_checks(lab: &Lab, pebble: &Pebble) {
             // curl prints the body, the HTTP version and the status code.
             assert_eq!(page, "pod-2\n2 200");
             let page = lab.run_on(ROUTER, &format!("{curl}/two/client"));
-            assert!(page.contains("no Service default/missing"), "{page}");
+            assert!(page.ends_with("2 503"), "{page}");
+            assert!(!page.contains("missing"), "{page}");
         }
         // Connect to the machine's end (2) of the link between machine 3 and the router.
         let script = format!(
