@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use kagero::actors::archive::{Header, decode};
 use kagero::env::test_ports::reserve_addresses;
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::fixtures::dev::{
-    FORMATION_TIMEOUT, KAGERO, block_on, client, is_running, status_of, until,
+    FORMATION_TIMEOUT, KAGERO, block_on, client, is_running, signal, status_of, until,
 };
 use crate::fixtures::machines::{Machines, pids_by_pod};
 use crate::fixtures::vms::{self, Vms};
@@ -76,6 +77,10 @@ impl Cluster {
 
     /// Kills all nodes with SIGKILL, one right after the other. Also kills `pods`; all other pods keep running.
     fn kill_all(&mut self, pods: &[Value]) {
+        // A node that outlived another would begin to sync its changes.
+        for name in NODE_NAMES {
+            signal(self.machines.get(name).node_process().pid, Signal::STOP);
+        }
         for name in NODE_NAMES {
             self.machines.kill(name, pods);
             // A journal would be newer than any snapshot.
