@@ -72,6 +72,7 @@ const TABLE: &[Row] = &[
     ("compose pull", Project, [Run("", FORBIDDEN), Run("wob", NO_SERVICE), Run("web", "waiting for a node")]),
     ("compose create", Project, [Run("", FORBIDDEN), Run("wob", NO_SERVICE), Run("web --pull always", "waiting for a node")]),
     ("compose scale", Project, [Run("web=2", FORBIDDEN), Run("wob=2", NO_SERVICE), Run("web=2", WAITED)]),
+    ("compose rollback", Project, [Run("", FORBIDDEN), Run("9", "there is no version 9"), Run("1", WAITED)]),
     ("compose stop", Project, [Run("", FORBIDDEN), Run("wob", NO_SERVICE), Run("slow", "not gone yet: Pod slow")]),
     ("compose down", Project, [Run("", FORBIDDEN), Run("-p shpo", "of a project shpo"), Run("", "not gone yet: Pod slow")]),
     ("batch run", Project, [
