@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use kagero_client::output::print_stderr;
 use kagero_image_format::Reference;
-use kagero_image_format::credentials::{Credentials, Login};
+use kagero_image_format::credentials::{Credentials, Login, logins};
 use serde_json::{Value, json};
 
 use crate::json::{entries, key, text};
@@ -170,10 +170,7 @@ async fn own_login(image: &Reference) -> Option<Login> {
             "warning: your `docker login` is not used: {error}"
         ));
     });
-    let logins = credentials
-        .ok()?
-        .logins(&image.registry, &image.repository)
-        .await;
+    let logins = logins(&credentials.ok()?, &image.registry, &image.repository).await;
     logins.into_iter().next()
 }
 

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::testing::run;
 use crate::{Credentials, CredentialsError};
-use kagero_image_format::credentials::Login;
+use kagero_image_format::credentials::{self, Login};
 
 /// A fake credential helper. For most registries, it returns its own name as the user and the registry as the password.
 const HELPER_SCRIPT: &str = r#"#!/bin/sh
@@ -60,7 +60,7 @@ async fn the_most_specific_login_of_a_file_comes_first() {
         ("a.example:5000", "app", &[]),
         ("a.example.org", "app", &[]),
     ] {
-        let logins = credentials.logins(registry, repository).await;
+        let logins = credentials::logins(&credentials, registry, repository).await;
         assert!(logins == expected, "{registry}/{repository}");
     }
 }
@@ -69,7 +69,11 @@ async fn the_most_specific_login_of_a_file_comes_first() {
 async fn a_missing_file_is_accepted_and_errors_do_not_show_passwords() {
     let folder = TempDir::new().unwrap();
     let anonymous = Credentials::from_docker_config(&folder.path().join("config.json")).unwrap();
-    assert!(anonymous.logins("a.example", "app").await.is_empty());
+    assert!(
+        credentials::logins(&anonymous, "a.example", "app")
+            .await
+            .is_empty()
+    );
     let unreadable = Credentials::from_docker_config(folder.path());
     assert!(matches!(unreadable, Err(CredentialsError::File { .. })));
     for login in [json!("hunter2"), json!({"auth": "hunter2"})] {
@@ -120,19 +124,16 @@ async fn helpers_in_the_path_provide_logins() {
         ("garbled.example", vec![]),
         ("missing.example", vec![]),
     ] {
-        let logins = credentials.logins(registry, "app").await;
+        let logins = credentials::logins(&credentials, registry, "app").await;
         assert!(logins == expected, "{registry}");
     }
     let secret_credentials = Credentials::from_secret(config.to_string().as_bytes()).unwrap();
     assert!(
-        secret_credentials
-            .logins("cloud.example", "app")
+        credentials::logins(&secret_credentials, "cloud.example", "app")
             .await
             .is_empty()
     );
-    let logins = secret_credentials
-        .and(credentials)
-        .logins("cloud.example", "app")
-        .await;
+    let both = secret_credentials.and(credentials);
+    let logins = credentials::logins(&both, "cloud.example", "app").await;
     assert!(logins == [password("cloud", "cloud.example")]);
 }

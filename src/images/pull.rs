@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use kagero_image_format::credentials::logins;
 use kagero_image_format::digest::Digest;
 use kagero_image_format::manifest;
 use kagero_image_format::manifest::{Document, ImageDescription};
@@ -126,7 +127,7 @@ impl ImageStore {
         credentials: &Credentials,
     ) -> Result<Registry, ImageError> {
         let host = source.login_key(&reference.registry);
-        let logins = credentials.logins(host, &reference.repository).await;
+        let logins = logins(credentials, host, &reference.repository).await;
         let timeouts = self.options.timeouts;
         Registry::new(
             source.clone(),

@@ -279,7 +279,6 @@ impl PodNetwork {
 
     /// Lets the attached pod with this `namespace` find the node's DNS server at 127.0.0.11 too. Linux cannot lead from
     /// there to an IPv6 address, so this does nothing if the first range is of that family.
-    #[doc(hidden)]
     pub fn add_docker_dns(&self, namespace: &Path) -> Result<(), AttachError> {
         let gateway = self.gateway();
         if gateway.is_ipv6() {

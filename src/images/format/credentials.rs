@@ -206,29 +206,33 @@ impl Credentials {
             .max_by_key(|(specificity, _)| *specificity)
             .map(|(_, login)| login)
     }
+}
 
-    /// The logins to try for a repository at a registry, the most specific first.
-    pub async fn logins(&self, registry: &str, repository: &str) -> Vec<Login> {
-        let matching = self
-            .logins_by_pattern
-            .iter()
-            .filter(|(pattern, _)| pattern.matches(registry, repository));
-        let mut matching: Vec<_> = matching.collect();
-        matching.sort_by_key(|(pattern, _)| std::cmp::Reverse(pattern.specificity()));
-        let mut logins: Vec<Login> = matching
-            .into_iter()
-            .map(|(_, login)| login.clone())
-            .collect();
-        if let Some(helper) = self.helpers.get(registry).or_else(|| self.helpers.get("")) {
-            match run_helper(helper, registry).await {
-                Ok(login) => logins.extend(login),
-                Err(reason) => {
-                    tracing::warn!(helper, registry, reason, "a credential helper failed");
-                }
+/// The logins to try for a repository at a registry, the most specific first.
+pub async fn logins(credentials: &Credentials, registry: &str, repository: &str) -> Vec<Login> {
+    let matching = credentials
+        .logins_by_pattern
+        .iter()
+        .filter(|(pattern, _)| pattern.matches(registry, repository));
+    let mut matching: Vec<_> = matching.collect();
+    matching.sort_by_key(|(pattern, _)| std::cmp::Reverse(pattern.specificity()));
+    let mut logins: Vec<Login> = matching
+        .into_iter()
+        .map(|(_, login)| login.clone())
+        .collect();
+    if let Some(helper) = credentials
+        .helpers
+        .get(registry)
+        .or_else(|| credentials.helpers.get(""))
+    {
+        match run_helper(helper, registry).await {
+            Ok(login) => logins.extend(login),
+            Err(reason) => {
+                tracing::warn!(helper, registry, reason, "a credential helper failed");
             }
         }
-        logins
     }
+    logins
 }
 
 impl Login {

@@ -27,7 +27,7 @@ pub(crate) use source::Source;
 use tokio::sync::Mutex;
 
 use crate::ImageError;
-use kagero_image_format::credentials::{Credentials, Login};
+use kagero_image_format::credentials::{Credentials, Login, logins};
 
 /// The maximum size of a document: a manifest, an index or an image's configuration. Registries have the same limit for
 /// manifests.
@@ -227,7 +227,7 @@ impl Registry {
             && let Some(host) = self.source.login_key_of_target(url)
             && let Some(repository) = redirect::repository_of(url)
         {
-            let logins = self.credentials.logins(host, repository).await;
+            let logins = logins(&self.credentials, host, repository).await;
             auth_states.insert(origin.clone(), AuthState::new(logins, repository));
         }
         // A signed link may have expired. The next attempt gets a new one.
