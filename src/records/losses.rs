@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// Annotation of a claim, by a member or by its node: a [`Loss`], as JSON. Whoever removes it acknowledges the loss.
 pub const LOST_WRITES: &str = "kagero.dev/lost-writes";
-/// Annotation of a claim, by its node: the name of a backup that was made after its pods had stopped at a departure. The
-/// leader removes it when a pod may write again. While it is there, that backup lacks nothing.
+/// Annotation of a claim, by its node: the name of a backup that was made after its pods had stopped at a departure
+/// or a drain. The leader removes it when a pod may write again. While it is there, that backup lacks nothing.
 pub const CLOSING_BACKUP: &str = "kagero.dev/closing-backup";
 
 /// The writes that a claim may have lost since somebody last acknowledged that.

@@ -23,6 +23,9 @@ pub const CONDITION: &str = "ContainersReady";
 pub const ENDED: &str = "ContainersEnded";
 /// Annotation of a pod: the containers that have completed in the pod that it replaces, and so do not start.
 pub const COMPLETED: &str = "kagero.dev/completed";
+/// Annotation of a workload that `kagero compose stop` has stopped: the replicas that it had. A stopped DaemonSet also
+/// selects nodes by this label.
+pub const STOPPED: &str = "compose.kagero.dev/stopped";
 /// With the value `true`, a Service lists each pod whose containers have all started, whatever became of them.
 pub const PUBLISH_STARTED: &str = "kagero.dev/publish-started";
 

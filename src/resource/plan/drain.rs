@@ -66,7 +66,10 @@ fn with_volume_on_drained_node(ctx: &Context<'_>, object: &Value) -> Option<Pod>
         read::<PersistentVolume>(ctx, &format!("persistentvolumes//{}", volume_name(&claim)?))
     };
     let is_kept = pod.metadata.deletion_grace_period_seconds != Some(0)
-        && (is_ready(&node) || is_held(&pod) || ctx.request.user == REGISTRAR)
+        && (is_ready(&node)
+            || !is_terminated(&pod)
+            || is_held(&pod)
+            || ctx.request.user == REGISTRAR)
         && claims_of(&pod)
             .filter_map(volume_of)
             .any(|volume| folder_node(&volume) == Some(name));
@@ -81,7 +84,7 @@ fn warning(pod: &Pod) -> String {
         Some(why) => format!("pod {namespace}/{name}: {why}"),
         None => format!(
             "pod {namespace}/{name} stays until those of its volumes that move or have backups are saved. If that takes \
-             long, `kubectl describe -n {namespace} pod {name}` says why"
+             long, `kagero status` says why, and how to go on"
         ),
     }
 }
