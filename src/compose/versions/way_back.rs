@@ -152,6 +152,7 @@ impl WayBack {
     }
 
     pub async fn apply(&self, namespace: &Namespace) -> anyhow::Result<()> {
+        logs::previous::keep(namespace, &self.skipped).await;
         for name in &self.skipped {
             print_stderr(format_args!("{name}: runs once, and is not run again"));
         }
