@@ -204,6 +204,7 @@ fn serve() -> Result<ExitCode> {
         memory: kagero_ingress::MemoryCheck::NONE,
         catch_panics,
         access_log: None,
+        spool: None,
         suspects: kagero_ingress::Suspects::default(),
         inside: kagero_ingress::AddressRanges::default(),
         observer: Arc::new(Metrics(

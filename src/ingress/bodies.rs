@@ -30,6 +30,8 @@ pub(crate) enum BodyError {
     TooLong,
     #[error("the backend was silent for {} s", .0.as_secs())]
     ReadTimeout(Duration),
+    #[error("the body cannot be read from the node's disk: {0}")]
+    Disk(std::io::Error),
 }
 
 /// A body from a client, from a backend, or from the proxy itself.

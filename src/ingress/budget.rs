@@ -21,6 +21,10 @@ impl Budget {
         Self { left, bytes }
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Whether half of it is taken.
     pub(crate) fn is_short(&self) -> bool {
         !self.can_spare(0)

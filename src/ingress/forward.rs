@@ -22,6 +22,7 @@ use crate::bodies::{BoxedBody, text_response};
 use crate::budget::Budget;
 use crate::holding::Seats;
 use crate::spawner::Spawner;
+use crate::spool::Spool;
 use crate::states::States;
 use crate::upstream::Upstream;
 use crate::visit::Visit;
@@ -64,6 +65,7 @@ pub(crate) struct Forwarder {
     pub(crate) suspects: Suspects,
     /// For the bodies that are awaited.
     pub(crate) body_budget: Budget,
+    pub(crate) spool: Option<Spool>,
     /// For the requests that are held.
     pub(crate) seats: Arc<Seats>,
     /// The proxy's HTTPS port, for redirects.
@@ -143,8 +145,8 @@ impl Forwarder {
         let upgrade = upgrade.filter(|protocol| is_http1 && !is_http2_upgrade(protocol));
         let (mut parts, mut body) = request.into_parts();
         if awaited_body::is_due(route, &parts.headers, &body) {
-            let awaiting =
-                awaited_body::await_body(route, &mut parts.headers, body, &self.body_budget);
+            let (budget, spool) = (&self.body_budget, self.spool.as_ref());
+            let awaiting = awaited_body::await_body(route, &mut parts.headers, body, budget, spool);
             body = match Box::pin(awaiting).await {
                 Ok(body) => body,
                 Err(rejection) => return *rejection,

@@ -5,6 +5,7 @@
 //! After the first answer, the queue empties at a steady pace, or faster if the turns pass on faster.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -148,30 +149,48 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Debug)]
 pub(crate) struct Seats(Mutex<Occupancy>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Occupancy {
     free: usize,
     by_site: BTreeMap<String, usize>,
+    by_client: BTreeMap<IpAddr, usize>,
 }
 
 impl Seats {
     pub(crate) fn new(free: usize) -> Self {
-        let by_site = BTreeMap::new();
-        Self(Mutex::new(Occupancy { free, by_site }))
+        Self(Mutex::new(Occupancy {
+            free,
+            ..Occupancy::default()
+        }))
+    }
+
+    pub(crate) fn taken_by(&self, client: IpAddr) -> usize {
+        lock(&self.0).by_client.get(&client).copied().unwrap_or(0)
     }
 
     /// For a request that has found no pod. `None` if it is not to be held.
-    pub(crate) fn take<'a>(&'a self, site: String, room: &'a WaitingRoom) -> Option<Seat<'a>> {
+    pub(crate) fn take<'a>(
+        &'a self,
+        site: String,
+        client: IpAddr,
+        room: &'a WaitingRoom,
+    ) -> Option<Seat<'a>> {
         let is_worth_it = room.on_absence();
-        let Occupancy { free, by_site } = &mut *lock(&self.0);
+        let Occupancy {
+            free,
+            by_site,
+            by_client,
+        } = &mut *lock(&self.0);
         if !is_worth_it || by_site.get(&site).copied().unwrap_or(0) >= *free {
             return None;
         }
         *free -= 1;
         *by_site.entry(site.clone()).or_default() += 1;
+        *by_client.entry(client).or_default() += 1;
         Some(Seat {
             seats: self,
             site,
+            client,
             room,
             deadline: Instant::now() + HOLD_MAX,
             turn: None,
@@ -183,6 +202,7 @@ impl Seats {
 pub(crate) struct Seat<'a> {
     seats: &'a Seats,
     site: String,
+    client: IpAddr,
     room: &'a WaitingRoom,
     deadline: Instant,
     turn: Option<SemaphorePermit<'a>>,
@@ -231,12 +251,21 @@ impl Seat<'_> {
 
 impl Drop for Seat<'_> {
     fn drop(&mut self) {
-        let Occupancy { free, by_site } = &mut *lock(&self.seats.0);
+        let Occupancy {
+            free,
+            by_site,
+            by_client,
+        } = &mut *lock(&self.seats.0);
         *free += 1;
-        match by_site.get_mut(&self.site) {
-            Some(count @ 2..) => *count -= 1,
-            _ => drop(by_site.remove(&self.site)),
-        }
+        count_down(by_site, &self.site);
+        count_down(by_client, &self.client);
+    }
+}
+
+fn count_down<K: Ord>(counts: &mut BTreeMap<K, usize>, key: &K) {
+    match counts.get_mut(key) {
+        Some(count @ 2..) => *count -= 1,
+        _ => drop(counts.remove(key)),
     }
 }
 

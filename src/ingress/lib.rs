@@ -9,6 +9,7 @@
 //! | `states`, `certificates` | selects the rules and the TLS certificate for a client |
 //! | `passwords` | HTTP basic authentication |
 //! | `bodies`, `budget`, `write_timeout`, `limiter`, `closing` | limits for clients and backends that are slow or send too much |
+//! | `spool` | keeps slow uploads on the disk |
 //! | `error_page` | what a visitor sees of a site that fails |
 //! | `access_log` | writes a line for each request |
 //! | `spawner` | starts tasks so that a panic ends only one connection |
@@ -43,6 +44,7 @@ mod send_error;
 mod server;
 mod site;
 mod spawner;
+mod spool;
 mod states;
 mod table;
 mod upstream;
@@ -73,6 +75,7 @@ pub use passwords::Users;
 pub use server::{Listeners, Observer, Proxy, Settings, bind, bind_absent};
 pub use site::{Responder, SITE_WINDOW_SECONDS, Site, SiteReport};
 pub use spawner::{CatchPanics, ConnectionTask};
+pub use spool::Spool;
 pub use table::{
     AddressRanges, AuthOptions, Canary, ExternalAuth, LookAhead, PathMatch, Protocol, Redirect,
     Route, Rule, Table,

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
+use crate::holding::Seats;
+
 /// A client with no more permits never loses one. A browser opens six connections.
 const SAFE_PERMITS: usize = 8;
 
@@ -15,6 +17,7 @@ const SAFE_PERMITS: usize = 8;
 pub(crate) struct ClientLimiter {
     total_max: usize,
     per_client_max: usize,
+    seats: Option<Arc<Seats>>,
     usage: Mutex<Usage>,
 }
 
@@ -46,17 +49,20 @@ pub(crate) struct Permit {
     line: Arc<Line>,
 }
 
+/// On the internet, an IPv6 client can use any address of its /64.
+pub(crate) fn client_at(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V6(address) if address.segments()[0] >> 13 == 1 => {
+            Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into()
+        }
+        _ => address,
+    }
+}
+
 impl Line {
-    /// On the internet, an IPv6 client can use any address of its /64.
     pub(crate) fn from(address: IpAddr) -> Arc<Self> {
-        let client = match address {
-            IpAddr::V6(address) if address.segments()[0] >> 13 == 1 => {
-                Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into()
-            }
-            _ => address,
-        };
         Arc::new(Self {
-            client,
+            client: client_at(address),
             cut: Notify::new(),
         })
     }
@@ -72,8 +78,16 @@ impl ClientLimiter {
         Self {
             total_max,
             per_client_max: total_max.div_ceil(share_divisor),
+            seats: None,
             usage: Mutex::default(),
         }
+    }
+
+    /// Held requests do not count against their client's share, so that the update of one site does not lock the
+    /// visitors behind one address out of all sites.
+    pub(crate) fn excusing(self, seats: Arc<Seats>) -> Self {
+        let seats = Some(seats);
+        Self { seats, ..self }
     }
 
     /// A client that `is_trusted` may have more than its share. That is asked only when it matters.
@@ -87,7 +101,8 @@ impl ClientLimiter {
         let count = holder.map_or(0, |holder| holder.permits.len());
         let is_trusted = count >= SAFE_PERMITS.min(self.per_client_max) && is_trusted();
         let claim = if is_trusted { 0 } else { count };
-        if claim >= self.per_client_max
+        let held = || self.seats.as_ref().map_or(0, |it| it.taken_by(line.client));
+        if claim >= self.per_client_max && claim >= self.per_client_max + held()
             || usage.total >= self.total_max && !usage.cut_above(SAFE_PERMITS.max(claim + 1))
         {
             return None;

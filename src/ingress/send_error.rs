@@ -33,7 +33,10 @@ pub(crate) enum SendError {
 
 impl From<BodyError> for SendError {
     fn from(error: BodyError) -> Self {
-        Self::Upload(error.to_string())
+        match error {
+            BodyError::Disk(_) => Self::no_response(error),
+            _ => Self::Upload(error.to_string()),
+        }
     }
 }
 

@@ -42,6 +42,7 @@ use crate::http1::{self, server::ClientStream};
 use crate::http2::{self, Limits, MemoryCheck};
 use crate::limiter::{ClientLimiter, Line, Permit};
 use crate::spawner::{CatchPanics, Spawner};
+use crate::spool::Spool;
 use crate::states::States;
 use crate::table::AddressRanges;
 use crate::upstream::Upstream;
@@ -109,6 +110,8 @@ pub struct Settings {
     pub suspects: Suspects,
     /// The ranges of pods and of Services. The name of a server outside the cluster may not lead there.
     pub inside: AddressRanges,
+    /// For slow uploads that are too large for memory.
+    pub spool: Option<Spool>,
 }
 
 /// Listens on an address. The port can be reused immediately after a previous process has ended.
@@ -157,11 +160,11 @@ impl Proxy {
         let (state, state_receiver) = watch::channel(States::new(state, by_address));
         let phase = watch::Sender::new(Phase::Serving);
         let tls = Arc::new(shared_tls_config().map_err(io::Error::other)?);
-        let limiter = |divisor| Arc::new(ClientLimiter::new(settings.connections_max, divisor));
-        let connection_limiter = limiter(CLIENT_SHARE_DIVISOR);
-        let request_limiter = limiter(CLIENT_SHARE_DIVISOR);
-        let http2_limiter = limiter(HTTP2_SHARE_DIVISOR);
+        let limiter = |divisor| ClientLimiter::new(settings.connections_max, divisor);
         let seats = Arc::new(Seats::new(settings.connections_max / HELD_SHARE_DIVISOR));
+        let [connection_limiter, request_limiter] = [CLIENT_SHARE_DIVISOR; 2]
+            .map(|divisor| Arc::new(limiter(divisor).excusing(seats.clone())));
+        let http2_limiter = Arc::new(limiter(HTTP2_SHARE_DIVISOR));
         let tls_port = listeners.https.local_addr()?.port();
         let budget_bytes = settings
             .connections_max
@@ -195,6 +198,7 @@ impl Proxy {
                     spawner,
                     suspects: settings.suspects.clone(),
                     body_budget: body_budget.clone(),
+                    spool: settings.spool.clone(),
                     seats: seats.clone(),
                     tls_port,
                     request_counter: AtomicUsize::new(number),

@@ -80,6 +80,12 @@ fn state(routes: Vec<(&str, Route)>) -> State {
     }
 }
 
+/// The folder for temporary files may be in memory.
+pub(crate) fn folder_on_disk() -> std::path::PathBuf {
+    let program = std::env::current_exe().unwrap();
+    program.parent().unwrap().to_owned()
+}
+
 fn start_proxy(routes: Vec<(&str, Route)>) -> TestProxy {
     start_proxy_with(state(routes), None)
 }
@@ -99,6 +105,7 @@ fn start_proxy_with(state: State, access_log: Option<crate::AccessLog>) -> TestP
         catch_panics: |task| task,
         observer: codes.clone(),
         access_log,
+        spool: Some(crate::Spool::new(folder_on_disk())),
     };
     let inner = Proxy::start(&Listeners { http, https }, state, settings).unwrap();
     TestProxy {

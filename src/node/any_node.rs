@@ -66,7 +66,7 @@ impl NodeActors {
         env: &Env,
         options: Options,
         trusted_proxies: ingress::AddressRanges,
-        access_log: Option<ingress::AccessLog>,
+        (access_log, spool): (Option<ingress::AccessLog>, Option<ingress::Spool>),
         id: PeerId,
         metrics_registry: &Registry,
     ) -> prometheus::Result<ingress::Handle> {
@@ -95,7 +95,7 @@ impl NodeActors {
         Ok(ingress::start_server_with(
             ingress,
             env.runtime.runs_pods().then_some(trusted_proxies),
-            (access_log, env.data_plane.suspects(), inside),
+            (access_log, spool, env.data_plane.suspects(), inside),
             &dependencies,
             env.machine.open_files_max(),
             options.process_memory_bytes,

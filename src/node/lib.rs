@@ -375,7 +375,7 @@ async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<No
         &env,
         options.clone(),
         parts.trusted_proxies,
-        parts.access_log,
+        (parts.access_log, parts.upload_spool),
         id,
         &wiring.registry,
     )?;

@@ -19,7 +19,7 @@ use kagero_epochs::membership::joiner::precautions::Precautions;
 use kagero_keeping::registry::PackProgram;
 use kagero_leader::manifests::follow::Repository;
 use kagero_machine::addresses::AddressOptions;
-use kagero_machine::ingress::{AccessLog, AddressRanges};
+use kagero_machine::ingress::{AccessLog, AddressRanges, Spool};
 use kagero_resource::cache::addresses;
 use kagero_settings::Settings;
 use kagero_settings::choices::SyncChoice;
@@ -56,6 +56,8 @@ pub struct Parts {
     pub trusted_proxies: AddressRanges,
     /// Gets a line for each request to an Ingress.
     pub access_log: Option<AccessLog>,
+    /// Keeps the slow uploads to an Ingress that are too large for memory.
+    pub upload_spool: Option<Spool>,
     /// The repository of manifests that the cluster follows while this node leads.
     pub repository: Option<Repository>,
     /// The folder for pushed images, unless [`Options::registry`] names one. The first push creates it.
@@ -92,6 +94,7 @@ impl Default for Parts {
             addresses_of_others: addresses::Settings::default(),
             trusted_proxies: AddressRanges::default(),
             access_log: None,
+            upload_spool: None,
             repository: None,
             pushed_images: None,
             program: None,

@@ -17,6 +17,7 @@ use kagero_epochs::membership::joiner::precautions::Precautions;
 use kagero_leader::manifests::follow::Repository;
 use kagero_leader::watchman::Receivers;
 use kagero_machine::dns_command::DnsCommand;
+use kagero_machine::ingress::Spool;
 use kagero_node::{self as node};
 use kagero_trust::{ClusterSecret, JoinToken};
 use sd_notify::NotifyState;
@@ -185,6 +186,7 @@ impl Run {
             addresses_of_others: self.addresses_of_others(),
             trusted_proxies: self.trusted_proxies(),
             access_log,
+            upload_spool: Some(Spool::new(runtime_options.data_dir.clone())),
             repository: input.repository,
             pushed_images: Some(runtime_options.data_dir.join(containers::REGISTRY_FOLDER)),
             program: Some(tenant::pack_program),

@@ -2,30 +2,40 @@
 //!
 //! gunicorn and other WSGI servers have few workers, and Django takes a chunked body for an empty one. They rely on a
 //! proxy like nginx.
+//!
+//! A body waits in memory. If that does not suffice, a slow one with a length goes to the [`Spool`]. Of any other, the
+//! rest is passed on as it comes.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::{self, HeaderMap};
 use hyper::{Response, StatusCode};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{payload_too_large, text_response};
 use crate::bodies::{BodyError, BoxedBody};
 use crate::budget::{Budget, Share};
 use crate::http1::client::ONE_READ_BYTES_MAX;
 use crate::http1::known_length;
+use crate::spool::{Spool, SpoolFile, SpoolReader};
 use crate::table::{Protocol, Route};
 
-/// A body that announces at most this length is awaited whole, while the budget has room to spare.
+/// So much of a body with a length waits in memory, while the budget has room to spare.
 const ANNOUNCED_BYTES_MAX: usize = 32 << 20;
 /// So much of any other body is awaited. The rest is passed on as it comes.
 const AWAITED_BYTES_MAX: usize = 1 << 20;
 /// So much of a body needs no budget, so that slow strangers cannot make small requests lose their length.
 const FREE_BYTES: usize = 16 << 10;
+/// So much of a body shows its pace, and is written to the disk at once. It may take the last of the budget.
+const SAMPLE_BYTES: usize = 256 << 10;
+/// A body is fast if it comes at this pace, or if its rest will take at most [`FAST_REST`].
+const FAST_BYTES_PER_SECOND: u32 = 16 << 20;
+const FAST_REST: Duration = Duration::from_secs(1);
 /// The backend's connection copies a whole frame.
 const FRAME_BYTES_MAX: usize = 16 << 10;
 
@@ -49,14 +59,15 @@ pub(super) async fn await_body(
     headers: &mut HeaderMap,
     mut body: BoxedBody,
     budget: &Budget,
+    spool: Option<&Spool>,
 ) -> Result<BoxedBody, Box<Response<BoxedBody>>> {
     let (mut start, mut share) = (Vec::new(), budget.share());
     let announced = known_length(&body, headers);
-    let bytes_max = announced
-        .and_then(|length| usize::try_from(length).ok())
-        .filter(|length| *length <= ANNOUNCED_BYTES_MAX)
-        .unwrap_or(AWAITED_BYTES_MAX);
-    let rest = loop {
+    let mut bytes_max = announced.map_or(AWAITED_BYTES_MAX, |length| {
+        length.min(ANNOUNCED_BYTES_MAX as u64) as usize
+    });
+    let (began, mut received, mut file) = (Instant::now(), 0_u64, None);
+    loop {
         let Ok(frame) = timeout(route.read_timeout, body.frame()).await else {
             let message = "the rest of the request's body has not come";
             return Err(text_response(StatusCode::REQUEST_TIMEOUT, message).into());
@@ -65,28 +76,51 @@ pub(super) async fn await_body(
         let frame = frame.map_err(|why| text_response(StatusCode::BAD_REQUEST, why.to_string()))?;
         // Trailers that the head has not announced would not be sent on anyway.
         let Some(Ok(data)) = frame.map(Frame::into_data) else {
-            headers.insert(header::CONTENT_LENGTH, start.len().into());
-            break None;
+            headers.insert(header::CONTENT_LENGTH, received.into());
+            break;
         };
-        let length = start.len() + data.len();
-        if route.body_bytes_max.is_some_and(|max| length as u64 > max) {
+        received += data.len() as u64;
+        if route.body_bytes_max.is_some_and(|max| received > max) {
             return Err(payload_too_large().into());
         }
+        let length = start.len() + data.len();
         let capacity = length.next_power_of_two().min(bytes_max);
         let cost = capacity.saturating_sub(FREE_BYTES);
         let more = cost.saturating_sub(share.bytes());
         // A body without a length needs the budget more: its backend may not read it otherwise.
         let fits = length <= bytes_max
-            && (announced.is_none() || more == 0 || budget.can_spare(more))
+            && (announced.is_none()
+                || more == 0
+                || capacity <= SAMPLE_BYTES
+                || budget.can_spare(more))
             && share.resize(cost);
         start.reserve_exact(if fits { capacity } else { length } - start.len());
         start.extend_from_slice(&data);
-        if !fits {
-            break Some(body);
+        if fits {
+            continue;
         }
-    };
+        if file.is_none() {
+            let slow = announced.filter(|all| is_slow(received, *all, began.elapsed()));
+            file = slow.and_then(|length| spool?.file_for(length));
+        }
+        let full = Bytes::from_owner(Counted(start, share));
+        let is_written = match &mut file {
+            Some(file) => file.append(full.clone()).await,
+            None => false,
+        };
+        if !is_written {
+            return Ok(AwaitedBody::boxed(file, full, Some(body)));
+        }
+        (start, share, bytes_max) = (Vec::new(), budget.share(), SAMPLE_BYTES);
+    }
     let start = Bytes::from_owner(Counted(start, share));
-    Ok(AwaitedBody { start, rest }.boxed())
+    Ok(AwaitedBody::boxed(file, start, None))
+}
+
+fn is_slow(received: u64, announced: u64, elapsed: Duration) -> bool {
+    let pace = received as f64 / elapsed.as_secs_f64();
+    let rest = announced.saturating_sub(received) as f64;
+    pace < FAST_BYTES_PER_SECOND.into() && rest > pace * FAST_REST.as_secs_f64()
 }
 
 /// Keeps its share for as long as its bytes take memory.
@@ -101,10 +135,27 @@ impl AsRef<[u8]> for Counted {
     }
 }
 
+/// Has its parts in this order.
 struct AwaitedBody {
-    start: Bytes,
-    /// `None` if `start` is all.
+    on_disk: Option<SpoolReader>,
+    in_memory: Bytes,
+    /// `None` if all has come.
     rest: Option<BoxedBody>,
+}
+
+impl AwaitedBody {
+    fn boxed(file: Option<SpoolFile>, in_memory: Bytes, rest: Option<BoxedBody>) -> BoxedBody {
+        let on_disk = file.map(SpoolFile::into_reader);
+        BoxedBody::new(Self {
+            on_disk,
+            in_memory,
+            rest,
+        })
+    }
+
+    fn awaited_bytes(&self) -> usize {
+        self.on_disk.as_ref().map_or(0, SpoolReader::bytes_left) + self.in_memory.len()
+    }
 }
 
 impl Body for AwaitedBody {
@@ -115,7 +166,15 @@ impl Body for AwaitedBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let Self { start, rest } = self.get_mut();
+        let Self {
+            on_disk,
+            in_memory: start,
+            rest,
+        } = self.get_mut();
+        if let Some(file) = on_disk.as_mut().filter(|file| file.bytes_left() > 0) {
+            let piece = ready!(file.poll_piece(cx));
+            return Poll::Ready(Some(piece.map(Frame::data).map_err(BodyError::Disk)));
+        }
         match (start.len(), rest) {
             (0, None) => Poll::Ready(None),
             (0, Some(rest)) => Pin::new(rest).poll_frame(cx),
@@ -125,13 +184,16 @@ impl Body for AwaitedBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.start.is_empty() && self.rest.is_none()
+        self.awaited_bytes() == 0 && self.rest.is_none()
     }
 
     fn size_hint(&self) -> SizeHint {
         match self.rest {
-            None => SizeHint::with_exact(self.start.len() as u64),
+            None => SizeHint::with_exact(self.awaited_bytes() as u64),
             Some(_) => SizeHint::new(),
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -18,6 +18,7 @@ use crate::bodies::{BoxedBody, ClientBody, Download};
 use crate::connector::Spare;
 use crate::error_page::error_page;
 use crate::holding::WaitingRoom;
+use crate::limiter::client_at;
 use crate::send_error::SendError;
 use crate::site::Responder;
 use crate::table::Route;
@@ -176,7 +177,8 @@ impl Forwarder {
             Some(site) => format!("{} {}", site.ingress, site.host),
             None => delivery.route.name.clone(),
         };
-        let Some(mut seat) = self.seats.take(site, room) else {
+        let client = client_at(delivery.visit.address);
+        let Some(mut seat) = self.seats.take(site, client, room) else {
             return Err(error);
         };
         delivery.was_lost = false;

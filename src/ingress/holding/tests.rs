@@ -3,6 +3,8 @@
 use super::Prospect::{Coming, Nobody, Ready};
 use super::*;
 
+const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
 fn pods(prospect: Prospect, fingerprint: u64) -> Pods {
     let endpoints = (prospect == Ready).then(|| "pod".to_owned());
     Pods {
@@ -15,7 +17,7 @@ fn pods(prospect: Prospect, fingerprint: u64) -> Pods {
 /// For how many seconds a request is held whose attempts all fail.
 async fn held_seconds(room: &WaitingRoom) -> u64 {
     let (seats, start) = (Seats::new(2), Instant::now());
-    if let Some(mut seat) = seats.take(String::new(), room) {
+    if let Some(mut seat) = seats.take(String::new(), CLIENT, room) {
         while seat.wait().await.is_some() {}
     }
     start.elapsed().as_secs()
@@ -72,11 +74,14 @@ async fn ever_new_pods_hold_no_request_for_longer() {
 #[test]
 fn a_site_leaves_seats_for_the_others() {
     let (seats, room) = (Seats::new(16), WaitingRoom::new(pods(Coming, 1)));
-    let fill =
-        |site: &str| std::iter::from_fn(|| seats.take(site.into(), &room)).collect::<Vec<_>>();
+    let fill = |site: &str| {
+        std::iter::from_fn(|| seats.take(site.into(), CLIENT, &room)).collect::<Vec<_>>()
+    };
     let taken = ["a", "b", "c"].map(fill);
     assert_eq!(taken.each_ref().map(Vec::len), [8, 4, 2]);
+    assert_eq!(seats.taken_by(CLIENT), 14);
     drop(taken);
+    assert_eq!(seats.taken_by(CLIENT), 0);
     assert!(lock(&seats.0).by_site.is_empty());
     assert_eq!(fill("c").len(), 8);
 }
@@ -89,7 +94,7 @@ async fn release_times(latency: Duration) -> Vec<Duration> {
         let shared = shared.clone();
         requests.push(tokio::spawn(async move {
             let (seats, room) = &*shared;
-            let mut seat = seats.take(String::new(), room).unwrap();
+            let mut seat = seats.take(String::new(), CLIENT, room).unwrap();
             seat.wait().await.unwrap();
             let sent_at = Instant::now();
             seat.attempt(sleep(latency)).await;

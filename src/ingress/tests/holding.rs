@@ -116,3 +116,26 @@ async fn a_held_client_that_leaves_is_forgotten() {
     backend.send(OK).await;
     staying.until("done").await;
 }
+
+#[tokio::test]
+async fn held_requests_do_not_lock_their_client_out() {
+    let room = Arc::new(WaitingRoom::new(pods(Prospect::Coming, &[])));
+    let updated = Route {
+        waiting_room: Some(room.clone()),
+        ..route(&[])
+    };
+    let other = route(&[start_echo_backend().await]);
+    let proxy = start_proxy(vec![("/", updated), ("/other", other)]);
+    // Both a client's share and a site's seats.
+    let mut held = Vec::new();
+    for _ in 0..25 {
+        held.push(Peer::client(&proxy, GET).await);
+    }
+    until_held(&room, held.len()).await;
+    assert!(get(proxy.http, "/other").await.starts_with("HTTP/1.1 200"));
+    assert!(get(proxy.http, "/").await.starts_with("HTTP/1.1 503"));
+    room.update(pods(Prospect::Ready, &[start_echo_backend().await]));
+    for mut client in held {
+        assert!(client.head().await.starts_with("HTTP/1.1 200"));
+    }
+}

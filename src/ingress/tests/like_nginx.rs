@@ -103,6 +103,28 @@ async fn a_slow_upload_takes_no_connection_of_the_backend() {
 }
 
 #[tokio::test]
+async fn a_slow_upload_beyond_the_memory_takes_none_either() {
+    const BYTES: usize = 40 << 20;
+    let (proxy, listener) = start(|route| route.read_timeout = Duration::from_secs(60)).await;
+    let head = format!("PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: {BYTES}\r\n");
+    let mut slow = Peer::client(&proxy, &(head + "Expect: 100-continue\r\n\r\n")).await;
+    slow.head().await;
+    sleep(Duration::from_millis(300)).await;
+    soon(slow.send(&"x".repeat(BYTES - 1))).await;
+    let _other = Peer::client(&proxy, GET).await;
+    let mut first = Peer::accept(&listener).await;
+    assert!(first.head().await.starts_with("GET "));
+    slow.send("!").await;
+    let mut second = Peer::accept(&listener).await;
+    assert!(second.head().await.contains(&format!("Length: {BYTES}\r")));
+    let mut body = vec![0; BYTES];
+    soon(second.0.read_exact(&mut body)).await.unwrap();
+    assert!(body.ends_with(b"x!"));
+    second.send(OK).await;
+    slow.until("done").await;
+}
+
+#[tokio::test]
 async fn an_upload_keeps_an_early_response_alive() {
     let (proxy, listener) = start(|route| {
         (route.read_timeout, route.streams_requests) = (Duration::from_secs(1), true);

@@ -44,7 +44,7 @@ use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::machine::{Machine, ThisMachine};
 use kagero_env::worker_threads::{WorkerThreads, catch_panic_async};
-pub use kagero_ingress::{AccessLog, AccessLogFormat, AddressRanges, Suspects};
+pub use kagero_ingress::{AccessLog, AccessLogFormat, AddressRanges, Spool, Suspects};
 use kagero_ingress::{ConnectionTask, MemoryCheck, Settings};
 use kagero_protocol::messages::Submit;
 use kagero_raft::PeerId;
@@ -137,18 +137,23 @@ pub fn start_server(
     start_server_with(
         options,
         trusted_proxies,
-        (None, Suspects::default(), AddressRanges::default()),
+        (None, None, Suspects::default(), AddressRanges::default()),
         deps,
         open_files_max,
         memory_bytes,
     )
 }
 
-/// Like [`start_server`], with an access log, the machines to avoid, and the ranges of pods and Services.
+/// Like [`start_server`], with an access log, a folder for slow uploads, the machines to avoid, and the ranges of pods and Services.
 pub fn start_server_with(
     options: IngressOptions,
     trusted_proxies: Option<AddressRanges>,
-    (access_log, suspects, inside): (Option<AccessLog>, Suspects, AddressRanges),
+    (access_log, spool, suspects, inside): (
+        Option<AccessLog>,
+        Option<Spool>,
+        Suspects,
+        AddressRanges,
+    ),
     deps: &Dependencies,
     open_files_max: Option<u64>,
     memory_bytes: u64,
@@ -175,6 +180,7 @@ pub fn start_server_with(
         catch_panics,
         observer: handle.observer(deps.metrics.clone()),
         access_log,
+        spool,
         suspects,
         inside: inside.clone(),
     };
