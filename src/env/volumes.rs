@@ -9,6 +9,7 @@ mod disk;
 mod errors;
 mod files;
 mod folder;
+mod host_contents;
 mod host_path;
 #[cfg(any(test, feature = "testing"))]
 mod memory_disk;
@@ -20,7 +21,7 @@ mod reserve;
 mod sized;
 mod survey;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -35,6 +36,8 @@ use tokio::sync::Semaphore;
 pub use self::disk::FolderDisk;
 pub use self::errors::{RemoveError, VolumeError};
 pub(crate) use self::folder::give_to_group;
+pub use self::host_contents::HOST_PATHS_MAX;
+use self::host_contents::HostContents;
 #[cfg(any(test, feature = "testing"))]
 pub use self::memory_disk::MemoryDisk;
 pub use self::survey::{REGISTRY_FOLDER, Reach, RuntimeFolders};
@@ -74,15 +77,18 @@ pub struct VolumeStore {
     /// Holds the folders of PersistentVolumes instead of `data_dir`, in tests and in the simulation.
     other_disk: Option<Arc<dyn FolderDisk>>,
     runtime_folders: Option<RuntimeFolders>,
+    host_contents: Arc<HostContents>,
 }
 
 impl VolumeStore {
     /// Stores volumes under `run_dir` (memory) and `data_dir` (disk). Other users cannot access the volumes. No
     /// directory is created yet.
     pub fn new(run_dir: impl Into<PathBuf>, data_dir: impl Into<PathBuf>) -> Self {
+        let data_dir = data_dir.into();
         Self {
             run_dir: run_dir.into(),
-            data_dir: data_dir.into(),
+            host_contents: Arc::new(HostContents::new(&data_dir)),
+            data_dir,
             parents_mode: CLOSED_MODE,
             sees_host: false,
             large_write_lock: Arc::default(),
@@ -110,7 +116,21 @@ impl VolumeStore {
         })
     }
 
-    /// The directory of those folders, unless they are on another [`FolderDisk`].
+    /// Watches the host paths `wanted`, and returns a mark for the data in these and in those watched earlier. It changes
+    /// when that data is lost, and is `None` while a path is missing or empty. A path that cannot be read is left out.
+    #[doc(hidden)]
+    pub async fn host_path_marks(
+        &self,
+        wanted: BTreeSet<String>,
+    ) -> io::Result<BTreeMap<String, Option<u64>>> {
+        if self.other_disk.is_some() {
+            return Ok(BTreeMap::new());
+        }
+        let contents = self.host_contents.clone();
+        run_blocking(move || contents.marks(&wanted)).await
+    }
+
+    /// The directory of the folders, unless they are on another [`FolderDisk`].
     pub(crate) fn storage_on_host(&self) -> Option<PathBuf> {
         self.other_disk
             .is_none()
@@ -199,6 +219,7 @@ impl VolumeStore {
                         .and_then(|()| folder::prepare(path, volume.group, self.sees_host))
                 }
                 VolumeContent::HostPath { path, kind } => {
+                    self.host_contents.look_before_use(path);
                     host_path::ensure(Path::new(path), *kind, self.sees_host)
                 }
             };

@@ -86,9 +86,9 @@ pub(super) fn start_uploader(
         submit,
         ..reporter(actors, env, options)
     };
-    if let Some(store) = env.runtime.volume_store() {
-        let (replica, reporter) = (replica.clone(), as_node.clone());
-        spawn(disk_mark::answer(replica, id, store.disk(), reporter));
+    if env.runtime.volume_store().is_some() {
+        let (replica, runtime) = (replica.clone(), env.runtime.clone());
+        spawn(disk_mark::answer(replica, id, runtime, as_node.clone()));
     }
     let uploader = Uploader::new(depots, env.runtime.clone(), is_leading, as_node);
     actors

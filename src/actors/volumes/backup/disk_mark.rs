@@ -1,8 +1,10 @@
-//! Tells a machine that has kept its disk from one that was wiped, although both have the same ids. The leader asks only
-//! the nodes that have host paths with data, and they answer with a random id that they keep beside their volumes.
+//! Tells whether a machine still has the data of its host paths. The leader asks only the nodes that have such data. They
+//! answer with a random id that they keep beside their volumes, and with a mark for the data in each path.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
 use std::io;
-use std::sync::Arc;
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
@@ -11,98 +13,267 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_cluster::replica::Replica;
 use kagero_cluster::task_budget::spend;
 use kagero_env::repositories::Failure;
-use kagero_env::volumes::FolderDisk;
+use kagero_env::runtime::ContainerRuntime;
+use kagero_env::volumes::{FolderDisk, HOST_PATHS_MAX, VolumeStore};
 use kagero_raft::PeerId;
 use kagero_resource::cache::nodes::INCARNATION;
 use kagero_resource::cache::storage::annotation;
 use kagero_resource::{ObjectKey, Request, Status};
-use kagero_store::View;
+use kagero_store::{Record, View};
+use memchr::memmem;
 use rand::RngCore;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::arrival::POLL_INTERVAL;
 use super::depot::MemberDepot;
 use super::{Reporter, WRITER, metadata_of};
 
-/// Annotation of a Node: its [`INCARNATION`], a space, and its disk's id. Any other value asks for that.
+/// Annotation of a Node: a [`Question`].
+pub(super) const QUESTION: &str = "kagero.dev/host-paths";
+/// Annotation of a Node, with spaces between: its [`INCARNATION`], its disk's id, the digest of the [`QUESTION`], and for each
+/// path its digest, `=` and its mark. An empty path has no mark.
 pub const DISK: &str = "kagero.dev/disk";
 /// The longest value of [`DISK`].
-pub const DISK_BYTES_MAX: usize = 33;
+pub const DISK_BYTES_MAX: usize = 50 + HOST_PATHS_MAX * 38;
 /// The id's name among the records of the folders.
 const RECORD: &str = "disk-id";
+/// How often a node looks at its paths while each has data.
+const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+/// The same while one is empty: data that was never seen is not missed.
+const EMPTY_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(30);
-/// How long a restore waits for the answers of nodes that have just started.
+/// How long a restore waits for the answers.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Question {
+    /// The paths that are in use. The node also answers for those of earlier questions.
+    paths: BTreeSet<String>,
+    /// A restore changes it, to make the node look again.
+    round: u64,
+}
+
+impl Question {
+    fn of(node: &ObjectMeta) -> Option<Self> {
+        serde_json::from_str(annotation(node, QUESTION)?).ok()
+    }
+
+    fn request(&self, node: &ObjectMeta) -> Option<Request> {
+        let patch = json!({"metadata": {"annotations": {QUESTION: json!(self).to_string()}}});
+        Some(WRITER.patch::<Node>(&ObjectKey::new("", node.name.as_deref()?), patch))
+    }
+}
+
+/// FNV-1a, which is the same in every release.
+fn digest(text: &str) -> String {
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    format!("{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step))
+}
+
+/// The value of [`DISK`].
+pub(super) fn answer_text(
+    (incarnation, disk): (&str, &str),
+    question: &str,
+    marks: &BTreeMap<String, Option<u64>>,
+) -> String {
+    let mut text = format!("{incarnation} {disk} {}", digest(question));
+    for (path, mark) in marks {
+        let mark = mark.map(|mark| mark.to_string()).unwrap_or_default();
+        write!(text, " {}={mark}", digest(path)).expect("a string takes any text");
+    }
+    text
+}
 
 /// The id of the disk, if the node's present process has told it.
 pub(super) fn disk_of(node: &ObjectMeta) -> Option<&str> {
-    let (incarnation, id) = annotation(node, DISK)?.split_once(' ')?;
+    let mut words = annotation(node, DISK)?.split(' ');
+    let (incarnation, id) = (words.next()?, words.next()?);
     (annotation(node, INCARNATION) == Some(incarnation)).then_some(id)
 }
 
-fn owes_answer(node: &ObjectMeta) -> bool {
-    annotation(node, DISK).is_some() && disk_of(node).is_none()
+/// What a node has found in a path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sight {
+    Unknown,
+    Empty,
+    /// With its mark.
+    Data(u64),
 }
 
-/// The request that asks a node, unless it was asked.
-pub(super) fn question(node: &ObjectMeta) -> Option<Request> {
-    let patch = json!({"metadata": {"annotations": {DISK: "?"}}});
-    let key = ObjectKey::new("", node.name.as_deref()?);
-    (annotation(node, DISK).is_none()).then(|| WRITER.patch::<Node>(&key, patch))
+/// What the node has last told of a path.
+pub(super) fn last_sight(node: &ObjectMeta, path: &str) -> Sight {
+    let start = digest(path) + "=";
+    let mut words = annotation(node, DISK).unwrap_or_default().split(' ');
+    match words.find_map(|word| word.strip_prefix(&start)) {
+        Some("") => Sight::Empty,
+        mark => (mark.and_then(|mark| mark.parse().ok())).map_or(Sight::Unknown, Sight::Data),
+    }
 }
 
-/// Returns the state once no node owes its answer, or the time for that is over.
+/// The mark of a path's data, if the node is watching that path.
+pub(super) fn present_mark(node: &ObjectMeta, path: &str) -> Option<u64> {
+    let is_watched = Question::of(node)?.paths.contains(path) && !owes_answer(node);
+    match last_sight(node, path) {
+        Sight::Data(mark) if is_watched => Some(mark),
+        _ => None,
+    }
+}
+
+pub(super) fn owes_answer(node: &ObjectMeta) -> bool {
+    annotation(node, QUESTION).is_some_and(|question| {
+        let answered = annotation(node, DISK).and_then(|answer| answer.split(' ').nth(2));
+        disk_of(node).is_none() || answered != Some(&digest(question))
+    })
+}
+
+/// The metadata of a stored Node, if it was asked.
+pub(super) fn if_asked(node: &Record) -> Option<ObjectMeta> {
+    memmem::find(&node.value, QUESTION.as_bytes())?;
+    metadata_of(node).filter(|node| annotation(node, QUESTION).is_some())
+}
+
+/// The request that asks a node about these paths, unless it was asked.
+pub(super) fn question(node: &ObjectMeta, paths: BTreeSet<String>) -> Option<Request> {
+    let asked = Question::of(node);
+    let new = Question {
+        paths: paths.into_iter().take(HOST_PATHS_MAX).collect(),
+        round: asked.as_ref().map_or(0, |asked| asked.round),
+    };
+    new.request(node).filter(|_| asked.as_ref() != Some(&new))
+}
+
+/// Makes the nodes look at their paths. Returns the state once none owes its answer, or the time for that is over.
 pub(super) async fn await_answers(depot: &MemberDepot, mut view: View) -> Result<View, Failure> {
-    let end = Instant::now() + ANSWER_TIME_MAX;
-    loop {
-        let mut is_owed = false;
+    let mut has_asked = false;
+    for (_, stored) in view.range("nodes//") {
+        spend(stored.value.len()).await;
+        let request = if_asked(stored).and_then(|node| {
+            let (paths, round) = (Question::of(&node)?.paths, view.revision());
+            Question { paths, round }.request(&node)
+        });
+        if let Some(request) = request {
+            let asked = write_node(&depot.reporter, request).await;
+            let explain = |error| format!("cannot ask the nodes about their host paths: {error}");
+            asked.map_err(|error| Failure::Store(explain(error)))?;
+            has_asked = true;
+        }
+    }
+    let (end, mut is_owed) = (Instant::now() + ANSWER_TIME_MAX, has_asked);
+    while is_owed && Instant::now() < end {
+        sleep(POLL_INTERVAL).await;
+        (view, is_owed) = (depot.view().await?, false);
         for (_, stored) in view.range("nodes//") {
             spend(stored.value.len()).await;
-            is_owed |= metadata_of(stored).is_some_and(|node| owes_answer(&node));
+            is_owed |= if_asked(stored).is_some_and(|node| owes_answer(&node));
         }
-        if !is_owed || Instant::now() >= end {
-            return Ok(view);
-        }
-        sleep(POLL_INTERVAL).await;
-        view = depot.view().await?;
     }
+    Ok(view)
+}
+
+async fn write_node(reporter: &Reporter, request: Request) -> Result<(), String> {
+    match reporter.write(request).await {
+        Ok(_) | Err(Status { code: 404, .. }) => Ok(()),
+        Err(status) => Err(status.message),
+    }
+}
+
+/// What a Node has in [`QUESTION`] and in [`DISK`].
+#[derive(Clone, PartialEq, Eq)]
+struct Asked {
+    question: String,
+    answer: Option<String>,
 }
 
 /// Answers for the process `id`, until the node stops.
 pub fn answer(
     mut replica: Replica,
     id: PeerId,
-    disk: Arc<dyn FolderDisk>,
+    runtime: Rc<dyn ContainerRuntime>,
     reporter: Reporter,
 ) -> LocalBoxFuture<'static, ()> {
-    Box::pin(async move {
-        let (key, mut seen) = (format!("nodes//{}", reporter.node), None);
+    let (key, id) = (format!("nodes//{}", reporter.node), id.to_string());
+    let ((sender, receiver), own_id) = (watch::channel(None), id.clone());
+    let listen = async move {
+        let mut seen = None;
         while let Some(update) = replica.next().await {
             let stored = update.view.get(&key);
-            let changed =
-                stored.filter(|it| seen.replace(it.mod_revision) != Some(it.mod_revision));
-            let is_asked = changed.and_then(metadata_of).is_some_and(|node| {
-                owes_answer(&node) && annotation(&node, INCARNATION) == Some(&id.to_string())
+            let revision = stored.map(|stored| stored.mod_revision);
+            if std::mem::replace(&mut seen, revision) == revision {
+                continue;
+            }
+            let node = stored.and_then(if_asked);
+            let own = node.filter(|node| annotation(node, INCARNATION) == Some(&own_id));
+            let asked = own.and_then(|node| {
+                Some(Asked {
+                    question: annotation(&node, QUESTION)?.to_owned(),
+                    answer: annotation(&node, DISK).map(str::to_owned),
+                })
             });
-            drop(update);
-            while is_asked && let Err(error) = tell(id, &*disk, &reporter).await {
-                tracing::warn!(%error, "cannot tell the cluster which disk has this node's host paths");
-                sleep(RETRY_DELAY).await;
+            if *sender.borrow() != asked {
+                sender.send_replace(asked);
             }
         }
+    };
+    Box::pin(async move {
+        futures::join!(listen, keep_telling(receiver, &id, &*runtime, &reporter));
     })
 }
 
-async fn tell(id: PeerId, disk: &dyn FolderDisk, reporter: &Reporter) -> Result<(), String> {
-    let disk = read_or_make(disk, reporter).await;
-    let value = format!("{id} {:016x}", disk.map_err(|error| error.to_string())?);
-    let patch = json!({"metadata": {"annotations": {DISK: value}}});
-    let request = WRITER.patch::<Node>(&ObjectKey::new("", &reporter.node), patch);
-    match reporter.write(request).await {
-        Ok(_) | Err(Status { code: 404, .. }) => Ok(()),
-        Err(status) => Err(status.message),
+async fn keep_telling(
+    mut asked: watch::Receiver<Option<Asked>>,
+    id: &str,
+    runtime: &dyn ContainerRuntime,
+    reporter: &Reporter,
+) {
+    let mut disk = None;
+    loop {
+        let (now, mut pause) = (asked.borrow_and_update().clone(), None);
+        if let (Some(now), Some(store)) = (now, runtime.volume_store()) {
+            let told = tell(&now, (id, &mut disk), store, reporter).await;
+            pause = told.unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot tell the cluster whether this node's host paths have their data");
+                Some(RETRY_DELAY)
+            });
+        }
+        let changed = match pause {
+            Some(pause) => timeout(pause, asked.changed()).await.unwrap_or(Ok(())),
+            None => asked.changed().await,
+        };
+        if changed.is_err() {
+            return;
+        }
     }
+}
+
+/// Returns the time until the next look, if any path needs one.
+async fn tell(
+    asked: &Asked,
+    (id, known_disk): (&str, &mut Option<u64>),
+    store: &VolumeStore,
+    reporter: &Reporter,
+) -> Result<Option<Duration>, String> {
+    let explain = |error: io::Error| error.to_string();
+    let disk = match *known_disk {
+        Some(disk) => disk,
+        None => (read_or_make(&*store.disk(), reporter).await).map_err(explain)?,
+    };
+    *known_disk = Some(disk);
+    let Question { paths, .. } = serde_json::from_str(&asked.question).unwrap_or_default();
+    let marks = (store.host_path_marks(paths.clone()).await).map_err(explain)?;
+    let text = answer_text((id, &format!("{disk:016x}")), &asked.question, &marks);
+    if asked.answer.as_ref() != Some(&text) {
+        let patch = json!({"metadata": {"annotations": {DISK: text}}});
+        let request = WRITER.patch::<Node>(&ObjectKey::new("", &reporter.node), patch);
+        write_node(reporter, request).await?;
+    }
+    let pause = |path| match marks.get(path) {
+        Some(None) => EMPTY_LOOK_INTERVAL,
+        _ => LOOK_INTERVAL,
+    };
+    Ok(paths.iter().map(pause).min())
 }
 
 async fn read_or_make(disk: &dyn FolderDisk, reporter: &Reporter) -> io::Result<u64> {

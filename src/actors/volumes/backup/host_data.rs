@@ -34,6 +34,8 @@ const SYSTEM_PATHS: [&str; 9] = [
 ];
 /// Paths are users' texts. With this bound, the list of risks fits a frame.
 const PATH_BYTES_MAX: usize = 200;
+/// With this bound, all paths that a node watches fit its annotations.
+const EXACT_PATH_BYTES_MAX: usize = 800;
 
 /// A path of a machine, and who keeps data there.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,12 +44,25 @@ pub(super) struct HostData {
     pub(super) object: Object,
     /// It has no control characters.
     pub(super) path: String,
+    /// The path as the pod has it, if that differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    exact_path: Option<String>,
 }
 
 impl HostData {
-    fn new(object: Object, path: &str) -> Self {
-        let path = without_middle(path.replace(char::is_control, " "), PATH_BYTES_MAX);
-        Self { object, path }
+    fn new(object: Object, exact: &str) -> Self {
+        let path = without_middle(exact.replace(char::is_control, " "), PATH_BYTES_MAX);
+        let differs = path != exact && exact.len() <= EXACT_PATH_BYTES_MAX;
+        Self {
+            object,
+            path,
+            exact_path: differs.then(|| exact.to_owned()),
+        }
+    }
+
+    /// The path for a node to look at.
+    pub(super) fn exact_path(&self) -> &str {
+        self.exact_path.as_ref().unwrap_or(&self.path)
     }
 
     pub(super) fn is_of_claim(&self) -> bool {

@@ -85,7 +85,7 @@ async fn update(view: View, reporter: &Reporter, workers: &WorkerThreads) -> Res
         let places = Places::updated(&view, &found);
         let has_own = found.keys().any(|data| !data.is_on_each_machine());
         let mut requests = Vec::from_iter(places.request(&view));
-        requests.extend(places.questions(&view));
+        requests.extend(places.questions(&view, &found));
         (has_own || !places.0.is_empty(), requests)
     };
     let decided = workers.run(bytes, decide).await;

@@ -16,7 +16,7 @@ use kagero_store::View;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::disk_mark::{disk_of, question};
+use super::disk_mark::{Sight, disk_of, if_asked, last_sight, owes_answer, present_mark, question};
 use super::host_data::{Found, HostData, is_used};
 use super::source::is_left_behind;
 use super::{STATE_NAMESPACE, WRITER, metadata_of};
@@ -36,6 +36,9 @@ pub(super) struct Place {
     pub(super) node: String,
     /// `None` if the Node was deleted by then.
     machine: Option<Machine>,
+    /// The node's mark for what the path held. `None` until it has seen anything there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    mark: Option<u64>,
     /// An administrator has chosen to go on without it.
     pub(super) is_accepted: bool,
 }
@@ -57,12 +60,14 @@ pub(super) enum Absence {
     OtherMachine,
     OtherDisk,
     UnknownDisk,
+    Wiped,
+    Unchecked,
 }
 
 impl Absence {
     /// Whether waiting does not help.
     pub(super) fn is_final(self) -> bool {
-        !matches!(self, Self::NotReady | Self::UnknownDisk)
+        !matches!(self, Self::NotReady | Self::UnknownDisk | Self::Unchecked)
     }
 }
 
@@ -75,6 +80,8 @@ impl fmt::Display for Absence {
             Self::OtherMachine => "is another machine by now",
             Self::OtherDisk => "has another disk by now",
             Self::UnknownDisk => "has restarted, perhaps with another disk",
+            Self::Wiped => "no longer has the files that were there",
+            Self::Unchecked => "cannot read that path, or has not answered",
         })
     }
 }
@@ -106,15 +113,17 @@ fn node_in(view: &View, name: &str) -> Option<Node> {
 impl Place {
     /// The data on the machine that is this node in `view`.
     pub(super) fn new(view: &View, data: &HostData, node: &str) -> Self {
+        let object = node_in(view, node);
         Self {
             data: data.clone(),
             node: node.to_owned(),
-            machine: node_in(view, node).as_ref().and_then(Machine::of),
+            machine: object.as_ref().and_then(Machine::of),
+            mark: object.and_then(|it| present_mark(&it.metadata, data.exact_path())),
             is_accepted: false,
         }
     }
 
-    /// `None` if its disk is in the cluster.
+    /// `None` if its data is in the cluster.
     pub(super) fn absence(&self, live: &View) -> Option<Absence> {
         let Some(node) = node_in(live, &self.node) else {
             return Some(Absence::Deleted);
@@ -123,17 +132,23 @@ impl Place {
             (Some(then), Some(now)) => then.difference(&now),
             _ => Some(Absence::UnknownDisk),
         };
+        let sight = last_sight(&node.metadata, self.data.exact_path());
+        let is_known = sight != Sight::Unknown;
+        let is_wiped = is_known && self.mark.is_some_and(|mark| sight != Sight::Data(mark));
+        let is_unchecked = self.mark.is_some() && (!is_known || owes_answer(&node.metadata));
         match difference {
             Some(absence) if absence.is_final() => difference,
+            _ if is_wiped => Some(Absence::Wiped),
             _ if is_left_behind(live, &node) => Some(Absence::LeftBehind),
             _ if !is_ready(&node) => Some(Absence::NotReady),
-            _ => difference,
+            _ => difference.or(is_unchecked.then_some(Absence::Unchecked)),
         }
     }
 
     /// Whether `other` adds nothing to this.
     fn covers(&self, other: &Self) -> bool {
         (&self.node, &self.data) == (&other.node, &other.data)
+            && (other.mark.is_none() || self.mark == other.mark)
             && match (&self.machine, &other.machine) {
                 (Some(own), Some(other)) => own.difference(other).is_none(),
                 (_, other) => other.is_none(),
@@ -169,8 +184,9 @@ impl Places {
         if self.0.values().any(|known| known.covers(&place)) {
             return;
         }
-        let (mut hasher, HostData { object, path }) = (DefaultHasher::new(), &place.data);
-        (object.to_string(), path, &place.node, &place.machine).hash(&mut hasher);
+        let (mut hasher, data) = (DefaultHasher::new(), &place.data);
+        (data.object.to_string(), data.exact_path(), &place.node).hash(&mut hasher);
+        (&place.machine, place.mark).hash(&mut hasher);
         self.0.insert(format!("{:016x}", hasher.finish()), place);
     }
 
@@ -179,11 +195,12 @@ impl Places {
         let mut this = Self::default();
         for (key, mut place) in Self::of(view).0 {
             if place.absence(view).is_none() {
-                let now = Place::new(view, &place.data, &place.node).machine;
+                let now = Place::new(view, &place.data, &place.node);
                 if let Some(machine) = place.machine.as_mut().filter(|it| it.disk.is_none()) {
-                    machine.disk = now.and_then(|now| now.disk);
+                    machine.disk = now.machine.and_then(|now| now.disk);
                 }
-                // The disk is back, and may be lost again.
+                place.mark = place.mark.or(now.mark);
+                // The data is back, and may be lost again.
                 place.is_accepted = false;
                 let is_known = this.0.values().any(|known| known.covers(&place));
                 if is_known || !is_used(view, found, &place.data) {
@@ -214,11 +231,19 @@ impl Places {
         });
     }
 
-    /// The requests that make the nodes of these places tell their disks.
-    pub(super) fn questions(&self, view: &View) -> Vec<Request> {
-        let names: BTreeSet<_> = self.0.values().map(|place| &place.node).collect();
-        let ask = |name| question(&metadata_of(view.get(&format!("nodes//{name}"))?)?);
-        names.into_iter().filter_map(ask).collect()
+    /// The requests that make each node watch the paths that are in use at its places, and no others.
+    pub(super) fn questions(&self, view: &View, found: &Found) -> Vec<Request> {
+        let mut paths = BTreeMap::<_, BTreeSet<_>>::new();
+        for Place { node, data, .. } in self.0.values() {
+            let used = is_used(view, found, data).then(|| data.exact_path().to_owned());
+            let of_node = paths.entry(format!("nodes//{node}")).or_default();
+            of_node.extend(used);
+        }
+        let ask = |(key, stored): (&str, _)| match paths.remove(key) {
+            Some(paths) => question(&metadata_of(stored)?, paths),
+            None => question(&if_asked(stored)?, BTreeSet::new()),
+        };
+        view.range("nodes//").filter_map(ask).collect()
     }
 
     /// The entries that differ from the record in `view`, as a merge patch.

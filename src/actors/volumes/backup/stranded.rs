@@ -1,6 +1,6 @@
 //! The host paths that are lost, so that no restore can bring them back. This file does no I/O.
 //!
-//! Data is named unless each disk on which it has been is proved to be in the cluster, or its loss was accepted.
+//! Data is named unless each disk on which it has been is proved to be in the cluster and to have it, or its loss was accepted.
 
 use std::collections::BTreeMap;
 

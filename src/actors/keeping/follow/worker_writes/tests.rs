@@ -364,7 +364,8 @@ fn any_worker_tells_the_disk_of_its_own_node() {
     let answer = format!("{0} {0}", PeerId(4));
     cluster.rebuild(&tells("n4", &answer)).unwrap();
     assert_eq!(cluster.code(&tells("n1", &answer)), 403);
-    assert_eq!(cluster.code(&tells("n4", &answer.repeat(2))), 403);
+    let too_long = "0".repeat(DISK_BYTES_MAX + 1);
+    assert_eq!(cluster.code(&tells("n4", &too_long)), 403);
 }
 
 #[test]

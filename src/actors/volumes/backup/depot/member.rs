@@ -53,7 +53,7 @@ pub struct MemberDepot {
     archive: Archive,
     pub(super) engine: Rc<dyn Engine>,
     read: ReadState,
-    pub(super) reporter: Reporter,
+    pub(in crate::backup) reporter: Reporter,
     /// The node for which it acts.
     pub(super) node: String,
     listing_failed_at: Rc<Cell<Option<Instant>>>,

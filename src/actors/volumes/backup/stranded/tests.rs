@@ -7,7 +7,7 @@ use kagero_resource::cache::nodes::{CONTACT, INCARNATION};
 use kagero_store::Store;
 use serde_json::{Value, json};
 
-use super::super::disk_mark::DISK;
+use super::super::disk_mark::{DISK, QUESTION, answer_text};
 use super::super::places::store_key;
 use super::super::{RestoreReport, plan};
 use super::*;
@@ -73,6 +73,18 @@ impl Cluster {
         let node =
             json!({"metadata": {"name": name, "annotations": annotations}, "status": status});
         self.put(&format!("nodes//{name}"), &node);
+    }
+
+    /// Node n1 answers with this mark for each path, and is then asked in the round `asked`.
+    fn tell(&mut self, mark: Option<u64>, asked: u64) {
+        let paths = ["/data", "/db"];
+        let question = |round| json!({"paths": paths, "round": round}).to_string();
+        let marks = paths.map(|path| (path.to_owned(), mark)).into();
+        let answer = answer_text(("0a", "disk"), &question(0), &marks);
+        let annotations = json!({QUESTION: question(asked), DISK: answer});
+        let mut node: Value = crate::moves::read_object(&self.0.view(), "nodes//n1").unwrap();
+        json_patch::merge(&mut node["metadata"]["annotations"], &annotations);
+        self.put("nodes//n1", &node);
     }
 
     fn place(&mut self, node: Option<&str>) {
@@ -143,6 +155,48 @@ fn only_the_same_disk_proves_that_a_restarted_machine_has_the_data() {
     let report = cluster.restore(json!({}));
     assert_eq!((report.failed, report.skipped), (vec![], vec![]));
     assert_eq!(Places::of(&cluster.0.view()).0.len(), 2);
+}
+
+#[test]
+fn a_wiped_path_stays_lost_until_its_data_is_back_or_given_up() {
+    const WIPED: &str = "no longer has the files";
+    let mut cluster = Cluster::new(Some("n1"));
+    for mark in [None, Some(1)] {
+        cluster.tell(mark, 0);
+        assert_eq!(cluster.restore(json!({})).failed, []);
+    }
+    cluster.tell(Some(1), 1);
+    cluster.expect_loss("has not answered");
+    assert!(losses(&cluster.0.view()).is_empty());
+    cluster.tell(None, 0);
+    cluster.expect_loss(WIPED);
+    cluster.tell(Some(1), 0);
+    assert_eq!(cluster.restore(json!({})).failed, []);
+    let saved = cluster.0.view();
+    for (mark, asked) in [(None, 0), (Some(2), 0), (Some(2), 1), (Some(2), 0)] {
+        cluster.tell(mark, asked);
+        assert_eq!(losses(&cluster.0.view()).len(), 2);
+    }
+    cluster.expect_loss(WIPED);
+    cluster.restore(json!({"allowEmptyVolumes": true}));
+    assert_eq!(cluster.restore_from(&saved, json!({})).report.failed, []);
+    assert!(losses(&cluster.0.view()).is_empty());
+    cluster.tell(None, 0);
+    cluster.expect_loss(WIPED);
+}
+
+#[test]
+fn a_path_that_was_wiped_after_its_workload_is_missed_only_by_a_restore() {
+    let mut cluster = Cluster::new(Some("n1"));
+    cluster.tell(Some(1), 0);
+    let saved = cluster.0.view();
+    let pods = ["pods/a/StatefulSet", "pods/a/DaemonSet"];
+    cluster.delete(&[SET, pods[0], pods[1], "persistentvolumes//db"]);
+    cluster.tell(None, 0);
+    let failed = cluster.restore_from(&saved, json!({})).report.failed;
+    assert_eq!(failed.len(), 2, "{failed:?}");
+    cluster.place(Some("n1"));
+    assert!(losses(&cluster.0.view()).is_empty());
 }
 
 #[test]
