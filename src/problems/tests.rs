@@ -2,6 +2,7 @@
 
 mod cluster;
 mod devices;
+mod drains;
 mod drivers;
 mod folders;
 pub(crate) mod machines;

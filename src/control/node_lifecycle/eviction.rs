@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
-use kagero_resource::cache::drain;
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::pods::{is_terminated, is_terminating, is_tied, is_unique};
 use kagero_resource::cache::shutdown::last_shutdown;
@@ -21,6 +20,7 @@ use rand::RngCore;
 use super::{EventSource, Health, Level, NO_EXECUTE, Outcome, WRITER, event, ties};
 use crate::lost_pods;
 use crate::mobility::{can_move, holding_volumes};
+use crate::volumes::awaits_backup;
 use crate::volumes::drivers::OUT_OF_SERVICE;
 
 const COMPONENT: &str = "taint-eviction-controller";
@@ -84,8 +84,10 @@ pub(super) fn evict(
             }
             let has_own_delay = tolerations(pod, taint).next().is_some();
             // A drain would end with the pod, as if its volumes were saved.
-            let waits = drain::is_held(pod) || !has_own_delay && is_held(cache, node, pod, now);
-            if is_due_to_health && waits {
+            let waits = || {
+                awaits_backup(cache, node, pod) || !has_own_delay && is_held(cache, node, pod, now)
+            };
+            if is_due_to_health && waits() {
                 // The claim may be deleted, or get another volume. Neither is a change of the node or the pod.
                 outcome.requeue_within(HELD_RETRY_DELAY);
                 continue;

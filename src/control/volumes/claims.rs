@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
 use kagero_csi::volumes::is_registered;
-use kagero_records::losses::LOST_WRITES;
+use kagero_records::losses::{CLOSING_BACKUP, LOST_WRITES};
 use kagero_resource::cache::claim_phase::{
     Phase, is_copy, sign_named_backup, without_copied_orders,
 };
@@ -100,7 +100,11 @@ impl Controller for VolumeClaims {
                 let is_concerned = |key: &ObjectKey| {
                     let claim = cache.get::<PersistentVolumeClaim>(key);
                     claim.is_some_and(|claim| match node_name(pod) {
-                        Some(_) => phase(claim) == "Pending" || is_held(pod),
+                        Some(_) => {
+                            phase(claim) == "Pending"
+                                || is_held(pod)
+                                || annotation(&claim.metadata, CLOSING_BACKUP).is_some()
+                        }
                         None => may_have_to_move(cache, claim),
                     })
                 };

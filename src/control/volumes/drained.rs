@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use kagero_records::backups::{Answer, REQUEST};
 use kagero_records::claim_backups::interval_of;
+use kagero_records::losses::CLOSING_BACKUP;
 use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::drain::{AWAITS_BACKUP, is_drained, is_held};
 use kagero_resource::cache::nodes::{is_ready, join_token};
@@ -30,6 +31,7 @@ use serde_json::json;
 use super::follow::{is_drained_from, moves_from};
 use super::refill::{FOLDER_MISSING, record_of};
 use super::{EventBuilder, WRITER};
+use crate::mobility::holding_volumes;
 use crate::patches::version_precondition;
 use crate::{Controller, Level, Outcome, ReconcileError};
 
@@ -112,6 +114,24 @@ impl Controller for DrainedPods {
         }
         Ok(outcome)
     }
+}
+
+/// Whether the pod is ending on a drained node, with a volume that lacks its last backup. A silent node gets no further.
+pub(crate) fn awaits_backup(cache: &Cache, node: &Node, pod: &Pod) -> bool {
+    let is_unsaved = |(claim, volume): (&PersistentVolumeClaim, &PersistentVolume)| {
+        let meta = &claim.metadata;
+        let [namespace, name] =
+            [&meta.namespace, &meta.name].map(|it| it.clone().unwrap_or_default());
+        annotation(meta, CLOSING_BACKUP).is_none()
+            && has_backups(
+                cache,
+                &ObjectKey::new(namespace, name),
+                (claim, volume),
+                node,
+            )
+    };
+    is_held(pod)
+        || is_terminating(pod) && is_drained(node) && holding_volumes(cache, pod).any(is_unsaved)
 }
 
 fn held_pod<'a>(cache: &'a Cache, key: &ObjectKey) -> Option<&'a Pod> {
@@ -213,7 +233,7 @@ impl Wait {
             Self::Saving => (
                 Level::Normal,
                 "VolumeSaving",
-                format!("`kubectl describe -n {namespace} pvc {claim}` shows any failure"),
+                "`kagero status` shows any failure".to_owned(),
             ),
             Self::NodeNotReady => (
                 Level::Warning,

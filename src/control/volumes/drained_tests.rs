@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use kagero_records::backups::{ANSWER, Answer, INTERVAL, REQUEST};
+use kagero_records::losses::CLOSING_BACKUP;
 use kagero_resource::cache::nodes::REGISTRAR;
 use kagero_resource::cache::storage::{FAILOVER_AFTER, FOLLOW_PODS};
+use kagero_resource::world::template;
 use kagero_resource::{Deletion, ResourceName, Verb, Writer};
 use serde_json::{Value, json};
 
@@ -182,4 +184,68 @@ fn a_claim_without_backups_holds_no_pod() {
     drain(&mut world, "db");
     assert!(!has_pod(&world));
     assert_eq!(request(&world), None);
+}
+
+#[test]
+fn a_pod_stays_if_its_node_falls_silent_before_it_has_ended() {
+    for (annotations, stays) in [(json!({INTERVAL: "1h"}), true), (json!({}), false)] {
+        for options in [json!({}), json!({"gracePeriodSeconds": 0})] {
+            let (mut world, _) = cordoned_world(&annotations);
+            world.patch(POD_KEY, json!({"metadata": {"ownerReferences": null}}));
+            let silent =
+                json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": world.now});
+            world.merge("nodes//n1", json!({"status": {"conditions": [silent]}}));
+            evict(&mut world, "db", &options);
+            world.now += Duration::from_secs(60);
+            world.settle(&[&NodeLifecycle]);
+            assert_eq!(has_pod(&world), stays, "{annotations} {options}");
+            cordon(&mut world, "n1", false);
+            world.settle(&[&NodeLifecycle]);
+            assert!(!has_pod(&world));
+        }
+    }
+}
+
+/// The node reports its last backup. Returns whether the leader leaves that.
+fn close(world: &mut World) -> bool {
+    world.merge(
+        CLAIM_KEY,
+        json!({"metadata": {"annotations": {CLOSING_BACKUP: "last"}}}),
+    );
+    settle(world);
+    world.get(CLAIM_KEY).unwrap()["metadata"]["annotations"][CLOSING_BACKUP].is_string()
+}
+
+#[test]
+fn a_backup_is_the_last_only_on_a_drained_node_without_pods() {
+    let (mut world, _) = cordoned_world(&json!({INTERVAL: "1h"}));
+    assert!(!close(&mut world));
+    world.remove(POD_KEY);
+    assert!(close(&mut world));
+    cordon(&mut world, "n1", false);
+    assert!(!close(&mut world));
+}
+
+#[test]
+fn a_claim_without_pods_moves_after_its_last_backup() {
+    for (replicas, has_home, moves) in [(0, true, true), (1, true, false), (0, false, false)] {
+        let (mut world, volume_key) = cordoned_world(&json!({FOLLOW_PODS: "true"}));
+        cordon(&mut world, "n2", !has_home);
+        let labels = json!({"app": "db"});
+        let mut template = template(&labels, "db:1");
+        template["spec"]["volumes"] =
+            json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+        let spec = json!({"replicas": replicas, "selector": {"matchLabels": labels}, "template": template});
+        world.create(
+            "statefulsets.apps",
+            json!({"metadata": {"name": "set", "namespace": "default"}, "spec": spec}),
+        );
+        world.remove(POD_KEY);
+        settle(&mut world);
+        let is_leaving =
+            |world: &World| pending_move_id(&read_volume(world, &volume_key), "n1").is_some();
+        assert!(!is_leaving(&world));
+        close(&mut world);
+        assert_eq!(is_leaving(&world), moves, "{replicas} {has_home}");
+    }
 }

@@ -19,7 +19,11 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Taint};
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
+use k8s_openapi::api::core::v1::{
+    Node, PersistentVolume, PersistentVolumeClaim, Pod, PodTemplateSpec, Taint,
+};
+use kagero_records::losses::CLOSING_BACKUP;
 use kagero_resource::cache::claim_phase::{Phase, moved_in};
 use kagero_resource::cache::drain::is_held;
 use kagero_resource::cache::nodes::{is_ready, join_token, termination_notice_of};
@@ -68,12 +72,46 @@ fn has_other_home(cache: &Cache, node: &Node, namespace: &str, pod: &Pod) -> boo
         (!moves_from(cache, node, claim, volume)).then_some(volume)
     });
     let staying: Vec<_> = volumes.collect();
-    cache.list::<Node>().any(|(_, other)| {
-        takes_volumes(other)
-            && join_token(other).is_none()
-            && admits(other, pod)
-            && staying.iter().all(|volume| is_usable_on(volume, other))
-    })
+    other_homes(cache)
+        .any(|other| admits(other, pod) && staying.iter().all(|volume| is_usable_on(volume, other)))
+}
+
+/// The nodes to which a volume can move.
+fn other_homes(cache: &Cache) -> impl Iterator<Item = &Node> {
+    let nodes = cache.list::<Node>().map(|(_, node)| &**node);
+    nodes.filter(|node| takes_volumes(node) && join_token(node).is_none())
+}
+
+/// Whether a workload is about to make a pod for the claim.
+fn is_awaited(cache: &Cache, claim: &ObjectKey) -> bool {
+    let names_it = |template: &PodTemplateSpec| {
+        let volumes = template
+            .spec
+            .iter()
+            .flat_map(|it| it.volumes.iter().flatten());
+        let mut sources = volumes.filter_map(|it| it.persistent_volume_claim.as_ref());
+        sources.any(|it| it.claim_name == claim.name)
+    };
+    let mut deployments = cache.in_namespace::<Deployment>(&claim.namespace);
+    let mut daemon_sets = cache.in_namespace::<DaemonSet>(&claim.namespace);
+    let mut sets = cache.in_namespace::<StatefulSet>(&claim.namespace);
+    deployments.any(|(_, it)| {
+        it.spec
+            .as_ref()
+            .is_some_and(|it| it.replicas != Some(0) && names_it(&it.template))
+    }) || daemon_sets.any(|(_, it)| it.spec.as_ref().is_some_and(|it| names_it(&it.template)))
+        || sets.any(|(key, set)| {
+            let Some(spec) = &set.spec else { return false };
+            let first = spec.ordinals.as_ref().and_then(|it| it.start).unwrap_or(0);
+            let wanted = first..first.saturating_add(spec.replicas.unwrap_or(1));
+            let templates = spec.volume_claim_templates.iter().flatten();
+            let mut ordinals = templates.filter_map(|it| {
+                let prefix = format!("{}-{}-", it.metadata.name.as_ref()?, key.name);
+                claim.name.strip_prefix(&prefix)?.parse().ok()
+            });
+            ordinals.any(|it: i32| wanted.contains(&it))
+                || !wanted.is_empty() && names_it(&spec.template)
+        })
 }
 
 /// Whether a pod of the claim that cannot start on this cordoned node could start on another; `None` if no pod is in that
@@ -109,8 +147,11 @@ impl ClaimReconciler<'_> {
         };
         if termination_notice_of(node).is_none() {
             match is_drained_from(cache, node, self.key) {
-                None => return,
-                Some(false) => return self.outcome.requeue_within(DRAIN_RETRY_DELAY),
+                // The last backup shows that the node can save the volume.
+                None if annotation(&self.claim.metadata, CLOSING_BACKUP).is_none() => return,
+                None if is_ready(node) && self.is_idle() && other_homes(cache).next().is_some() => {
+                }
+                None | Some(false) => return self.outcome.requeue_within(DRAIN_RETRY_DELAY),
                 Some(true) => {}
             }
         }
@@ -119,6 +160,20 @@ impl ClaimReconciler<'_> {
         }
         let move_id = generation_after(volume_generation(volume), self.events.now);
         self.enter(&Phase::Leaving(move_id), Some(volume));
+    }
+
+    /// Whether the claim outlives its pods, and has none nor is about to get one. Otherwise those decide about a move.
+    fn is_idle(&self) -> bool {
+        let mut pods = self
+            .cache
+            .pods_matching(&self.key.namespace, PodSummary::has_claims);
+        let has_pod = pods.any(|(_, pod)| {
+            (!is_terminated(pod) || is_held(pod))
+                && claims_of(pod).any(|used| used.claim == self.key.name)
+        });
+        !has_pod
+            && controller_of(&self.claim.metadata).is_none_or(|owner| owner.kind != "Pod")
+            && !is_awaited(self.cache, self.key)
     }
 
     /// Waits for the node to save the volume, or cancels the move if the node stays.

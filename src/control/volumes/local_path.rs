@@ -220,9 +220,10 @@ pub fn create_annotated_volume_request(
             annotations[name] = json!(value);
         }
     }
-    for name in [RESTORE, FORMER_NODE] {
-        if let Some(value) = annotation(&claim.metadata, name) {
-            annotations[name] = json!(value);
+    if let Phase::Arriving(move_id) = Phase::of(claim, None) {
+        annotations[RESTORE] = move_id.to_string().into();
+        if let Some(node) = annotation(&claim.metadata, FORMER_NODE) {
+            annotations[FORMER_NODE] = node.into();
         }
     }
     if let Some((name, value)) = extra {

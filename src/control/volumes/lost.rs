@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use kagero_records::losses;
 use kagero_records::volume_leases::FAILOVER_AFTER;
 use kagero_resource::cache::nodes::{condition, is_ready};
-use kagero_resource::cache::storage::{
-    NODE_LOST_POLICY, RECREATE_EMPTY, annotation, class_of, folder_node,
-};
+use kagero_resource::cache::storage::{NODE_LOST_POLICY, RECREATE_EMPTY, class_of, folder_node};
 use kagero_resource::{Cache, ObjectKey};
 
 /// With `recreate-empty`, a node counts as lost once it has not been ready for this long. The data on its disk is then
@@ -29,12 +28,15 @@ pub(super) enum Verdict {
     Recreate(String),
 }
 
-/// Whether the claim gets an empty volume when its node is lost. Its own wish for a failover overrides its class.
+/// What the claim's class says about a lost node.
+pub(super) fn policy<'a>(cache: &'a Cache, claim: &PersistentVolumeClaim) -> Option<&'a str> {
+    let parameters = class_of(cache, claim)?.parameters.as_ref()?;
+    parameters.get(NODE_LOST_POLICY).map(String::as_str)
+}
+
+/// Whether the claim gets an empty volume when its node is lost.
 pub(super) fn is_recreated(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
-    let policy =
-        class_of(cache, claim).and_then(|class| class.parameters.as_ref()?.get(NODE_LOST_POLICY));
-    policy.is_some_and(|policy| policy == RECREATE_EMPTY)
-        && annotation(&claim.metadata, FAILOVER_AFTER).is_none()
+    losses::is_recreated(&claim.metadata, policy(cache, claim))
 }
 
 /// Checks whether the volume's node is lost, and decides what happens to the claim.

@@ -39,6 +39,7 @@ mod volume;
 
 pub use claims::VolumeClaims;
 pub use drained::DrainedPods;
+pub(crate) use drained::awaits_backup;
 pub use ephemeral::EphemeralVolumes;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};

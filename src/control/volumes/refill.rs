@@ -12,8 +12,8 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_records::claim_backups::{Backup, ClaimBackups, current_until, interval_of};
-use kagero_records::losses::{CLOSING_BACKUP, LOST_WRITES, Loss};
+use kagero_records::claim_backups::{Backup, ClaimBackups, current_until};
+use kagero_records::losses::{self, CLOSING_BACKUP, LOST_WRITES, Loss};
 use kagero_records::volume_leases::VolumeLease;
 use kagero_resource::cache::Partial;
 use kagero_resource::cache::claim_phase::{
@@ -31,6 +31,7 @@ use serde_json::{Value, json};
 use super::claims::ClaimReconciler;
 use super::failover::has_lease_ended;
 use super::found::{claim_generation, generation_after, is_first_folder, volume_generation};
+use super::local_path::is_cordoned;
 use super::{WRITER, local_path, lost};
 use crate::patches::version_precondition;
 
@@ -166,8 +167,7 @@ impl<'a> ClaimReconciler<'a> {
         let is_closed = annotation(&claim.metadata, CLOSING_BACKUP)
             .is_some_and(|closing| Some(closing) == backup.as_deref());
         let is_disposable = backup.is_none()
-            && lost::is_recreated(self.cache, claim)
-            && interval_of(&claim.metadata).is_none();
+            && losses::is_disposable(&claim.metadata, lost::policy(self.cache, claim));
         let refill = match FillAhead::of(&volume.metadata) {
             Some((ahead, Progress::Filled))
                 if backup.as_ref() == Some(&ahead.backup)
@@ -250,7 +250,7 @@ impl<'a> ClaimReconciler<'a> {
         let node = self.node_of(volume);
         let need_leader = node.is_some_and(shuts_down)
             && VolumeLease::of(volume).is_some_and(|lease| lease.confirmed.is_some());
-        let reopens = node.is_some_and(takes_visitors)
+        let reopens = node.is_some_and(|node| takes_visitors(node) && !is_cordoned(node))
             || !need_leader && pods_using_claim(self.cache, self.key).any(|pod| is_active(pod));
         if reopens {
             self.annotate(CLOSING_BACKUP, &Value::Null);

@@ -2,7 +2,9 @@
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kagero_records::claim_backups::Backup;
-use kagero_records::claim_requests::{RESTORE_ANSWER, RestoreAnswer, RestoreOrder, RestoreStep};
+use kagero_records::claim_requests::{
+    OVERTAKEN, RESTORE_ANSWER, RestoreAnswer, RestoreOrder, RestoreStep, generation_ahead,
+};
 use kagero_resource::cache::claim_phase::{FillAhead, Phase, Progress, refilled_generation};
 use kagero_resource::cache::nodes::is_ready;
 use serde_json::{Value, json};
@@ -17,7 +19,8 @@ impl ClaimReconciler<'_> {
         match (RestoreOrder::of(meta), RestoreAnswer::of(meta)) {
             (None, None) => return false,
             (Some(order), Some(answer)) if order.id == answer.id => {
-                return self.follow_order(volume, order, answer);
+                let fits = order.check_fits(meta);
+                return self.follow_order(volume, order, fits, answer);
             }
             (Some(order), _) => {
                 let answer = self.first_answer(volume, order);
@@ -45,11 +48,10 @@ impl ClaimReconciler<'_> {
         );
         let backup = backup.filter(|it| it.claim.namespace == self.key.namespace);
         let (claim, now) = ((self.claim, Some(volume)), self.events.now);
-        let after_others =
-            FillAhead::of(&volume.metadata).map_or(0, |(it, _)| it.generation.saturating_add(1));
+        let least = refill_generation(claim, &record, backup.as_ref(), now);
         RestoreAnswer {
             id: order.id,
-            generation: refill_generation(claim, &record, backup.as_ref(), now).max(after_others),
+            generation: generation_ahead(volume, least),
             step: match backup {
                 Some(_) => RestoreStep::Ordered,
                 None => RestoreStep::Failed("it names no backup of this namespace".to_owned()),
@@ -61,6 +63,7 @@ impl ClaimReconciler<'_> {
         &mut self,
         volume: &PersistentVolume,
         RestoreOrder { backup, switch, .. }: RestoreOrder,
+        fits: Result<(), String>,
         answer: RestoreAnswer,
     ) -> bool {
         let failed = |why: &str| RestoreStep::Failed(why.to_owned());
@@ -71,6 +74,7 @@ impl ClaimReconciler<'_> {
         let step = match (&answer.step, Phase::of_volume(volume)) {
             (RestoreStep::Switched | RestoreStep::Failed(_), _) => return false,
             _ if has_switched => RestoreStep::Switched,
+            _ if fits.is_err() => RestoreStep::Failed(fits.err().unwrap_or_default()),
             _ if !self.node_of(volume).is_some_and(is_ready) => {
                 failed("its data is not in a folder of a ready node")
             }
@@ -90,7 +94,7 @@ impl ClaimReconciler<'_> {
                 self.enter(&Phase::FillingAhead(own, Progress::Ordered), Some(volume));
                 return true;
             }
-            _ => failed("a move, a failover or another restore has come first"),
+            _ => failed(OVERTAKEN),
         };
         let is_news = step != answer.step;
         if is_news {
@@ -109,7 +113,7 @@ fn may_begin(phase: &Phase, generation: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kagero_records::claim_requests::RESTORE_REQUEST;
+    use kagero_records::claim_requests::{RESTORE_REQUEST, present_data};
     use kagero_resource::cache::storage::RESTORE_FROM;
 
     use super::super::WRITER;
@@ -123,7 +127,8 @@ mod tests {
     use crate::world::World;
 
     fn order(world: &mut World, backup: &str, switch: bool) {
-        let order = json!({"id": "1", "backup": backup, "switch": switch});
+        let replaces = present_data(&read_claim(world).metadata);
+        let order = json!({"id": "1", "backup": backup, "replaces": replaces, "switch": switch});
         annotate(world, RESTORE_REQUEST, &order.to_string());
     }
 
@@ -154,6 +159,22 @@ mod tests {
         let folder = folder_name("pvc-x", &read_claim(&world).metadata);
         create_volume(&mut world, &folder, Some((RESTORE_FROM, &name)));
         assert_eq!(step(&world), RestoreStep::Switched);
+        annotate(&mut world, RESTORE_ANSWER, "");
+        assert!(
+            matches!(step(&world), RestoreStep::Failed(_)),
+            "obeyed once"
+        );
+    }
+
+    #[test]
+    fn an_order_that_was_copied_from_another_claim_is_refused() {
+        let (mut world, volume_key) = world_with_bound_claim(None);
+        let name = backup(&read_claim(&world), 1, 0).object();
+        let order = json!({"id": "1", "backup": name, "replaces": "other/0", "switch": true});
+        annotate(&mut world, RESTORE_REQUEST, &order.to_string());
+        assert!(matches!(step(&world), RestoreStep::Failed(_)));
+        let volume = read_volume(&world, &volume_key);
+        assert_eq!(FillAhead::of(&volume.metadata), None);
     }
 
     #[test]

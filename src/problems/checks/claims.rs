@@ -51,7 +51,7 @@ pub(super) fn check(findings: &mut Findings<'_>) -> Vec<Volume> {
             spaces.get(key).copied(),
         );
         // Each sees the findings of those before it.
-        let parts: [Part<'_>; 7] = [
+        let parts: [Part<'_>; 8] = [
             &|check| {
                 data.and_then(|data| check.data(data))
                     .or_else(|| check.outdated())
@@ -60,6 +60,7 @@ pub(super) fn check(findings: &mut Findings<'_>) -> Vec<Volume> {
             &|check| check.loss(),
             &|check| space.and_then(|(node, space)| check.room(node, space)),
             &|check| check.backups(data?),
+            &|check| check.drained(),
             &|check| check.damage(data?),
             &|check| check.failover(),
             &|check| check.following(),

@@ -15,6 +15,9 @@ use super::claims::Check;
 use crate::finding::{Finding, Findings, minutes, object_of};
 use crate::words::kubectl;
 
+/// The patch with which a released volume goes, and its folder too.
+const ERASE: &str = r#"{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}"#;
+
 impl Check<'_> {
     pub(super) fn outdated(&self) -> Option<Finding> {
         let question = self.findings.facts.outdated.get(self.key)?;
@@ -117,8 +120,9 @@ pub(super) fn found(findings: &Findings<'_>, volume: &PersistentVolume) -> Optio
             folder_node(volume)?
         ))
         .remedy(format!(
-            "to use it: `kubectl -n {namespace} annotate --overwrite pvc {name} {USE_FOLDER}={folder}`. To leave it on \
-             the disk and end this: {}",
+            "to use it: `kubectl -n {namespace} annotate --overwrite pvc {name} {USE_FOLDER}={folder}`. To erase it and \
+             free its room: `kubectl patch pv {} -p '{ERASE}'`. To leave it on the disk and end this: {}",
+            object.name,
             kubectl("delete", &object)
         ))
         // The cluster gives many a folder back by itself.

@@ -11,7 +11,7 @@ use kagero_resource::cache::storage::claims_of;
 use kagero_resource::cache::{PodSummary, controller_of, endings};
 use kagero_resource::{Cache, ObjectKey};
 
-use super::{devices, drivers};
+use super::{devices, drivers, placing};
 use crate::evidence::last_warning;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
 use crate::words::{count, kubectl};
@@ -44,6 +44,8 @@ pub(super) struct Tally<'a> {
     pub troubled: Vec<&'a ObjectKey>,
     /// One that has failed.
     pub failed: Option<&'a ObjectKey>,
+    /// One with claims that has ended or is being deleted. A drain may hold it.
+    pub ending: Option<&'a ObjectKey>,
 }
 
 /// The namespace, kind and name of a controller.
@@ -108,6 +110,7 @@ impl<'a> Census<'a> {
                 tally.node_away = node_away.cloned();
             }
             if !pod.is_active() {
+                tally.ending = tally.ending.or(pod.has_claims().then_some(key));
                 continue;
             }
             tally.active += 1;
@@ -160,6 +163,17 @@ pub(super) fn diagnose(
         Some(diagnosis.finding())
     });
     found.min_by_key(|finding| (finding.reason, finding.since))
+}
+
+/// The finding about one of the pod's claims that has the topic of `reason`.
+pub(super) fn of_claims(findings: &Findings<'_>, pod: &Pod, reason: Reason) -> Option<String> {
+    let namespace = pod.metadata.namespace.as_deref()?;
+    claims_of(pod).find_map(|used| {
+        findings.find(
+            &Object::new("PersistentVolumeClaim", namespace, &used.claim),
+            reason,
+        )
+    })
 }
 
 /// How a container has ended.
@@ -320,14 +334,8 @@ impl Diagnosis<'_> {
 
     /// The finding about a claim that the pod waits for.
     fn claim(&self) -> Option<String> {
-        claims_of(self.pod).find_map(|reference| {
-            let claim = Object::new(
-                "PersistentVolumeClaim",
-                &self.key.namespace,
-                &reference.claim,
-            );
-            self.findings.find(&claim, Reason::ClaimPending)
-        })
+        let of = |reason| of_claims(self.findings, self.pod, reason);
+        of(Reason::ClaimPending).or_else(|| of(Reason::VolumeNotSaved))
     }
 
     fn unplaced(&self) -> Option<Finding> {
@@ -342,9 +350,11 @@ impl Diagnosis<'_> {
                     .filter(|it| !it.is_empty())
                     .unwrap_or("the scheduler has not placed them"),
             )
-            .remedy(
-                "add a machine, or lower the pods' requests, or correct their selectors and claims",
-            )
+            .remedy(placing::remedy(
+                &self.findings.facts.cache,
+                &self.key.namespace,
+                self.pod,
+            ))
             // A pool starts a machine for them.
             .patience(if self.findings.facts.fleet.options.pools.is_empty() {
                 minutes(1)

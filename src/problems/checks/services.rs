@@ -4,12 +4,16 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
-use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{PodTemplateSpec, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kagero_records::problems::{Backend, Object, Reason};
+use kagero_resource::cache::endings::STOPPED;
+use kagero_resource::cache::lasting_address::SERVICE_LABEL;
 use kagero_resource::cache::ports::{assignment, is_load_balancer};
+use kagero_resource::cache::storage::annotation;
 use kagero_resource::cache::{PodSummary, SERVICE_NAME_LABEL};
 use kagero_resource::{Cache, ObjectKey};
 
@@ -152,12 +156,12 @@ impl<'a> Endpoints<'a> {
         let workload = match pods.first() {
             Some((key, pod)) => {
                 let (namespace, kind, name) = owner_of(cache, key, pod);
-                Some((Object::new(kind, namespace, name), None))
+                Some((Object::new(kind, namespace, name), Switch::On))
             }
             None => by_template(cache, &object.namespace, &selects),
         };
         let edit = kubectl("edit", &object);
-        let Some((workload, replicas)) = workload else {
+        let Some((workload, switch)) = workload else {
             let pairs: Vec<_> = selector
                 .iter()
                 .map(|(name, value)| format!("{name}={value}"))
@@ -173,13 +177,21 @@ impl<'a> Endpoints<'a> {
                 format!("compare it with {pods}, and correct it: {edit}"),
             );
         };
-        if replicas == Some(0) {
-            let scale = kubectl("scale --replicas 1", &workload);
-            return Outage::new(
-                "it is scaled to 0",
-                format!("{workload} has 0 replicas"),
-                scale,
-            );
+        match switch {
+            Switch::On => {}
+            Switch::Stopped(service) => {
+                let cause = format!("`kagero compose stop` has stopped {service}");
+                let start = format!("`kagero compose -p {} start {service}`", object.namespace);
+                return Outage::new("it is stopped", cause, start);
+            }
+            Switch::ScaledToZero => {
+                let scale = kubectl("scale --replicas 1", &workload);
+                return Outage::new(
+                    "it is scaled to 0",
+                    format!("{workload} has 0 replicas"),
+                    scale,
+                );
+            }
         }
         let because = findings.find(&workload, Reason::PodsMissing);
         match &port.target_port {
@@ -200,12 +212,33 @@ impl<'a> Endpoints<'a> {
     }
 }
 
-/// A workload whose pods would be selected, and its `replicas`.
-fn by_template(
-    cache: &Cache,
-    namespace: &str,
+/// Whether a workload wants pods.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Switch<'a> {
+    ScaledToZero,
+    /// It is this service of a Compose project.
+    Stopped(&'a str),
+    On,
+}
+
+impl<'a> Switch<'a> {
+    /// `replicas` is `None` for a DaemonSet.
+    fn of(meta: &'a ObjectMeta, replicas: Option<i32>) -> Self {
+        let service = meta.labels.as_ref().and_then(|it| it.get(SERVICE_LABEL));
+        match (replicas, annotation(meta, STOPPED).and(service)) {
+            (None | Some(0), Some(service)) => Self::Stopped(service),
+            (Some(0), None) => Self::ScaledToZero,
+            _ => Self::On,
+        }
+    }
+}
+
+/// A workload whose pods would be selected.
+fn by_template<'a>(
+    cache: &'a Cache,
+    namespace: &'a str,
     selects: &dyn Fn(Option<&Labels>) -> bool,
-) -> Option<(Object, Option<i32>)> {
+) -> Option<(Object, Switch<'a>)> {
     let fits = |template: &PodTemplateSpec| {
         selects(template.metadata.as_ref().and_then(|it| it.labels.as_ref()))
     };
@@ -213,17 +246,24 @@ fn by_template(
         .in_namespace::<Deployment>(namespace)
         .filter_map(|(_, it)| {
             let spec = it.spec.as_ref().filter(|spec| fits(&spec.template))?;
-            Some((object_of(&**it), spec.replicas))
+            Some((object_of(&**it), Switch::of(&it.metadata, spec.replicas)))
         });
     let sets = cache
         .in_namespace::<StatefulSet>(namespace)
         .filter_map(|(_, it)| {
             let spec = it.spec.as_ref().filter(|spec| fits(&spec.template))?;
-            Some((object_of(&**it), spec.replicas))
+            Some((object_of(&**it), Switch::of(&it.metadata, spec.replicas)))
+        });
+    let daemon_sets = cache
+        .in_namespace::<DaemonSet>(namespace)
+        .filter_map(|(_, it)| {
+            it.spec.as_ref().filter(|spec| fits(&spec.template))?;
+            Some((object_of(&**it), Switch::of(&it.metadata, None)))
         });
     deployments
         .chain(sets)
-        .max_by_key(|(_, replicas)| *replicas)
+        .chain(daemon_sets)
+        .max_by_key(|(_, switch)| *switch)
 }
 
 /// A LoadBalancer is a site that speaks something else than HTTP.

@@ -7,7 +7,7 @@ use kagero_records::problems::{Object, Reason};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::{Cached, controller_of};
 
-use super::pods::{Census, Tally, containers, diagnose, ending};
+use super::pods::{Census, Tally, containers, diagnose, ending, of_claims};
 use crate::evidence::last_warning;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
 use crate::words::{count, kubectl};
@@ -135,7 +135,11 @@ fn shortage(
     } else {
         let event = last_warning(findings.facts, object, &["FailedCreate"]);
         let refusal = wish.refusal.clone().or(event.map(|event| event.message));
+        let held = tally
+            .ending
+            .and_then(|key| findings.facts.cache.peek_pod(key));
         missing("lacks pods")
+            .because(held.and_then(|pod| of_claims(findings, &pod, Reason::VolumeNotSaved)))
             .patience(if refusal.is_some() {
                 SignedDuration::from_secs(20)
             } else {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{Lab, assert_has};
 
-const CLAIM: &str = "persistentvolumeclaims/default/db";
+pub(super) const CLAIM: &str = "persistentvolumeclaims/default/db";
 
 /// A volume with a folder on `n1`.
 fn create_volume(lab: &mut Lab, name: &str, uid: &str, mut annotations: Value) {
@@ -26,7 +26,7 @@ fn create_volume(lab: &mut Lab, name: &str, uid: &str, mut annotations: Value) {
 }
 
 /// Also returns the UID of the bound claim.
-fn with_claim() -> (Lab, String) {
+pub(super) fn with_claim() -> (Lab, String) {
     let mut lab = Lab::new();
     let spec = json!({"accessModes": ["ReadWriteOnce"], "storageClassName": "local-path", "resources": {"requests": {"storage": "1Gi"}}});
     let claim = json!({"metadata": {"name": "db", "namespace": "default"}, "spec": spec});
@@ -122,6 +122,10 @@ fn a_found_folder_is_listed_until_somebody_decides() {
     let remedy = lab.expect(1, &["FolderFound"]).remedy;
     assert_has(&remedy, "pvc db kagero.dev/use-folder=rows`");
     assert_has(&remedy, "`kubectl delete persistentvolume found-u-0-n1`");
+    assert_has(
+        &remedy,
+        "free its room: `kubectl patch pv found-u-0-n1 -p '{",
+    );
     lab.delete("persistentvolumes//found-u-0-n1");
     lab.expect_well();
 }

@@ -5,6 +5,8 @@ use kagero_records::site_traffic::{Failure, Origin, SiteTraffic};
 use kagero_records::traffic::RENEW_AT_ANNOTATION;
 use kagero_records::vitals::{IngressEffect, IngressTrouble, Vitals};
 use kagero_resource::ObjectKey;
+use kagero_resource::cache::endings::STOPPED;
+use kagero_resource::cache::lasting_address::SERVICE_LABEL;
 use serde_json::{Value, json};
 
 use super::{Lab, assert_has};
@@ -96,6 +98,22 @@ fn each_cause_of_a_dead_site_is_named_at_once() {
         &lab.expect(1, &["SiteDown"]).summary,
         "no machine serves it",
     );
+}
+
+#[test]
+fn a_site_that_compose_has_stopped_is_started_by_compose() {
+    let mut lab = shop();
+    let key = "deployments.apps/default/web";
+    lab.patch(
+        key,
+        json!({"metadata": {"labels": {SERVICE_LABEL: "my_web"}}, "spec": {"replicas": 0}}),
+    );
+    lab.run_pods_on("n1");
+    assert_has(&lab.expect(0, &["SiteDown"]).remedy, "scale --replicas 1");
+    lab.annotate(key, STOPPED, "1".into());
+    lab.settle();
+    let remedy = lab.expect(0, &["SiteDown"]).remedy;
+    assert_eq!(remedy, "`kagero compose -p default start my_web`");
 }
 
 #[test]

@@ -57,6 +57,7 @@ reasons! {
     "found": FolderFound;
     "space": VolumeFilling, DiskFilling, StateFilling;
     "backups": BackupFailing, BackupOverdue;
+    "drain": VolumeNotSaved;
     "damage": BackupDamaged;
     "failover": FailoverUnready;
     "moves": VolumeCannotFollow;

@@ -3,7 +3,7 @@
 //! | question | file |
 //! |---|---|
 //! | which claims | `volumes/targets.rs` |
-//! | when | `volumes/timing.rs` |
+//! | when | `volumes/timing.rs`, `volumes/rest.rs` |
 //! | how | `volumes/attempt.rs`, `volumes/freezing.rs` |
 //! | whether a folder is older than its backups | `volumes/outdated.rs` |
 //! | how a rollback without a later backup shows | `volumes/starts.rs` |
@@ -11,6 +11,7 @@
 mod attempt;
 mod freezing;
 mod outdated;
+mod rest;
 mod retired;
 mod starts;
 mod targets;
@@ -155,6 +156,8 @@ impl Uploader {
                 .borrow_mut()
                 .retain(|uid, _| all.contains_key(uid));
             self.forget_outdated(&all);
+            self.starts
+                .watch_ends(all.values().filter_map(|it| it.folder.as_deref()));
             let mut pause = None;
             for uid in all.values().filter(is_queued).map(Target::uid) {
                 pause = pause.or(Some(CHECK_INTERVAL));
@@ -191,7 +194,9 @@ impl Uploader {
             Err(failure) => Some(failure),
         };
         // A move has cut it off. The claims that stay get their last backup in the next round.
-        if attempt.cause == Cause::Stop && failure.is_some() && self.newest.has_lost(&attempt.group)
+        if matches!(attempt.cause, Cause::Stop | Cause::Rest)
+            && failure.is_some()
+            && self.newest.has_lost(&attempt.group)
         {
             return;
         }
@@ -206,7 +211,9 @@ impl Uploader {
                     self.progress(target, |it| it.succeed(backup, attempt.time));
                     if attempt.at_rest.contains(target.uid()) {
                         self.report_closing(target, Some(backup)).await;
-                        self.progress(target, Progress::close);
+                        if attempt.cause == Cause::Stop {
+                            self.progress(target, Progress::close);
+                        }
                     }
                 }
                 // The pods may have begun to stop. The last backup reports what still fails.

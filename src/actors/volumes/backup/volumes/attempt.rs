@@ -11,7 +11,8 @@ use jiff::Timestamp;
 use kagero_control::Level;
 use kagero_env::repositories::Failure;
 use kagero_records::claim_backups::{Backup, is_users_request};
-use tokio::time::Instant;
+use kagero_records::claim_requests::holds_next;
+use tokio::time::{Instant, sleep};
 
 use super::freezing::FREEZE_TIME_MAX;
 use super::targets::Target;
@@ -20,16 +21,18 @@ use super::{Uploader, failed_here, refused};
 use crate::backup::CLAIM_KIND;
 use crate::backup::depot::Occasion;
 use crate::backup::schedule::Schedule;
-use crate::backup::writer::with_last_backup;
+use crate::backup::writer::{StampedBackup, with_last_backup};
 
 /// After an upload that took this long, a second one comes before the freeze, since much may have changed.
 const LONG_UPLOAD: Duration = Duration::from_secs(60);
+/// How many seconds a backup that will be held waits for the stamp of a folder whose writers have just stopped.
+const STAMP_SECONDS_MAX: usize = 4;
 
 pub(super) struct Attempt {
     /// The first is the one that was due.
     pub(super) group: Vec<Target>,
     pub(super) cause: Cause,
-    /// At a stop: the UIDs of those claims of the group to which nothing wrote when the attempt began.
+    /// At a stop or a drain: the UIDs of those claims of the group to which nothing wrote when the attempt began.
     pub(super) at_rest: BTreeSet<String>,
     /// The backups of the first claims of the group.
     pub(super) saved: Vec<Backup>,
@@ -60,7 +63,9 @@ impl Uploader {
         let group = attempt.group.clone();
         let _occupied = self.occupy(&group).await;
         for target in &group {
-            if attempt.cause == Cause::Stop && !self.is_written_to(target).await? {
+            if (attempt.cause == Cause::Stop || target.is_drained)
+                && !self.is_written_to(target).await?
+            {
                 attempt.at_rest.insert(target.uid().to_owned());
             }
         }
@@ -75,10 +80,7 @@ impl Uploader {
         attempt.time = self.reporter.clock.wall_time();
         let mut stamps = Vec::new();
         for target in &attempt.group {
-            let (store, folder) = self.folder(target).await?;
-            let stamp = self.depots.engine.stamp(store, folder).await;
-            // A file that vanishes under the walk is a change too.
-            stamps.push(stamp.ok().filter(|stamp| *stamp != 0));
+            stamps.push(self.stamp(target).await?);
         }
         if let Some(unchanged) = self.confirm_unchanged(attempt, &stamps).await {
             attempt.saved = unchanged;
@@ -91,10 +93,36 @@ impl Uploader {
             });
         }
         self.back_up_group(attempt).await?;
-        for (target, stamp) in attempt.group.iter().zip(stamps) {
+        for ((target, stamp), backup) in attempt.group.iter().zip(stamps).zip(&attempt.saved) {
             self.progress(target, |it| it.stamp = stamp);
+            if let Some(stamp) = stamp.filter(|_| holds_next(&target.claim)) {
+                let ((store, folder), backup) = (self.place(target)?, backup.clone());
+                let stamped = Some(StampedBackup { backup, stamp });
+                if let Err(error) = StampedBackup::write(stamped, store, folder).await {
+                    tracing::warn!(%error, "a restore will leave this folder on the disk");
+                }
+            }
         }
         Ok(())
+    }
+
+    /// `None` if it is unknown.
+    async fn stamp(&self, target: &Target) -> Result<Option<u64>, Failure> {
+        let (store, folder) = self.folder(target).await?;
+        for waited in 0..=STAMP_SECONDS_MAX {
+            // A file that vanishes under the walk is a change too.
+            if let Ok(stamp @ 1..) = self.depots.engine.stamp(store, folder).await {
+                return Ok(Some(stamp));
+            }
+            if waited == STAMP_SECONDS_MAX
+                || !holds_next(&target.claim)
+                || self.is_written_to(target).await?
+            {
+                break;
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+        Ok(None)
     }
 
     /// The last backups, if no folder has changed since and the store still has them.
@@ -201,6 +229,7 @@ impl Uploader {
             (Some(request), _) if is_users_request(request) => (Occasion::Saved, false),
             (Some(_), _) => (Occasion::Scheduled, false),
             (None, Cause::Due | Cause::Request) => (Occasion::Scheduled, is_sooner),
+            (None, Cause::Rest) => (Occasion::Scheduled, !target.is_drained),
             (None, Cause::Notice) => (Occasion::Departure, true),
             (None, Cause::Stop) => (Occasion::Departure, false),
         }

@@ -1,20 +1,29 @@
-//! Marks a folder for each new pod, so that a rollback of its disk to before that pod is noticed.
+//! Marks a folder for each new pod, so that a rollback of its disk to before that pod is noticed. Also notes when a
+//! pod leaves.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::mem::take;
 
 use kagero_agent::{Volume, VolumeContent};
 use tokio::sync::watch;
 
 use super::Uploader;
+use super::rest::Rest;
 use super::targets::Target;
 use crate::backup::writer::FolderWriter;
 
-/// By the UIDs of the pods with folders: those of their folders that have no mark for them.
-type Unmarked = BTreeMap<String, BTreeSet<String>>;
+/// The folders of pods.
+#[derive(Debug, Default)]
+pub(super) struct Uses {
+    /// By the pods' UIDs: their folders, and whether each lacks a mark for that pod.
+    pods: BTreeMap<String, BTreeMap<String, bool>>,
+    /// The folders with backups, and whether a pod has left each.
+    ends: BTreeMap<String, bool>,
+}
 
 /// The pods to which this process has given folders. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Starts(watch::Sender<Unmarked>);
+pub struct Starts(watch::Sender<Uses>);
 
 impl Starts {
     /// Notes that a pod gets these volumes. Only the first time counts.
@@ -23,33 +32,55 @@ impl Starts {
             VolumeContent::Folder { path } => path.trim_end_matches('/').rsplit('/').next(),
             _ => None,
         });
-        let folders: BTreeSet<_> = folders.map(str::to_owned).collect();
-        self.0.send_if_modified(|pods| {
+        let folders: BTreeMap<_, _> = folders.map(|it| (it.to_owned(), true)).collect();
+        self.0.send_if_modified(|Uses { pods, .. }| {
             let is_new = !folders.is_empty() && !pods.contains_key(pod_uid);
             pods.extend(is_new.then(|| (pod_uid.to_owned(), folders)));
             is_new
         });
     }
 
-    /// Forgets a pod that is gone.
+    /// Notes that a pod is gone.
     pub fn remove(&self, pod_uid: &str) {
-        self.0.send_if_modified(|pods| {
-            pods.remove(pod_uid);
+        self.0.send_if_modified(|Uses { pods, ends }| {
+            let mut folders = pods.remove(pod_uid).unwrap_or_default();
+            folders.retain(|folder, _| ends.contains_key(folder));
+            let is_watched = !folders.is_empty();
+            ends.extend(folders.into_keys().map(|folder| (folder, true)));
+            is_watched
+        });
+    }
+
+    /// Changes with each new pod, and when one leaves a watched folder.
+    pub(super) fn subscribe(&self) -> watch::Receiver<Uses> {
+        self.0.subscribe()
+    }
+
+    /// Chooses the folders for [`Self::take_end`].
+    pub(super) fn watch_ends<'a>(&self, folders: impl Iterator<Item = &'a str>) {
+        self.0.send_if_modified(|Uses { ends, .. }| {
+            let kept = folders.map(|it| (it.to_owned(), ends.get(it) == Some(&true)));
+            *ends = kept.collect();
             false
         });
     }
 
-    /// Changes with each new pod.
-    pub(super) fn subscribe(&self) -> watch::Receiver<Unmarked> {
-        self.0.subscribe()
+    /// Whether a pod has left the folder since the last call.
+    pub(super) fn take_end(&self, folder: &str) -> bool {
+        let mut has_end = false;
+        self.0.send_if_modified(|Uses { ends, .. }| {
+            has_end = ends.get_mut(folder).is_some_and(take);
+            false
+        });
+        has_end
     }
 
     /// Whether the folder has got a pod since the last call.
     fn take(&self, folder: &str) -> bool {
         let mut has_new_pod = false;
-        self.0.send_if_modified(|pods| {
+        self.0.send_if_modified(|Uses { pods, .. }| {
             for folders in pods.values_mut() {
-                has_new_pod |= folders.remove(folder);
+                has_new_pod |= folders.get_mut(folder).is_some_and(take);
             }
             false
         });
@@ -66,6 +97,9 @@ impl Uploader {
         // A departure's time is for its backups, which are marks too.
         if target.departure.is_some() || !self.starts.take(place.1) {
             return;
+        }
+        if target.is_drained {
+            self.progress(target, |it| it.rest = Rest::Unknown);
         }
         let group = std::slice::from_ref(target);
         let mark = async {

@@ -12,13 +12,15 @@ use kagero_env::repositories::Packed;
 use kagero_records::backups::ANSWER;
 use kagero_records::claim_backups::interval_of;
 use kagero_records::claim_requests::{holds_next, is_received, receipt};
+use kagero_records::losses::CLOSING_BACKUP;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::claim_phase::Phase;
+use kagero_resource::cache::drain::is_drained;
 use kagero_resource::cache::nodes::termination_notice_of;
 use kagero_resource::cache::shutdown::shuts_down;
 use kagero_resource::cache::storage::{
-    asks_to_follow, class_name, folder_name_of, folder_node, follows_pods, phase, refers_to_claim,
-    volume_name, will_move,
+    annotation, asks_to_follow, class_name, folder_name_of, folder_node, follows_pods, phase,
+    refers_to_claim, volume_name, will_move,
 };
 use kagero_store::View;
 use serde_json::json;
@@ -50,6 +52,8 @@ pub(super) struct Target {
     /// The claim is giving up this folder. A move makes its own last backup.
     pub(super) is_leaving: bool,
     pub(super) departure: Option<Departure>,
+    /// Its node is cordoned, and may be switched off without a notice.
+    pub(super) is_drained: bool,
 }
 
 /// This node, as far as it concerns its targets.
@@ -58,6 +62,7 @@ struct Here<'a> {
     node: &'a str,
     can_move_volumes: bool,
     departure: Option<Departure>,
+    is_drained: bool,
 }
 
 impl Target {
@@ -101,6 +106,7 @@ impl Target {
                 .departure
                 .filter(|_| has_schedule)
                 .map(|it| if moves { Departure::PodsStop } else { it }),
+            is_drained: here.is_drained && has_schedule,
         })
     }
 
@@ -111,6 +117,11 @@ impl Target {
     /// Whether it gets backups without a request.
     pub(super) fn has_schedule(&self) -> bool {
         self.follows || interval_of(&self.claim).is_some()
+    }
+
+    /// Whether the leader takes one of its backups for the last.
+    pub(super) fn is_closed(&self) -> bool {
+        annotation(&self.claim, CLOSING_BACKUP).is_some()
     }
 
     /// The answer may take long, and the client must know that one comes.
@@ -167,6 +178,7 @@ impl Newest {
             node: &reporter.node,
             can_move_volumes: depots.own.is_some(),
             departure: None,
+            is_drained: false,
         };
         let needs_mark = here.can_move_volumes && depots.engine.format() != Packed::FORMAT;
         let (mut node, mut node_revision, mut seen_here) = (Node::default(), None, None);
@@ -187,6 +199,7 @@ impl Newest {
             {
                 node = serde_json::from_slice(&stored.value).unwrap_or(node);
                 here.departure = departure_of(&node);
+                here.is_drained = is_drained(&node);
                 if needs_mark && let Some(request) = mark_request(&stored.value) {
                     let reporter = reporter.clone();
                     kagero_env::task::spawn(async move {

@@ -1,4 +1,4 @@
-//! Decides when a claim gets a backup: on request, on schedule, when one was lost, and when its machine leaves.
+//! Decides when a claim gets a backup: on request, on schedule, when one was lost, when its pods stop, and when its machine leaves.
 
 use std::rc::Rc;
 
@@ -8,6 +8,7 @@ use kagero_records::claim_backups::{Backup, ClaimBackups};
 use tokio::time::Instant;
 
 use super::Uploader;
+use super::rest::Rest;
 use super::targets::{Departure, Target};
 use crate::backup::open_request;
 use crate::backup::schedule::Schedule;
@@ -22,6 +23,8 @@ pub(super) enum Cause {
     Due,
     /// The claim has an open request.
     Request,
+    /// The pods have stopped, and the machine has no notice.
+    Rest,
     /// The machine has a notice, and the pods still run. This backup leaves less for the last one.
     Notice,
     /// The machine leaves, and the pods have stopped.
@@ -58,6 +61,7 @@ pub(super) struct Progress {
     /// The last answered request. The state shows the answer only a moment later.
     answered: Option<String>,
     closing: Closing,
+    pub(super) rest: Rest,
 }
 
 impl Progress {
@@ -125,6 +129,9 @@ impl Uploader {
         }
         if let Some(cause) = self.cause_of_departure(target).await? {
             return Ok(Some(cause));
+        }
+        if target.departure.is_none() && self.has_come_to_rest(target).await {
+            return Ok(Some(Cause::Rest));
         }
         let (schedule, record) = (target.schedule(), self.record(target));
         let landmarks = [record.newest.clone(), record.discarded.clone()];

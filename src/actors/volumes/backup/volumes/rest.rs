@@ -1,0 +1,58 @@
+//! A folder gets a backup once no pod writes to it any more. On a drained node that one is its last.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Uploader;
+use super::targets::Target;
+
+/// A pod that is only replaced has a successor by then.
+const SUCCESSOR_TIME: Duration = Duration::from_secs(5);
+/// The pause on a drained node, if the last backup has failed or the leader no longer takes it for the last.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+
+/// What is known about the pods of a folder.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Rest {
+    /// They may write.
+    #[default]
+    Unknown,
+    /// One has left at this time.
+    Since(Instant),
+    /// None wrote at this time, when the drained node began a backup.
+    Tried(Instant),
+}
+
+impl Uploader {
+    /// Whether the folder needs a backup because nothing writes to it.
+    pub(super) async fn has_come_to_rest(&self, target: &Target) -> bool {
+        let Some(folder) = target.folder.as_deref() else {
+            return false;
+        };
+        if self.starts.take_end(folder) {
+            self.progress(target, |it| it.rest = Rest::Since(Instant::now()));
+        }
+        let is_due = match (self.progress(target, |it| it.rest), target.is_drained) {
+            (Rest::Unknown | Rest::Since(_), true) => true,
+            (Rest::Tried(time), true) => !target.is_closed() && time.elapsed() >= RETRY_DELAY,
+            (Rest::Since(time), false) => time.elapsed() >= SUCCESSOR_TIME,
+            (Rest::Unknown | Rest::Tried(_), false) => {
+                self.progress(target, |it| it.rest = Rest::Unknown);
+                false
+            }
+        };
+        if !is_due {
+            return false;
+        }
+        // If the runtime does not answer, the backup says so.
+        let is_at_rest = !self.is_written_to(target).await.unwrap_or(false);
+        let rest = if is_at_rest && target.is_drained {
+            Rest::Tried(Instant::now())
+        } else {
+            Rest::Unknown
+        };
+        self.progress(target, |it| it.rest = rest);
+        is_at_rest
+    }
+}
