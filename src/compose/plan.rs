@@ -92,6 +92,8 @@ pub struct Plan {
     pub contents: Vec<Value>,
     /// The services whose objects stay as they are.
     pub untouched: BTreeSet<String>,
+    /// The objects of the service that `run` has made. No version has them, and its Job is not applied.
+    pub twin: Vec<Value>,
     /// How long the images may take, and then the services, unless the command has a deadline.
     pub step_limit: Duration,
     /// Whether the user has said how long to wait.
@@ -123,6 +125,7 @@ impl Plan {
             given,
             contents,
             untouched: BTreeSet::new(),
+            twin: Vec::new(),
             step_limit: arguments.step_limit(),
             has_given_limit: arguments.wait_timeout.is_some()
                 || arguments.timeout.given().is_some(),
@@ -258,6 +261,14 @@ impl Plan {
             };
         }
         self.project.objects = objects;
+    }
+
+    /// Makes this service the [`Self::twin`], and returns its Job. Its claims may be those of others too.
+    pub fn set_aside(&mut self, twin: &str) -> Value {
+        let is_own = |it: &mut Value| service(it) == twin && kind(it) != CLAIM;
+        self.twin = self.project.objects.extract_if(.., is_own).collect();
+        let job = self.twin.iter().find(|it| is_workload(it));
+        job.expect("the twin is a Job").clone()
     }
 
     /// The workloads that the command applies.

@@ -1,4 +1,4 @@
-//! `kagero compose run`: a command in a pod of its own, with a service's settings.
+//! `kagero compose run`: a command in a pod of its own, with a service's settings. Its dependencies are updated as by `up`.
 //!
 //! The pod idles, and the command is an `exec`. Unlike a log or an `attach`, that loses no byte of the output.
 
@@ -14,14 +14,12 @@ use serde_json::{Value, json};
 use crate::exec::{Process, Variables};
 use crate::file::{File, Given};
 use crate::helper::{self, Helper};
-use crate::json::{entries, items, kind, service, text};
+use crate::json::{entries, items, text};
 use crate::namespace::Namespace;
 use crate::plan::{Plan, PlanArgs};
 use crate::program::Compose;
 use crate::translate::{self, object_name};
-use crate::versions::objects;
-use crate::versions::update::Update;
-use crate::{Options, one_off, stages, up};
+use crate::{Options, one_off, up};
 
 /// What only the service itself has.
 const OWN_KEYS: [&str; 14] = [
@@ -127,14 +125,13 @@ pub async fn execute(
             entrypoint,
             words,
         )?;
-        if plan.workloads().any(|it| replaces(it, &plan.contents)) {
-            Box::pin(Update::begin(&namespace, &plan, !arguments.plan.no_backup)).await?;
-        }
-        up::move_in(&namespace, &plan, async || Ok(())).await?;
-        let mut objects = plan.project.objects.iter();
-        let job = objects.position(|it| kind(it) == "Job" && service(it) == name);
-        let job = plan.project.objects.remove(job.expect("the twin is a Job"));
-        stages::roll_out(&namespace, &plan, &[]).await?;
+        let job = plan.set_aside(&name);
+        let manner = up::Manner {
+            is_forced: &|_| false,
+            emptied: None,
+            skips_backup: arguments.plan.no_backup,
+        };
+        Box::pin(up::carry_out(&namespace, &mut plan, &manner)).await?;
         let mut pod = job["spec"]["template"].clone();
         if let Some(node) = plan.given.state.home.strays.get(&object_name(key)) {
             (pod["spec"]["nodeName"], pod["spec"]["affinity"]) = (json!(node), Value::Null);
@@ -153,12 +150,6 @@ pub async fn execute(
             .await
     })
     .await
-}
-
-/// Whether the service is in the cluster with other pods. So `run` updates a dependency, and saves the data first.
-fn replaces(workload: &Value, contents: &[Value]) -> bool {
-    let mut live = objects::workloads(contents).filter(|it| service(it) == service(workload));
-    live.any(|it| !stages::is_same_revision(it, workload))
 }
 
 /// A service that runs once, with the settings of another.
@@ -268,18 +259,4 @@ fn idling(mut pod: Value) -> Value {
     container["command"] = json!(command_line("serve", true));
     translate::push(&mut container["volumeMounts"], mount);
     pod
-}
-
-#[cfg(test)]
-mod tests {
-    use super::objects::tests::deployment;
-    use super::*;
-
-    #[test]
-    fn only_a_changed_dependency_is_an_update() {
-        let live = [deployment("db", "1")];
-        assert!(replaces(&deployment("db", "2"), &live));
-        assert!(!replaces(&deployment("db", "1"), &live));
-        assert!(!replaces(&deployment("web-run", "2"), &live));
-    }
 }

@@ -8,7 +8,9 @@ use kagero_client::output::print_stderr;
 use serde_json::Value;
 
 use crate::dormant::{self, Keys};
-use crate::json::{claims, condition, has_node_path, key, kind, name, service, shown, template};
+use crate::json::{
+    claims, condition, has_node_path, is_workload, key, kind, name, service, shown, template,
+};
 use crate::namespace::Namespace;
 use crate::plan::Plan;
 use crate::rollout::Rollout;
@@ -71,7 +73,9 @@ pub async fn roll_out(
         .collect::<BTreeSet<_>>();
     let awaited: BTreeSet<_> = chosen.iter().flat_map(|workload| &workload.after).collect();
     let mut woken = BTreeSet::new();
-    let meanwhile = translate::bridged(&project.objects, contents);
+    let mut wanted = project.objects.clone();
+    wanted.extend(plan.twin.iter().filter(|it| !is_workload(it)).cloned());
+    let meanwhile = translate::bridged(&wanted, contents);
     loop {
         let (due, held): (Vec<&&translate::Workload>, Vec<_>) = chosen
             .iter()
@@ -104,8 +108,8 @@ pub async fn roll_out(
             spared.extend(crate::versions::kept_files(
                 &namespace.list_kinds(|it| it == "ConfigMap").await?,
             )?);
-            let last =
-                set(namespace, project, is_due)?.sparing(move |object| is_listed(&spared, object));
+            let last = set_of(namespace, &wanted, is_due)?
+                .sparing(move |object| is_listed(&spared, object));
             let report = kagero_apply::apply(&namespace.client, &last).await?;
             print_changes(&report);
             print_remarks(&report);

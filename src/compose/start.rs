@@ -30,6 +30,9 @@ pub struct StartArgs {
     /// Neither start the services that these depend on, nor restart those with `depends_on.restart`
     #[arg(long)]
     no_deps: bool,
+    /// Take no backup of the volumes before edited files are sent, although the cluster has an object store
+    #[arg(long)]
+    no_backup: bool,
     #[command(flatten)]
     leave_out: LeaveOut,
     #[command(flatten)]
@@ -91,10 +94,11 @@ pub async fn execute(
             None => None,
         };
         let is_asked = |workload: &Value| asked.contains(workload);
-        carry_out(namespace, file, plan, due, is_asked).await?;
+        let mut rollout = Rollout::renewing(namespace, &scope.contents, &due);
+        let edits = (plan, arguments.no_backup);
+        carry_out(namespace, file, edits, due, is_asked, &mut rollout).await?;
         let all = asked.iter().chain(&needed);
         let all = all.filter(|it| !power::has_ended(it)).collect::<Vec<_>>();
-        let mut rollout = Rollout::new(namespace, namespace.deadline);
         rollout.await_all(&all).await.map(drop)
     })
     .await
@@ -199,12 +203,13 @@ async fn plan_edits(scope: &Scope<'_>, file: &File, state: &State, due: &[&Value
 }
 
 /// Gives each of the `due` workloads new containers, after those that it depends on.
-async fn carry_out(
+async fn carry_out<'a>(
     namespace: &Namespace,
     file: Option<&File>,
-    mut plan: Option<Plan>,
-    mut due: Vec<&Value>,
+    (mut plan, skips_backup): (Option<Plan>, bool),
+    mut due: Vec<&'a Value>,
     is_asked: impl Fn(&Value) -> bool,
+    rollout: &mut Rollout<'a>,
 ) -> anyhow::Result<()> {
     let is_planned = |live: &mut &Value| {
         let mut planned = plan.iter().flat_map(Plan::workloads);
@@ -230,7 +235,7 @@ async fn carry_out(
                 let manner = up::Manner {
                     is_forced: &|_| true,
                     emptied: None,
-                    skips_backup: true,
+                    skips_backup,
                 };
                 up::carry_out(namespace, &mut plan, &manner).await?;
                 planned.clear();
@@ -248,7 +253,6 @@ async fn carry_out(
             power::renew(namespace, live).await?;
         }
         if !due.is_empty() || plan.is_some() {
-            let mut rollout = Rollout::new(namespace, namespace.deadline);
             rollout.await_all(&wave).await?;
         }
     }

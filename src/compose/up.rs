@@ -14,7 +14,8 @@ use crate::create::{self, CreateArgs};
 use crate::file::{File, Given};
 use crate::init_words::{FILL_SUBCOMMAND, FROM_ARCHIVE};
 use crate::json::{
-    claims, containers, is_among, is_terminating, items, key, kind, name, runs_any, service, text,
+    claims, containers, is_among, is_terminating, is_workload, items, key, kind, name, runs_any,
+    service, text,
 };
 use crate::namespace::{CLAIM, Namespace};
 use crate::plan::{Plan, PlanArgs};
@@ -260,7 +261,8 @@ pub async fn move_in(
     }
     let only_claims = set(namespace, &plan.project, |object| kind(object) == CLAIM)?;
     print_changes(&kagero_apply::apply(&namespace.client, &only_claims.sparing(|_| true)).await?);
-    let workloads = plan.workloads().collect::<Vec<_>>();
+    let twin = plan.twin.iter().filter(|it| is_workload(it));
+    let workloads = plan.workloads().chain(twin).collect::<Vec<_>>();
     let filled = transfer::all(
         namespace,
         &plan.project.transfers,

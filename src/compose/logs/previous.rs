@@ -1,10 +1,11 @@
 //! The end of the logs of each service's last replaced pods. A node deletes a log with its pod, so the command that
-//! replaces them reads along, and leaves the lines in a Secret.
+//! replaces them reads along, and leaves the lines in a Secret. The leader's last words cannot serve: they are only
+//! of failed runs, and go with their pod too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::future::join_all;
 use kagero_client::client::WatchStream;
@@ -24,7 +25,7 @@ const SERVICE_BYTES_MAX: usize = 64 << 10;
 /// All services share one Secret.
 const ALL_BYTES_MAX: usize = 512 << 10;
 /// A node that is down must not hold up the update.
-const OPEN_TIME_MAX: Duration = Duration::from_secs(3);
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Runs `work`, and keeps the logs of those pods of these services that it replaces.
 pub async fn keeping<T>(
@@ -35,21 +36,9 @@ pub async fn keeping<T>(
     if services.is_empty() {
         return work.await;
     }
-    let warn = |error: anyhow::Error| {
-        print_stderr(format_args!(
-            "warning: `logs --previous` lacks the replaced pods: {error:#}"
-        ));
-    };
-    let mut pods = namespace
-        .pods()
-        .await
-        .map_err(|it| warn(it.into()))
-        .unwrap_or_default();
-    pods.retain(|pod| services.contains(service(pod)) && !is_terminating(pod));
-    let mut instances = Instance::of(&pods, &[]);
-    instances.retain(has_run);
+    let instances = with_logs(namespace, services).await;
     let mut tails = vec![Vec::new(); instances.len()];
-    let streams = join_all(instances.iter().map(|it| open(namespace, it))).await;
+    let streams = join_all(instances.iter().map(|it| open(namespace, it, true))).await;
     let streams = streams.into_iter().map(|it| it.map_err(warn).ok());
     let reading = join_all(
         streams
@@ -62,19 +51,66 @@ pub async fn keeping<T>(
         result = work => result,
     };
     if !instances.is_empty() {
-        store(namespace, &instances, tails)
+        store_replaced(namespace, &instances, tails)
             .await
             .unwrap_or_else(warn);
     }
     result
 }
 
-async fn open(namespace: &Namespace, instance: &Instance) -> anyhow::Result<WatchStream> {
+/// Keeps the logs of these services as they are. It is for the one-offs of a version that goes: no pod replaces theirs.
+pub async fn keep(namespace: &Namespace, services: &BTreeSet<String>) {
+    if services.is_empty() {
+        return;
+    }
+    let instances = with_logs(namespace, services).await;
+    let tails = instances.iter().map(async |instance| {
+        let mut tail = Vec::new();
+        let stream = open(namespace, instance, false).await.map_err(warn).ok()?;
+        if timeout(ANSWER_TIME_MAX, read(Some(stream), &mut tail))
+            .await
+            .is_err()
+        {
+            warn(anyhow!(
+                "the node of {} has sent only a part",
+                instance.service()
+            ));
+        }
+        Some((instance, tail))
+    });
+    let tails = join_all(tails).await.into_iter().flatten();
+    store(namespace, tails).await.unwrap_or_else(warn);
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is given to `map_err`")]
+fn warn(error: anyhow::Error) {
+    print_stderr(format_args!(
+        "warning: `logs --previous` lacks the replaced pods: {error:#}"
+    ));
+}
+
+async fn with_logs(namespace: &Namespace, services: &BTreeSet<String>) -> Vec<Instance> {
+    let mut pods = namespace
+        .pods()
+        .await
+        .map_err(|it| warn(it.into()))
+        .unwrap_or_default();
+    pods.retain(|pod| services.contains(service(pod)) && !is_terminating(pod));
+    let mut instances = Instance::of(&pods, &[]);
+    instances.retain(has_run);
+    instances
+}
+
+async fn open(
+    namespace: &Namespace,
+    instance: &Instance,
+    follows: bool,
+) -> anyhow::Result<WatchStream> {
     let (pod, container) = (instance.pod_path(namespace), instance.service());
     let path = format!(
-        "{pod}/log?container={container}&follow=true&timestamps=true&tailLines={LINES_MAX}"
+        "{pod}/log?container={container}&follow={follows}&timestamps=true&tailLines={LINES_MAX}"
     );
-    let opened = timeout(OPEN_TIME_MAX, namespace.client.watch(&path)).await;
+    let opened = timeout(ANSWER_TIME_MAX, namespace.client.watch(&path)).await;
     Ok(opened.with_context(|| format!("the node of {container} does not answer"))??)
 }
 
@@ -98,7 +134,7 @@ fn end_of(log: &[u8], bytes_max: usize) -> &[u8] {
     length.map_or(&[], |length| &log[start + length + 1..])
 }
 
-async fn store(
+async fn store_replaced(
     namespace: &Namespace,
     instances: &[Instance],
     tails: Vec<Vec<u8>>,
@@ -108,12 +144,16 @@ async fn store(
         let mut pods = pods.iter().filter(|pod| !is_terminating(pod));
         pods.any(|pod| pod["metadata"]["uid"] == old["metadata"]["uid"])
     };
+    let tails = instances.iter().zip(tails);
+    store(namespace, tails.filter(|(it, _)| !stays(&it.pod))).await
+}
+
+async fn store(
+    namespace: &Namespace,
+    tails: impl Iterator<Item = (&Instance, Vec<u8>)>,
+) -> anyhow::Result<()> {
     let mut new = BTreeMap::<String, Vec<u8>>::new();
-    for (instance, mut tail) in instances
-        .iter()
-        .zip(tails)
-        .filter(|(it, _)| !stays(&it.pod))
-    {
+    for (instance, mut tail) in tails {
         tail.extend(tail.last().is_some_and(|it| *it != b'\n').then_some(b'\n'));
         new.entry(instance.service().to_owned())
             .or_default()
