@@ -23,7 +23,7 @@ use super::cluster_choice::ClusterChoice;
 use super::outcome::Outcome;
 use super::output::{OutputFormat, print, print_stderr};
 use super::status::problems::about_backups;
-use super::status::risks::warn_of_unsaved;
+use super::status::risks::warn_of_left_out;
 use super::wait::{Deadline, Timeout, UNLIMITED};
 
 pub use super::retired::{BackupArgs, BackupCommand};
@@ -198,7 +198,7 @@ async fn save_all(client: &Client, deadline: Deadline, output: OutputFormat) -> 
     show(output, &saved, render::saved(&saved))?;
     // The leader's list may be a second older than these backups.
     let is_left_out = |risk: &Risk| saved.iter().all(|one| one.what != risk.subject());
-    warn_of_unsaved(client, &is_left_out).await;
+    warn_of_left_out(client, &is_left_out).await;
     let mut outcome = Outcome::default();
     for one in saved.iter().filter(|one| !one.error.is_empty()) {
         let what = format!("the backup of {} has failed", one.what);

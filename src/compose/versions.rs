@@ -22,7 +22,8 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 pub use history::{History, Present, end};
 use jiff::Timestamp;
-use kagero_client::output::{OutputFormat, print, table};
+use kagero_client::output::{OutputFormat, print, print_stderr, table};
+use kagero_records::claim_requests::HELD_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -34,6 +35,7 @@ const KEY: &str = "versions.json";
 const VERSIONS_MAX: usize = 5;
 /// Each failed update adds one to the version that stays.
 const BACKUPS_PER_VERSION_MAX: usize = 5;
+const _: () = assert!(VERSIONS_MAX * BACKUPS_PER_VERSION_MAX <= HELD_MAX);
 
 /// The kinds and names of objects.
 pub type Keys = BTreeSet<(String, String)>;
@@ -86,6 +88,8 @@ pub struct Backup {
     pub claims: BTreeMap<String, String>,
     /// Whether it is from before an update whose effect on the data is still there.
     pub precedes_update: bool,
+    /// Whether a rollback has replaced this data, which may be nowhere else.
+    pub is_of_replaced_data: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -136,13 +140,11 @@ impl Ledger {
     }
 
     /// Adds it to the current version. If that has too many, the one goes that follows its predecessor most closely: a
-    /// retry's backup has whatever damage the attempt before it has done.
-    fn add_backup(&mut self, mut backup: Backup, needed: Option<u32>) {
+    /// retry's backup has whatever damage the attempt before it has done. Replaced data goes last. Returns the one that goes.
+    fn add_backup(&mut self, mut backup: Backup, needed: Option<u32>) -> Option<Backup> {
         self.last_backup += 1;
         backup.number = self.last_backup;
-        let Some(version) = self.current_mut() else {
-            return;
-        };
+        let version = self.current_mut()?;
         let before_all = version.attempts().first().map(|it| it.number);
         let backups = &mut version.backups;
         // A rollback ends a series of attempts, also once its own backup has gone.
@@ -150,13 +152,14 @@ impl Ledger {
             earlier.precedes_update &= backup.precedes_update;
         }
         backups.push(backup);
-        if backups.len() > BACKUPS_PER_VERSION_MAX {
+        (backups.len() > BACKUPS_PER_VERSION_MAX).then(|| {
             let may_go =
                 |index: &usize| ![needed, before_all].contains(&Some(backups[*index].number));
             let gap = |index: &usize| backups[*index].time.duration_since(backups[index - 1].time);
-            let closest = (1..backups.len() - 1).filter(may_go).min_by_key(gap);
-            backups.remove(closest.expect("at most four must stay"));
-        }
+            let worth = |index: &usize| (backups[*index].is_of_replaced_data, gap(index));
+            let closest = (1..backups.len() - 1).filter(may_go).min_by_key(worth);
+            backups.remove(closest.expect("at most four must stay"))
+        })
     }
 
     fn files(&self) -> Keys {
@@ -183,6 +186,36 @@ impl Version {
     pub fn attempts(&self) -> &[Backup] {
         let other = self.backups.iter().rposition(|it| !it.precedes_update);
         &self.backups[other.map_or(0, |index| index + 1)..]
+    }
+}
+
+impl Backup {
+    /// Says that it is no longer kept.
+    fn farewell(&self, why: &str) -> String {
+        let (number, time) = (self.number, shown_time(self.time));
+        if self.is_of_replaced_data {
+            format!(
+                "warning: backup {number}, with the data that a rollback replaced at {time}, is no longer kept: {why}"
+            )
+        } else {
+            format!("backup {number} of {time} is no longer kept: {why}")
+        }
+    }
+
+    /// The claims whose part is not among the `usable` backups. `None` if those are unknown.
+    fn missing(&self, usable: Option<&BTreeSet<String>>) -> Option<Vec<&str>> {
+        let usable = usable?;
+        let missing = self.claims.iter().filter(|(_, it)| !usable.contains(*it));
+        Some(missing.map(|(claim, _)| claim.as_str()).collect())
+    }
+
+    fn line(&self, usable: Option<&BTreeSet<String>>) -> String {
+        let note = match self.missing(usable).as_deref() {
+            None => " (not checked)".to_owned(),
+            Some([]) => String::new(),
+            Some(claims) => format!(" (GONE or damaged: {})", claims.join(", ")),
+        };
+        format!("{}: {}{note}", self.number, shown_time(self.time))
     }
 }
 
@@ -240,13 +273,24 @@ pub async fn list(namespace: &Namespace, arguments: &VersionsArgs) -> anyhow::Re
         "the cluster has no versions of a project {}; the next `up` records one",
         namespace.project
     );
+    let mut usable = None;
+    if ledger.versions.iter().any(|it| !it.backups.is_empty()) {
+        match data::usable_backups(namespace).await {
+            Ok(names) => usable = Some(names),
+            Err(error) => print_stderr(format_args!(
+                "warning: cannot check that the object store has the backups: {error:#}"
+            )),
+        }
+    }
+    let usable = usable.as_ref();
     let is_current = |version: &Version| Some(version.number) == ledger.current;
     let versions = ledger.versions.iter().rev();
     if arguments.format == OutputFormat::Json {
         let rows = versions.map(|it| {
-            let backups = it.backups.iter().map(
-                |backup| json!({"number": backup.number, "time": backup.time, "claims": backup.claims}),
-            );
+            let backups = it.backups.iter().map(|backup| {
+                let missing = backup.missing(usable);
+                json!({"number": backup.number, "time": backup.time, "claims": backup.claims, "missing": missing})
+            });
             json!({
                 "version": it.number, "current": is_current(it), "time": it.time, "changed": it.changed,
                 "images": it.images, "backups": backups.collect::<Value>(),
@@ -267,7 +311,7 @@ pub async fn list(namespace: &Namespace, arguments: &VersionsArgs) -> anyhow::Re
             format!("{service}: {}", image.map_or("removed", |it| shortened(it)))
         });
         let backups = version.backups.iter().rev();
-        let backups = backups.map(|it| format!("{}: {}", it.number, shown_time(it.time)));
+        let backups = backups.map(|it| it.line(usable));
         table.add_row([
             format!("{}{mark}", version.number),
             shown_time(version.time),
@@ -314,6 +358,20 @@ mod tests {
         }
         let kept = ledger.versions[0].backups.iter().map(|it| it.number);
         assert_eq!(kept.collect::<Vec<_>>(), [1, 2, 6, 7, 8]);
+    }
+
+    #[test]
+    fn the_backup_of_replaced_data_outlasts_those_of_updates() {
+        let mut ledger = Ledger::default();
+        ledger.add(Version::default());
+        let displaced = (1..=8).filter_map(|number| {
+            let backup = Backup {
+                is_of_replaced_data: number == 2,
+                ..Backup::default()
+            };
+            ledger.add_backup(backup, None).map(|it| it.number)
+        });
+        assert_eq!(displaced.collect::<Vec<_>>(), [3, 4, 5]);
     }
 
     #[test]

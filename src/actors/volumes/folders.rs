@@ -7,6 +7,7 @@
 //! |---|---|
 //! | a volume of this node | `folders/named.rs` |
 //! | a folder without a volume | `folders/unnamed.rs` |
+//! | a replaced folder that a backup has | `folders/redundant.rs` |
 //! | a claim that waits for this node | `folders/provision.rs`, `folders/fill.rs` |
 //! | a claim whose living folder a restore replaces | `folders/fill_ahead.rs` |
 //!
@@ -19,6 +20,7 @@ pub(crate) mod fill_ahead;
 mod named;
 mod owner;
 pub(super) mod provision;
+mod redundant;
 pub mod state;
 mod unnamed;
 

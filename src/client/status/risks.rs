@@ -1,5 +1,6 @@
 //! The lines about what would go with each machine.
 
+use kagero_records::backups::INTERVAL;
 use kagero_records::problems::{Extent, Overview, Risk};
 
 use super::problems::fetch;
@@ -24,13 +25,35 @@ pub(super) fn describe(overview: &Overview) -> String {
 
 /// Names the data that no backup has, for a command whose success may suggest otherwise.
 pub(crate) async fn warn_of_unsaved(client: &Client, is_wanted: &dyn Fn(&Risk) -> bool) {
+    warn(client, &|overview| unsaved(overview, is_wanted)).await;
+}
+
+/// Names the data that `kagero backup save` has left out, also where an update or a move has made a backup of it.
+pub(crate) async fn warn_of_left_out(client: &Client, is_left_out: &dyn Fn(&Risk) -> bool) {
+    let lines = |it: &Overview| [unscheduled(it, is_left_out), unsaved(it, is_left_out)].concat();
+    warn(client, &lines).await;
+}
+
+async fn warn(client: &Client, lines: &dyn Fn(&Overview) -> Vec<String>) {
     let lines = match fetch(client).await {
-        Ok(overview) => unsaved(&overview, is_wanted),
+        Ok(overview) => lines(&overview),
         Err(why) => vec![format!("it is not known which data has no backup: {why}")],
     };
     for line in lines {
         print_stderr(format_args!("warning: {}", one_line(&line)));
     }
+}
+
+fn unscheduled(overview: &Overview, is_left_out: &dyn Fn(&Risk) -> bool) -> Vec<String> {
+    let has_older = |risk: &&Risk| risk.loses == Extent::RecentWrites && is_left_out(risk);
+    let line = |risk: &Risk| {
+        let (subject, text) = (risk.subject(), &risk.text);
+        format!(
+            "{subject} is not saved: that needs a schedule, such as the annotation or Compose label `{INTERVAL}: 6h`. \
+             With its machine you would lose {text}"
+        )
+    };
+    overview.risks.iter().filter(has_older).map(line).collect()
 }
 
 fn unsaved(overview: &Overview, is_wanted: &dyn Fn(&Risk) -> bool) -> Vec<String> {
@@ -80,5 +103,8 @@ mod tests {
         assert!(lines[1].split_whitespace().eq(["shop/web", "n1", "some"]));
         let counts = [true, false].map(|is_wanted| unsaved(&overview, &|_| is_wanted).len());
         assert_eq!(counts, [1, 0]);
+        let lines = unscheduled(&overview, &|_| true);
+        assert!(matches!(&lines[..], [line] if line.starts_with("shop/web is not saved")));
+        assert!(unscheduled(&overview, &|_| false).is_empty());
     }
 }

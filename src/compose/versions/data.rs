@@ -14,13 +14,14 @@ use kagero_records::backups::{Answer, REQUEST};
 use kagero_records::claim_backups::OWN_REQUEST_PREFIX;
 use kagero_records::claim_requests::{
     HOLD, NEXT, RESTORE_REQUEST, RestoreAnswer, RestoreOrder, RestoreStep, STORE_PATH, is_received,
+    present_data,
 };
 use kagero_resource::cache::storage::{LOCAL_PATH, STORAGE_PROVISIONER};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{Backup, History, Ledger, Services, objects};
+use super::{BACKUPS_PER_VERSION_MAX, Backup, History, Ledger, Services, objects};
 use crate::json::{condition, key, name};
 use crate::namespace::{CLAIM, Namespace};
 
@@ -48,6 +49,13 @@ async fn has_store(namespace: &Namespace) -> anyhow::Result<bool> {
         }
         Err(error) => Err(error).context("asking whether the cluster has an object store"),
     }
+}
+
+/// The names of the namespace's backups that can be restored.
+pub async fn usable_backups(namespace: &Namespace) -> anyhow::Result<BTreeSet<String>> {
+    let path = format!("{STORE_PATH}?namespace={}&list=true", namespace.name);
+    let answer = namespace.client.get(&path).await?;
+    BTreeSet::deserialize(&answer["backups"]).context("the node lists none; upgrade it")
 }
 
 /// Why a backup is taken.
@@ -90,15 +98,17 @@ pub async fn back_up(
             services: services.clone(),
             claims: await_backups(namespace, &claims).await?,
             precedes_update: occasion == Occasion::Update,
+            is_of_replaced_data: matches!(occasion, Occasion::Restore(_)),
             ..Backup::default()
         };
         let needed = match occasion {
             Occasion::Restore(number) => Some(number),
             Occasion::Update | Occasion::Rollback => None,
         };
-        history
-            .change(|ledger| ledger.add_backup(backup.clone(), needed))
-            .await
+        let added = history.change(|ledger| ledger.add_backup(backup.clone(), needed));
+        let displaced = Vec::from_iter(added.await?);
+        let why = format!("a version keeps {BACKUPS_PER_VERSION_MAX}");
+        release(history, &displaced, &why).await
     };
     let saved = saved.await;
     let held = hold(history, &claims, &[]).await;
@@ -136,8 +146,11 @@ async fn await_backups(
     .await
 }
 
-/// Lets later backups displace these, which no kept version has.
-pub async fn release(history: &History<'_>, backups: &[Backup]) -> anyhow::Result<()> {
+/// Lets later backups displace these, which no kept version has, and says so.
+pub async fn release(history: &History<'_>, backups: &[Backup], why: &str) -> anyhow::Result<()> {
+    for backup in backups {
+        print_stderr(backup.farewell(why));
+    }
     let claims: BTreeSet<_> = backups.iter().flat_map(|it| it.claims.keys()).collect();
     let claims = claims.into_iter().map(String::as_str).collect::<Vec<_>>();
     hold(history, &claims, &[]).await
@@ -211,7 +224,7 @@ impl Restore<'_> {
             .await
     }
 
-    /// The former folders stay on their disks.
+    /// A former folder stays on its disk, unless a held backup has all of it.
     pub async fn switch(&self) -> anyhow::Result<()> {
         self.order(true).await?;
         self.await_step(&RestoreStep::Switched, SWITCH_TIME_MAX)
@@ -227,9 +240,14 @@ impl Restore<'_> {
     }
 
     async fn order(&self, switch: bool) -> anyhow::Result<()> {
-        for (claim, backup) in &self.backups {
-            let (id, backup) = (self.namespace.command_id.clone(), backup.clone());
-            let order = serde_json::to_string(&RestoreOrder { id, backup, switch })?;
+        let claims = self.backups.keys().map(String::as_str).collect::<Vec<_>>();
+        for (claim, _, metadata) in read(self.namespace, &claims).await? {
+            let order = serde_json::to_string(&RestoreOrder {
+                id: self.namespace.command_id.clone(),
+                backup: self.backups[claim].clone(),
+                replaces: present_data(&metadata),
+                switch,
+            })?;
             annotate(self.namespace, claim, &json!({RESTORE_REQUEST: order})).await?;
         }
         Ok(())

@@ -229,7 +229,8 @@ impl<'a> History<'a> {
                 delete(self.namespace, "secrets", part).await?;
             }
             self.delete_unneeded(&version.files).await?;
-            data::release(self, &version.backups).await?;
+            let why = format!("its version {} is too old", version.number);
+            data::release(self, &version.backups, &why).await?;
         }
         Ok(self.ledger.current.unwrap_or_default())
     }

@@ -57,8 +57,14 @@ pub(crate) async fn store(request: HttpRequest, context: web::Data<Context>) -> 
     let namespace = query.get("namespace").unwrap_or_default();
     let access = Access::to("patch", "", "persistentvolumeclaims", namespace);
     context.authorize(&Identity::of(&request)?, &access).await?;
-    backups_of(&context)?;
-    Ok(HttpResponse::Ok().json(serde_json::json!({})))
+    let backups = backups_of(&context)?;
+    if query.get("list") != Some("true") {
+        return Ok(HttpResponse::Ok().json(serde_json::json!({})));
+    }
+    let view = context.view(Consistency::Linearizable).await?;
+    let namespace = namespace.to_owned();
+    let names = backups.call(async move |backups| backups.usable(&view, &namespace).await);
+    Ok(HttpResponse::Ok().json(serde_json::json!({"backups": names.await??})))
 }
 
 /// Handles the POST of a [`TaskCall`].

@@ -8,6 +8,7 @@ use kagero_cluster::task_budget::spend;
 use kagero_control::volumes::local_path::takes_volumes;
 use kagero_control::volumes::refill::{former_nodes, origin};
 use kagero_records::claim_backups::{Backup, ClaimBackups};
+use kagero_records::claim_requests::OVERTAKEN;
 use kagero_resource::Status;
 use kagero_resource::cache::claim_phase::{FillAhead, Phase, Progress};
 use kagero_resource::cache::nodes::{is_ready, join_token};
@@ -150,7 +151,7 @@ impl Refill<'_> {
                 .is_some_and(|node| is_ready(&node));
             let progress = match read_object(&view, &key).as_ref().map(Phase::of_volume) {
                 Some(Phase::FillingAhead(own, progress)) if own == order => progress,
-                _ => return Err("a move, a failover or another restore has come first".to_owned()),
+                _ => return Err(OVERTAKEN.to_owned()),
             };
             match progress {
                 Progress::Filled => return Ok(true),

@@ -1,15 +1,16 @@
-//! Tells `kagero backup list` why each backup of a volume stays.
+//! Tells `kagero backup list` why each backup of a volume stays, and `kagero compose versions` which are there.
 
 use std::collections::BTreeMap;
 
 use kagero_records::backups::SnapshotKind;
-use kagero_records::claim_backups::{ClaimBackups, interval_of};
+use kagero_records::claim_backups::{Backup, ClaimBackups, interval_of};
 use kagero_resource::Status;
 use kagero_store::View;
 
 use super::depot::{kept, store_failed};
 use super::schedule::Schedule;
 use super::service::failed;
+use super::source::belongs_to_namespace;
 use super::{Backups, metadata_of};
 use crate::folders::state::claim_key;
 
@@ -34,5 +35,24 @@ impl Backups {
             kinds.extend(kept.into_iter().map(|(it, kind)| (it.object(), kind)));
         }
         Ok(kinds)
+    }
+
+    /// The names of the backups that are this namespace's, and are not known to be damaged.
+    #[doc(hidden)]
+    pub async fn usable(&self, view: &View, namespace: &str) -> Result<Vec<String>, Status> {
+        let mut names = Vec::new();
+        let Some(depot) = &self.depot else {
+            return Ok(names);
+        };
+        let mut backups = depot.listed(None).await.map_err(failed)?;
+        backups.retain(|backup| backup.claim.namespace == namespace);
+        for own in backups.chunk_by(|a, b| a.claim == b.claim) {
+            let record = ClaimBackups::of(view, &own[0].claim);
+            let usable = own.iter().filter(|backup| {
+                belongs_to_namespace(view, &record, backup) && !record.damaged.contains_key(backup)
+            });
+            names.extend(usable.map(Backup::object));
+        }
+        Ok(names)
     }
 }

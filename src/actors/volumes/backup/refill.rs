@@ -10,13 +10,13 @@ use kagero_control::volumes::found::volume_generation;
 use kagero_control::volumes::refill::{backup_for, named_backup, refill_generation};
 use kagero_csi::attachment::Attachment;
 use kagero_records::claim_backups::{Backup, ClaimBackups};
-use kagero_records::losses::{LOST_WRITES, Loss};
-use kagero_records::volume_leases::FAILOVER_AFTER;
+use kagero_records::claim_requests::generation_ahead;
+use kagero_records::losses::{LOST_WRITES, Loss, is_recreated};
 use kagero_resource::cache::claim_phase::{self, Phase};
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::storage::{
-    NODE_LOST_POLICY, RECREATE_EMPTY, RESTORE_FROM, SELECTED_NODE, START_EMPTY, USE_FOLDER,
-    annotation, folder_node, phase,
+    NODE_LOST_POLICY, RESTORE_FROM, SELECTED_NODE, START_EMPTY, USE_FOLDER, annotation,
+    folder_node, phase,
 };
 use kagero_resource::{ObjectKey, Status};
 use kagero_store::View;
@@ -131,9 +131,8 @@ impl Refill<'_> {
             let policy = volume
                 .as_ref()
                 .and_then(|volume| annotation(&volume.metadata, NODE_LOST_POLICY));
-            let may_be_empty = self.request.allow_empty_volumes
-                || (policy == Some(RECREATE_EMPTY)
-                    && annotation(&claim.metadata, FAILOVER_AFTER).is_none());
+            let may_be_empty =
+                self.request.allow_empty_volumes || is_recreated(&claim.metadata, policy);
             let has_node = annotation(&claim.metadata, SELECTED_NODE).is_some();
             let record = ClaimBackups::of(&view, &key);
             let is_named = self.request.namespace.is_some() || namespaces.contains(&key.namespace);
@@ -221,6 +220,7 @@ impl Refill<'_> {
                 let now = self.reporter.clock.wall_time();
                 let generation =
                     refill_generation((&claim, Some(volume)), &record, Some(&backup), now);
+                let generation = generation_ahead(volume, generation);
                 let filled = Box::pin(self.fill_ahead(volume, &backup, generation)).await;
                 filled.map_err(|why| refuse(&why))?
             }

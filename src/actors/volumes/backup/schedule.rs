@@ -4,6 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_records::backups::{INTERVAL, KEEP};
 use kagero_records::claim_backups::{INTERVAL_MIN, interval_of, parse_interval};
+use kagero_records::claim_requests::check_hold;
 use kagero_resource::cache::storage::annotation;
 
 /// Bounds the storage, and the length of listings.
@@ -33,6 +34,7 @@ impl Schedule {
     /// A claim that asks for no backups has them only for its moves. The error names the annotation, and says what is
     /// expected.
     pub(super) fn of(claim: &ObjectMeta) -> Result<Self, String> {
+        check_hold(claim)?;
         let Some(interval) = interval_of(claim) else {
             return Ok(Self {
                 interval: FOLLOW_INTERVAL,

@@ -7,12 +7,50 @@ use jiff::Timestamp;
 use kagero_env::repositories::{Capture, Engine, Failure, Version};
 use kagero_env::volumes::VolumeStore;
 use kagero_records::claim_backups::Backup;
+use serde::{Deserialize, Serialize};
 
 use super::depot::{Comparison, Depot, Holding, LastBackup, NewBackup, Occasion, counted};
 
 /// The name of the record with a folder's [`LastBackup`]. No release takes it for a folder's own record.
 pub(crate) fn last_backup_record(folder: &str) -> String {
     format!("backup-{folder}")
+}
+
+/// The name of the record with a folder's [`StampedBackup`].
+pub(crate) fn stamp_record(folder: &str) -> String {
+    format!("stamp-{folder}")
+}
+
+/// A backup that has all of its folder, as long as that has this [`Engine::stamp`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StampedBackup {
+    pub(crate) backup: Backup,
+    pub(crate) stamp: u64,
+}
+
+impl StampedBackup {
+    /// A damaged record says nothing.
+    pub(crate) async fn read(store: &VolumeStore, folder: &str) -> Result<Option<Self>, String> {
+        let records = store.disk().records().await;
+        let records =
+            records.map_err(|error| format!("cannot read the records of the folders: {error}"))?;
+        let stored = records.get(&stamp_record(folder));
+        Ok(stored.and_then(|stored| serde_json::from_slice(stored).ok()))
+    }
+
+    /// `None` removes the record.
+    pub(crate) async fn write(
+        stamped: Option<Self>,
+        store: &VolumeStore,
+        folder: &str,
+    ) -> Result<(), String> {
+        let content = stamped.map(|it| serde_json::json!(it).to_string().into());
+        let written = store
+            .disk()
+            .write_record(&stamp_record(folder), content)
+            .await;
+        written.map_err(|error| format!("cannot write the stamp of folder {folder}: {error}"))
+    }
 }
 
 async fn write_last_backup(

@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::backup::volumes::OutdatedFolders;
-use crate::backup::writer::last_backup_record;
+use crate::backup::writer::{last_backup_record, stamp_record};
 
 /// How long the start of a pod waits for a folder that may be about to become current. That takes a few requests to the
 /// object store.
@@ -45,6 +45,8 @@ pub(crate) enum Standing {
     Prepared,
     /// The claim has got a newer folder.
     Replaced,
+    /// It was replaced, and is being removed, because a checked backup has all of it.
+    Redundant,
     /// Its volume was deleted, and the folder was kept. A new claim with the same name does not care about it.
     Released,
     /// Its record cannot be read.
@@ -107,7 +109,9 @@ impl FolderRecord {
             Standing::Arrived { .. } | Standing::HandedOver { .. } | Standing::Unknown => {
                 claim_uid != Some(&self.claim_uid)
             }
-            Standing::Prepared | Standing::Replaced | Standing::Released => false,
+            Standing::Prepared | Standing::Replaced | Standing::Redundant | Standing::Released => {
+                false
+            }
         }
     }
 
@@ -145,6 +149,11 @@ impl FolderRecord {
             }
             Standing::Prepared => "was filled for a restore that has not switched to it",
             Standing::Replaced => "is an older copy: the claim had a newer folder after it",
+            Standing::Redundant => {
+                return Some(format!(
+                    "folder {folder} was replaced, and may be partly removed. `kagero backup restore` brings its data back"
+                ));
+            }
             Standing::Unknown => "has a damaged record, so it may be an older copy",
         };
         let advice = self.override_advice(folder);
@@ -285,10 +294,7 @@ impl Catalog {
                 disk.write_first_record(folder, content).await
             }
             Some(content) => disk.write_record(folder, Some(content)).await,
-            None => match disk.write_record(&last_backup_record(folder), None).await {
-                Err(error) if error.kind() != ErrorKind::InvalidFilename => Err(error),
-                _ => disk.write_record(folder, None).await,
-            },
+            None => remove_records(&**disk, folder).await,
         };
         written.map_err(|error| format!("cannot write the record of folder {folder}: {error}"))?;
         self.unrecorded.borrow_mut().remove(folder);
@@ -313,6 +319,17 @@ impl Catalog {
         })
         .await
     }
+}
+
+/// The folder's own record goes last. A folder with a long name has no others.
+async fn remove_records(disk: &dyn FolderDisk, folder: &str) -> std::io::Result<()> {
+    for name in [last_backup_record(folder), stamp_record(folder)] {
+        match disk.write_record(&name, None).await {
+            Err(error) if error.kind() != ErrorKind::InvalidFilename => return Err(error),
+            _ => {}
+        }
+    }
+    disk.write_record(folder, None).await
 }
 
 /// Fails, with the reason, if the record of this folder says that it may be an older copy.

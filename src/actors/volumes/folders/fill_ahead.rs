@@ -107,7 +107,10 @@ impl NodeVolumes {
         while let Some((volume, _)) = self.ordering_volume(name, order) {
             let key = claim_key(&key_of(&claim_of(&volume).unwrap_or_default()));
             let claim = self.state().claims.get(&key).cloned();
-            let users_order = claim.and_then(|claim| RestoreOrder::of(&claim.metadata));
+            let users_order = claim.and_then(|claim| {
+                RestoreOrder::of(&claim.metadata)
+                    .filter(|it| it.check_fits(&claim.metadata).is_ok())
+            });
             if filled_at.elapsed() >= users_order.map_or(SWITCH_TIME_MAX, |_| ORDER_TIME_MAX) {
                 return Err("the restore has not switched to the filled folder; repeat it".into());
             }

@@ -6,12 +6,11 @@ use kagero_control::Level;
 use kagero_control::volumes::found::volume_generation;
 use kagero_control::volumes::local_path::{self, FolderAction, folder_action};
 use kagero_control::volumes::refill::mark_missing_request;
-use kagero_records::claim_backups::interval_of;
-use kagero_records::losses::{LOST_WRITES, Loss};
-use kagero_records::volume_leases::FAILOVER_AFTER;
+use kagero_records::losses::{self, LOST_WRITES, Loss};
 use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::storage::{
-    FOLLOW_PODS, START_EMPTY, USE_FOLDER, annotation, folder_node, follows_pods, phase,
+    FOLLOW_PODS, NODE_LOST_POLICY, START_EMPTY, USE_FOLDER, annotation, folder_node, follows_pods,
+    phase,
 };
 use serde_json::json;
 use tokio::time::sleep;
@@ -37,16 +36,14 @@ fn record_from_volume(volume: &PersistentVolume) -> FolderRecord {
     }
 }
 
-/// Whether the volume's class says `recreate-empty`. The claim's own wish for a failover overrides that.
 fn is_recreated(claim: Option<&PersistentVolumeClaim>, volume: &PersistentVolume) -> bool {
     let node = folder_node(volume).unwrap_or_default();
     local_path::may_recreate_local_folder(volume, node) == Some(true)
-        && claim.is_none_or(|claim| annotation(&claim.metadata, FAILOVER_AFTER).is_none())
+        && claim.is_none_or(|claim| losses::is_recreated(&claim.metadata, lost_policy(volume)))
 }
 
-/// Whether nobody misses the claim's data, as with a cache.
-pub(super) fn is_disposable(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> bool {
-    is_recreated(Some(claim), volume) && interval_of(&claim.metadata).is_none()
+pub(super) fn lost_policy(volume: &PersistentVolume) -> Option<&str> {
+    annotation(&volume.metadata, NODE_LOST_POLICY)
 }
 
 impl NodeVolumes {
@@ -110,7 +107,7 @@ impl NodeVolumes {
                     self.start_taking(folder, &record);
                 }
             }
-            Standing::Replaced | Standing::Unknown => {
+            Standing::Replaced | Standing::Redundant | Standing::Unknown => {
                 let message = record.objection(folder).unwrap_or_default();
                 self.warn_on_record(&record, "FolderNotCurrent", &message);
             }
@@ -229,7 +226,8 @@ impl NodeVolumes {
             return self.mark_missing(volume, true).await;
         };
         // First, because nothing shows the loss once the new folder is there.
-        if let Some(claim) = claim.filter(|claim| !is_disposable(claim, volume))
+        if let Some(claim) =
+            claim.filter(|claim| !losses::is_disposable(&claim.metadata, lost_policy(volume)))
             && !self.note_total_loss(claim).await?
         {
             return Err(format!(
@@ -328,6 +326,8 @@ fn updated_record(
             Phase::Saved(move_id) if move_id > newest => (Standing::HandedOver { move_id }, newest),
             _ => (Standing::Current, newest),
         },
+        // Parts of it may be gone.
+        (Standing::Redundant, _) => (Standing::Redundant, record.generation),
         // A move or a refill that is in progress is not disturbed.
         (_, Some(now)) if !phase.is_between_folders() => {
             (Standing::Current, now.max(newest.saturating_add(1)))

@@ -8,6 +8,7 @@ use kagero_control::volumes::found::{
 use kagero_control::volumes::local_path::{self, should_provision};
 use kagero_control::volumes::refill::origin;
 use kagero_records::found_folders::{GIVEN_UP, Rank};
+use kagero_records::losses::is_disposable;
 use kagero_resource::cache::claim_phase::{Phase, moved_from, moved_in, refilled_generation};
 use kagero_resource::cache::storage::{USE_FOLDER, annotation, folder_name_of, phase};
 use serde_json::json;
@@ -15,7 +16,7 @@ use serde_json::json;
 use super::super::backup::WRITER;
 use super::super::volume_support::NodeVolumes;
 use super::catalog::{FolderRecord, Standing};
-use super::named::is_disposable;
+use super::named::lost_policy;
 use super::state::{State, key_of, volume_key};
 
 /// Whether a folder may have writes that its claim wants, and that the claim's present `volume` never had.
@@ -25,7 +26,7 @@ fn may_have_lost_writes(
     volume: &PersistentVolume,
 ) -> bool {
     if refilled_generation(&claim.metadata) > record.generation {
-        return origin(volume).is_some() || !is_disposable(claim, volume);
+        return origin(volume).is_some() || !is_disposable(&claim.metadata, lost_policy(volume));
     }
     let generation = volume_generation(volume);
     // `kagero remove` copies the folder to one that is named for its generation. A found folder keeps its name.
@@ -45,6 +46,9 @@ impl NodeVolumes {
         if record.standing == Standing::Prepared {
             return self.check_prepared(state, folder, &record).await;
         }
+        if record.standing == Standing::Redundant {
+            return self.remove_redundant(folder).await;
+        }
         let namesake = state.claim(&record.claim).await;
         let namesake = namesake.as_deref();
         if namesake.is_some_and(|claim| self.is_meant_for(claim, folder)) {
@@ -62,14 +66,19 @@ impl NodeVolumes {
         if choice == Some(folder) && record.standing != Standing::Released {
             let choose = |record: &mut FolderRecord| record.standing = Standing::Current;
             self.catalog.update(folder, record.standing, choose).await?;
-            let chosen = FolderRecord {
-                standing: Standing::Current,
-                ..record
+            // It may have become redundant meanwhile.
+            return match self.catalog.get(folder) {
+                Some(chosen) if chosen.standing == Standing::Current => {
+                    self.announce(state, folder, &chosen).await
+                }
+                _ => Ok(()),
             };
-            return self.announce(state, folder, &chosen).await;
         }
         if record.rank() == Rank::GivenUp {
-            if record.is_listed && self.has_gone_on(state, folder, &record).await {
+            if record.is_listed
+                && self.has_gone_on(state, folder, &record).await
+                && !self.may_be_redundant(state, claim, folder, &record).await?
+            {
                 self.announce(state, folder, &record).await?;
             }
             return Ok(());
