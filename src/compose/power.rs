@@ -7,6 +7,7 @@ use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::print_stderr;
 use kagero_client::wait::Timeout;
 use kagero_io::clock::{Clock, SystemClock};
+use kagero_resource::cache::endings::STOPPED;
 use serde_json::{Value, json};
 
 use crate::file::LeaveOut;
@@ -17,8 +18,6 @@ use crate::removal::{self, Grace};
 use crate::scope::Scope;
 use crate::{Options, instances};
 
-/// On a stopped workload: the replicas that it had. A stopped DaemonSet also selects nodes by this label.
-const STOPPED: &str = "compose.kagero.dev/stopped";
 const RESTARTED: &str = "compose.kagero.dev/restarted-at";
 
 #[derive(Args, Debug)]

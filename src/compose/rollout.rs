@@ -11,6 +11,7 @@ use anyhow::anyhow;
 use kagero_client::client::ClientError;
 use kagero_client::output::print_stderr;
 use kagero_client::wait::{self, Deadline, TimedOut, Unmet, Wait, not_yet};
+use kagero_resource::cache::trial::FIRST_START_TIME;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -18,14 +19,13 @@ use self::watch::{Fault, Occasion, Watch, seconds};
 use crate::json::{condition, is_workload, key, kind, number, service, template};
 use crate::namespace::Namespace;
 use crate::plan::Plan;
+use crate::power::is_stopped;
 use crate::readiness::{Snapshot, State};
 use crate::stages::is_same_revision;
 use crate::translate::UpdateRules;
 
 /// Each look lists several kinds.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A state counts once it has lasted this long: without a probe, a program that fails at once is briefly ready.
-const SETTLING_TIME: Duration = Duration::from_secs(2);
 /// Time for a third pull, or for a port's last owner to go.
 const STUCK_TIME_MAX: Duration = Duration::from_secs(30);
 
@@ -113,6 +113,19 @@ impl<'a> Rollout<'a> {
         }
     }
 
+    /// For `start` and `restart`: tries the new pods of the `renewed` workloads as in an update, unless those have only
+    /// been created. `before` has the namespace's objects.
+    pub fn renewing(namespace: &'a Namespace, before: &'a [Value], renewed: &[&Value]) -> Self {
+        let is_fresh = |it: &Value| is_stopped(it) && it["metadata"]["generation"] == 1;
+        let tried = renewed.iter().filter(|it| !is_fresh(it));
+        Self {
+            before,
+            tried: tried.map(|it| service(it).to_owned()).collect(),
+            has_given_limit: true,
+            ..Self::new(namespace, namespace.deadline)
+        }
+    }
+
     /// Is stricter with the services that ran when the plan was made, and that get new pods. Call
     /// [`Self::conclude`] at the end.
     pub fn of_plan(namespace: &'a Namespace, plan: &'a Plan) -> Self {
@@ -128,7 +141,7 @@ impl<'a> Rollout<'a> {
                 + seconds(rules.monitor_seconds) * u32::from(plan.live(workload).is_some())
         };
         let longest = plan.workloads().map(own_time).max().unwrap_or_default();
-        let limit = plan.step_limit.saturating_add(longest + SETTLING_TIME);
+        let limit = plan.step_limit.saturating_add(longest + FIRST_START_TIME);
         let has_failed = |it: &&Value| plan.live(it).is_some_and(|live| fails_as_it_is(live, it));
         Self {
             before: &plan.contents,
@@ -267,9 +280,10 @@ impl<'a> Rollout<'a> {
                     .insert(name.to_owned(), format!("{name}: {state}"));
                 continue;
             }
+            // What replaces no pod, such as a Job or an address, has the time of a first start. So has a message.
             let watch = self.watches.get(&key(object));
-            let is_on_trial = state == State::Ready && watch.is_some_and(Watch::is_on_trial);
-            let is_settled = age >= SETTLING_TIME && !is_on_trial;
+            let watch = watch.filter(|_| state == State::Ready);
+            let is_settled = watch.map_or(age >= FIRST_START_TIME, |it| !it.is_on_trial());
             let line = match (kind(object), &state) {
                 ("Job", State::Ready) => format!("{}: running", service(object)),
                 ("CronJob", State::Complete) => format!("{}: scheduled", service(object)),

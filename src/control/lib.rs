@@ -14,6 +14,7 @@ mod completions;
 mod cron_job;
 mod custom_resources;
 mod daemon_set;
+mod dependencies;
 mod deployment;
 mod disruption;
 mod ended_pods;
@@ -126,6 +127,7 @@ pub fn controllers(bootstrap: Bootstrap) -> Vec<Box<dyn Controller>> {
         Box::new(volumes::drivers::Attacher),
         Box::new(volumes::drivers::Detacher),
         Box::new(volumes::drivers::StorageNodes),
+        Box::new(dependencies::DependencyServices),
         Box::new(EndpointSlices),
         Box::new(WholeEndpoints),
         Box::new(LeftoverEndpoints),

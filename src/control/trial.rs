@@ -1,113 +1,133 @@
-//! When a new pod may take the place of an old one. A pod without a probe is ready until it crashes, so it must first
-//! have run for a while. Traffic, scaling and the counts in a status do not wait for that.
+//! Measures the [`Trial`] of a pod that is to take the place of an old one. Only time counts for which the pod's node has
+//! vouched, since the news of a crash may be late. Traffic, scaling and the counts in a status do not wait for that.
 
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kagero_resource::cache::endings::is_complete;
-use kagero_resource::cache::pods::condition;
+use kagero_resource::cache::nodes::CONTACT;
+use kagero_resource::cache::pods::node_name;
+use kagero_resource::cache::storage::annotation;
+use kagero_resource::cache::trial::Trial;
+use kagero_resource::{Cache, ObjectKey};
 
 use crate::Outcome;
 use crate::replicas::ready_since;
 
-/// How long a replacement must be ready.
-pub(crate) const TRIAL_TIME: Duration = Duration::from_secs(5);
-/// The same for one without a probe that has ended before. A crash loop has many attempts, and a busy node may be late
-/// to report the end of one.
-const RETRIAL_TIME: Duration = Duration::from_secs(20);
 /// The times in a status are rounded down to this.
 const RESOLUTION: Duration = Duration::from_secs(1);
+/// The shortest pause between two looks for a voucher, whose arrival causes no reconciliation.
+const VOUCHER_WAIT: Duration = Duration::from_millis(500);
+/// No voucher of a ready node is this much older than its reports, unless the node's clock has been set back.
+const VOUCHER_LAG_MAX: SignedDuration = SignedDuration::from_secs(120);
 /// The longest first trial, for tests.
 #[cfg(test)]
-pub(crate) const TRIAL_END: Duration = TRIAL_TIME.saturating_add(RESOLUTION);
+pub(crate) const TRIAL_END: Duration =
+    kagero_resource::cache::trial::TRIAL_TIME.saturating_add(RESOLUTION);
 
 /// Whether the pod is ready, but too briefly to replace another. If so, asks for a reconciliation at the trial's end.
-pub(crate) fn is_on_trial(pod: &Pod, now: Timestamp, outcome: &mut Outcome) -> bool {
-    let time_left = time_left(pod, now).filter(|time| !time.is_zero());
+pub(crate) fn is_on_trial(
+    cache: &Cache,
+    pod: &Pod,
+    min_ready: Duration,
+    now: Timestamp,
+    outcome: &mut Outcome,
+) -> bool {
+    let time_left = time_left(cache, pod, min_ready, now).filter(|time| !time.is_zero());
     time_left
         .inspect(|time| outcome.requeue_within(*time))
         .is_some()
 }
 
-fn time_left(pod: &Pod, now: Timestamp) -> Option<Duration> {
-    let ready_at = ready_since(pod).filter(|_| !is_complete(pod))?;
+/// When to look again. Zero if the pod has passed or has done its work, and `None` if it is not ready.
+pub(crate) fn time_left(
+    cache: &Cache,
+    pod: &Pod,
+    min_ready: Duration,
+    now: Timestamp,
+) -> Option<Duration> {
+    if is_complete(pod) {
+        return Some(Duration::ZERO);
+    }
+    let (ready_at, length) = (ready_since(pod)?, Trial::Replacement(min_ready).length(pod));
+    if length.is_zero() {
+        return Some(Duration::ZERO);
+    }
     let statuses = pod.status.as_ref()?.container_statuses.iter().flatten();
-    let has_probe = |it: &Container| it.readiness_probe.is_some() || it.startup_probe.is_some();
-    let is_probed = pod.spec.as_ref()?.containers.iter().all(has_probe);
-    let has_restarted = statuses.clone().any(|it| it.restart_count > 0);
-    let trial = match (is_probed, has_restarted) {
-        (true, false) => return None,
-        (true, true) | (false, false) => TRIAL_TIME,
-        (false, true) => RETRIAL_TIME,
-    };
     let starts = statuses.filter_map(|it| it.state.as_ref()?.running.as_ref()?.started_at.as_ref());
     let since = starts.map(|time| time.0).fold(ready_at, Timestamp::max);
-    let elapsed = now.duration_since(since) - node_lag(pod, since, now).unwrap_or_default();
-    let (elapsed, trial) = (
-        Duration::try_from(elapsed).unwrap_or_default(),
-        trial + RESOLUTION,
-    );
-    Some(trial.saturating_sub(elapsed))
+    let Some(until) = known_until(cache, pod, now) else {
+        return Some(VOUCHER_WAIT);
+    };
+    let elapsed = Duration::try_from(until.duration_since(since)).unwrap_or_default();
+    let left = (length + RESOLUTION).saturating_sub(elapsed);
+    let is_over = left.is_zero() || since.duration_since(until) > VOUCHER_LAG_MAX;
+    Some(if is_over {
+        Duration::ZERO
+    } else {
+        left.max(VOUCHER_WAIT)
+    })
 }
 
-/// How far the clock of the pod's node is behind the leader's, if that is evident. `reported` is one of its times.
-///
-/// The leader notes when it assigns a pod, and the node when it gets it. If the node's time is the later one, the pod
-/// may just have been slow to arrive. So a clock counts as ahead only while it reports the future.
-fn node_lag(pod: &Pod, reported: Timestamp, now: Timestamp) -> Option<SignedDuration> {
-    let scheduled = condition(pod, "PodScheduled").and_then(|it| it.last_transition_time.as_ref());
-    // For a pod that names its node, the node writes the condition.
-    let scheduled = scheduled.filter(|time| time.0 <= now);
-    let assigned_at = scheduled.max(pod.metadata.creation_timestamp.as_ref())?.0;
-    let lag = assigned_at.duration_since(pod.status.as_ref()?.start_time.as_ref()?.0);
-    let is_ahead = Duration::try_from(reported.duration_since(now)).is_ok_and(|it| it > TRIAL_TIME);
-    (lag.is_positive() || is_ahead).then_some(lag)
+/// Up to when the pod's status is complete. Only a Node that Kagero runs can vouch for that.
+fn known_until(cache: &Cache, pod: &Pod, now: Timestamp) -> Option<Timestamp> {
+    let can_vouch = |name: &&str| {
+        let node = cache.get::<Node>(&ObjectKey::new("", *name));
+        node.is_some_and(|node| annotation(&node.metadata, CONTACT).is_some())
+    };
+    let node = node_name(pod).filter(can_vouch);
+    node.map_or(Some(now), |node| cache.vouched_until(node))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use kagero_resource::cache::trial::{Voucher, Vouchers};
+    use serde_json::json;
 
     use super::*;
+    use crate::world::World;
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(1_000_000 + second).unwrap()
     }
 
-    /// The seconds left at `now`, for a pod that was assigned at 0 and got ready at 2, on a clock `ahead` of that.
-    fn seconds_left(container: &Value, status: &Value, ahead: i64, now: i64) -> Option<u64> {
-        let mut container_status = json!({"name": "c", "restartCount": 0});
-        json_patch::merge(&mut container_status, status);
+    /// The milliseconds left at the leader's second 1,000, for a pod that got ready at this second of its node.
+    fn left(ready_at: i64, vouched: Option<i64>, unseen_writes: u64) -> u128 {
+        let mut world = World::new();
+        world.create("nodes", json!({"metadata": {"name": "n"}}));
+        let registration = json!({"metadata": {"annotations": {CONTACT: "{}"}}});
+        world.merge("nodes//n", registration);
+        let revision = world.cache.revision() + unseen_writes;
+        let voucher = vouched.map(at).map(|until| Voucher { until, revision });
+        let vouchers = voucher.into_iter().map(|it| ("n".to_owned(), it));
+        world.cache.set_vouchers(vouchers.collect::<Vouchers>());
+        let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": at(ready_at)});
         let pod = json!({
-            "metadata": {"creationTimestamp": at(-60)},
-            "spec": {"containers": [container]},
-            "status": {"startTime": at(ahead), "containerStatuses": [container_status], "conditions": [
-                {"type": "PodScheduled", "status": "True", "lastTransitionTime": at(0)},
-                {"type": "Ready", "status": "True", "lastTransitionTime": at(ahead + 2)},
-            ]},
+            "spec": {"nodeName": "n", "containers": [{"name": "c"}]},
+            "status": {"conditions": [ready]},
         });
-        let (pod, mut outcome) = (serde_json::from_value(pod).unwrap(), Outcome::default());
-        let is_on_trial = is_on_trial(&pod, at(now), &mut outcome);
-        assert_eq!(is_on_trial, outcome.requeue_after.is_some());
-        outcome.requeue_after.map(|time| time.as_secs())
+        let pod = serde_json::from_value(pod).unwrap();
+        let left = time_left(&world.cache, &pod, Duration::ZERO, at(1_000));
+        left.unwrap().as_millis()
     }
 
     #[test]
-    fn a_trial_lasts_equally_long_whatever_the_clock_of_the_node() {
-        for ahead in [-3_600, -3, 0, 3_600] {
-            let left = |now| seconds_left(&json!({"name": "c"}), &json!({}), ahead, now);
-            assert_eq!([2, 7, 8].map(left), [Some(6), Some(1), None], "{ahead}");
+    fn only_vouched_time_counts_whatever_the_clock_of_the_node() {
+        for ready_at in [-3_600, 900, 1_000, 3_600] {
+            let after = |seconds| left(ready_at, Some(ready_at + seconds), 0);
+            assert_eq!([-2, 0, 5, 6].map(after), [6_000, 6_000, 1_000, 0]);
         }
     }
 
     #[test]
-    fn a_probe_spares_the_trial_until_the_container_restarts() {
-        let probed = json!({"name": "c", "readinessProbe": {"tcpSocket": {"port": 80}}});
-        assert_eq!(seconds_left(&probed, &json!({}), 0, 2), None);
-        let restarted = json!({"restartCount": 1, "state": {"running": {"startedAt": at(20)}}});
-        assert_eq!(seconds_left(&probed, &restarted, 0, 21), Some(5));
-        let unprobed = json!({"name": "c"});
-        assert_eq!(seconds_left(&unprobed, &restarted, 0, 21), Some(20));
+    fn a_trial_lasts_while_the_cache_may_lack_news() {
+        assert_eq!(left(0, None, 0), 500);
+        assert_eq!(left(0, Some(900), 1), 500);
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_holds_up_no_rollout() {
+        assert_eq!(left(3_600, Some(1_000), 0), 0);
     }
 }

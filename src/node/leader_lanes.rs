@@ -123,6 +123,7 @@ impl Control {
         let controllers =
             ControllerHost::new(controllers, submit.clone(), clock.clone(), entropy.clone())
                 .with_metrics(wiring.cluster_metrics.usage(), outside_metrics)
+                .with_vouchers(wiring.cluster_metrics.vouchers.subscribe())
                 .with_admission(admission.with_submit(submit), cluster_view);
         let scheduler = Scheduler::new(self.store.recipient(), clock, entropy)
             .with_machines(self.machines.clone().recipient());

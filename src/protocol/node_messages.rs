@@ -17,6 +17,9 @@ use super::messages::{LogOptions, LogStream};
 
 /// How often the node is polled for its description.
 pub const POLL_MS: u64 = 2_000;
+/// The number of a node's first description. Release c41cf81e, which evicts any pod from a full disk, begins at 1.
+#[doc(hidden)]
+pub const FIRST_DESCRIPTION: u64 = 1 << 40;
 
 /// The pods that the leader has assigned to this node: either the full set, or the changes since the last message.
 #[derive(Message, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -211,13 +214,14 @@ pub struct NodeDescription {
     /// The resources that the node is running out of.
     #[serde(default)]
     pub shortages: BTreeSet<Resource>,
-    /// The sequence number of this description, counted from 1; 0 from versions that do not support leases.
+    /// The sequence number of this description; 0 from versions that do not support leases.
     #[serde(default)]
     pub number: u64,
     /// The size of the containers' disk, in bytes; 0 from versions that do not report it, and until it is measured.
     #[serde(default)]
     pub disk_bytes: u64,
-    /// The node's wall clock, in milliseconds since 1970; `None` from versions that do not report it.
+    /// The node's wall clock, in milliseconds since 1970. The node vouches that it has reported all that its pods did
+    /// before that time. `None` if it cannot, and from versions that do not report it.
     #[serde(default)]
     pub wall_ms: Option<i64>,
     /// The port at which clients get the node's reports; 0 from versions that serve none.

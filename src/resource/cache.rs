@@ -13,6 +13,8 @@ pub mod budgets;
 pub mod claim_phase;
 pub mod crossings;
 mod custom;
+#[doc(hidden)]
+pub mod dependencies;
 pub mod dns_aliases;
 pub mod drain;
 #[doc(hidden)]
@@ -43,6 +45,8 @@ pub mod taints;
 pub mod templates;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod trial;
 pub mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,6 +168,8 @@ macro_rules! tables {
             /// The current resource usage of nodes and pods. It is not from the store, and only the controllers' cache
             /// has it.
             usage: ClusterUsage,
+            /// The same holds for these.
+            vouchers: trial::Vouchers,
             /// Metrics from extension API servers. They are not from the store either.
             outside_metrics: OutsideMetrics,
             /// Fingerprints (hashes) of pod templates, by the UID of the object that has the template.

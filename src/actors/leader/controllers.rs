@@ -30,6 +30,7 @@ use kagero_env::entropy::Entropy;
 use kagero_env::worker_threads::{WorkerThreads, catch_panic};
 use kagero_protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use kagero_resource::cache::Change;
+use kagero_resource::cache::trial::Vouchers;
 use kagero_resource::cache::usage::ClusterUsage;
 use kagero_resource::outside_metrics::OutsideMetrics;
 use kagero_resource::{Cache, ObjectKey, Reply, Request, Status};
@@ -76,6 +77,7 @@ pub struct ControllerHost {
     is_about_to_advance: bool,
     /// The current resource usage of pods.
     usage: watch::Receiver<ClusterUsage>,
+    vouchers: watch::Receiver<Vouchers>,
     /// The metrics that extension API servers provide for autoscalers.
     outside_metrics: watch::Receiver<OutsideMetrics>,
     /// Calls admission webhooks. `None` if webhooks are not used.
@@ -154,6 +156,7 @@ impl ControllerHost {
             timer: None,
             is_about_to_advance: false,
             usage: watch::channel(ClusterUsage::default()).1,
+            vouchers: watch::channel(Vouchers::default()).1,
             outside_metrics: watch::channel(OutsideMetrics::default()).1,
             admission: None,
         }
@@ -171,6 +174,13 @@ impl ControllerHost {
             outside_metrics,
             ..self
         }
+    }
+
+    /// Tells the controllers up to when each node has reported on its pods.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_vouchers(self, vouchers: watch::Receiver<Vouchers>) -> Self {
+        Self { vouchers, ..self }
     }
 
     /// Has no effect.

@@ -6,8 +6,9 @@
 
 use kagero_agent::Resource;
 use kagero_cluster::metrics::ClusterMetrics;
-use kagero_protocol::node_messages::NodeDescription;
+use kagero_protocol::node_messages::{FIRST_DESCRIPTION, NodeDescription};
 use kagero_resource::ReportedVersion;
+use kagero_resource::cache::nodes::DISK_NEARLY_FULL;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -100,6 +101,9 @@ fn pressure_condition(resource: Resource, description: &NodeDescription) -> Valu
             "KubeletHasSufficientMemory",
             "kubelet has sufficient memory available",
         ),
+        (Resource::Disk, true) if description.number >= FIRST_DESCRIPTION => {
+            (DISK_NEARLY_FULL, "kubelet has disk pressure")
+        }
         (Resource::Disk, true) => ("KubeletHasDiskPressure", "kubelet has disk pressure"),
         (Resource::Disk, false) => ("KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
         (Resource::Pids, true) => (
@@ -144,6 +148,7 @@ impl UsageMeter {
         let _ = metrics.memory.remove_label_values(&[node]);
         let _ = metrics.clock_offsets.remove_label_values(&[node]);
         metrics.usage.send_modify(|usage| drop(usage.remove(node)));
+        metrics.vouchers.send_modify(|all| *all = all.without(node));
     }
 
     /// Updates the metrics from a description. A description without usage is skipped, so the next rate covers the

@@ -36,6 +36,7 @@ use readiness::Readiness;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use vouching::Vouching;
 
 use super::clocks::ClockSkewMonitor;
 use super::node_status::{Machine, UsageMeter};
@@ -55,6 +56,7 @@ mod silence;
 mod termination_notice;
 #[cfg(test)]
 mod tests;
+mod vouching;
 
 pub(crate) use termination_notice::NoticeKind;
 
@@ -188,6 +190,7 @@ pub(super) struct NodeSession {
     pod_usage_meter: PodUsageMeter,
     /// The newest unwritten report of each pod, by UID.
     pending_reports: BTreeMap<String, PodReport>,
+    vouching: Vouching,
     /// The Node's status to write, if any.
     pending_status: Option<Value>,
     is_writing: bool,
@@ -258,6 +261,7 @@ impl NodeSession {
             usage_meter: UsageMeter::default(),
             pod_usage_meter: PodUsageMeter::default(),
             pending_reports: BTreeMap::new(),
+            vouching: Vouching::default(),
             pending_status: None,
             is_writing: false,
             write_waiter: None,
@@ -418,6 +422,9 @@ impl NodeSession {
                 Err(error) => tracing::error!(pod = report.name, %error, "a report is unreadable"),
             }
         }
+        if self.pending_reports.is_empty() {
+            self.vouching.on_last_batch();
+        }
         let (submit, me) = (self.deps.submit.clone(), ctx.address());
         let writing = async move {
             let _turn = turn;
@@ -543,6 +550,8 @@ impl Handler<Received> for NodeSession {
                     let nodes = &self.deps.metrics.usage;
                     nodes.send_modify(|nodes| drop(nodes.insert(node, Arc::new(usage))));
                 }
+                self.vouching.on_description(&description);
+                self.publish_voucher();
                 self.store_description(description, ctx);
             }
             ToLeader::Reports(reports) => {
@@ -608,6 +617,8 @@ impl Handler<WriteFinished> for NodeSession {
         if !finished.reports.is_empty() {
             self.need = Need::News;
         }
+        let written = finished.replies.iter().flatten();
+        let revision = written.map(|reply| reply.revision).max();
         let mut replies = finished.replies.into_iter();
         let mut should_retry = false;
         // If the batch contained the Node's status, the first reply is for that write.
@@ -638,6 +649,8 @@ impl Handler<WriteFinished> for NodeSession {
                     .or_insert(report);
             }
         }
+        self.vouching.on_written(revision, !should_retry);
+        self.publish_voucher();
         self.repair_ready_condition();
         if should_retry {
             ctx.run_later(Duration::from_millis(RETRY_DELAY_MS), Self::write_pending);

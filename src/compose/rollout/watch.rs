@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Pod;
 use kagero_client::duration;
+use kagero_resource::cache::trial;
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -82,6 +85,8 @@ struct Trial {
     ready_after: Option<i64>,
     phase: Phase,
     since: Instant,
+    /// How long it must be ready, in that phase.
+    length: Duration,
     /// How often its probes had failed at the last look.
     failed_probes: i64,
     /// When a probe of the ready pod last failed.
@@ -156,7 +161,9 @@ impl Watch {
                 (trial.signs, trial.read_at) = (Signs::default(), None);
             }
             if let Phase::Ready(exits) = trial.phase {
-                trial.ready_after = Some(exits);
+                if trial.ready_after.replace(exits) != Some(exits) {
+                    trial.length = self.trial_length(pod);
+                }
                 if failed_probes > trial.failed_probes && now - trial.since > REPORT_TIME {
                     trial.doubted_at.get_or_insert(now);
                 }
@@ -178,20 +185,30 @@ impl Watch {
         };
     }
 
+    fn trial_length(&self, pod: &Value) -> Duration {
+        let trial = match self.occasion {
+            Occasion::Update => trial::Trial::Replacement(seconds(self.rules.monitor_seconds)),
+            Occasion::Start | Occasion::Unchanged => trial::Trial::FirstStart,
+        };
+        // A pod in a form that this release cannot read gets just the time that is asked for.
+        trial.length(&Pod::deserialize(pod).unwrap_or_default())
+    }
+
     pub fn company(&self) -> Company {
         self.company
     }
 
-    /// Whether a new version is ready, but not yet for long enough.
+    /// Whether a new pod is ready, but not yet for long enough.
     pub fn is_on_trial(&self) -> bool {
+        let is_update = self.occasion == Occasion::Update;
         let is_young = |trial: &Trial| {
             matches!(trial.phase, Phase::Ready(_))
-                && (self.age(trial.since) < seconds(self.rules.monitor_seconds)
+                && (self.age(trial.since) < trial.length
                     || trial
                         .doubted_at
-                        .is_some_and(|it| self.age(it) < trial.checking_time))
+                        .is_some_and(|it| is_update && self.age(it) < trial.checking_time))
         };
-        self.occasion == Occasion::Update && self.pods.values().any(is_young)
+        self.pods.values().any(is_young)
     }
 
     /// How long a pod may fail to be pulled or created, if that is shorter than usual. It allows a second pull.
@@ -212,7 +229,7 @@ impl Watch {
                 Phase::Ready(_)
                     if self.occasion == Occasion::Update
                         && trial.read_at.is_none()
-                        && self.age(trial.since) >= seconds(self.rules.monitor_seconds) =>
+                        && self.age(trial.since) >= trial.length =>
                 {
                     Culprit::all(pod).find(|it| it.port().is_some())
                 }
@@ -412,6 +429,7 @@ impl Trial {
             ready_after: None,
             phase: Phase::of(pod),
             since: now,
+            length: Duration::ZERO,
             failed_probes: 0,
             doubted_at: None,
             checking_time: times.max().unwrap_or_default(),

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kagero_resource::cache::dependencies;
 use kagero_resource::cache::endings::PUBLISH_STARTED;
 use serde_json::json;
 
@@ -220,11 +221,11 @@ impl Added<'_> {
             spec["publishNotReadyAddresses"] = true.into();
             // Such a name resolves while its pod still waits for others.
             pod.waits.extend(self.waits.iter().cloned());
-            "started"
+            dependencies::STARTED
         } else {
-            "ready"
+            dependencies::READY
         };
-        let name = format!("{}-{state}", self.owner.name);
+        let name = dependencies::service_name(&self.owner.name, state);
         let mut object = selecting(self.owner, spec);
         if !self.owner.may_be_unready {
             // It may have ended before the dependent looks.

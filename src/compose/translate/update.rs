@@ -1,5 +1,6 @@
 //! How a service's new version replaces the old one.
 
+use kagero_resource::cache::trial::TRIAL_TIME;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -11,8 +12,8 @@ use crate::json::{claims, containers, entries, items, pod_spec, text};
 
 /// The API's default `progressDeadlineSeconds`, which must exceed `minReadySeconds`.
 const PROGRESS_SECONDS: i32 = 600;
-/// As in Swarm.
-const MONITOR_SECONDS: i32 = 5;
+/// The default of `monitor`, also for a service with a probe.
+const MONITOR_SECONDS: i32 = TRIAL_TIME.as_secs() as i32;
 /// A health check makes that time longer by at most this much.
 const CHECKING_SECONDS_MAX: i32 = 10;
 /// On a workload: its [`UpdateRules`], unless they are the default ones.
@@ -22,7 +23,7 @@ const RULES: &str = "compose.kagero.dev/update";
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct UpdateRules {
-    /// How long a new version must be ready before it counts as good.
+    /// The time that it asks of a replacement's [trial](kagero_resource::cache::trial).
     pub monitor_seconds: i32,
     /// So long, a container may be unready for any reason but an exit.
     pub start_seconds: i32,

@@ -1,6 +1,7 @@
 //! The object that runs a service: its kind, replicas, restarts and updates.
 
 use kagero_records::image_facts::ImageFacts;
+pub use kagero_resource::cache::dependencies::REVISION_LABEL;
 use kagero_resource::cache::endings::Policy;
 use serde_json::{Value, json};
 
@@ -11,8 +12,6 @@ use super::output::{annotate, short_hash};
 use super::restart::{self, Restart};
 use super::{Field, Output, Pod, SERVICE_LABEL, schedule, update};
 
-/// The label with the hash of the pod's template.
-pub const REVISION_LABEL: &str = "compose.kagero.dev/revision";
 /// A key for the twin of `run`, which must mount files as the service does.
 pub const SPREADS: &str = "x-kagero-spreads";
 

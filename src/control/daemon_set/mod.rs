@@ -258,9 +258,7 @@ impl<'a> DaemonPods<'a> {
 
     /// Whether the pod is available. If the pod only has to wait for `minReadySeconds`, requeues for that time.
     fn is_available(&self, pod: &Pod, outcome: &mut Outcome) -> bool {
-        let seconds = self.spec.min_ready_seconds.unwrap_or_default();
-        let min_ready = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
-        match time_until_available(pod, min_ready, self.now) {
+        match time_until_available(pod, self.min_ready(), self.now) {
             Some(Duration::ZERO) => true,
             Some(remaining) => {
                 outcome.requeue_within(remaining);
@@ -268,6 +266,11 @@ impl<'a> DaemonPods<'a> {
             }
             None => false,
         }
+    }
+
+    fn min_ready(&self) -> Duration {
+        let seconds = self.spec.min_ready_seconds.unwrap_or_default();
+        Duration::from_secs(u64::try_from(seconds).unwrap_or_default())
     }
 
     /// Creates missing pods. Deletes surplus pods, pods on the wrong node, and pods that have ended.

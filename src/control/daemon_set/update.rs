@@ -52,7 +52,8 @@ impl DaemonPods<'_> {
 
     /// Whether an old pod may go for this new one.
     fn is_proven(&self, new: &Pod, outcome: &mut Outcome) -> bool {
-        self.is_available(new, outcome) && !is_on_trial(new, self.now, outcome)
+        self.is_available(new, outcome)
+            && !is_on_trial(self.cache, new, self.min_ready(), self.now, outcome)
     }
 
     /// A node's pod with the current template, and its pod with an old template.

@@ -26,7 +26,7 @@ use rand::RngCore;
 
 use super::claim::{ControllerRefManager, ManagedObjects, adopters, controlling_owners, may_adopt};
 use super::replicas::{resolve_int_or_percent, time_until_available};
-use super::trial::is_on_trial;
+use super::trial::{is_on_trial, time_left};
 use super::{Adopters, Controller, EventSource, Level, Outcome, ReconcileError, event};
 
 pub(crate) use revision::{hash as template_hash, next_collision_count};
@@ -201,8 +201,10 @@ impl<'a> Rollout<'a> {
             let mut trials = Trials::default();
             let pods = cache.owned_by::<Pod>(&key.namespace, uid);
             for (_, pod) in pods.filter(|(_, pod)| is_active(pod)) {
-                if is_on_trial(pod, now, outcome) {
-                    trials.running += 1;
+                if is_on_trial(cache, pod, min_ready, now, outcome) {
+                    // A pod that only waits for `minReadySeconds` has made progress.
+                    let left = time_left(cache, pod, Duration::ZERO, now);
+                    trials.running += i32::from(left != Some(Duration::ZERO));
                 } else if time_until_available(pod, min_ready, now) == Some(Duration::ZERO) {
                     trials.passed += 1;
                 }

@@ -19,7 +19,6 @@ use serde_json::json;
 
 pub(super) use notice::CORDONED_FOR_NOTICE;
 
-use kagero_records::usage::Resource;
 use kagero_resource::cache::nodes;
 use kagero_resource::cache::pods::{
     are_readiness_gates_met, condition, is_ready, is_terminated, node_name,
@@ -220,18 +219,12 @@ fn wanted_taints(node: &Node, health: &Health) -> Vec<(&'static str, &'static st
         wanted.push((UNSCHEDULABLE, NO_SCHEDULE));
     }
     for (condition, taint) in PRESSURE_TAINTS {
-        if nodes::condition(node, condition).is_some_and(|found| found.status == "True") {
-            // Most pods write little, so a nearly full disk is better for them than no node at all.
-            let is_disk = condition == Resource::Disk.condition();
-            wanted.push((
-                taint,
-                if is_disk {
-                    PREFER_NO_SCHEDULE
-                } else {
-                    NO_SCHEDULE
-                },
-            ));
-        }
+        let found = nodes::condition(node, condition).filter(|found| found.status == "True");
+        wanted.extend(found.map(|found| match found.reason.as_deref() {
+            // Most pods write little, so such a node is better for them than none. Any other would evict them.
+            Some(nodes::DISK_NEARLY_FULL) => (taint, PREFER_NO_SCHEDULE),
+            _ => (taint, NO_SCHEDULE),
+        }));
     }
     if let Some(taint) = health.taint_key {
         wanted.push((taint, NO_SCHEDULE));

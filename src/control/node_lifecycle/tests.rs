@@ -123,7 +123,7 @@ fn a_pressure_condition_taints_the_node_while_it_is_true() {
         ),
         (
             "DiskPressure",
-            "node.kubernetes.io/disk-pressure:PreferNoSchedule",
+            "node.kubernetes.io/disk-pressure:NoSchedule",
         ),
         ("PIDPressure", "node.kubernetes.io/pid-pressure:NoSchedule"),
     ] {
@@ -133,6 +133,29 @@ fn a_pressure_condition_taints_the_node_while_it_is_true() {
             world.settle(&[&NodeLifecycle]);
             assert_eq!(taints(&world, "n1"), expected, "{condition} is {status}");
         }
+    }
+}
+
+#[test]
+fn only_a_node_that_spares_its_pods_gets_more_with_a_full_disk() {
+    let mut world = world(&["n1"]);
+    let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": world.now});
+    for (reason, effect) in [
+        ("KubeletHasDiskPressure", "NoSchedule"),
+        (
+            kagero_resource::cache::nodes::DISK_NEARLY_FULL,
+            "PreferNoSchedule",
+        ),
+        ("KubeletHasDiskPressure", "NoSchedule"),
+    ] {
+        let full = json!({"type": "DiskPressure", "status": "True", "reason": reason});
+        world.merge(
+            "nodes//n1",
+            json!({"status": {"conditions": [ready, full]}}),
+        );
+        world.settle(&[&NodeLifecycle]);
+        let expected = format!("node.kubernetes.io/disk-pressure:{effect}");
+        assert_eq!(taints(&world, "n1"), [expected.as_str()]);
     }
 }
 

@@ -14,15 +14,14 @@ use kagero_resource::cache::budgets::{Budgets, Consent};
 use kagero_resource::cache::pods::{condition, is_active, node_name};
 use kagero_resource::cache::spreading::{CREATED_FOR_MOVE, Move, MovePhase, hindrance};
 use kagero_resource::cache::storage::annotation;
+use kagero_resource::cache::trial::TRIAL_TIME;
 use kagero_resource::{Cache, Deletion, ObjectKey};
 
 use super::{DesiredPods, ReplicatedKind, WRITER};
 use crate::disruption::{BUDGET_CHECK_INTERVAL, Removal};
 use crate::notice::NoticedPod;
 use crate::pod_control::PodControl;
-use crate::replicas::time_until_available;
-use crate::trial::TRIAL_TIME;
-use crate::{Level, Outcome};
+use crate::{Level, Outcome, trial};
 
 /// How long a replacement may take to get ready. It is enough to pull a large image.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
@@ -184,7 +183,7 @@ impl<'a> Attempt<'a> {
         if node_name(new).is_some() && neighbours(new) >= neighbours(old) {
             return Step::Fail("its replacement got no emptier machine");
         }
-        let time_left = time_until_available(new, min_ready, now).unwrap_or(CHECK_INTERVAL);
+        let time_left = trial::time_left(cache, new, min_ready, now).unwrap_or(CHECK_INTERVAL);
         if !time_left.is_zero() {
             return wait_or_fail(time_left, "its replacement did not get ready");
         }

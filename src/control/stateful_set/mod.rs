@@ -253,13 +253,17 @@ impl<'a> StatefulPods<'a> {
     /// Whether the pod has been ready for `minReadySeconds`. If the pod is ready but not yet for long enough, schedules
     /// another reconciliation for the moment when the pod becomes available.
     fn is_available(&self, pod: &Pod, outcome: &mut Outcome) -> bool {
-        let seconds = self.spec.min_ready_seconds.unwrap_or_default();
-        let min_ready = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
-        let wait = time_until_available(pod, min_ready, self.now).filter(|_| !is_terminating(pod));
+        let wait =
+            time_until_available(pod, self.min_ready(), self.now).filter(|_| !is_terminating(pod));
         if let Some(wait) = wait.filter(|wait| !wait.is_zero()) {
             outcome.requeue_within(wait);
         }
         wait == Some(Duration::ZERO)
+    }
+
+    fn min_ready(&self) -> Duration {
+        let seconds = self.spec.min_ready_seconds.unwrap_or_default();
+        Duration::from_secs(u64::try_from(seconds).unwrap_or_default())
     }
 
     /// Takes the next step. Creates missing pods first, then deletes surplus pods, then replaces pods that have an old
@@ -346,7 +350,8 @@ impl<'a> StatefulPods<'a> {
         let (mut unavailable_count, mut outdated) = (self.ordinals().len(), Vec::new());
         for (ordinal, (key, pod)) in self.pods.iter().rev() {
             let is_available = self.is_available(pod, outcome)
-                && !(is_updated(pod) && is_on_trial(pod, self.now, outcome));
+                && !(is_updated(pod)
+                    && is_on_trial(self.cache, pod, self.min_ready(), self.now, outcome));
             unavailable_count -= usize::from(is_available);
             if is_outdated(*ordinal, pod) && !is_terminating(pod) && !is_terminated(pod) {
                 outdated.push((key, pod, is_available));

@@ -34,6 +34,9 @@ pub const TERMINATION_NOTICE: &str = "kagero.dev/eviction";
 
 /// The condition of a member whose disk takes no changes.
 pub const STATE_UNSAVED: &str = "kagero.dev/StateUnsaved";
+/// The reason of `DiskPressure` on a node that evicts only pods whose eviction frees space.
+#[doc(hidden)]
+pub const DISK_NEARLY_FULL: &str = "DiskNearlyFull";
 /// A node is drained at most this long before its machine stops; until then it works as usual. The time is enough to
 /// pull an image elsewhere, and to move a volume of some GB.
 pub const DRAIN_PERIOD_MAX: Duration = Duration::from_secs(600);

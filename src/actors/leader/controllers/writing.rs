@@ -276,6 +276,7 @@ impl ControllerHost {
             return;
         };
         leading.cache.set_usage(self.usage.borrow().clone());
+        leading.cache.set_vouchers(self.vouchers.borrow().clone());
         let outside_metrics = self.outside_metrics.borrow().clone();
         leading.cache.set_outside_metrics(outside_metrics);
         let (mut batch, mut lookup) = (Batch::default(), WebhookLookup::default());

@@ -2,7 +2,7 @@
 //! description is not written.
 
 use actix::prelude::*;
-use kagero_protocol::node_messages::NodeDescription;
+use kagero_protocol::node_messages::{FIRST_DESCRIPTION, NodeDescription};
 use serde_json::json;
 
 use super::NodeSession;
@@ -29,7 +29,12 @@ impl NodeSession {
             usage: Vec::new(),
             usage_missing: false,
             machine: None,
-            number: 0,
+            // Only the release that it tells matters for the status.
+            number: if description.number < FIRST_DESCRIPTION {
+                0
+            } else {
+                FIRST_DESCRIPTION
+            },
             wall_ms: None,
             ..description
         };

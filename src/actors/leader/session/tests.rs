@@ -7,7 +7,7 @@ use kagero_env::frames::FRAME_BYTES_MAX;
 use kagero_env::network::Listener;
 use kagero_env::testing::network::TestNet;
 use kagero_protocol::dial::{AcceptedConnection, receive_hello};
-use kagero_protocol::node_messages::POLL_MS;
+use kagero_protocol::node_messages::{FIRST_DESCRIPTION, POLL_MS};
 use kagero_protocol::wire::{FromDialler, FromListener};
 use kagero_resource::cache::reads::ReadTarget;
 use prometheus::Registry;
@@ -75,6 +75,15 @@ async fn start_session_with(
     leader: &LeaderHandle,
     target: SessionTarget,
 ) -> (Addr<NodeSession>, Box<dyn Listener>) {
+    let metrics = ClusterMetrics::new(&Registry::new()).unwrap();
+    start_measured_session(leader, target, metrics).await
+}
+
+async fn start_measured_session(
+    leader: &LeaderHandle,
+    target: SessionTarget,
+    metrics: ClusterMetrics,
+) -> (Addr<NodeSession>, Box<dyn Listener>) {
     let net = TestNet::default();
     let listener = net.network().listen(ADDRESS).await.unwrap();
     let stub = DispatcherStub.start();
@@ -89,7 +98,7 @@ async fn start_session_with(
         queues: Queues::default(),
         slowdown: Rc::new(Cell::new(5)),
         version: Rc::default(),
-        metrics: ClusterMetrics::new(&Registry::new()).unwrap(),
+        metrics,
     };
     (NodeSession::new(target, deps).start(), listener)
 }
@@ -428,6 +437,78 @@ async fn a_node_with_clock_skew_stays_ready_and_has_a_clock_skew_condition() {
                 && (conditions[4]["type"] == "ClockSkew" && conditions[4]["status"] == expected)
         };
         leader.wait_for("nodes/", 1, has_condition).await;
+    }
+}
+
+#[actix::test]
+async fn a_voucher_waits_for_the_reports_before_it() {
+    tokio::time::pause();
+    let leader = LeaderHandle::start();
+    let metrics = ClusterMetrics::new(&Registry::new()).unwrap();
+    let vouchers = metrics.vouchers.subscribe();
+    let new_node = json!({"metadata": {"name": "n1"}});
+    leader.create("nodes", new_node).await;
+    let (_session, mut listener) = start_measured_session(&leader, target(), metrics).await;
+    let node = accept(&mut listener).await;
+    let alive = |ms| {
+        ToLeader::Alive(NodeDescription {
+            wall_ms: Some(ms),
+            ..description(None)
+        })
+    };
+    let vouched = async || {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        vouchers
+            .borrow()
+            .get("n1")
+            .map(|it| it.until.as_millisecond())
+    };
+    send(&node, alive(1)).await;
+    assert_eq!(vouched().await, Some(1));
+    leader.hold_writes(true).await;
+    let report = PodReport {
+        namespace: "default".into(),
+        name: "a".into(),
+        uid: "1".into(),
+        status: Bytes::from_static(b"{}"),
+        gone: false,
+    };
+    send(&node, ToLeader::Reports(vec![report])).await;
+    send(&node, alive(2)).await;
+    assert_eq!(vouched().await, Some(1));
+    leader.hold_writes(false).await;
+    assert_eq!(vouched().await, Some(2));
+}
+
+#[actix::test]
+async fn disk_pressure_tells_whether_the_node_spares_its_pods() {
+    let leader = LeaderHandle::start();
+    let new_node = json!({"metadata": {"name": "n1"}});
+    leader.create("nodes", new_node).await;
+    let (_session, mut listener) = start_session(&leader).await;
+    let node = accept(&mut listener).await;
+    for (number, reason) in [
+        (1, "KubeletHasDiskPressure"),
+        (FIRST_DESCRIPTION, "DiskNearlyFull"),
+    ] {
+        let shortages = [kagero_agent::Resource::Disk].into();
+        send(
+            &node,
+            ToLeader::Alive(NodeDescription {
+                shortages,
+                number,
+                ..description(None)
+            }),
+        )
+        .await;
+        let has_reason = move |node: &Value| {
+            let mut conditions = node["status"]["conditions"]
+                .as_array()
+                .into_iter()
+                .flatten();
+            conditions.any(|it| it["type"] == "DiskPressure" && it["reason"] == reason)
+        };
+        leader.wait_for("nodes/", 1, has_reason).await;
     }
 }
 

@@ -161,6 +161,8 @@ pub struct NodeAgent {
     should_relist: bool,
     is_tick_scheduled: bool,
     last_listing_at: Duration,
+    /// While a listing is in progress: since when containers may have ended unseen.
+    unseen_since: Duration,
     /// The time (of `Clock::now`) at which the pods' resource usage must next be measured for the leader.
     next_usage_measurement_at: Duration,
     /// Why the last listing failed.
@@ -210,6 +212,7 @@ impl NodeAgent {
             should_relist: false,
             is_tick_scheduled: false,
             last_listing_at: Duration::ZERO,
+            unseen_since: Duration::ZERO,
             next_usage_measurement_at: Duration::ZERO,
             listing_error: None,
             lease_store: LeaseStore::unsaved(),
@@ -332,6 +335,7 @@ impl Handler<Listed> for NodeAgent {
 
     fn handle(&mut self, listed: Listed, ctx: &mut Self::Context) {
         self.is_listing = false;
+        let began = self.last_listing_at;
         match listed.result {
             Ok(inventory) => {
                 self.listing_error = None;
@@ -350,6 +354,7 @@ impl Handler<Listed> for NodeAgent {
         if std::mem::take(&mut self.should_relist) {
             self.list(ctx);
         }
+        self.unseen_since = began;
     }
 }
 
@@ -502,7 +507,7 @@ impl NodeAgent {
             self.should_relist = true;
             return;
         }
-        self.is_listing = true;
+        (self.is_listing, self.unseen_since) = (true, self.clock.now());
         let wait = (self.last_listing_at + RELIST_MIN_INTERVAL).saturating_sub(self.clock.now());
         self.last_listing_at = self.clock.now() + wait;
         ctx.run_later(wait, Self::list_now);

@@ -14,7 +14,8 @@ use kagero_epochs::membership::joiner::{EnterEpoch, FoundByLeader, Joiner, Sessi
 pub use kagero_protocol::current_leader::{CurrentLeader, GetCurrentLeader};
 use kagero_protocol::lease::LEASE;
 use kagero_protocol::node_messages::{
-    AssignPods, DescribeNode, HeldPod, LeasePods, POLL_MS, PodReport, PodReports, WireMap, WirePod,
+    AssignPods, DescribeNode, FIRST_DESCRIPTION, HeldPod, LeasePods, POLL_MS, PodReport,
+    PodReports, WireMap, WirePod,
 };
 use kagero_protocol::parts::split_by_size;
 use kagero_protocol::wire::{ToLeader, ToNode};
@@ -187,7 +188,7 @@ impl LeaderSession {
             highest_epoch_term: (0, 0),
             next_session_id: 0,
             describing_for: None,
-            description_count: 0,
+            description_count: FIRST_DESCRIPTION - 1,
             is_decoding: false,
             queued_messages: VecDeque::new(),
             queued_reports: BTreeMap::new(),
@@ -363,6 +364,10 @@ impl LeaderSession {
                     }
                     let is_opening = current.is_greeted && !current.is_opened;
                     current.is_opened |= is_opening;
+                    // Reports are held back meanwhile. The leader takes no `Opened` as a voucher.
+                    if !is_opening && (this.is_decoding || !current.has_full_set) {
+                        description.wall_ms = None;
+                    }
                     this.send(if is_opening {
                         ToLeader::Opened(description)
                     } else {

@@ -186,6 +186,23 @@ fn a_failing_health_check_ends_an_update_or_a_dependency() {
 }
 
 #[test]
+fn a_trial_is_as_long_as_that_of_the_controllers() {
+    for (occasion, restarts, expected) in [
+        (Occasion::Start, 0, 2),
+        (Occasion::Unchanged, 1, 2),
+        (Occasion::Update, 0, 5),
+        (Occasion::Update, 1, 20),
+    ] {
+        let mut stage = Stage::new(occasion, json!({"name": "web"}));
+        let end = (0..60).find(|second| {
+            assert_eq!(stage.at(*second, &running(true, restarts)), None);
+            !stage.watch.is_on_trial()
+        });
+        assert_eq!(end, Some(expected), "{occasion:?}");
+    }
+}
+
+#[test]
 fn a_ready_version_is_on_trial_until_its_checks_can_tell() {
     let mut stage = Stage::new(Occasion::Update, checked());
     for (second, failed_probes, is_on_trial) in

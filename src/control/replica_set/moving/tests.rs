@@ -92,7 +92,7 @@ fn the_old_pod_goes_only_after_the_new_one_has_proved_itself_elsewhere() {
         assert_eq!(scene.after(0).len(), 3);
         assert_eq!(scene.after(60).len(), 3);
         scene.run_replacement_on("n2");
-        assert_eq!(scene.after(4).len(), 3);
+        assert_eq!(scene.after(5).len(), 3);
         let pods = scene.after(1);
         assert_eq!(pods.len(), 2);
         assert!(!pods.contains(&scene.first_pods[0]));

@@ -17,6 +17,16 @@ const USAGE_INTERVAL_PER_POD: Duration = Duration::from_millis(90);
 /// The longest interval between measurements. Usage is only measured when the leader polls, which happens every 2 s. So
 /// with 9 s, the measurement happens at the poll after 10 s. The kubelet also measures every 10 s.
 const USAGE_INTERVAL_MAX: Duration = Duration::from_secs(9);
+/// A node that is further behind with its containers tells no time, which the leader would take for that of a wrong clock.
+const LAG_MAX: Duration = Duration::from_secs(15);
+
+impl NodeAgent {
+    /// The time before which the agent has seen each end of a container.
+    fn seen_until_ms(&self) -> Option<i64> {
+        let lag = self.clock.now().saturating_sub(self.unseen_since) * u32::from(self.is_listing);
+        (lag <= LAG_MAX).then(|| (self.clock.wall_time() - lag).as_millisecond())
+    }
+}
 
 impl Handler<DescribeNode> for NodeAgent {
     type Result = ResponseFuture<NodeDescription>;
@@ -38,6 +48,7 @@ impl Handler<DescribeNode> for NodeAgent {
             machine: self.machine.as_ref().and_then(|machine| machine.usage()),
             shortages: self.agent.shortages(self.clock.since_boot()),
             report_port: self.reporter.as_ref().map_or(0, |reporter| reporter.port()),
+            wall_ms: self.seen_until_ms(),
             ..NodeDescription::default()
         };
         let now = self.clock.now();
@@ -47,7 +58,7 @@ impl Handler<DescribeNode> for NodeAgent {
             let interval = USAGE_INTERVAL_PER_POD.saturating_mul(counts.running as u32);
             self.next_usage_measurement_at = now + interval.min(USAGE_INTERVAL_MAX);
         }
-        let (runtime, clock) = (Rc::clone(&self.runtime), Rc::clone(&self.clock));
+        let runtime = Rc::clone(&self.runtime);
         Box::pin(async move {
             let range_result = runtime.use_pod_range(request.pod_range.as_deref()).await;
             if let Err(error) = range_result {
@@ -59,7 +70,6 @@ impl Handler<DescribeNode> for NodeAgent {
             let usage =
                 should_measure.then(|| tokio::time::timeout(USAGE_TIMEOUT, runtime.usage()));
             let (version, usage) = futures::join!(version, OptionFuture::from(usage));
-            description.wall_ms = Some(clock.wall_time().as_millisecond());
             // Ignore errors here: an engine that does not report usage can still run pods.
             let usage = usage.and_then(Result::ok).and_then(Result::ok);
             description.usage_missing = has_pods && usage.is_none();

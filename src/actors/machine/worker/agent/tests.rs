@@ -108,6 +108,23 @@ async fn an_unreadable_pod_does_not_block_other_pods() {
 }
 
 #[actix::test]
+async fn a_node_vouches_for_no_time_that_a_listing_has_yet_to_show() {
+    tokio::time::pause();
+    let delay = Rc::new(Cell::new(Duration::from_secs(25)));
+    let agent = start_agent(&delay);
+    let describe = async |after: u64| {
+        tokio::time::sleep(Duration::from_secs(after)).await;
+        delay.set(Duration::ZERO);
+        let now_ms = SystemClock::new().wall_time().as_millisecond();
+        let description = agent.send(DescribeNode::default()).await.unwrap();
+        description.wall_ms.map(|ms| now_ms - ms >= 9_000)
+    };
+    assert_eq!(describe(10).await, Some(true));
+    assert_eq!(describe(10).await, None);
+    assert_eq!(describe(8).await, Some(false));
+}
+
+#[actix::test]
 async fn a_hanging_listing_times_out_and_is_retried() {
     tokio::time::pause();
     let delay = Rc::new(Cell::new(Duration::from_secs(3_600)));
