@@ -66,6 +66,8 @@ fn the_remedy_of_a_waiting_pod_follows_from_its_obstacle() {
         ("bd", "n1", &cordon, "create the claim default/bd"),
     ] {
         let (mut lab, _) = with_claim();
+        let labels = json!({"kubernetes.io/hostname": "n1"});
+        lab.patch("nodes//n1", json!({"metadata": {"labels": labels}}));
         set_spec(&mut lab, node, spec);
         create_pod(&mut lab, claim);
         let found = lab.expect(1, &["PodsUnschedulable"]).remedy;
