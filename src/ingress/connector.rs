@@ -141,14 +141,25 @@ impl Connector {
         {
             attempt = self.0.clone().call(uri).await.map(TokioIo::new);
         }
-        let kind = attempt
-            .err()
-            .and_then(|error| error.source()?.downcast_ref().map(io::Error::kind));
-        matches!(
-            kind,
-            Some(io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset)
-        )
+        attempt.is_err_and(|error| is_refusal(&*error))
     }
+
+    /// Whether an endpoint neither takes nor refuses a connection.
+    pub(crate) async fn is_unreachable(&self, endpoint: &str) -> bool {
+        let Ok(uri) = uri_at(endpoint, false, PathAndQuery::from_static("/")) else {
+            return false;
+        };
+        let attempt = self.0.clone().call(uri).await;
+        attempt.is_err_and(|error| !is_refusal(&*error))
+    }
+}
+
+fn is_refusal(error: &dyn std::error::Error) -> bool {
+    let cause = error.source().and_then(|it| it.downcast_ref());
+    matches!(
+        cause.map(io::Error::kind),
+        Some(io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset)
+    )
 }
 
 /// Builds a URI from parts. In a concatenated string, a path like `@127.0.0.1/` would name another server.

@@ -98,6 +98,12 @@ impl WaitingRoom {
         *known = pods;
     }
 
+    /// Whether other pods are ready, and this one is not.
+    pub(crate) fn is_replaced(&self, endpoint: &str) -> bool {
+        let endpoints = &lock(&self.known).0.endpoints;
+        !endpoints.is_empty() && endpoints.iter().all(|it| it != endpoint)
+    }
+
     pub(crate) fn on_answer(&self) {
         if !self.answers.load(Ordering::Relaxed) {
             self.set(&mut lock(&self.known).1, Standing::Answers);

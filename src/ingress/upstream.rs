@@ -113,6 +113,11 @@ impl Upstream {
         self.http2_connector.stops_listening(endpoint).await
     }
 
+    /// Whether nothing answers at the address of `endpoint`.
+    pub(crate) async fn is_unreachable(&self, endpoint: &str) -> bool {
+        self.http2_connector.is_unreachable(endpoint).await
+    }
+
     /// With HTTP/1, the request goes to `spare` if a connection to `endpoint` is slow to open, and that one is quicker.
     pub(crate) async fn send(
         &self,

@@ -27,6 +27,8 @@ use crate::visit::Visit;
 
 /// No machine becomes suspect in less time.
 const SILENCE_CHECK_DELAY: Duration = Duration::from_millis(300);
+/// How often a request that has no answer yet checks whether its pod was replaced.
+const REPLACEMENT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A request on its way to a backend.
 struct Delivery<'a> {
@@ -117,8 +119,11 @@ impl Forwarder {
             let result = {
                 let (endpoint, spare) = (&endpoints[first], spare.as_ref());
                 let spare_for_repeat = spare.filter(|_| request.is_repeatable);
+                let room = route.waiting_room.as_deref();
+                let room = room.filter(|_| request.is_repeatable);
                 let sending = pin!(self.upstream.send(endpoint, spare, request));
                 let sending = pin!(self.unless_silent(sending, endpoint, spare_for_repeat));
+                let sending = pin!(self.unless_gone(sending, endpoint, spare, room));
                 with_read_timeout(sending, route.read_timeout, body).await
             };
             attempts += usize::from(spare.is_some_and(|it| it.is_used()));
@@ -249,6 +254,41 @@ impl Forwarder {
             }
         }
         Err(SendError::no_response("its machine is silent"))
+    }
+
+    /// Gives up on a request when its pod was replaced, and its address is gone. A pod that ends with a full queue of
+    /// connections closes none of those that its kernel has put off.
+    async fn unless_gone<T>(
+        &self,
+        mut sending: Pin<&mut impl Future<Output = Result<T, SendError>>>,
+        first: &str,
+        spare: Option<&Spare<'_>>,
+        room: Option<&WaitingRoom>,
+    ) -> Result<T, SendError> {
+        let Some(room) = room else {
+            return sending.await;
+        };
+        let mut interval = REPLACEMENT_CHECK_INTERVAL;
+        loop {
+            if let Ok(result) = timeout(interval, &mut sending).await {
+                return result;
+            }
+            let used_spare = spare.filter(|it| it.is_used());
+            let endpoint = used_spare.map_or(first, |it| it.endpoint);
+            if !room.is_replaced(endpoint) {
+                continue;
+            }
+            let is_gone = tokio::select! {
+                biased;
+                result = &mut sending => return result,
+                is_gone = Box::pin(self.upstream.is_unreachable(endpoint)) => is_gone,
+            };
+            if is_gone {
+                return Err(SendError::connect("the pod is gone"));
+            }
+            // The pod finishes its requests, and may have many.
+            interval = interval.saturating_mul(2);
+        }
     }
 }
 

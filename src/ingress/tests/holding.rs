@@ -89,6 +89,35 @@ async fn of_the_requests_that_an_ending_pod_has_read_only_harmless_ones_wait() {
 }
 
 #[tokio::test]
+async fn a_harmless_request_leaves_a_replaced_pod_only_if_that_has_vanished() {
+    // With a full queue, the kernel ignores further connections.
+    let one_connection = || {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        socket.listen(0).unwrap()
+    };
+    let mut visits = Vec::new();
+    for (request, vanishes) in [(GET, false), (POST, true), (GET, true)] {
+        let pod = one_connection();
+        let address = pod.local_addr().unwrap();
+        let (proxy, room) = start(&[address], |it| it.read_timeout = Duration::from_secs(60));
+        let client = Peer::client(&proxy, request).await;
+        let mut backend = Peer::accept(&pod).await;
+        backend.head().await;
+        let filler = TcpStream::connect(address).await.unwrap();
+        let queue = vanishes.then_some((pod, filler));
+        room.update(pods(Prospect::Ready, &[start_echo_backend().await]));
+        visits.push((client, backend, (proxy, queue)));
+    }
+    let (mut client, _backend, _rest) = visits.pop().unwrap();
+    client.until("bytes: 0\n").await;
+    for (mut client, mut backend, _rest) in visits {
+        backend.send(OK).await;
+        client.until("done").await;
+    }
+}
+
+#[tokio::test]
 async fn a_held_request_ends_only_one_more_pod() {
     let (proxy, room) = start(&[], |_| {});
     let mut client = Peer::client(&proxy, GET).await;
