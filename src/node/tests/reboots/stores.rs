@@ -200,6 +200,29 @@ async fn what_a_perfect_clone_has_saved_is_restored_only_by_name() {
 }
 
 #[actix::test]
+async fn of_two_perfect_clones_the_later_one_saves_until_the_operator_chooses() {
+    let (mut second, _) = with_store(1).await;
+    second.stop(&[1]).await;
+    let mut first = second.clone_for(1);
+    first.boot(&[1]).await;
+    assert_eq!(first.save("saved").await, "");
+    second.boot(&[1]).await;
+    assert_eq!(second.save("second").await, "");
+    assert!(second.has("saved").await);
+    let problem = first.save("unsaved").await;
+    assert!(problem.contains(&format!("{TAKE_STORE}=2")), "{problem}");
+    assert_eq!(first.may_change_store().await, [false; 2]);
+    let word = json!({"metadata": {"annotations": {TAKE_STORE: "2"}}});
+    let (client, path) = (first.client(), "/api/v1/namespaces/kube-system");
+    client.patch(path, Patch::Merge, &word).await.unwrap();
+    first.restart().await;
+    assert_eq!(first.save("back").await, "");
+    assert!(first.has("unsaved").await && !first.has("second").await);
+    assert!(second.save("refused").await.contains(TAKE_STORE));
+    assert_eq!(second.may_change_store().await, [false; 2]);
+}
+
+#[actix::test]
 async fn no_epoch_number_takes_a_store_back_but_the_operator_does() {
     let (mut machines, store) = with_store(2).await;
     let mut trial = spare(&store);
