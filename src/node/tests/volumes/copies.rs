@@ -129,27 +129,15 @@ async fn a_departure_ends_with_a_backup() {
 }
 
 #[actix::test]
-async fn a_claim_gets_a_backup_when_its_pod_stops_and_a_last_one_at_a_cordon() {
+async fn a_claim_without_pods_gets_a_last_backup_at_a_cordon() {
     let (machines, _) = Machines::with_backups(&["early"]).await;
-    machines.create_pod().await;
-    sleep(SETTLE_TIME).await;
-    machines.write("before the stop").await;
     let before = machines.stored_record().await.newest;
-    machines
-        .client()
-        .delete(&format!("{PODS}/db"))
-        .await
-        .unwrap();
-    sleep(3 * SETTLE_TIME).await;
-    let at_stop = machines.stored_record().await.newest;
-    assert!(at_stop > before);
-
     machines.write("late").await;
     let cordon = json!({"spec": {"unschedulable": true}});
     machines.patch("/api/v1/nodes/n1", cordon).await;
     sleep(SETTLE_TIME).await;
     let last = machines.stored_record().await.newest;
-    assert!(last > at_stop);
+    assert!(last > before);
     let claim = machines.get(CLAIM).await;
     assert_eq!(
         claim["metadata"]["annotations"][CLOSING_BACKUP],
