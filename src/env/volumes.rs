@@ -21,7 +21,7 @@ mod reserve;
 mod sized;
 mod survey;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -36,8 +36,8 @@ use tokio::sync::Semaphore;
 pub use self::disk::FolderDisk;
 pub use self::errors::{RemoveError, VolumeError};
 pub(crate) use self::folder::give_to_group;
-pub use self::host_contents::HOST_PATHS_MAX;
 use self::host_contents::HostContents;
+pub use self::host_contents::{HOST_PATHS_MAX, host_path_marks};
 #[cfg(any(test, feature = "testing"))]
 pub use self::memory_disk::MemoryDisk;
 pub use self::survey::{REGISTRY_FOLDER, Reach, RuntimeFolders};
@@ -114,20 +114,6 @@ impl VolumeStore {
                 parents_mode: self.parents_mode,
             })
         })
-    }
-
-    /// Watches the host paths `wanted`, and returns a mark for the data in these and in those watched earlier. It changes
-    /// when that data is lost, and is `None` while a path is missing or empty. A path that cannot be read is left out.
-    #[doc(hidden)]
-    pub async fn host_path_marks(
-        &self,
-        wanted: BTreeSet<String>,
-    ) -> io::Result<BTreeMap<String, Option<u64>>> {
-        if self.other_disk.is_some() {
-            return Ok(BTreeMap::new());
-        }
-        let contents = self.host_contents.clone();
-        run_blocking(move || contents.marks(&wanted)).await
     }
 
     /// The directory of the folders, unless they are on another [`FolderDisk`].
@@ -219,7 +205,7 @@ impl VolumeStore {
                         .and_then(|()| folder::prepare(path, volume.group, self.sees_host))
                 }
                 VolumeContent::HostPath { path, kind } => {
-                    self.host_contents.look_before_use(path);
+                    self.host_contents.begin_use(uid, path);
                     host_path::ensure(Path::new(path), *kind, self.sees_host)
                 }
             };
@@ -375,6 +361,7 @@ impl VolumeStore {
     }
 
     fn remove_blocking(&self, uid: &str) -> Result<(), RemoveError> {
+        self.host_contents.end_use(uid);
         for dir in [self.memory_dir(uid), self.disk_dir(uid)] {
             let remove_error = |error| RemoveError::Engine(format!("{}: {error}", dir.display()));
             mounted::unmount_all(&dir.join("volumes")).map_err(remove_error)?;

@@ -1,16 +1,19 @@
 //! [`HostContents`] notices that a host path has lost its data. It only reads the path.
 //!
 //! The data gets a number, its *mark*, and a few entries of the folder are noted. The mark holds while one of them is there.
+//! If they go while a pod has the folder, that is its program's work, as in a queue. Of such a folder, only its own loss counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
+
+use super::{VolumeStore, run_blocking};
 
 /// The most paths that a node watches.
 pub const HOST_PATHS_MAX: usize = 256;
@@ -43,6 +46,8 @@ struct Content {
 struct History {
     present: Option<u64>,
     contents: BTreeMap<u64, Content>,
+    /// A program has removed all noted entries of the present data.
+    is_transient: bool,
 }
 
 fn birth(file: &fs::Metadata) -> Birth {
@@ -133,10 +138,20 @@ impl Content {
 }
 
 impl History {
-    fn updated(mut self, path: &Path) -> io::Result<Self> {
+    fn updated(mut self, path: &Path, is_in_use: bool) -> io::Result<Self> {
         let present = self.present.take();
         let known = present.and_then(|mark| self.contents.get(&mark));
-        let Some(now) = Content::read(path, known)? else {
+        let now = Content::read(path, known)?;
+        let folder = if_there(fs::metadata(path))?.filter(fs::Metadata::is_dir);
+        let is_work =
+            |known: &Content| is_in_use && !now.as_ref().is_some_and(|now| known.lives_on_in(now));
+        self.is_transient = known.zip(folder).is_some_and(|(known, folder)| {
+            known.birth == birth(&folder) && (self.is_transient || is_work(known))
+        });
+        if self.is_transient {
+            return Ok(Self { present, ..self });
+        }
+        let Some(now) = now else {
             return Ok(self);
         };
         if let Some(known) = known.filter(|known| known.lives_on_in(&now)) {
@@ -166,12 +181,27 @@ struct Record {
     is_unsaved: bool,
 }
 
+/// Watches the host paths `wanted`, and returns a mark for the data in these and in those watched earlier. It changes
+/// when that data is lost, and is `None` while a path is missing or empty. A path that cannot be read is left out.
+pub async fn host_path_marks(
+    store: &VolumeStore,
+    wanted: BTreeSet<String>,
+) -> io::Result<BTreeMap<String, Option<u64>>> {
+    if store.other_disk.is_some() {
+        return Ok(BTreeMap::new());
+    }
+    let contents = store.host_contents.clone();
+    run_blocking(move || contents.marks(&wanted)).await
+}
+
 /// The watched paths of a node. Its methods block.
 #[derive(Debug)]
 pub(super) struct HostContents {
     file: PathBuf,
     /// Read at the first use. Not locked while a path is read, which may hang.
     record: Mutex<Option<Record>>,
+    /// The paths of each pod, by its uid.
+    uses: Mutex<BTreeMap<String, BTreeSet<String>>>,
 }
 
 impl HostContents {
@@ -179,7 +209,12 @@ impl HostContents {
         Self {
             file: data_dir.join(FILE),
             record: Mutex::default(),
+            uses: Mutex::default(),
         }
+    }
+
+    fn uses(&self) -> MutexGuard<'_, BTreeMap<String, BTreeSet<String>>> {
+        self.uses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn with<T>(&self, action: impl FnOnce(&mut Record) -> T) -> io::Result<T> {
@@ -211,7 +246,8 @@ impl HostContents {
     /// The mark of a watched path's data.
     fn look(&self, path: &str) -> io::Result<Option<u64>> {
         while let Some(old) = self.with(|record| record.paths.get(path).cloned())? {
-            let new = old.clone().updated(Path::new(path))?;
+            let is_in_use = self.uses().values().any(|paths| paths.contains(path));
+            let new = old.clone().updated(Path::new(path), is_in_use)?;
             let mark = new.present;
             let replace = |record: &mut Record| {
                 let history = record.paths.get_mut(path).filter(|it| **it == old)?;
@@ -226,14 +262,31 @@ impl HostContents {
         Ok(None)
     }
 
-    /// Looks at a path before a pod can fill it anew. A failure keeps no pod from starting.
-    pub(super) fn look_before_use(&self, path: &str) {
+    /// Looks at a path before the pod `uid` can fill it anew.
+    pub(super) fn begin_use(&self, uid: &str, path: &str) {
+        self.look_aside(path);
+        let mut uses = self.uses();
+        let paths = uses.entry(uid.to_owned()).or_default();
+        paths.insert(path.to_owned());
+    }
+
+    /// Notes what the pod `uid` has left in its paths.
+    pub(super) fn end_use(&self, uid: &str) {
+        let paths = self.uses().get(uid).cloned();
+        for path in paths.into_iter().flatten() {
+            self.look_aside(&path);
+        }
+        self.uses().remove(uid);
+    }
+
+    /// A failure keeps no pod from starting or ending.
+    fn look_aside(&self, path: &str) {
         if let Err(error) = self.look(path).and_then(|_| self.save()) {
             tracing::warn!(path, %error, "cannot check that a host path still has its data");
         }
     }
 
-    /// See [`super::VolumeStore::host_path_marks`].
+    /// See [`host_path_marks`].
     pub(super) fn marks(
         &self,
         wanted: &BTreeSet<String>,
@@ -320,7 +373,22 @@ mod tests {
         let node = Node(tempfile::tempdir().unwrap());
         assert_eq!(node.mark_after("mkdir data; touch data/a"), Some(1));
         node.run("rm data/a");
-        HostContents::new(node.0.path()).look_before_use(&node.path());
+        HostContents::new(node.0.path()).begin_use("pod", &node.path());
         assert_eq!(node.mark_after("touch data/a"), Some(2));
+    }
+
+    #[test]
+    fn what_a_program_removes_from_its_folder_is_no_loss() {
+        for work in ["rm data/a", "rm data/a; touch data/b"] {
+            let node = Node(tempfile::tempdir().unwrap());
+            assert_eq!(node.mark_after("mkdir data; touch data/a"), Some(1));
+            let contents = HostContents::new(node.0.path());
+            contents.begin_use("pod", &node.path());
+            node.run(work);
+            contents.end_use("pod");
+            assert_eq!(node.mark_after("true"), Some(1), "{work}");
+            assert_eq!(node.mark_after("rm -f data/*; touch data/c"), Some(1));
+            assert_eq!(node.mark_after("rm -r data; mkdir data"), None);
+        }
     }
 }

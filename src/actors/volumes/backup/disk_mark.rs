@@ -14,7 +14,7 @@ use kagero_cluster::replica::Replica;
 use kagero_cluster::task_budget::spend;
 use kagero_env::repositories::Failure;
 use kagero_env::runtime::ContainerRuntime;
-use kagero_env::volumes::{FolderDisk, HOST_PATHS_MAX, VolumeStore};
+use kagero_env::volumes::{FolderDisk, HOST_PATHS_MAX, VolumeStore, host_path_marks};
 use kagero_raft::PeerId;
 use kagero_resource::cache::nodes::INCARNATION;
 use kagero_resource::cache::storage::annotation;
@@ -262,7 +262,7 @@ async fn tell(
     };
     *known_disk = Some(disk);
     let Question { paths, .. } = serde_json::from_str(&asked.question).unwrap_or_default();
-    let marks = (store.host_path_marks(paths.clone()).await).map_err(explain)?;
+    let marks = (host_path_marks(store, paths.clone()).await).map_err(explain)?;
     let text = answer_text((id, &format!("{disk:016x}")), &asked.question, &marks);
     if asked.answer.as_ref() != Some(&text) {
         let patch = json!({"metadata": {"annotations": {DISK: text}}});
