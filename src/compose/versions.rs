@@ -126,14 +126,21 @@ impl Ledger {
         versions.find(|it| Some(it.number) == self.current)
     }
 
-    /// Makes it the current one. Returns those that are no longer kept.
+    /// Makes it the current one. Returns those that are no longer kept. A version with the backup of replaced data
+    /// counts as young as that, since its folders are gone.
     fn add(&mut self, mut version: Version) -> Vec<Version> {
         version.number = self.versions.last().map_or(1, |last| last.number + 1);
         version.previous = self.current.replace(version.number);
         let (previous, mut dropped) = (version.previous, Vec::new());
         self.versions.push(version);
         while self.versions.len() > VERSIONS_MAX {
-            let oldest = usize::from(Some(self.versions[0].number) == previous);
+            let time = |(_, it): &(usize, &Version)| {
+                let replaced = it.backups.iter().filter(|it| it.is_of_replaced_data);
+                replaced.map(|it| it.time).fold(it.time, Timestamp::max)
+            };
+            let earlier = self.versions[..self.versions.len() - 1].iter().enumerate();
+            let may_go = earlier.filter(|(_, it)| Some(it.number) != previous);
+            let (oldest, _) = may_go.min_by_key(time).expect("only two must stay");
             dropped.push(self.versions.remove(oldest));
         }
         dropped
@@ -347,6 +354,23 @@ mod tests {
         assert_eq!(add(&mut ledger), [3]);
         let current = ledger.current().unwrap();
         assert_eq!((current.number, current.previous), (7, Some(2)));
+    }
+
+    #[test]
+    fn the_next_update_drops_no_version_that_has_just_saved_replaced_data() {
+        let mut ledger = Ledger::default();
+        for _ in 0..5 {
+            ledger.add(Version::default());
+        }
+        ledger.current = Some(1);
+        let backup = Backup {
+            is_of_replaced_data: true,
+            time: Timestamp::from_second(1).unwrap(),
+            ..Backup::default()
+        };
+        ledger.add_backup(backup, None);
+        ledger.current = Some(3);
+        assert_eq!(ledger.add(Version::default())[0].number, 2);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::replicas::ready_since;
 const RESOLUTION: Duration = Duration::from_secs(1);
 /// The shortest pause between two looks for a voucher, whose arrival causes no reconciliation.
 const VOUCHER_WAIT: Duration = Duration::from_millis(500);
-/// No voucher of a ready node is this much older than its reports, unless the node's clock has been set back.
+/// No voucher is this much older than the reports before it, unless the node's clock has been set back.
 const VOUCHER_LAG_MAX: SignedDuration = SignedDuration::from_secs(120);
 /// The longest first trial, for tests.
 #[cfg(test)]
@@ -57,12 +57,12 @@ pub(crate) fn time_left(
     let statuses = pod.status.as_ref()?.container_statuses.iter().flatten();
     let starts = statuses.filter_map(|it| it.state.as_ref()?.running.as_ref()?.started_at.as_ref());
     let since = starts.map(|time| time.0).fold(ready_at, Timestamp::max);
-    let Some(until) = known_until(cache, pod, now) else {
+    let Some((until, age)) = known_until(cache, pod, now) else {
         return Some(VOUCHER_WAIT);
     };
     let elapsed = Duration::try_from(until.duration_since(since)).unwrap_or_default();
     let left = (length + RESOLUTION).saturating_sub(elapsed);
-    let is_over = left.is_zero() || since.duration_since(until) > VOUCHER_LAG_MAX;
+    let is_over = left.is_zero() || since.duration_since(until) > VOUCHER_LAG_MAX + age;
     Some(if is_over {
         Duration::ZERO
     } else {
@@ -70,14 +70,17 @@ pub(crate) fn time_left(
     })
 }
 
-/// Up to when the pod's status is complete. Only a Node that Kagero runs can vouch for that.
-fn known_until(cache: &Cache, pod: &Pod, now: Timestamp) -> Option<Timestamp> {
+/// Up to when the pod's status is complete, and how old that word is. Only a Node that Kagero runs can vouch for that.
+fn known_until(cache: &Cache, pod: &Pod, now: Timestamp) -> Option<(Timestamp, SignedDuration)> {
     let can_vouch = |name: &&str| {
         let node = cache.get::<Node>(&ObjectKey::new("", *name));
         node.is_some_and(|node| annotation(&node.metadata, CONTACT).is_some())
     };
-    let node = node_name(pod).filter(can_vouch);
-    node.map_or(Some(now), |node| cache.vouched_until(node))
+    let Some(node) = node_name(pod).filter(can_vouch) else {
+        return Some((now, SignedDuration::ZERO));
+    };
+    let voucher = cache.voucher(node)?;
+    Some((voucher.until, now.duration_since(voucher.received)))
 }
 
 #[cfg(test)]
@@ -94,12 +97,20 @@ mod tests {
 
     /// The milliseconds left at the leader's second 1,000, for a pod that got ready at this second of its node.
     fn left(ready_at: i64, vouched: Option<i64>, unseen_writes: u64) -> u128 {
+        left_with_age(ready_at, vouched, unseen_writes, 0)
+    }
+
+    fn left_with_age(ready_at: i64, vouched: Option<i64>, unseen_writes: u64, age: i64) -> u128 {
         let mut world = World::new();
         world.create("nodes", json!({"metadata": {"name": "n"}}));
         let registration = json!({"metadata": {"annotations": {CONTACT: "{}"}}});
         world.merge("nodes//n", registration);
         let revision = world.cache.revision() + unseen_writes;
-        let voucher = vouched.map(at).map(|until| Voucher { until, revision });
+        let voucher = vouched.map(at).map(|until| Voucher {
+            until,
+            received: at(1_000 - age),
+            revision,
+        });
         let vouchers = voucher.into_iter().map(|it| ("n".to_owned(), it));
         world.cache.set_vouchers(vouchers.collect::<Vouchers>());
         let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": at(ready_at)});
@@ -129,5 +140,10 @@ mod tests {
     #[test]
     fn a_clock_that_is_set_back_holds_up_no_rollout() {
         assert_eq!(left(3_600, Some(1_000), 0), 0);
+    }
+
+    #[test]
+    fn a_node_that_has_long_not_vouched_passes_no_pod() {
+        assert_eq!(left_with_age(990, Some(400), 0, 600), 6_000);
     }
 }

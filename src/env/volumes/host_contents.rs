@@ -1,7 +1,7 @@
 //! [`HostContents`] notices that a host path has lost its data. It only reads the path.
 //!
 //! The data gets a number, its *mark*, and a few entries of the folder are noted. The mark holds while one of them is there.
-//! If they go while a pod has the folder, that is its program's work, as in a queue. Of such a folder, only its own loss counts.
+//! If they go while a pod has the folder, that is its program's work, as in a queue. Only the folder's own loss counts then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -149,6 +149,10 @@ impl History {
             known.birth == birth(&folder) && (self.is_transient || is_work(known))
         });
         if self.is_transient {
+            if let Some(left) = present.zip(now).filter(|_| !is_in_use) {
+                self.contents.extend([left]);
+                self.is_transient = false;
+            }
             return Ok(Self { present, ..self });
         }
         let Some(now) = now else {
@@ -276,7 +280,10 @@ impl HostContents {
         for path in paths.into_iter().flatten() {
             self.look_aside(&path);
         }
-        self.uses().remove(uid);
+        let paths = self.uses().remove(uid);
+        for path in paths.into_iter().flatten() {
+            self.look_aside(&path);
+        }
     }
 
     /// A failure keeps no pod from starting or ending.
@@ -387,8 +394,8 @@ mod tests {
             node.run(work);
             contents.end_use("pod");
             assert_eq!(node.mark_after("true"), Some(1), "{work}");
-            assert_eq!(node.mark_after("rm -f data/*; touch data/c"), Some(1));
-            assert_eq!(node.mark_after("rm -r data; mkdir data"), None);
+            assert_eq!(node.mark_after("touch data/c"), Some(1), "{work}");
+            assert_eq!(node.mark_after("rm data/*"), None, "{work}");
         }
     }
 }

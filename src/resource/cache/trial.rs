@@ -50,6 +50,8 @@ impl Trial {
 pub struct Voucher {
     /// They tell all that has happened before this time, on the node's clock.
     pub until: Timestamp,
+    /// When it was passed on, on the leader's clock.
+    pub received: Timestamp,
     /// The store has them from this revision on.
     pub revision: Revision,
 }
@@ -58,11 +60,11 @@ pub struct Voucher {
 pub type Vouchers = OrdMap<String, Voucher>;
 
 impl Cache {
-    /// Up to which time of its own clock this cache has all news of the node's pods, if that is known.
+    /// The node's newest voucher, if this cache has all that it vouches for.
     #[doc(hidden)]
-    pub fn vouched_until(&self, node: &str) -> Option<Timestamp> {
-        let voucher = self.vouchers.get(node)?;
-        (voucher.revision <= self.revision).then_some(voucher.until)
+    pub fn voucher(&self, node: &str) -> Option<Voucher> {
+        let voucher = *self.vouchers.get(node)?;
+        (voucher.revision <= self.revision).then_some(voucher)
     }
 
     /// Replaces the nodes' vouchers.

@@ -43,8 +43,13 @@ impl NodeSession {
         let (revision, vouching) = (self.vouching.revision, &mut self.vouching);
         let newest = vouching.received.take_if(|_| is_idle);
         if let Some(until) = newest.or(vouching.stored.take()) {
+            let voucher = Voucher {
+                until,
+                received: self.deps.clock.wall_time(),
+                revision,
+            };
             self.deps.metrics.vouchers.send_modify(|all| {
-                all.insert(self.target.name.clone(), Voucher { until, revision });
+                all.insert(self.target.name.clone(), voucher);
             });
         }
     }

@@ -229,7 +229,7 @@ impl Uploader {
             (Some(request), _) if is_users_request(request) => (Occasion::Saved, false),
             (Some(_), _) => (Occasion::Scheduled, false),
             (None, Cause::Due | Cause::Request) => (Occasion::Scheduled, is_sooner),
-            (None, Cause::Rest) => (Occasion::Scheduled, !target.is_drained),
+            (None, Cause::Rest) => (Occasion::Scheduled, true),
             (None, Cause::Notice) => (Occasion::Departure, true),
             (None, Cause::Stop) => (Occasion::Departure, false),
         }

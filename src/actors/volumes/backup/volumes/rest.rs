@@ -9,6 +9,8 @@ use super::targets::Target;
 
 /// A pod that is only replaced has a successor by then.
 const SUCCESSOR_TIME: Duration = Duration::from_secs(5);
+/// The least time between two such backups elsewhere, so that frequent Jobs do not each cause one.
+const PAUSE: Duration = Duration::from_secs(600);
 /// The pause on a drained node, if the last backup has failed or the leader no longer takes it for the last.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
@@ -36,7 +38,10 @@ impl Uploader {
         let is_due = match (self.progress(target, |it| it.rest), target.is_drained) {
             (Rest::Unknown | Rest::Since(_), true) => true,
             (Rest::Tried(time), true) => !target.is_closed() && time.elapsed() >= RETRY_DELAY,
-            (Rest::Since(time), false) => time.elapsed() >= SUCCESSOR_TIME,
+            (Rest::Since(time), false) => {
+                let rested = self.progress(target, |it| it.rested);
+                time.elapsed() >= SUCCESSOR_TIME && rested.is_none_or(|it| it.elapsed() >= PAUSE)
+            }
             (Rest::Unknown | Rest::Tried(_), false) => {
                 self.progress(target, |it| it.rest = Rest::Unknown);
                 false
@@ -52,7 +57,10 @@ impl Uploader {
         } else {
             Rest::Unknown
         };
-        self.progress(target, |it| it.rest = rest);
+        self.progress(target, |it| {
+            it.rest = rest;
+            it.rested = is_at_rest.then(Instant::now).or(it.rested);
+        });
         is_at_rest
     }
 }

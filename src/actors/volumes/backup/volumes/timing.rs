@@ -62,6 +62,8 @@ pub(super) struct Progress {
     answered: Option<String>,
     closing: Closing,
     pub(super) rest: Rest,
+    /// When the folder last came to rest.
+    pub(super) rested: Option<Instant>,
 }
 
 impl Progress {
