@@ -380,11 +380,13 @@ def hundred_nodes(visit: Visit) -> str:
     """The added Nodes and Pods are objects in the real cluster, without processes."""
     cluster, page = visit.cluster, visit.page
     ready = {"conditions": [{"type": "Ready", "status": "True"}]}
+    # Replicas that spread to such a Node would never start.
+    taint = {"key": "hollow", "effect": "NoSchedule"}
 
     def add_node(number: int) -> None:
         name, labels = f"spot-{number:03}", {"topology.kubernetes.io/zone": f"tokyo-{'abc'[number % 3]}"}
         status = ready | {"capacity": {"cpu": "4", "memory": "8Gi"}}
-        cluster.create("v1", "Node", name, {"labels": labels}, status=status)
+        cluster.create("v1", "Node", name, {"labels": labels}, spec={"taints": [taint]}, status=status)
         for index in range(50):
             spec = pod_spec() | {"nodeName": name, "tolerations": [{"operator": "Exists"}]}
             pod = cluster.create("v1", "Pod", f"default/load-{number * 50 + index:04}", spec=spec)
