@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::disk_mark::{Sight, disk_of, if_asked, last_sight, owes_answer, present_mark, question};
-use super::host_data::{Found, HostData, is_used};
+use super::host_data::{Found, HostData, find, is_used};
 use super::source::is_left_behind;
 use super::{STATE_NAMESPACE, WRITER, metadata_of};
 use crate::moves::read_object;
@@ -170,6 +170,18 @@ pub(super) fn sightings<'a>(view: &'a View, found: &'a Found) -> impl Iterator<I
         nodes.iter().map(move |node| Place::new(view, data, node))
     };
     found.iter().flat_map(of_data)
+}
+
+/// All data of host paths, also where no pod runs at present, as after a drain or between a CronJob's runs.
+pub(super) fn with_recorded(view: &View) -> Found {
+    let mut found = find(view);
+    for place in Places::of(view).0.into_values() {
+        let is_lost = place.absence(view).is_some_and(Absence::is_final);
+        if !is_lost && is_used(view, &found, &place.data) {
+            found.entry(place.data).or_default().insert(place.node);
+        }
+    }
+    found
 }
 
 impl Places {

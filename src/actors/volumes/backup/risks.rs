@@ -19,7 +19,7 @@ use kagero_store::View;
 
 use super::depot::{ClaimId, Comparison, Holding};
 use super::source::{is_ephemeral, volume_of};
-use super::{CLAIM_KIND, INTERVAL, host_data};
+use super::{CLAIM_KIND, INTERVAL, places};
 use crate::folders::state::{claim_key, key_of};
 use crate::moves::read_object;
 
@@ -37,7 +37,7 @@ pub enum StoreHealth {
 /// One for each lasting claim, and for each writable host path on each node. The worst is first.
 pub fn all(view: &View, store: StoreHealth, now: Timestamp) -> Vec<Risk> {
     let (mut risks, mut of_claims) = (Vec::new(), BTreeMap::new());
-    for (data, nodes) in host_data::find(view) {
+    for (data, nodes) in places::with_recorded(view) {
         let risk = |node, path, text| Risk {
             object: data.object.clone(),
             path,
