@@ -191,13 +191,13 @@ tallied() {
   shift
   open "$name"
   "$@" 2>&1 | tee "$log" || code=$?
-  tally="$(grep -E '[0-9]+ passed, [0-9]+ failed; ' "$log" | tail -n 1 || true)"
+  tally="$(grep -E '[0-9]+ passed, [0-9]+ failed(; |$)' "$log" | tail -n 1 || true)"
   passed="$(counted passed "$tally")"
   failed="$(counted failed "$tally")"
   # It was not built, was interrupted, or never reached a fault that it covers: a failure that its counts do not show.
   if ((code != 0 && failed == 0)) || ((passed + failed == 0)); then failed=1; fi
   ((failed == 0)) || tell_again "$name" 'FAILED|panicked at|^repeat it|^try it|^its bytes' "$log"
-  close "$name" "$passed" "$failed" "${tally#*failed; }"
+  close "$name" "$passed" "$failed" "$(sed -n 's/^[^;]* failed; //p' <<<"$tally")"
 }
 
 # start_simulation COMMAND…: runs it with the processor time that the other suites leave, since those have deadlines. It has
