@@ -3,13 +3,13 @@
 //! Each tenant has a task, which `tending` describes. Without tenants there is none, and no timer.
 
 pub(crate) mod beginning;
+mod board;
+mod ending;
 mod inquiry;
 mod stepping;
 mod tending;
 mod writing;
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,96 +18,23 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kagero_apply::Api;
 use kagero_apply::duty::{Changes, Duty};
-use kagero_records::tenants::{KEY_PREFIX, Phase, TenantObject, TenantStatus};
-use kagero_resource::cache::addresses::Span;
+use kagero_records::tenants::KEY_PREFIX;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
+use self::board::Board;
 use self::tending::Tending;
-use crate::objects::{NAMESPACES, Objects, TENANTS};
-use crate::record::{NAMESPACE_PREFIX, Name, TENANT_LABEL};
-use crate::{Program, resolve, text, turns};
+use crate::Program;
+use crate::record::{NAMESPACE_PREFIX, Name};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Changes that come together are seen together.
 const PAUSE: Duration = Duration::from_millis(10);
-/// For so long after a tenant has given up an image, no other is the first to try it.
-const LEFT_TIME: Duration = Duration::from_secs(10);
 
 /// The leader's duty towards tenants.
 #[doc(hidden)]
 pub struct Keeper {
     pub program: Rc<dyn Program>,
-}
-
-/// What the tasks know of each other.
-#[derive(Default)]
-struct Board {
-    /// A task writes its phase here before it awaits anything, so two never take the last turn.
-    statuses: RefCell<BTreeMap<String, TenantStatus>>,
-    /// The image that each tenant has last stopped wanting, and when.
-    left: RefCell<BTreeMap<String, (String, Instant)>>,
-    balancer_ranges: RefCell<BTreeMap<String, Vec<Span>>>,
-    alarms: RefCell<BTreeMap<String, Rc<Notify>>>,
-}
-
-impl Board {
-    fn post(&self, name: &str, status: Option<&TenantStatus>) {
-        let mut statuses = self.statuses.borrow_mut();
-        let former = match status {
-            Some(status) => statuses.insert(name.to_owned(), status.clone()),
-            None => statuses.remove(name),
-        };
-        let wanted = former.as_ref().map(|it| &it.next_image);
-        if let Some(image) =
-            wanted.filter(|it| !it.is_empty() && status.is_none_or(|new| new.next_image != **it))
-        {
-            let mut left = self.left.borrow_mut();
-            left.retain(|_, (_, at)| at.elapsed() < LEFT_TIME);
-            left.insert(name.to_owned(), (image.clone(), Instant::now()));
-        }
-        let turn = |it: &TenantStatus| (it.phase, it.next_image.clone());
-        if former.as_ref().map(turn) != status.map(turn) {
-            let waiting = statuses
-                .iter()
-                .filter(|(_, it)| it.phase == Some(Phase::Waiting));
-            let alarms = self.alarms.borrow();
-            waiting
-                .filter_map(|(name, _)| alarms.get(name))
-                .for_each(|it| it.notify_one());
-        }
-    }
-
-    /// Says why the tenant `name` must wait.
-    fn check_turn(&self, name: &str, new_image: Option<&str>) -> Result<(), String> {
-        let left = self.left.borrow();
-        let recent = left.iter().filter(|(_, (_, at))| at.elapsed() < LEFT_TIME);
-        let recent: Vec<_> = recent
-            .map(|(name, (image, _))| (name.clone(), image.clone()))
-            .collect();
-        turns::check(name, new_image, &self.statuses.borrow(), &recent)
-    }
-
-    /// Reads all Tenants, and returns their names and those of the tenants that an earlier release has made.
-    async fn fill(&self, api: &dyn Api) -> anyhow::Result<Vec<String>> {
-        let (cluster, mut names) = (Objects::of_cluster(api), Vec::new());
-        for object in cluster.list(TENANTS).await? {
-            let tenant: TenantObject = serde_json::from_value(object)?;
-            let name = tenant.metadata.name.unwrap_or_default();
-            self.post(&name, Some(&tenant.status));
-            self.balancer_ranges
-                .borrow_mut()
-                .insert(name.clone(), resolve::balancer_ranges(&tenant.spec));
-            names.push(name);
-        }
-        let namespaces = cluster.list(NAMESPACES).await?;
-        names.extend(
-            namespaces
-                .iter()
-                .map(|it| text(&it["metadata"]["labels"][TENANT_LABEL]).to_owned()),
-        );
-        Ok(names)
-    }
 }
 
 #[async_trait(?Send)]

@@ -8,23 +8,23 @@ use anyhow::{Context, ensure};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kagero_apply::Api;
 use kagero_io::clock::{Clock, SystemClock};
-use kagero_records::tenants::{ATTEMPT, Phase, Spec, State, TenantObject, TenantStatus};
+use kagero_records::tenants::{ATTEMPT, Phase, Spec, State, TenantStatus};
 use kagero_resource::request::time::whole_second;
 use kagero_resource::{PatchType, Verb};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::ending::{Life, Living};
 use super::inquiry::Inquiry;
 use super::{Board, RETRY_INTERVAL};
 use crate::host::Host;
-use crate::objects::{CONFIG_MAPS, NAMESPACES, Objects, TENANTS};
+use crate::objects::{CONFIG_MAPS, Objects, TENANTS};
 use crate::plan::Plan;
 use crate::pods::Pods;
 use crate::record::{ADOPTED, Keeping, Name, PSA_LABEL, RECORD, Stored};
 use crate::rollout::Wish;
-use crate::{Program, is_deleted, items, resolve, template};
+use crate::{Program, resolve, template};
 
-const FINALIZER: &str = "kagero.dev/tenant";
 /// How often a tenant is asked how it is, and a change that could not begin is tried again.
 pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(15);
 /// The same while it is not well.
@@ -55,7 +55,7 @@ pub(super) struct Seen {
     pub pods: Pods,
     pub status: TenantStatus,
     /// The Tenant, with the status that it has.
-    object: Value,
+    pub object: Value,
 }
 
 impl Seen {
@@ -91,40 +91,15 @@ impl<'a> Tending<'a> {
     }
 
     async fn try_pass(&mut self) -> anyhow::Result<Option<Duration>> {
-        let object = self.cluster.get(TENANTS, self.name.as_str()).await?;
-        let namespace = self.cluster.get(NAMESPACES, &self.name.namespace()).await?;
-        let own_namespace = namespace
-            .as_ref()
-            .filter(|it| self.name.check_owns(it).is_ok());
-        let Some(object) = object else {
-            if let Some(namespace) = own_namespace.filter(|it| !is_deleted(it)) {
-                self.adopt(namespace).await?;
-            }
-            return Ok(None);
+        let Living {
+            object,
+            tenant,
+            namespace,
+        } = match Box::pin(self.look()).await? {
+            Life::Living(living) => *living,
+            Life::Ending(rest) => return Ok(Some(rest)),
+            Life::Over => return Ok(None),
         };
-        let tenant: TenantObject = serde_json::from_value(object.clone())?;
-        let has_finalizer = tenant
-            .metadata
-            .finalizers
-            .iter()
-            .flatten()
-            .any(|it| it == FINALIZER);
-        if is_deleted(&object) {
-            match own_namespace {
-                Some(namespace) if has_finalizer => {
-                    self.cluster.delete(NAMESPACES, namespace).await?;
-                }
-                _ if has_finalizer => self.set_finalizer(&object, false).await?,
-                _ => {}
-            }
-            self.board.post(self.name.as_str(), None);
-            return Ok(Some(IDLE_INTERVAL));
-        }
-        // To delete its namespace is to delete the tenant. It must not come back empty.
-        if has_finalizer && tenant.status.members > 0 && namespace.as_ref().is_none_or(is_deleted) {
-            self.cluster.delete(TENANTS, &object).await?;
-            return Ok(Some(IDLE_INTERVAL));
-        }
         let annotations = tenant.metadata.annotations.unwrap_or_default();
         let wish = Wish {
             revision: String::new(),
@@ -139,7 +114,7 @@ impl<'a> Tending<'a> {
             status: tenant.status,
             object,
         };
-        let rest = match Box::pin(self.reconcile(&mut seen, wish.clone(), has_finalizer)).await {
+        let rest = match Box::pin(self.reconcile(&mut seen, wish.clone())).await {
             Ok(rest) => rest,
             Err(error) if is_temporary(&error) => return Err(error),
             Err(error) => {
@@ -152,29 +127,9 @@ impl<'a> Tending<'a> {
         Ok(Some(rest))
     }
 
-    async fn reconcile(
-        &mut self,
-        seen: &mut Seen,
-        mut wish: Wish,
-        has_finalizer: bool,
-    ) -> anyhow::Result<Duration> {
-        if seen.namespace.is_null() {
-            seen.namespace = self
-                .cluster
-                .create(NAMESPACES, template::namespace(&self.name))
-                .await?;
-        }
-        self.name.check_owns(&seen.namespace)?;
-        if is_deleted(&seen.namespace) {
-            seen.tell(
-                &wish,
-                Phase::Waiting,
-                "an earlier namespace of this name is being deleted",
-            );
+    async fn reconcile(&mut self, seen: &mut Seen, mut wish: Wish) -> anyhow::Result<Duration> {
+        if !Box::pin(self.settle_in(seen, &wish)).await? {
             return Ok(IDLE_INTERVAL);
-        }
-        if !has_finalizer {
-            self.set_finalizer(&seen.object, true).await?;
         }
         seen.stored = Stored::read(&self.own).await?;
         ensure!(
@@ -207,7 +162,7 @@ impl<'a> Tending<'a> {
     }
 
     /// Makes the Tenant of a namespace that an earlier release has filled.
-    async fn adopt(&self, namespace: &Value) -> anyhow::Result<()> {
+    pub(super) async fn adopt(&self, namespace: &Value) -> anyhow::Result<()> {
         let stored = match Stored::read(&self.own).await {
             Err(error) if !is_temporary(&error) => {
                 tracing::warn!(tenant = %self.name, "it gets no Tenant: {error:#}");
@@ -285,18 +240,6 @@ impl<'a> Tending<'a> {
         stored.keeping = Some(keeping);
         self.own
             .merge(CONFIG_MAPS, RECORD, json!({"data": stored.to_data()}))
-            .await?;
-        Ok(())
-    }
-
-    async fn set_finalizer(&self, object: &Value, is_set: bool) -> anyhow::Result<()> {
-        let metadata = &object["metadata"];
-        let mut finalizers = items(&metadata["finalizers"]).to_vec();
-        finalizers.retain(|it| it != FINALIZER);
-        finalizers.extend(is_set.then(|| json!(FINALIZER)));
-        let patch = json!({"metadata": {"resourceVersion": metadata["resourceVersion"], "finalizers": finalizers}});
-        self.cluster
-            .merge(TENANTS, self.name.as_str(), patch)
             .await?;
         Ok(())
     }
