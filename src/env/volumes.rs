@@ -37,7 +37,7 @@ pub use self::disk::FolderDisk;
 pub use self::errors::{RemoveError, VolumeError};
 pub(crate) use self::folder::give_to_group;
 use self::host_contents::HostContents;
-pub use self::host_contents::{HOST_PATHS_MAX, host_path_marks};
+pub use self::host_contents::{HOST_PATHS_MAX, HostMark, host_path_marks};
 #[cfg(any(test, feature = "testing"))]
 pub use self::memory_disk::MemoryDisk;
 pub use self::survey::{REGISTRY_FOLDER, Reach, RuntimeFolders};

@@ -1,7 +1,7 @@
 //! [`HostContents`] notices that a host path has lost its data. It only reads the path.
 //!
 //! The data gets a number, its *mark*, and a few entries of the folder are noted. The mark holds while one of them is there.
-//! If they go while a pod has the folder, that is its program's work, as in a queue. Only the folder's own loss counts then.
+//! If they go while a pod has the folder, that may be its program's work, as in a queue. The mark then stays, and says so.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -48,6 +48,17 @@ struct History {
     contents: BTreeMap<u64, Content>,
     /// A program has removed all noted entries of the present data.
     is_transient: bool,
+    /// The last mark whose data has been transient.
+    emptied: Option<u64>,
+}
+
+/// What a node knows of the data in a host path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HostMark {
+    /// Changes when the data is lost.
+    pub number: u64,
+    /// All noted entries have once gone while a pod had the folder.
+    pub was_emptied: bool,
 }
 
 fn birth(file: &fs::Metadata) -> Birth {
@@ -149,6 +160,7 @@ impl History {
             known.birth == birth(&folder) && (self.is_transient || is_work(known))
         });
         if self.is_transient {
+            self.emptied = present;
             if let Some(left) = present.zip(now).filter(|_| !is_in_use) {
                 self.contents.extend([left]);
                 self.is_transient = false;
@@ -185,12 +197,12 @@ struct Record {
     is_unsaved: bool,
 }
 
-/// Watches the host paths `wanted`, and returns a mark for the data in these and in those watched earlier. It changes
-/// when that data is lost, and is `None` while a path is missing or empty. A path that cannot be read is left out.
+/// Watches the host paths `wanted`, and returns a mark for the data in these and in those watched earlier. It is
+/// `None` while a path is missing or empty. A path that cannot be read is left out.
 pub async fn host_path_marks(
     store: &VolumeStore,
     wanted: BTreeSet<String>,
-) -> io::Result<BTreeMap<String, Option<u64>>> {
+) -> io::Result<BTreeMap<String, Option<HostMark>>> {
     if store.other_disk.is_some() {
         return Ok(BTreeMap::new());
     }
@@ -248,11 +260,14 @@ impl HostContents {
     }
 
     /// The mark of a watched path's data.
-    fn look(&self, path: &str) -> io::Result<Option<u64>> {
+    fn look(&self, path: &str) -> io::Result<Option<HostMark>> {
         while let Some(old) = self.with(|record| record.paths.get(path).cloned())? {
             let is_in_use = self.uses().values().any(|paths| paths.contains(path));
             let new = old.clone().updated(Path::new(path), is_in_use)?;
-            let mark = new.present;
+            let mark = new.present.map(|number| HostMark {
+                number,
+                was_emptied: new.emptied == Some(number),
+            });
             let replace = |record: &mut Record| {
                 let history = record.paths.get_mut(path).filter(|it| **it == old)?;
                 record.is_unsaved |= new != old;
@@ -297,7 +312,7 @@ impl HostContents {
     pub(super) fn marks(
         &self,
         wanted: &BTreeSet<String>,
-    ) -> io::Result<BTreeMap<String, Option<u64>>> {
+    ) -> io::Result<BTreeMap<String, Option<HostMark>>> {
         let watched: Vec<String> = self.with(|Record { paths, .. }| {
             for path in wanted.iter().take(HOST_PATHS_MAX) {
                 paths.entry(path.clone()).or_default();
@@ -345,6 +360,10 @@ mod tests {
         /// The mark that a new process finds after `script`.
         fn mark_after(&self, script: &str) -> Option<u64> {
             self.run(script);
+            self.mark().map(|mark| mark.number)
+        }
+
+        fn mark(&self) -> Option<HostMark> {
             let marks = HostContents::new(self.0.path()).marks(&[self.path()].into());
             marks.unwrap()[&self.path()]
         }
@@ -385,17 +404,21 @@ mod tests {
     }
 
     #[test]
-    fn what_a_program_removes_from_its_folder_is_no_loss() {
+    fn a_folder_that_is_emptied_under_a_pod_keeps_its_mark_and_says_so() {
         for work in ["rm data/a", "rm data/a; touch data/b"] {
             let node = Node(tempfile::tempdir().unwrap());
             assert_eq!(node.mark_after("mkdir data; touch data/a"), Some(1));
             let contents = HostContents::new(node.0.path());
             contents.begin_use("pod", &node.path());
+            assert!(!node.mark().unwrap().was_emptied);
             node.run(work);
             contents.end_use("pod");
             assert_eq!(node.mark_after("true"), Some(1), "{work}");
             assert_eq!(node.mark_after("touch data/c"), Some(1), "{work}");
+            assert!(node.mark().unwrap().was_emptied, "{work}");
             assert_eq!(node.mark_after("rm data/*"), None, "{work}");
+            assert_eq!(node.mark_after("touch data/d"), Some(2), "{work}");
+            assert!(!node.mark().unwrap().was_emptied, "{work}");
         }
     }
 }

@@ -14,7 +14,7 @@ use kagero_cluster::replica::Replica;
 use kagero_cluster::task_budget::spend;
 use kagero_env::repositories::Failure;
 use kagero_env::runtime::ContainerRuntime;
-use kagero_env::volumes::{FolderDisk, HOST_PATHS_MAX, VolumeStore, host_path_marks};
+use kagero_env::volumes::{FolderDisk, HOST_PATHS_MAX, HostMark, VolumeStore, host_path_marks};
 use kagero_raft::PeerId;
 use kagero_resource::cache::nodes::INCARNATION;
 use kagero_resource::cache::storage::annotation;
@@ -34,10 +34,12 @@ use super::{Reporter, WRITER, metadata_of};
 /// Annotation of a Node: a [`Question`].
 pub(super) const QUESTION: &str = "kagero.dev/host-paths";
 /// Annotation of a Node, with spaces between: its [`INCARNATION`], its disk's id, the digest of the [`QUESTION`], and for each
-/// path its digest, `=` and its mark. An empty path has no mark.
+/// path its digest, `=` and its mark, with [`EMPTIED`] if that applies. An empty path has no mark.
 pub const DISK: &str = "kagero.dev/disk";
+/// Follows the mark of a path that was emptied under a pod.
+const EMPTIED: &str = "e";
 /// The longest value of [`DISK`].
-pub const DISK_BYTES_MAX: usize = 50 + HOST_PATHS_MAX * 38;
+pub const DISK_BYTES_MAX: usize = 50 + HOST_PATHS_MAX * 39;
 /// The id's name among the records of the folders.
 const RECORD: &str = "disk-id";
 /// How often a node looks at its paths while each has data.
@@ -77,12 +79,13 @@ fn digest(text: &str) -> String {
 pub(super) fn answer_text(
     (incarnation, disk): (&str, &str),
     question: &str,
-    marks: &BTreeMap<String, Option<u64>>,
+    marks: &BTreeMap<String, Option<HostMark>>,
 ) -> String {
     let mut text = format!("{incarnation} {disk} {}", digest(question));
     for (path, mark) in marks {
-        let mark = mark.map(|mark| mark.to_string()).unwrap_or_default();
-        write!(text, " {}={mark}", digest(path)).expect("a string takes any text");
+        let number = mark.map(|it| it.number.to_string()).unwrap_or_default();
+        let end = mark.filter(|it| it.was_emptied).map_or("", |_| EMPTIED);
+        write!(text, " {}={number}{end}", digest(path)).expect("a string takes any text");
     }
     text
 }
@@ -99,8 +102,7 @@ pub(super) fn disk_of(node: &ObjectMeta) -> Option<&str> {
 pub(super) enum Sight {
     Unknown,
     Empty,
-    /// With its mark.
-    Data(u64),
+    Data(HostMark),
 }
 
 /// What the node has last told of a path.
@@ -109,15 +111,23 @@ pub(super) fn last_sight(node: &ObjectMeta, path: &str) -> Sight {
     let mut words = annotation(node, DISK).unwrap_or_default().split(' ');
     match words.find_map(|word| word.strip_prefix(&start)) {
         Some("") => Sight::Empty,
-        mark => (mark.and_then(|mark| mark.parse().ok())).map_or(Sight::Unknown, Sight::Data),
+        mark => mark.and_then(read_mark).map_or(Sight::Unknown, Sight::Data),
     }
+}
+
+fn read_mark(text: &str) -> Option<HostMark> {
+    let number = text.strip_suffix(EMPTIED);
+    Some(HostMark {
+        number: number.unwrap_or(text).parse().ok()?,
+        was_emptied: number.is_some(),
+    })
 }
 
 /// The mark of a path's data, if the node is watching that path.
 pub(super) fn present_mark(node: &ObjectMeta, path: &str) -> Option<u64> {
     let is_watched = Question::of(node)?.paths.contains(path) && !owes_answer(node);
     match last_sight(node, path) {
-        Sight::Data(mark) if is_watched => Some(mark),
+        Sight::Data(mark) if is_watched => Some(mark.number),
         _ => None,
     }
 }

@@ -41,6 +41,9 @@ pub(super) struct Place {
     mark: Option<u64>,
     /// An administrator has chosen to go on without it.
     pub(super) is_accepted: bool,
+    /// An administrator has accepted that the path is emptied under its pods.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) may_be_emptied: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -120,6 +123,7 @@ impl Place {
             machine: object.as_ref().and_then(Machine::of),
             mark: object.and_then(|it| present_mark(&it.metadata, data.exact_path())),
             is_accepted: false,
+            may_be_emptied: false,
         }
     }
 
@@ -134,7 +138,8 @@ impl Place {
         };
         let sight = last_sight(&node.metadata, self.data.exact_path());
         let is_known = sight != Sight::Unknown;
-        let is_wiped = is_known && self.mark.is_some_and(|mark| sight != Sight::Data(mark));
+        let is_other = |mark| !matches!(sight, Sight::Data(now) if now.number == mark);
+        let is_wiped = is_known && self.mark.is_some_and(is_other);
         let is_unchecked = self.mark.is_some() && (!is_known || owes_answer(&node.metadata));
         match difference {
             Some(absence) if absence.is_final() => difference,
@@ -143,6 +148,12 @@ impl Place {
             _ if !is_ready(&node) => Some(Absence::NotReady),
             _ => difference.or(is_unchecked.then_some(Absence::Unchecked)),
         }
+    }
+
+    /// Whether its files have gone while a pod had the path. Only a person can tell a loss from the work of a queue.
+    pub(super) fn was_emptied(&self, live: &View) -> bool {
+        let sight = |node: Node| last_sight(&node.metadata, self.data.exact_path());
+        matches!(node_in(live, &self.node).map(sight), Some(Sight::Data(mark)) if mark.was_emptied)
     }
 
     /// Whether `other` adds nothing to this.

@@ -45,21 +45,27 @@ pub(super) fn add_to(
     let (mut record, mut verdicts) = (Places::of(live), BTreeMap::new());
     let namespace = request.namespace.as_deref();
     for (key, mut place, verb) in candidates(saved, live, namespace) {
-        let Some(how) = place.absence(live) else {
-            continue;
+        let (how, acceptance) = match place.absence(live) {
+            Some(how) => (how.to_string(), &mut place.is_accepted),
+            None if !place.may_be_emptied && place.was_emptied(live) => (
+                "has lost its files while a pod used them, by a mistake or by that program's work"
+                    .to_owned(),
+                &mut place.may_be_emptied,
+            ),
+            None => continue,
         };
+        let was_accepted = std::mem::replace(acceptance, true);
         let (data, node) = (place.data.clone(), &place.node);
         let note = format!(
             "its host path {} {verb} on node {node}, which {how}, and no backup has host paths",
             data.path
         );
         // What is not accepted sorts first.
-        let verdict = (place.is_accepted, note);
+        let verdict = (was_accepted, note);
         if verdicts.get(&data).is_none_or(|other| verdict < *other) {
             verdicts.insert(data.clone(), verdict);
         }
         if !data.is_on_each_machine() {
-            place.is_accepted = true;
             record.0.insert(key, place);
         }
     }

@@ -1,6 +1,7 @@
 //! Tests which host paths a restore names as lost.
 
 use kagero_cluster::testing::store::write;
+use kagero_env::volumes::HostMark;
 use kagero_protocol::testing::contact;
 use kagero_resource::Verb;
 use kagero_resource::cache::nodes::{CONTACT, INCARNATION};
@@ -77,6 +78,14 @@ impl Cluster {
 
     /// Node n1 answers with this mark for each path, and is then asked in the round `asked`.
     fn tell(&mut self, mark: Option<u64>, asked: u64) {
+        let mark = mark.map(|number| HostMark {
+            number,
+            was_emptied: false,
+        });
+        self.tell_mark(mark, asked);
+    }
+
+    fn tell_mark(&mut self, mark: Option<HostMark>, asked: u64) {
         let paths = ["/data", "/db"];
         let question = |round| json!({"paths": paths, "round": round}).to_string();
         let marks = paths.map(|path| (path.to_owned(), mark)).into();
@@ -183,6 +192,26 @@ fn a_wiped_path_stays_lost_until_its_data_is_back_or_given_up() {
     assert!(losses(&cluster.0.view()).is_empty());
     cluster.tell(None, 0);
     cluster.expect_loss(WIPED);
+}
+
+#[test]
+fn a_path_that_was_emptied_under_its_pod_fails_a_restore_but_is_no_problem() {
+    let mut cluster = Cluster::new(Some("n1"));
+    cluster.tell(Some(1), 0);
+    let saved = cluster.0.view();
+    let emptied = HostMark {
+        number: 1,
+        was_emptied: true,
+    };
+    cluster.tell_mark(Some(emptied), 0);
+    assert!(losses(&cluster.0.view()).is_empty());
+    cluster.expect_loss("while a pod used them");
+    cluster.restore(json!({"allowEmptyVolumes": true}));
+    cluster.tell_mark(Some(emptied), 0);
+    assert_eq!(cluster.restore_from(&saved, json!({})).report.failed, []);
+    // That has accepted no loss of the disk.
+    cluster.delete(&["nodes//n1"]);
+    cluster.expect_loss("is deleted");
 }
 
 #[test]
