@@ -1,4 +1,5 @@
-//! [`Spool`]: keeps bodies of requests in files without a name, which disappear with the process.
+//! [`Spool`]: keeps bodies of requests in files without a name, which disappear with the process. They are never
+//! synced, so a body that comes quickly is gone before the kernel writes it.
 //!
 //! All calls to the file system run on other threads, which exist only meanwhile.
 

@@ -3,19 +3,18 @@
 //! gunicorn and other WSGI servers have few workers, and Django takes a chunked body for an empty one. They rely on a
 //! proxy like nginx.
 //!
-//! A body waits in memory. If that does not suffice, a slow one with a length goes to the [`Spool`]. Of any other, the
-//! rest is passed on as it comes.
+//! A body waits in memory. If that does not suffice, one with a length goes to the [`Spool`], however fast it begins. Of
+//! any other, the rest is passed on as it comes.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::{self, HeaderMap};
 use hyper::{Response, StatusCode};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::{payload_too_large, text_response};
 use crate::bodies::{BodyError, BoxedBody};
@@ -31,11 +30,8 @@ const ANNOUNCED_BYTES_MAX: usize = 32 << 20;
 const AWAITED_BYTES_MAX: usize = 1 << 20;
 /// So much of a body needs no budget, so that slow strangers cannot make small requests lose their length.
 const FREE_BYTES: usize = 16 << 10;
-/// So much of a body shows its pace, and is written to the disk at once. It may take the last of the budget.
-const SAMPLE_BYTES: usize = 256 << 10;
-/// A body is fast if it comes at this pace, or if its rest will take at most [`FAST_REST`].
-const FAST_BYTES_PER_SECOND: u32 = 16 << 20;
-const FAST_REST: Duration = Duration::from_secs(1);
+/// So much of a body is written to the disk at once. It may take the last of the budget.
+const WRITE_BYTES: usize = 256 << 10;
 /// The backend's connection copies a whole frame.
 const FRAME_BYTES_MAX: usize = 16 << 10;
 
@@ -66,7 +62,7 @@ pub(super) async fn await_body(
     let mut bytes_max = announced.map_or(AWAITED_BYTES_MAX, |length| {
         length.min(ANNOUNCED_BYTES_MAX as u64) as usize
     });
-    let (began, mut received, mut file) = (Instant::now(), 0_u64, None);
+    let (mut received, mut file) = (0_u64, None);
     loop {
         let Ok(frame) = timeout(route.read_timeout, body.frame()).await else {
             let message = "the rest of the request's body has not come";
@@ -91,7 +87,7 @@ pub(super) async fn await_body(
         let fits = length <= bytes_max
             && (announced.is_none()
                 || more == 0
-                || capacity <= SAMPLE_BYTES
+                || capacity <= WRITE_BYTES
                 || budget.can_spare(more))
             && share.resize(cost);
         start.reserve_exact(if fits { capacity } else { length } - start.len());
@@ -100,8 +96,7 @@ pub(super) async fn await_body(
             continue;
         }
         if file.is_none() {
-            let slow = announced.filter(|all| is_slow(received, *all, began.elapsed()));
-            file = slow.and_then(|length| spool?.file_for(length));
+            file = announced.and_then(|length| spool?.file_for(length));
         }
         let full = Bytes::from_owner(Counted(start, share));
         let is_written = match &mut file {
@@ -111,16 +106,10 @@ pub(super) async fn await_body(
         if !is_written {
             return Ok(AwaitedBody::boxed(file, full, Some(body)));
         }
-        (start, share, bytes_max) = (Vec::new(), budget.share(), SAMPLE_BYTES);
+        (start, share, bytes_max) = (Vec::new(), budget.share(), WRITE_BYTES);
     }
     let start = Bytes::from_owner(Counted(start, share));
     Ok(AwaitedBody::boxed(file, start, None))
-}
-
-fn is_slow(received: u64, announced: u64, elapsed: Duration) -> bool {
-    let pace = received as f64 / elapsed.as_secs_f64();
-    let rest = announced.saturating_sub(received) as f64;
-    pace < FAST_BYTES_PER_SECOND.into() && rest > pace * FAST_REST.as_secs_f64()
 }
 
 /// Keeps its share for as long as its bytes take memory.

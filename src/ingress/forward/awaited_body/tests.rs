@@ -1,6 +1,7 @@
 //! Which bodies wait on the disk, and that all arrive whole. The clock is paused.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -60,15 +61,15 @@ async fn was_awaited(body: BoxedBody) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_body_that_is_both_large_and_slow_waits_on_the_disk() {
+async fn a_large_body_waits_on_the_disk_at_any_pace() {
     let (budget, spool) = (Budget::new(2 << 20), Spool::new(folder_on_disk()));
     let slow = upload(SLOW, &budget, &spool).await;
-    assert!(budget.can_spare((1 << 20) - SAMPLE_BYTES));
+    assert!(budget.can_spare((1 << 20) - WRITE_BYTES));
     assert!(was_awaited(slow).await);
     // The second finds no memory to spare.
     let first = upload(FAST, &budget, &spool).await;
-    assert!(!was_awaited(upload(FAST, &budget, &spool).await).await);
-    assert!(!was_awaited(first).await);
+    assert!(was_awaited(upload(FAST, &budget, &spool).await).await);
+    assert!(was_awaited(first).await);
     let (ample, nowhere) = (Budget::new(16 << 20), Spool::new("/absent".into()));
     assert!(was_awaited(upload(SLOW, &ample, &nowhere).await).await);
 }
