@@ -22,6 +22,7 @@ use kagero_resource::cache::claim_phase::{
 use kagero_resource::cache::nodes::{is_ready, takes_visitors};
 use kagero_resource::cache::pods::is_active;
 use kagero_resource::cache::shutdown::shuts_down;
+pub use kagero_resource::cache::storage::FOLDER_MISSING;
 use kagero_resource::cache::storage::{
     RESTORE_FROM, annotation, folder_node, phase, pods_using_claim,
 };
@@ -37,8 +38,6 @@ use crate::patches::version_precondition;
 
 /// Value of [`RESTORE_FROM`] on a claim: the newest backup of its name, or an empty folder if there is none.
 pub const NEWEST: &str = "newest";
-/// Annotation of a volume, by its node: the folder is not on the disk.
-pub const FOLDER_MISSING: &str = "kagero.dev/folder-missing";
 /// Annotation of a claim: the nodes whose folders it has given up, the last one first, separated by spaces. A worker may
 /// offer a folder only to a claim that names it.
 pub const GIVEN_UP_ON: &str = "kagero.dev/given-up-on";

@@ -38,6 +38,8 @@ pub const STORAGE_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner"
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 /// The finalizer that delays the deletion of a volume until its node has decided whether to delete the volume's folder.
 pub const FOLDER_FINALIZER: &str = "kagero.dev/folder";
+/// Annotation of a volume, by its node: the folder is not on the disk.
+pub const FOLDER_MISSING: &str = "kagero.dev/folder-missing";
 /// The finalizer that keeps a claim while a pod uses it.
 pub const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
 /// The finalizer that keeps a volume while a claim is bound to it.
