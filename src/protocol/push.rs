@@ -90,6 +90,12 @@ pub fn name_for_pods(namespace: &str, name: &str, digest: &Digest) -> Result<Str
     name.parse::<Reference>().map(|_| name)
 }
 
+/// The name of the ConfigMap in `kube-system` that keeps a pushed image.
+#[doc(hidden)] // shared by Kagero's crates, and not offered
+pub fn config_map_of(image: &str) -> String {
+    format!("kagero-image-{}", &Digest::of(image.as_bytes()).hex()[..32])
+}
+
 /// The namespace in a name of [`name_for_pods`]; `None` for any other image.
 pub fn namespace_of(image: &str) -> Option<&str> {
     Some(image.strip_prefix(NAME_PREFIX)?.split_once('/')?.0)

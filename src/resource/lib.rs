@@ -22,6 +22,8 @@ pub mod fnv;
 pub mod grounds;
 pub mod indexes;
 pub(crate) mod ip_range;
+#[doc(hidden)] // shared by Kagero's crates, and not offered
+pub mod kept_tenants;
 pub mod kinds;
 pub mod limits;
 pub mod node_reads;

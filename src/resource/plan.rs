@@ -65,6 +65,7 @@ mod subresource_steps;
 mod subresources;
 #[cfg(test)]
 mod tests;
+mod tenant_namespaces;
 mod tolerations;
 mod unsupported_fields;
 mod update;

@@ -81,6 +81,7 @@ pub(super) fn plan(ctx: &Context<'_>, deletion: &Deletion, now: Timestamp) -> Re
     }
     refuse_if_address_in_use(ctx, name, &stored.object)?;
     super::escalation::check_deletion(ctx, &stored.object)?;
+    super::tenant_namespaces::check_deletion(ctx, &stored.object)?;
     // An eviction (a subresource) skips the webhooks here, because they have already admitted the Eviction
     // object.
     if ctx.request.subresource.is_none() {

@@ -209,10 +209,8 @@ pub(super) fn too_many(holder: &str, count: usize) -> Status {
 
 /// The store key of the ConfigMap for an image name.
 pub(super) fn image_key(name: &str) -> String {
-    format!(
-        "{IMAGE_KEY_PREFIX}{}",
-        &Digest::of(name.as_bytes()).hex()[..32]
-    )
+    let config_map = kagero_protocol::push::config_map_of(name);
+    format!("configmaps/kube-system/{config_map}")
 }
 
 /// All images of a state, in the order of their pushes.

@@ -99,6 +99,8 @@ pub(super) struct Pool<'a> {
     already_allocated: &'a BTreeSet<String>,
     /// The store keys of the addresses and ports that this request has claimed (taken for the Service) so far.
     claimed: BTreeSet<String>,
+    /// The ports of deleted tenants, once a port is needed.
+    kept_ports: Option<BTreeSet<i64>>,
     entropy: &'a mut dyn RngCore,
 }
 
@@ -112,6 +114,7 @@ impl<'a> Pool<'a> {
             view,
             already_allocated,
             claimed: BTreeSet::new(),
+            kept_ports: None,
             entropy,
         }
     }
@@ -161,26 +164,34 @@ impl<'a> Pool<'a> {
             end => (end / 16).clamp(16, 256),
         };
         let offset = self.allocate_number(usable_offsets, reserved_count, |offset| {
-            address_key(range.at(offset.into()))
+            Some(address_key(range.at(offset.into())))
         });
         offset.map(|offset| range.at(offset.into()))
     }
 
-    /// Claims a free node port.
+    /// Claims a free node port. Those of deleted tenants are used last, because the tenants may return.
     pub(super) fn allocate_port(&mut self) -> Option<i64> {
-        let port = self.allocate_number(NODE_PORT_RANGE, RESERVED_PORT_COUNT, |port| {
-            port_key(port as i64)
-        })?;
-        Some(port as i64)
+        let view = self.view;
+        let kept = self.kept_ports.take();
+        let kept = kept.unwrap_or_else(|| crate::kept_tenants::ports(view));
+        let key_of = |port: u64| port_key(port as i64);
+        let mut port = self.allocate_number(NODE_PORT_RANGE, RESERVED_PORT_COUNT, |port| {
+            (!kept.contains(&(port as i64))).then(|| key_of(port))
+        });
+        if port.is_none() && !kept.is_empty() {
+            port = self.allocate_number(NODE_PORT_RANGE, 0, |port| Some(key_of(port)));
+        }
+        self.kept_ports = Some(kept);
+        port.map(|it| it as i64)
     }
 
     /// Claims a free number from `range_to_search`. The first `reserved_count` numbers are used only if no other number
-    /// is free.
+    /// is free. A number without a key is passed over.
     fn allocate_number(
         &mut self,
         range_to_search: ops::Range<u64>,
         reserved_count: u64,
-        key_of: impl Fn(u64) -> String,
+        key_of: impl Fn(u64) -> Option<String>,
     ) -> Option<u64> {
         let reserved_end = (range_to_search.start + reserved_count).min(range_to_search.end);
         for part in [
@@ -198,7 +209,7 @@ impl<'a> Pool<'a> {
                 (0..count.min(SEQUENTIAL_TRIES_MAX)).map(|step| (start_offset + step) % count);
             let candidates = random_offsets.into_iter().chain(sequential);
             for number in candidates.map(|offset| part.start + offset) {
-                let key = key_of(number);
+                let Some(key) = key_of(number) else { continue };
                 if !self.claimed.contains(&key) && self.view.get(&key).is_none() {
                     self.claimed.insert(key);
                     return Some(number);
