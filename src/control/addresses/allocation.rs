@@ -23,6 +23,8 @@ struct Allocation<'a> {
     of_nodes: &'a BTreeSet<IpAddr>,
     /// Whoever takes any address gets one of these only if no other is left.
     of_strangers: &'a BTreeSet<IpAddr>,
+    /// The same, but before those of strangers.
+    of_deleted_tenants: &'a BTreeSet<IpAddr>,
     owners: BTreeMap<IpAddr, usize>,
 }
 
@@ -33,11 +35,13 @@ pub(super) fn allocate(
     settings: &Settings,
     of_nodes: &BTreeSet<IpAddr>,
     of_strangers: &BTreeSet<IpAddr>,
+    of_deleted_tenants: &BTreeSet<IpAddr>,
 ) -> BTreeMap<IpAddr, usize> {
     let mut allocation = Allocation {
         settings,
         of_nodes,
         of_strangers,
+        of_deleted_tenants,
         owners: BTreeMap::new(),
     };
     for title in [
@@ -131,8 +135,9 @@ impl Allocation<'_> {
         let addresses = ranges.flat_map(|range| range.addresses());
         let free =
             addresses.filter(|it| !self.owners.contains_key(it) && !self.of_nodes.contains(it));
-        let free = free.take(self.of_strangers.len() + 1);
-        let free = free.min_by_key(|it| self.of_strangers.contains(it));
+        let avoided = [self.of_strangers, self.of_deleted_tenants];
+        let free = free.take(avoided.iter().map(|it| it.len()).sum::<usize>() + 1);
+        let free = free.min_by_key(|address| avoided.map(|it| it.contains(address)));
         free.ok_or_else(|| {
             format!("load-balancer-range is used up in {family}: widen it, or delete a Service or an Ingress that has an address")
         })

@@ -171,6 +171,7 @@ impl Round<'_> {
             &settings,
             &hosts.addresses,
             &of_strangers,
+            &users::of_deleted_tenants(cache),
         );
         for (address, owner) in owners {
             unused.remove(&lease_key(address));

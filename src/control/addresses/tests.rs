@@ -302,3 +302,17 @@ fn a_member_without_a_runtime_holds_no_address() {
     assert_eq!(cluster.service("a", json!({})), FIRST);
     assert_eq!(cluster.assignment(FIRST).candidates, ["n3"]);
 }
+
+#[test]
+fn the_address_of_a_deleted_tenant_is_given_away_last() {
+    use kagero_resource::kept_tenants::{LABEL, NAMESPACE};
+    let mut cluster = Cluster::new();
+    let namespace = json!({"metadata": {"name": NAMESPACE}});
+    cluster.0.create("namespaces", namespace);
+    let marker = json!({"deletedAt": 1, "address": format!("{FIRST}:6443")}).to_string();
+    let metadata = json!({"name": "shop", "namespace": NAMESPACE, "labels": {LABEL: "shop"}});
+    let markers = json!({"metadata": metadata, "data": {"1": marker}});
+    cluster.0.create("configmaps", markers);
+    let given = ["a", "b", "c"].map(|name| cluster.service(name, json!({})));
+    assert_eq!(given, ["10.0.0.11", "10.0.0.12", FIRST]);
+}

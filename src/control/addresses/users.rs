@@ -1,16 +1,17 @@
 //! [`User`]: the API, a Service or an Ingress, as far as its addresses are concerned.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
+use kagero_resource::cache::Partial;
 use kagero_resource::cache::addresses::{ADDRESS, FORMER_ADDRESS, Purpose, Settings};
 use kagero_resource::cache::ingresses::is_served_by_kagero;
 use kagero_resource::cache::ports::is_load_balancer;
 use kagero_resource::cache::storage::annotation;
 use kagero_resource::limits::truncated;
-use kagero_resource::{Cache, ObjectKey};
+use kagero_resource::{Cache, ObjectKey, kept_tenants};
 
 use super::source;
 use crate::EventSource;
@@ -103,6 +104,17 @@ pub(super) fn all<'a>(cache: &'a Cache, settings: &Settings) -> Vec<User<'a>> {
     users.extend(ingresses.filter_map(|(key, ingress)| of_ingress(cache, settings, key, ingress)));
     users.sort_by_key(|user| Some(user.source?.meta.creation_timestamp.as_ref()?.0));
     users
+}
+
+/// The addresses that the kubeconfigs of deleted tenants name. The tenants may return.
+pub(super) fn of_deleted_tenants(cache: &Cache) -> BTreeSet<IpAddr> {
+    let config_maps = cache.in_namespace::<Partial<ConfigMap>>(kept_tenants::NAMESPACE);
+    config_maps
+        .filter_map(|(_, it)| kept_tenants::of(&serde_json::from_slice(it.json()).ok()?).ok())
+        .flat_map(BTreeMap::into_values)
+        .filter(|it| it.deleted_at.is_some())
+        .filter_map(|it| Some(it.address.parse::<SocketAddr>().ok()?.ip()))
+        .collect()
 }
 
 pub(crate) fn is_local(service: &Service) -> bool {
