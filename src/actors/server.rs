@@ -29,7 +29,7 @@ use kagero_machine::worker::session::{
     LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded, SessionOpened, SessionSlowed,
 };
 use kagero_protocol::dial::{Accepted, AcceptedConnection, Reads, receive_any_hello};
-use kagero_protocol::inquiry::{self, Inquiry};
+use kagero_protocol::inquiry::{self, Question};
 use kagero_protocol::node_messages::POLL_MS;
 use kagero_protocol::retired;
 use kagero_protocol::roles::Role;
@@ -119,7 +119,7 @@ impl PeerPort {
         self,
         listener: Box<dyn Listener>,
         lender: OnLane<Lender>,
-        watchman: Option<Recipient<Inquiry>>,
+        watchman: Option<Recipient<Question>>,
     ) {
         let depot = Rc::new(DepotServer::new(
             lender,
@@ -173,7 +173,7 @@ async fn accept(
     mut listener: Box<dyn Listener>,
     port: Rc<PeerPort>,
     depot: Rc<DepotServer>,
-    watchman: Option<Recipient<Inquiry>>,
+    watchman: Option<Recipient<Question>>,
     leave_group: mpsc::UnboundedSender<LocalBoxFuture<'static, ()>>,
 ) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));

@@ -13,7 +13,7 @@ use kagero_env::signer::Signer;
 use kagero_epochs::membership::workers::{CallQueue, RevocationCache, WorkerService};
 use kagero_keeping::follow::service::FollowerService;
 use kagero_protocol::dial::PeerIntroduction;
-use kagero_protocol::inquiry::Inquiry;
+use kagero_protocol::inquiry::Question;
 use kagero_volumes::backup::remote::Lender;
 
 use super::port::Port;
@@ -26,7 +26,7 @@ pub(super) async fn start(
     wiring: Wiring,
     ends: Ends,
     options: &Options,
-    (router, lender, watchman): (PeerRouter, Lender, Option<Recipient<Inquiry>>),
+    (router, lender, watchman): (PeerRouter, Lender, Option<Recipient<Question>>),
 ) -> Result<(), StartError> {
     let (config, history) = (options.consensus.clone(), options.history);
     let (leader_session, agent) = (router.leader_session.clone(), router.agent.clone());

@@ -11,7 +11,7 @@ use kagero_resource::limits::without_middle;
 use crate::facts::Facts;
 use crate::silence::{self, Silence};
 
-/// Causes quote users' texts. With this bound, the longest list stays far below the size of a frame.
+/// Causes quote users' texts.
 const TEXT_BYTES_MAX: usize = 700;
 /// A summary is one line on a phone.
 const SUMMARY_BYTES_MAX: usize = 160;
@@ -139,6 +139,7 @@ impl Finding {
             remedy: line(&self.remedy, TEXT_BYTES_MAX),
             pod: self.pod.clone(),
             effects: Vec::new(),
+            effects_omitted: 0,
         }
     }
 }

@@ -10,10 +10,6 @@ use crate::checks::{self, Outages};
 use crate::facts::Facts;
 use crate::finding::{Finding, Findings, minutes};
 
-/// The most entries in each part of an overview. All parts together then fit a frame between nodes.
-const ENTRIES_MAX: usize = 1_000;
-/// The same for pending and for silenced findings.
-const OTHERS_MAX: usize = 200;
 /// The longest chain of causes is a site, its workload, a claim, and that claim's machine.
 const CHAIN_LENGTH_MAX: usize = 8;
 /// A warning whose pod or reason keeps changing is a problem after this time.
@@ -43,10 +39,9 @@ struct Course {
 /// The list at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Judgement {
-    /// What an administrator sees.
+    /// All of it. A reader gets what [`crate::cut`] leaves.
     pub overview: Overview,
-    /// The ids of all findings that are not silenced, also of those that the overview has no room for. And the told ones of
-    /// which it is not known whether they have ended.
+    /// The ids of all findings that are not silenced, and the told ones of which it is not known whether they have ended.
     pub open: BTreeSet<String>,
     /// The ids of the silenced ones.
     pub silenced: BTreeSet<String>,
@@ -57,9 +52,7 @@ impl Judge {
     pub fn judge(&mut self, facts: &Facts) -> Judgement {
         let mut findings = Findings::new(facts);
         self.outages.follow(facts);
-        let (mut sites, mut volumes) = checks::run(&mut findings, &self.outages);
-        sites.truncate(ENTRIES_MAX);
-        volumes.truncate(ENTRIES_MAX);
+        let (sites, volumes) = checks::run(&mut findings, &self.outages);
         let (findings, unrefuted) = (findings.by_id, findings.unrefuted);
         self.follow(&findings, facts);
         let (silenced, heard): (BTreeMap<_, _>, BTreeMap<_, _>) = findings
@@ -92,23 +85,17 @@ impl Judge {
             }
             .push(problem);
         }
-        let omitted = keep_worst(&mut problems, ENTRIES_MAX);
-        keep_worst(&mut pending, OTHERS_MAX);
+        problems.sort_by_key(order);
+        pending.sort_by_key(order);
         let overview = Overview {
             time: facts.now,
             problems,
             pending,
-            silenced: silenced
-                .keys()
-                .take(OTHERS_MAX)
-                .map(|id| describe(id))
-                .collect(),
-            omitted,
-            is_partial: false,
+            silenced: silenced.keys().map(|id| describe(id)).collect(),
             sites,
             volumes,
-            risks: facts.risks.iter().take(ENTRIES_MAX).cloned().collect(),
-            risks_omitted: facts.risks.len().saturating_sub(ENTRIES_MAX),
+            risks: facts.risks.clone(),
+            ..Overview::default()
         };
         Judgement {
             overview,
@@ -178,17 +165,4 @@ fn group(mut root: Problem, mut effects: Vec<Problem>) -> Problem {
         .iter()
         .fold(root.severity, |worst, it| worst.max(it.severity));
     Problem { effects, ..root }
-}
-
-/// Sorts, and keeps at most so many problems and effects. Causes go before effects. Returns how many causes had no room.
-fn keep_worst(problems: &mut Vec<Problem>, count_max: usize) -> usize {
-    problems.sort_by_key(order);
-    let omitted = problems.len().saturating_sub(count_max);
-    problems.truncate(count_max);
-    let mut room = count_max - problems.len();
-    for problem in problems {
-        problem.effects.truncate(room);
-        room -= problem.effects.len();
-    }
-    omitted
 }

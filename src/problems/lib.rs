@@ -7,14 +7,19 @@ mod checks;
 mod evidence;
 mod facts;
 mod finding;
+mod groups;
 mod judge;
+mod past;
 mod silence;
 pub mod telling;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod visible;
 mod words;
 
+pub use checks::SkippedChecks;
 pub use facts::{Disagreement, Facts, Fixed, Fleet, NodeAnswer, SettingValue, Votes};
 pub use judge::{Judge, Judgement};
-pub use visible::{Right, restrict};
+pub use past::{Ending, Epoch, OUTAGE_MIN, past};
+pub use visible::{cut, restrict_to};

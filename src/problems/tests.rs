@@ -6,6 +6,7 @@ mod drains;
 mod drivers;
 mod folders;
 pub(crate) mod machines;
+mod past;
 mod settings;
 pub(crate) mod sites;
 mod spreading;
@@ -22,7 +23,8 @@ use kagero_records::vitals::Vitals;
 use kagero_resource::world::{World, template};
 use serde_json::{Value, json};
 
-use crate::{Facts, Judge, Judgement, restrict};
+use crate::visible::restrict;
+use crate::{Facts, Judge, Judgement};
 
 /// The real store and controllers. A test plays the scheduler and the nodes.
 pub(crate) struct Lab {
@@ -181,6 +183,23 @@ impl Lab {
     }
 
     pub fn warn(&mut self, kind: &str, namespace: &str, name: &str, reason: &str) {
+        self.warn_as(
+            "system:kagero:event-recorder",
+            kind,
+            namespace,
+            name,
+            reason,
+        );
+    }
+
+    pub fn warn_as(
+        &mut self,
+        user: &'static str,
+        kind: &str,
+        namespace: &str,
+        name: &str,
+        reason: &str,
+    ) {
         let home = if namespace.is_empty() {
             "default"
         } else {
@@ -191,12 +210,15 @@ impl Lab {
             "involvedObject": {"kind": kind, "namespace": namespace, "name": name},
             "type": "Warning", "reason": reason, "message": format!("the words of {reason}"), "lastTimestamp": self.world.now,
         });
-        self.world.create("events", event);
+        let events = kagero_resource::ResourceName::new("", "v1", "events");
+        self.world
+            .submit(&kagero_resource::Writer { user }.create(events, home, event));
     }
 
     pub fn judge(&mut self) -> Judgement {
         (self.facts.now, self.facts.cache, self.facts.view) =
             (self.world.now, self.world.cache.clone(), self.world.view());
+        self.facts.skipped_checks.follow(&self.facts.view);
         let judgement = self.judge.judge(&self.facts);
         let mut for_admin = judgement.overview.clone();
         restrict(&mut for_admin, &|_| true);

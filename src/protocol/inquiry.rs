@@ -5,19 +5,19 @@ use bytes::Bytes;
 use kagero_io::frames::{self, Inbox, Outbox};
 use kagero_io::network::{BoxStream, Network, PeerRole};
 use kagero_resource::Status;
+use kagero_resource::rbac::User;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::dial::{DialError, dial_for_inquiry};
 use super::errors::stopping;
-use super::wire::{Call, FromDialler};
+use super::wire::Call;
 
 /// The most that a worker may answer: the vitals of some hundred claims and sites.
 const WORKER_BYTES_MAX: usize = 512 << 10;
 
-/// A question. The answer is JSON.
-#[derive(Message, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[rtype(result = "Result<Bytes, Status>")]
+/// What is asked for. The answer is JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Inquiry {
     /// The node's `Vitals`.
     Vitals,
@@ -30,10 +30,38 @@ pub enum Inquiry {
     Unknown,
 }
 
-/// Lets this node bring a question to the leader.
-#[derive(Message, Clone, Copy, Debug)]
+/// A question to this node.
+#[derive(Message, Clone, Debug)]
 #[rtype(result = "Result<Bytes, Status>")]
-pub struct AskLeader(pub Inquiry);
+pub struct Question {
+    /// What is asked for.
+    pub inquiry: Inquiry,
+    /// A list that is too long is first restricted to this user's rights. Release c41cf81e ignores this.
+    pub reader: Option<User>,
+}
+
+impl From<Inquiry> for Question {
+    fn from(inquiry: Inquiry) -> Self {
+        let reader = None;
+        Self { inquiry, reader }
+    }
+}
+
+/// Lets this node bring a question to the leader.
+#[derive(Message, Clone, Debug)]
+#[rtype(result = "Result<Bytes, Status>")]
+pub struct AskLeader(pub Question);
+
+/// The asker's only frame. Earlier releases read it as `FromDialler::Call`. A user may be too large for the hello.
+#[derive(Serialize, Deserialize)]
+enum Asked {
+    Call {
+        id: u64,
+        call: Call,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        reader: Option<User>,
+    },
+}
 
 #[derive(Serialize)]
 enum Sent {
@@ -65,16 +93,17 @@ pub enum InquiryError {
 pub async fn inquire(
     network: &dyn Network,
     (address, node, token): (&str, &str, Option<&str>),
-    inquiry: Inquiry,
+    question: impl Into<Question>,
 ) -> Result<Bytes, InquiryError> {
+    let Question { inquiry, reader } = question.into();
     let stream = dial_for_inquiry(network, address, node, token, inquiry).await?;
-    let (outbox, mut inbox): (Outbox<FromDialler>, Inbox<Received>) = frames::open(stream);
+    let (outbox, mut inbox): (Outbox<Asked>, Inbox<Received>) = frames::open(stream);
     if token.is_some() {
         inbox.limit_frame_size(WORKER_BYTES_MAX);
     }
-    let call = Call::GetIdentity;
+    let (id, call) = (1, Call::GetIdentity);
     // If the connection is broken, the inbox says so.
-    drop(outbox.send(&FromDialler::Call { id: 1, call }));
+    drop(outbox.send(&Asked::Call { id, call, reader }));
     match inbox.next().await {
         Some(Ok(Received::Inquired(answer))) => answer.map_err(InquiryError::Refused),
         Some(Ok(Received::Answer(_))) => Err(InquiryError::Outdated),
@@ -90,16 +119,19 @@ pub async fn serve(
     stream: BoxStream,
     asker: &PeerRole,
     inquiry: Inquiry,
-    answerer: Option<Recipient<Inquiry>>,
+    answerer: Option<Recipient<Question>>,
 ) {
     if *asker != PeerRole::Member {
         return;
     }
-    let (outbox, mut inbox): (Outbox<Sent>, Inbox<FromDialler>) = frames::open(stream);
+    let (outbox, mut inbox): (Outbox<Sent>, Inbox<Asked>) = frames::open(stream);
+    let Some(Ok(Asked::Call { reader, .. })) = inbox.next().await else {
+        return;
+    };
     let answering = async {
         let answer = match answerer {
             Some(answerer) => answerer
-                .send(inquiry)
+                .send(Question { inquiry, reader })
                 .await
                 .unwrap_or_else(|_| Err(stopping())),
             None => Err(Status::unavailable("it keeps no list of problems")),

@@ -100,6 +100,17 @@ pub struct Problem {
     /// The problems that follow from it, the worst first. They have no effects of their own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<Problem>,
+    /// How many more effects there are, which have no room.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub effects_omitted: usize,
+}
+
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 impl Problem {
@@ -109,13 +120,44 @@ impl Problem {
     }
 }
 
+/// Problems of one namespace that are alike.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Group {
+    /// "" outside namespaces.
+    pub namespace: String,
+    /// That of their objects.
+    pub kind: String,
+    /// As in a [`Problem`].
+    pub reason: String,
+    /// That of each.
+    pub severity: Severity,
+    /// How many they are.
+    pub count: usize,
+    /// How many of them have no room in the list.
+    pub omitted: usize,
+    /// Such as "220 Jobs have failed in contest".
+    pub summary: String,
+}
+
+impl Group {
+    /// Whether `problem` is one of them.
+    pub fn has(&self, problem: &Problem) -> bool {
+        let Object {
+            kind, namespace, ..
+        } = &problem.object;
+        (namespace, kind, &problem.reason, problem.severity)
+            == (&self.namespace, &self.kind, &self.reason, self.severity)
+    }
+}
+
 /// The answer at [`PATH`]. All is well exactly if it has no `problems`, and none was `omitted`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Overview {
     /// The leader's time.
     pub time: Timestamp,
-    /// The worst first.
+    /// The worst first. Among equally bad ones, the namespaces take turns.
     pub problems: Vec<Problem>,
     /// What becomes a problem unless it ends soon, such as a pod that starts or an evicted machine.
     pub pending: Vec<Problem>,
@@ -123,6 +165,16 @@ pub struct Overview {
     pub silenced: Vec<Problem>,
     /// How many problems are left out, because there are too many.
     pub omitted: usize,
+    /// The same for `pending`.
+    pub pending_omitted: usize,
+    /// The same for `silenced`.
+    pub silenced_omitted: usize,
+    /// The same for `sites`.
+    pub sites_omitted: usize,
+    /// The same for `volumes`.
+    pub volumes_omitted: usize,
+    /// Sums up the problems of which many are alike, or some are left out.
+    pub groups: Vec<Group>,
     /// Whether the reader's rights cover only a part of the cluster.
     pub is_partial: bool,
     /// Each host of each Ingress.
@@ -150,6 +202,12 @@ impl Overview {
             .retain(|it| is_wanted("PersistentVolumeClaim", &it.namespace));
         self.risks
             .retain(|it| is_wanted(&it.object.kind, &it.object.namespace));
+        for group in self
+            .groups
+            .extract_if(.., |it| !is_wanted(&it.kind, &it.namespace))
+        {
+            self.omitted = self.omitted.saturating_sub(group.omitted);
+        }
         let mut is_kept = |it: &Problem| is_wanted(&it.object.kind, &it.object.namespace);
         for list in [&mut self.problems, &mut self.pending, &mut self.silenced] {
             let kept = |mut problem: Problem| {

@@ -71,7 +71,7 @@ interface Status {
   snapshots?: { store: string; time: string; problem: string };
 }
 
-/** These four are as in `src/records/problems.rs`. */
+/** These five are as in `src/records/problems.rs`. */
 interface Problem {
   id: string;
   object: { kind: string; namespace?: string; name?: string };
@@ -83,7 +83,10 @@ interface Problem {
   remedy: string;
   pod?: string;
   effects?: Problem[];
+  effectsOmitted?: number;
 }
+
+interface Group { namespace: string; kind: string; reason: string; severity: string; count: number; summary: string }
 
 interface Site {
   namespace: string;
@@ -121,7 +124,7 @@ interface Risk {
 /** A project of `kagero compose`. Its name is its namespace. */
 interface Project { name: string; pods: Pod[]; sites: Site[]; volumes: Volume[]; version?: string; memory?: number }
 
-interface Overview { problems: Problem[]; pending: Problem[]; silenced: Problem[]; omitted: number; isPartial: boolean; sites: Site[]; volumes: Volume[]; risks?: Risk[] }
+interface Overview { problems: Problem[]; pending: Problem[]; silenced: Problem[]; omitted: number; pendingOmitted?: number; silencedOmitted?: number; groups?: Group[]; isPartial: boolean; sites: Site[]; volumes: Volume[]; risks?: Risk[] }
 
 /** A problem, with the part of the list in which it stands. */
 interface Entry extends Problem { part: "problems" | "pending" | "silenced" }

@@ -7,6 +7,8 @@ mod gathering;
 mod notifying;
 mod polling;
 pub mod settings;
+mod tenants;
+mod witness;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -23,15 +25,16 @@ use kagero_env::network::Network;
 use kagero_env::task::spawn;
 use kagero_env::timers;
 use kagero_env::worker_threads::WorkerThreads;
-use kagero_problems::{Judge, Judgement};
+use kagero_problems::{Judge, Judgement, SkippedChecks};
 use kagero_protocol::errors::{is_not_leader, no_leader, not_leader};
-use kagero_protocol::inquiry::{AskLeader, Inquiry, InquiryError, inquire};
+use kagero_protocol::inquiry::{AskLeader, Inquiry, InquiryError, Question, inquire};
 use kagero_protocol::messages::{DescribeCluster, Submit};
 use kagero_raft::{ClusterId, Term};
 use kagero_records::problems::Severity;
 use kagero_records::settings::Report;
-use kagero_records::vitals::Vitals;
+use kagero_records::vitals::{Leaderless, Vitals};
 use kagero_resource::Status;
+use kagero_resource::rbac::{Policy, User};
 use kagero_trust::ClusterSecret;
 pub use notifying::{Notify, Receivers};
 use prometheus::{IntGaugeVec, Opts, Registry};
@@ -42,6 +45,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use self::notifying::Notifier;
 use self::polling::Polls;
 use self::settings::Saver;
+use self::witness::Witness;
 use crate::informer::GetCache;
 use crate::machines::DescribeFleet;
 
@@ -94,7 +98,9 @@ pub struct Watchman(Rc<Post>);
 struct Post {
     deps: Dependencies,
     problem_counts: IntGaugeVec,
+    tenant_health: tenants::TenantHealth,
     shift: RefCell<Option<Rc<Shift>>>,
+    witness: Witness,
 }
 
 /// What belongs to one term as the leader.
@@ -112,6 +118,7 @@ struct Shift {
 struct ShiftState {
     judge: Judge,
     polls: Polls,
+    skipped_checks: SkippedChecks,
     last: Option<Round>,
 }
 
@@ -133,7 +140,9 @@ impl Watchman {
         Ok(Self(Rc::new(Post {
             deps,
             problem_counts,
+            tenant_health: tenants::TenantHealth::new(registry)?,
             shift: RefCell::default(),
+            witness: Witness::default(),
         })))
     }
 }
@@ -146,21 +155,21 @@ impl Actor for Watchman {
     }
 }
 
-impl Handler<Inquiry> for Watchman {
+impl Handler<Question> for Watchman {
     type Result = ResponseFuture<Result<Bytes, Status>>;
 
-    fn handle(&mut self, inquiry: Inquiry, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, question: Question, _: &mut Self::Context) -> Self::Result {
         let post = self.0.clone();
-        Box::pin(async move { post.answer(inquiry).await })
+        Box::pin(async move { post.answer(question).await })
     }
 }
 
 impl Handler<AskLeader> for Watchman {
     type Result = ResponseFuture<Result<Bytes, Status>>;
 
-    fn handle(&mut self, AskLeader(inquiry): AskLeader, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, AskLeader(question): AskLeader, _: &mut Self::Context) -> Self::Result {
         let post = self.0.clone();
-        Box::pin(async move { post.ask_leader(inquiry).await })
+        Box::pin(async move { post.ask_leader(question).await })
     }
 }
 
@@ -184,6 +193,7 @@ impl Post {
         let mut shift = self.shift.borrow_mut();
         if shift.as_ref().map(|shift| shift.term) != term {
             self.problem_counts.reset();
+            self.tenant_health.reset();
             *shift = state.zip(term).map(|(state, term)| {
                 Rc::new(Shift {
                     term,
@@ -197,6 +207,18 @@ impl Post {
         shift.clone()
     }
 
+    /// Tells the witness if this node knows a leader, and returns what it remembers. Only messages need that.
+    fn look_for_leader(&self) -> Option<Leaderless> {
+        let deps = &self.deps;
+        deps.receivers.notify.as_ref()?;
+        let leader = deps.cluster_view.read(|state| {
+            let soft = &state.soft_state;
+            soft.leader.map(|_| (soft.cluster.epoch, soft.term))
+        })??;
+        let (now, time) = (deps.clock.now(), deps.clock.wall_time());
+        Some(self.witness.see(leader, now, time))
+    }
+
     async fn keep_watch(self: Rc<Self>) {
         let mut cluster_view = self.deps.cluster_view.clone();
         loop {
@@ -205,6 +227,7 @@ impl Post {
                 return;
             }
             timers::sleep(ROUND_INTERVAL).await;
+            self.look_for_leader();
             let Some(shift) = self.shift() else { continue };
             let result = self.round(&shift, false).await;
             if shift.is_judging.replace(result.is_ok())
@@ -238,7 +261,7 @@ impl Post {
             .ok()
             .flatten()
             .ok_or_else(not_leader)?;
-        let has_news = state.polls.refresh(&self.deps, &cache, is_asked).await;
+        let has_news = state.polls.refresh(self, &cache, is_asked).await;
         let (revision, secret) = (cache.revision(), self.deps.network.secret());
         let holds = |last: &&Round| {
             let is_idle = last.judgement.open.is_empty() && !shift.notifier.is_busy();
@@ -253,18 +276,28 @@ impl Post {
             return Ok(last.judgement.clone());
         }
         let mut facts = gathering::facts(&self.deps, cache).await?;
+        self.tenant_health.follow(&facts.view);
         facts.nodes = state.polls.answers();
         shift.notifier.add_to(&mut facts);
         let mut judge = std::mem::take(&mut state.judge);
         let (reviews, sealing) = (self.deps.settings.is_some(), secret.clone());
+        facts.skipped_checks = std::mem::take(&mut state.skipped_checks);
+        // A node that was not asked yet may contradict the witnesses of an outage.
+        let recounts = self.deps.receivers.notify.is_some() && state.polls.is_complete();
+        let epoch = shift.term.0.epoch;
         let judging = self.deps.workers.compute(move || {
             gathering::add_from_state(&mut facts);
             let unsaved = reviews.then(|| settings::review(&mut facts, sealing.as_ref()));
             let judgement = judge.judge(&facts);
-            (judge, Arc::new(judgement), unsaved.flatten())
+            let past = recounts.then(|| {
+                facts.epochs = gathering::epochs(&facts.view, epoch);
+                kagero_problems::past(&facts)
+            });
+            let memory = (judge, facts.skipped_checks);
+            (memory, Arc::new(judgement), unsaved.flatten(), past)
         });
-        let (judge, judgement, unsaved) = judging.await?;
-        state.judge = judge;
+        let (memory, judgement, unsaved, past) = judging.await?;
+        (state.judge, state.skipped_checks) = memory;
         if self
             .shift()
             .is_none_or(|current| current.term != shift.term)
@@ -283,6 +316,9 @@ impl Post {
                 .with_label_values(&[severity.name()])
                 .set(count as i64);
         }
+        for event in past.into_iter().flatten() {
+            shift.notifier.recount(event);
+        }
         shift.notifier.follow(&judgement, state.polls.is_complete());
         state.last = Some(Round {
             at: Instant::now(),
@@ -293,9 +329,24 @@ impl Post {
         Ok(judgement)
     }
 
-    async fn answer(self: Rc<Self>, inquiry: Inquiry) -> Result<Bytes, Status> {
+    /// As much of the list as an answer takes.
+    async fn list(&self, judgement: Arc<Judgement>, reader: Option<User>) -> Result<Bytes, Status> {
+        let view = self.deps.cluster_view.read(|state| state.view.clone());
+        let view = view.ok_or_else(not_leader)?;
+        let listing = self.deps.workers.compute(move || {
+            to_json(&kagero_problems::cut(&judgement.overview, |overview| {
+                if let Some(user) = &reader {
+                    kagero_problems::restrict_to(overview, &Policy::of(&view), user);
+                }
+            }))
+        });
+        Ok(listing.await?)
+    }
+
+    async fn answer(self: Rc<Self>, question: Question) -> Result<Bytes, Status> {
+        let Question { inquiry, reader } = question;
         match inquiry {
-            Inquiry::Vitals => return Ok(to_json(&polling::own_vitals(&self.deps).await)),
+            Inquiry::Vitals => return Ok(to_json(&polling::own_vitals(&self).await)),
             Inquiry::Unknown => return Err(Status::bad_request("it runs an earlier release")),
             Inquiry::Problems | Inquiry::Trial => {}
         }
@@ -307,7 +358,7 @@ impl Post {
                 Inquiry::Trial => {
                     to_json(&shift.notifier.try_out(&self.deps.node, &judgement).await)
                 }
-                _ => to_json(&judgement.overview),
+                _ => self.list(judgement, reader).await?,
             })
         });
         answering
@@ -315,11 +366,11 @@ impl Post {
             .map_err(|error| Status::internal(error.to_string()))?
     }
 
-    async fn ask_leader(self: Rc<Self>, inquiry: Inquiry) -> Result<Bytes, Status> {
+    async fn ask_leader(self: Rc<Self>, question: Question) -> Result<Bytes, Status> {
         let deadline = Instant::now() + ASK_TIMEOUT;
         let asking = async {
             loop {
-                match self.clone().ask_once(inquiry).await {
+                match self.clone().ask_once(question.clone()).await {
                     Err(status) if is_not_leader(&status) => sleep(ASK_RETRY_DELAY).await,
                     result => return result,
                 }
@@ -330,19 +381,19 @@ impl Post {
             .unwrap_or_else(|_| Err(no_leader()))
     }
 
-    async fn ask_once(self: Rc<Self>, inquiry: Inquiry) -> Result<Bytes, Status> {
+    async fn ask_once(self: Rc<Self>, question: Question) -> Result<Bytes, Status> {
         let leader = self.deps.cluster_view.read(|state| {
             let leader = state.soft_state.leader?;
             Some((state.contact(leader)?, leader == state.soft_state.id))
         });
         let (leader, is_this_node) = leader.flatten().ok_or_else(not_leader)?;
         if is_this_node {
-            return self.answer(inquiry).await;
+            return self.answer(question).await;
         }
         let asking = inquire(
             &*self.deps.network,
             (&leader.address, &leader.name, None),
-            inquiry,
+            question,
         );
         match timeout(ASK_TIMEOUT, asking)
             .await

@@ -1,16 +1,21 @@
 //! The lines of `kagero status` about problems.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use jiff::SignedDuration;
-use kagero_records::problems::{Overview, PATH, Problem, Reason};
+use kagero_records::problems::{Group, Overview, PATH, Problem, Reason};
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
 use crate::client::{Client, ClientError};
 
-/// So many effects of a problem get a line. The JSON has all.
+/// So many effects of a problem get a line, and so many pending or silenced problems. The JSON has the rest.
 const EFFECTS_MAX: usize = 10;
+/// So many problems are shown in full. In a longer list, a group is shown by its first problem.
+const FULL_MAX: usize = 20;
+/// So many further problems or groups get one line.
+const BRIEF_MAX: usize = 40;
 
 /// The leader's list, or why it is not known.
 pub(super) async fn fetch(client: &Client) -> Result<Overview, String> {
@@ -46,10 +51,22 @@ pub(super) fn serialize<S: Serializer>(
 ) -> Result<S::Ok, S::Error> {
     let fields = match overview {
         Ok(it) => json!({"problems": it.problems, "pending": it.pending, "silenced": it.silenced,
-            "risks": it.risks, "risksOmitted": it.risks_omitted}),
+            "omitted": it.omitted, "groups": it.groups, "risks": it.risks, "risksOmitted": it.risks_omitted}),
         Err(why) => json!({"problems": null, "problemsUnknown": why}),
     };
     fields.serialize(serializer)
+}
+
+/// Each problem, or in a long list the first of each group.
+fn rows(overview: &Overview) -> Vec<(&Problem, Option<&Group>)> {
+    let is_long = overview.problems.len() > FULL_MAX;
+    let groups = if is_long { &*overview.groups } else { &[] };
+    let mut shown = BTreeSet::new();
+    let row = |problem| match groups.iter().position(|it| it.count > 1 && it.has(problem)) {
+        Some(index) => (shown.insert(index)).then(|| (problem, Some(&groups[index]))),
+        None => Some((problem, None)),
+    };
+    overview.problems.iter().filter_map(row).collect()
 }
 
 pub(super) fn describe(overview: &Result<Overview, String>) -> String {
@@ -86,7 +103,9 @@ pub(super) fn describe(overview: &Result<Overview, String>) -> String {
         )
         .expect("a String takes any text");
     };
-    for problem in &overview.problems {
+    let mut unshown = overview.problems.len() + overview.omitted;
+    let rows = rows(overview).into_iter().take(FULL_MAX + BRIEF_MAX);
+    for (index, (problem, group)) in rows.enumerate() {
         let Problem {
             severity,
             summary,
@@ -97,26 +116,36 @@ pub(super) fn describe(overview: &Result<Overview, String>) -> String {
             effects,
             ..
         } = problem;
-        line(2, format!("{}: {summary}", severity.name()));
+        unshown = unshown.saturating_sub(group.map_or(1, |it| it.count));
+        let head = group.map_or(summary, |it| &it.summary);
+        line(2, format!("{}: {head}", severity.name()));
+        if index >= FULL_MAX {
+            continue;
+        }
+        if group.is_some() {
+            line(4, format!("such as: {summary}"));
+        }
         line(4, format!("{reason} of {object}, for {}", age(problem)));
         line(4, format!("cause:  {cause}"));
         for effect in effects.iter().take(EFFECTS_MAX) {
             line(4, format!("effect: {}", effect.summary));
         }
-        if effects.len() > EFFECTS_MAX {
-            line(4, format!("effect: {} more", effects.len() - EFFECTS_MAX));
+        let more = effects.len().saturating_sub(EFFECTS_MAX) + problem.effects_omitted;
+        if more > 0 {
+            line(4, format!("effect: {more} more"));
         }
         line(4, format!("remedy: {remedy}"));
     }
-    if overview.omitted > 0 {
-        line(
-            2,
-            format!("{} more have no room in the list", overview.omitted),
-        );
+    if unshown > 0 {
+        line(2, format!("and {unshown} more"));
     }
-    for (label, list) in [
-        ("may pass", &overview.pending),
-        ("silenced", &overview.silenced),
+    if overview.problems.len() > FULL_MAX {
+        let listed = overview.problems.len();
+        line(2, format!("`-o json` has {listed} of them in full"));
+    }
+    for (label, list, omitted) in [
+        ("may pass", &overview.pending, overview.pending_omitted),
+        ("silenced", &overview.silenced, overview.silenced_omitted),
     ] {
         for problem in list.iter().take(EFFECTS_MAX) {
             line(
@@ -129,9 +158,40 @@ pub(super) fn describe(overview: &Result<Overview, String>) -> String {
                 ),
             );
         }
-        if list.len() > EFFECTS_MAX {
-            line(2, format!("{label}: {} more", list.len() - EFFECTS_MAX));
+        let more = list.len().saturating_sub(EFFECTS_MAX) + omitted;
+        if more > 0 {
+            line(2, format!("{label}: {more} more"));
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_takes_a_few_lines_and_all_is_counted() {
+        let problem = |namespace: String| {
+            json!({"id": "1", "object": {"kind": "Ingress", "namespace": namespace, "name": "a"},
+                "reason": "SiteDown", "severity": "critical", "since": "2027-01-01T00:00:00Z",
+                "summary": format!("{namespace}.test is down"), "cause": "", "remedy": "", "effectsOmitted": 7})
+        };
+        let text = |others: usize| {
+            let flood = (0..900).map(|_| problem("play".to_owned()));
+            let others = (0..others).map(|number| problem(format!("shop{number}")));
+            let group = json!({"namespace": "play", "kind": "Ingress", "reason": "SiteDown", "severity": "critical",
+                "count": 1_500, "omitted": 600, "summary": "1500 sites are down in play"});
+            let problems: Vec<_> = flood.chain(others).collect();
+            let overview = json!({"problems": problems, "omitted": 600, "groups": [group]});
+            describe(&Ok(serde_json::from_value(overview).unwrap()))
+        };
+        let short = text(1);
+        let wanted = "PROBLEMS: 1501\n  critical: 1500 sites are down in play\n    such as: play.test is down\n";
+        assert!(short.starts_with(wanted), "{short}");
+        assert!(short.contains("critical: shop0.test is down") && short.contains("effect: 7 more"));
+        assert_eq!(short.lines().count(), 13, "{short}");
+        let long = text(100);
+        assert!(long.contains("\n  and 41 more\n") && long.lines().count() < 150);
+    }
 }

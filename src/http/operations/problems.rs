@@ -3,12 +3,12 @@
 use actix_web::http::header::ContentType;
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
-use kagero_problems::{Right, restrict};
-use kagero_protocol::inquiry::{AskLeader, Inquiry};
+use kagero_problems::restrict_to;
+use kagero_protocol::inquiry::{AskLeader, Inquiry, Question};
 use kagero_protocol::messages::Consistency;
 use kagero_records::problems::{Overview, PATH};
 use kagero_resource::Status;
-use kagero_resource::rbac::{Access, Target};
+use kagero_resource::rbac::{Access, Target, User};
 
 use crate::auth::identity::Identity;
 use crate::context::{Context, ask};
@@ -17,30 +17,27 @@ use crate::response::answer::Answer;
 /// Whoever is logged in may ask, and gets the problems of the objects that they may list.
 pub(crate) async fn list(request: HttpRequest, context: web::Data<Context>) -> Answer {
     let identity = Identity::of(&request)?;
-    let access = path_access(PATH);
+    let access = Access {
+        verb: "get",
+        target: Target::Path(PATH),
+    };
     let gate = &context.policy_cache.gate;
     let _seat = gate
         .admit(&request, &context.flow, &identity.user, &access)
         .await?;
-    let mut answer = ask_leader(&request, &context, Inquiry::Problems)
-        .await?
-        .to_vec();
-    if !identity.user.is_superuser() {
+    let user: &User = &identity.user;
+    let question = Question {
+        inquiry: Inquiry::Problems,
+        reader: (!user.is_superuser()).then(|| user.clone()),
+    };
+    let mut answer = ask_leader(&request, &context, question).await?.to_vec();
+    // The leader restricts only a list that it must cut.
+    if !user.is_superuser() {
         let policy = context.policy().await?;
         let mut overview: Overview = serde_json::from_slice(&answer).map_err(|error| {
             Status::internal(format!("the leader's list cannot be read: {error}"))
         })?;
-        restrict(&mut overview, &|right| {
-            let access = match right {
-                Right::Status => path_access("/kagero/v1/status"),
-                Right::List {
-                    group,
-                    resource,
-                    namespace,
-                } => Access::to("list", group, resource, namespace),
-            };
-            policy.allows(&identity.user, &access)
-        });
+        restrict_to(&mut overview, &policy, user);
         answer = serde_json::to_vec(&overview).expect("it was JSON");
     }
     Ok(HttpResponse::Ok()
@@ -50,23 +47,16 @@ pub(crate) async fn list(request: HttpRequest, context: web::Data<Context>) -> A
 
 /// Handles the POST that asks for a trial message.
 pub(crate) async fn try_out(request: &HttpRequest, context: &Context, _: web::Payload) -> Answer {
-    let trial = ask_leader(request, context, Inquiry::Trial).await?;
+    let trial = ask_leader(request, context, Inquiry::Trial.into()).await?;
     Ok(HttpResponse::Ok()
         .content_type(ContentType::json())
         .body(trial))
 }
 
-fn path_access(path: &str) -> Access<'_> {
-    Access {
-        verb: "get",
-        target: Target::Path(path),
-    }
-}
-
 async fn ask_leader(
     request: &HttpRequest,
     context: &Context,
-    inquiry: Inquiry,
+    question: Question,
 ) -> Result<Bytes, Status> {
     let watchman = context
         .extras
@@ -75,5 +65,5 @@ async fn ask_leader(
         .ok_or_else(|| Status::unknown_path(request.path()))?;
     // A leader that has lost its majority may not know that yet.
     drop(context.view(Consistency::Linearizable).await?);
-    ask(watchman, AskLeader(inquiry)).await?
+    ask(watchman, AskLeader(question)).await?
 }

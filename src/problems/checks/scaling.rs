@@ -1,5 +1,7 @@
 //! Autoscalers and disruption budgets.
 
+use std::collections::BTreeMap;
+
 use jiff::SignedDuration;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -12,7 +14,7 @@ use crate::words::{count, kubectl};
 
 /// As for kubernetes-mixin.
 const PATIENCE: SignedDuration = minutes(15);
-/// For so many budgets the cause is sought among the pods of their namespace.
+/// For so many budgets of each namespace, the cause is sought among its pods.
 const SEARCHES_MAX: usize = 20;
 
 pub(super) fn check(findings: &mut Findings<'_>) {
@@ -25,8 +27,11 @@ pub(super) fn check(findings: &mut Findings<'_>) {
     let unmet = cache
         .list::<PodDisruptionBudget>()
         .filter_map(|(_, it)| Some((it, of_budget(it)?)));
-    for (index, (budget, finding)) in unmet.enumerate() {
-        let because = (index < SEARCHES_MAX)
+    let mut searches = BTreeMap::new();
+    for (budget, finding) in unmet {
+        let count = searches.entry(&budget.metadata.namespace).or_insert(0);
+        *count += 1;
+        let because = (*count <= SEARCHES_MAX)
             .then(|| workload_of(findings, budget))
             .flatten();
         findings.add(

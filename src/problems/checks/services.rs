@@ -1,6 +1,6 @@
 //! Whether a Service has somewhere to send requests, and why not.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
@@ -21,12 +21,15 @@ use super::pods::owner_of;
 use crate::finding::{Finding, Findings, minutes, object_of};
 use crate::words::kubectl;
 
-/// For so many Services the cause is sought among the pods of their namespace. So the time stays linear.
+/// For so many ports of Services in each namespace, the cause is sought among its pods. So the time stays linear.
 const SEARCHES_MAX: usize = 50;
 
 type Labels = BTreeMap<String, String>;
+/// What was found in one namespace, by the Service's name and port. Many sites may share a Service.
+type Searches = BTreeMap<(String, i32), Outage>;
 
 /// Why a Service answers nobody.
+#[derive(Clone)]
 pub(super) struct Outage {
     /// A few words.
     pub gist: String,
@@ -63,7 +66,7 @@ impl Outage {
 /// The EndpointSlices of each Service.
 pub(super) struct Endpoints<'a> {
     slices: BTreeMap<(&'a str, &'a str), Vec<&'a EndpointSlice>>,
-    searches: Cell<usize>,
+    searches: RefCell<BTreeMap<String, Searches>>,
 }
 
 impl<'a> Endpoints<'a> {
@@ -82,7 +85,7 @@ impl<'a> Endpoints<'a> {
                     .push(&**slice);
             }
         }
-        let searches = Cell::new(0);
+        let searches = RefCell::default();
         Self { slices, searches }
     }
 
@@ -125,7 +128,7 @@ impl<'a> Endpoints<'a> {
         service: &Service,
         port: &ServicePort,
     ) -> Outage {
-        let (cache, object) = (&findings.facts.cache, object_of(service));
+        let object = object_of(service);
         let describe = format!("{} shows more", kubectl("describe", &object));
         let plain = Outage::new(
             "no pod is ready",
@@ -136,12 +139,25 @@ impl<'a> Endpoints<'a> {
             .spec
             .as_ref()
             .and_then(|spec| spec.selector.as_ref());
-        let Some(selector) =
-            selector.filter(|it| !it.is_empty() && self.searches.get() < SEARCHES_MAX)
-        else {
+        let mut searches = self.searches.borrow_mut();
+        let searches = searches.entry(object.namespace.clone()).or_default();
+        let key = (object.name.clone(), port.port);
+        let has_room = searches.len() < SEARCHES_MAX || searches.contains_key(&key);
+        let Some(selector) = selector.filter(|it| !it.is_empty() && has_room) else {
             return plain;
         };
-        self.searches.update(|count| count + 1);
+        let search = || Self::search(findings, &object, (selector, port), plain);
+        searches.entry(key).or_insert_with(search).clone()
+    }
+
+    /// Seeks the cause among the pods and workloads. `plain` is the answer if they tell nothing.
+    fn search(
+        findings: &Findings<'_>,
+        object: &Object,
+        (selector, port): (&Labels, &ServicePort),
+        plain: Outage,
+    ) -> Outage {
+        let cache = &findings.facts.cache;
         let selects = |labels: Option<&Labels>| {
             labels.is_some_and(|labels| {
                 selector
@@ -160,7 +176,7 @@ impl<'a> Endpoints<'a> {
             }
             None => by_template(cache, &object.namespace, &selects),
         };
-        let edit = kubectl("edit", &object);
+        let edit = kubectl("edit", object);
         let Some((workload, switch)) = workload else {
             let pairs: Vec<_> = selector
                 .iter()

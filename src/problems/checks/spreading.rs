@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use jiff::SignedDuration;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
-use kagero_records::problems::{Object, Reason, SILENCE};
+use kagero_records::problems::{Object, Reason, SILENCE, Severity};
 use kagero_resource::cache::nodes::{selects_node, takes_visitors, with_runtime};
 use kagero_resource::cache::spreading::{Hindrance, SPREAD, hindrance, is_spare};
 use kagero_resource::cache::storage::claims_of;
@@ -16,6 +16,7 @@ use kagero_resource::{Cache, ObjectKey};
 use super::machines::{EVICTED_PATIENCE, away_since};
 use super::pods::Census;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
+use crate::turns::in_turns;
 use crate::words::kubectl;
 
 /// The leader mostly needs less to move a pod to a machine that is back.
@@ -49,7 +50,8 @@ fn check_all<T: Cached>(
         .0
         .iter()
         .filter(|((_, kind, _), tally)| *kind == T::KIND && tally.ready >= 2 && !tally.is_spread);
-    for ((namespace, _, name), tally) in crowded.take(SEARCHES_MAX) {
+    let crowded = in_turns(crowded.collect(), |(key, _)| (key.0, Severity::Warning));
+    for ((namespace, _, name), tally) in crowded.into_iter().take(SEARCHES_MAX) {
         if let Some(workload) = cache.get::<T>(&ObjectKey::new(*namespace, *name))
             && let Some((key, node)) = tally.first_ready
             && let Some(pod) = cache.peek_pod(key)

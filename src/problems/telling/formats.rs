@@ -1,21 +1,25 @@
 //! Writes a [`Message`] as each kind of receiver wants it. Users' text stays text, and mentions nobody.
 
-use kagero_records::problems::{Problem, Severity};
-use serde_json::json;
+use kagero_records::problems::Severity;
+use serde_json::{Value, json};
 
-use super::{Message, headline};
-use crate::words::count;
+use super::text::{text, title};
+use super::{Message, Told};
+use crate::groups;
+use crate::turns::Room;
 
 /// ntfy turns a longer message than 4,096 bytes into an attachment, and phones get a little less.
 const NTFY_BYTES_MAX: usize = 3_500;
-/// ntfy refuses to fill a template from more than 32 KiB.
-const NTFY_JSON_BYTES_MAX: usize = 32_000;
+/// Any host may be an ntfy, which refuses to fill a template from more than 32 KiB.
+const JSON_BYTES_MAX: usize = 32_000;
+/// The part of it for the `groups`.
+const GROUPS_BYTES_MAX: usize = 4_000;
+/// The part for the names of the lists, and for the counts.
+const FIELDS_BYTES: usize = 200;
 /// Slack asks for at most 4,000 characters.
 const SLACK_BYTES_MAX: usize = 3_500;
 /// Discord refuses more than 2,000 characters.
 const DISCORD_BYTES_MAX: usize = 1_900;
-/// So many effects of a problem are named.
-const EFFECTS_MAX: usize = 3;
 /// Discord's flag `SUPPRESS_EMBEDS`: no previews of the addresses in a text.
 const NO_PREVIEWS: u32 = 1 << 2;
 
@@ -76,25 +80,19 @@ impl Format {
     /// `cluster` is the cluster's id.
     pub fn post(self, message: &Message, cluster: &str) -> Post {
         let title = title(message);
-        let as_json = |body: serde_json::Value| Post {
+        let as_json = |body: Value| Post {
             parameter: None,
             headers: vec![("Content-Type", "application/json".to_owned())],
             body: body.to_string(),
         };
         match self {
             Self::Json => {
-                let mut body = json!(message);
-                body["cluster"] = cluster.into();
-                body["text"] = text(Some(&title), message, SLACK_BYTES_MAX, str::to_owned).into();
-                body["title"] = json!(title);
-                let mut post = as_json(body);
-                // Any host may be an ntfy, which accepts JSON and would show it raw. Other receivers ignore these headers.
+                let mut post = as_json(json_of(message, &title, cluster));
+                // An ntfy accepts JSON, and would show it raw. Other receivers ignore these headers.
                 post.headers.extend(ntfy_headers(&title, message));
-                if post.body.len() <= NTFY_JSON_BYTES_MAX {
-                    let template = [("X-Template", "yes"), ("X-Message", "{{.text}}")];
-                    post.headers
-                        .extend(template.map(|(name, value)| (name, value.to_owned())));
-                }
+                let template = [("X-Template", "yes"), ("X-Message", "{{.text}}")];
+                post.headers
+                    .extend(template.map(|(name, value)| (name, value.to_owned())));
                 post
             }
             Self::Ntfy => {
@@ -127,7 +125,7 @@ impl Format {
 }
 
 fn ntfy_headers(title: &str, message: &Message) -> [(&'static str, String); 3] {
-    let worst = message.began.iter().map(|problem| problem.severity).max();
+    let worst = message.news().map(|problem| problem.severity).max();
     let (priority, tag) = match worst {
         Some(Severity::Critical) => ("high", "rotating_light"),
         Some(Severity::Warning) => ("default", "warning"),
@@ -159,86 +157,36 @@ fn for_discord(text: &str) -> String {
     escaped
 }
 
-fn title(message: &Message) -> String {
-    let more = |count: usize| {
-        if count > 1 {
-            format!(", and {} more", count - 1)
-        } else {
-            String::new()
-        }
-    };
-    match (message.began.first(), message.ended.first()) {
-        (Some(problem), _) => format!("Kagero: {}{}", headline(problem), more(message.began.len())),
-        (None, Some(told)) => format!(
-            "Kagero: mended: {}{}",
-            told.summary,
-            more(message.ended.len())
-        ),
-        (None, None) => "Kagero: a trial message".to_owned(),
-    }
-}
-
-fn describe(problem: &Problem) -> Vec<String> {
-    let mut lines = vec![
-        format!(
-            "{}: {}",
-            problem.severity.name().to_uppercase(),
-            problem.summary
-        ),
-        format!("Cause: {}", problem.cause),
-    ];
-    let effects = problem.effects.iter().take(EFFECTS_MAX);
-    lines.extend(effects.map(|effect| format!("Effect: {}", effect.summary)));
-    let unnamed = problem.effects.len().saturating_sub(EFFECTS_MAX);
-    lines.extend((unnamed > 0).then(|| format!("And {}", count(unnamed, "more effect"))));
-    lines.push(format!("Remedy: {}", problem.remedy));
-    lines
-}
-
-/// As many lines as fit. The last says how many problems there are, so that nothing is left out in silence.
-fn text(
-    title: Option<&str>,
-    message: &Message,
-    bytes_max: usize,
-    escape: fn(&str) -> String,
-) -> String {
-    let mut last_line = match (message.open, message.silenced) {
-        (0, 0) => "The cluster has no problems.".to_owned(),
-        (0, silenced) => format!(
-            "The cluster has only {}.",
-            count(silenced, "silenced problem")
-        ),
-        (open, _) => format!(
-            "The cluster has {}; `kagero status` lists them.",
-            count(open, "problem")
-        ),
-    };
-    if message.is_last {
-        last_line += " This was the tenth message within an hour, so the next may come late.";
-    }
-    let last_line = escape(&last_line);
-    let trial = message
-        .is_trial
-        .then(|| vec!["Messages about this cluster's problems arrive here.".to_owned()]);
-    let paragraphs = title
-        .map(|title| vec![title.to_owned()])
-        .into_iter()
-        .chain(trial)
-        .chain(message.began.iter().map(describe))
-        .chain(
-            message
-                .ended
-                .iter()
-                .map(|told| vec![format!("Mended: {}", told.summary)]),
-        );
-    let mut text = String::new();
-    for line in paragraphs.flat_map(|lines| lines.into_iter().chain([String::new()])) {
-        let line = escape(&line) + "\n";
-        if text.len() + line.len() + last_line.len() + "…\n".len() > bytes_max {
-            text.push_str("…\n");
-            break;
-        }
-        text.push_str(&line);
-    }
-    text + last_line.as_str()
+/// The message's fields, with as many problems as fit. The others are counted.
+fn json_of(message: &Message, title: &str, cluster: &str) -> Value {
+    let mut body = json!({
+        "cluster": cluster,
+        "title": title,
+        "text": text(Some(title), message, NTFY_BYTES_MAX, str::to_owned),
+        "isTrial": message.is_trial,
+        "isLast": message.is_last,
+        "open": message.open,
+        "silenced": message.silenced,
+    });
+    let bytes = JSON_BYTES_MAX - body.to_string().len() - GROUPS_BYTES_MAX - FIELDS_BYTES;
+    let Message {
+        mut began,
+        mut past,
+        mut ended,
+        past_omitted,
+        ..
+    } = message.clone();
+    let mut room = Room::of_bytes(bytes);
+    let (for_ended, for_past) = (room.reserve(&ended), room.reserve(&past));
+    let omitted = room.keep_problems(&mut began);
+    body["beganOmitted"] = omitted.len().into();
+    room.release(for_past);
+    body["pastOmitted"] = (past_omitted + room.keep_problems(&mut past).len()).into();
+    room.release(for_ended);
+    body["endedOmitted"] = room.keep(&mut ended, Told::claim).len().into();
+    let mut groups = groups::of(&began, &omitted);
+    Room::of_bytes(GROUPS_BYTES_MAX).keep(&mut groups, |it| (&it.namespace, it.severity));
+    (body["began"], body["groups"]) = (json!(began), json!(groups));
+    (body["past"], body["ended"]) = (json!(past), json!(ended));
+    body
 }

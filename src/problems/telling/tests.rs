@@ -1,16 +1,17 @@
 //! What a receiver gets, and when.
 
+mod floods;
+
 use std::time::Duration;
 
 use jiff::SignedDuration;
-use kagero_records::problems::{Problem, SILENCE, Severity};
+use kagero_records::problems::SILENCE;
 use kagero_records::usage::Supply;
 use kagero_records::vitals::Vitals;
 use kagero_resource::cache::nodes::TERMINATION_NOTICE;
 use serde_json::{Value, json};
 
 use super::{Format, Message, Record, Teller};
-use crate::Judgement;
 use crate::tests::machines::evict;
 use crate::tests::sites::{SERVICE, shop};
 use crate::tests::{Lab, assert_has};
@@ -39,7 +40,7 @@ impl Phone {
         for _ in 0..minutes * 4 {
             self.lab.world.advance_clock(Duration::from_secs(15));
             let now = self.lab.world.now;
-            self.lab.facts.told = self.teller.record().ids();
+            self.lab.facts.told = self.teller.ids();
             if let Some(message) = self.teller.follow(&self.lab.judge(), true) {
                 match self.refusal {
                     None => self.teller.on_delivered(&message, now),
@@ -189,33 +190,6 @@ fn a_dead_machine_is_told_and_mends_nothing() {
 }
 
 #[test]
-fn many_old_warnings_leave_room_for_what_is_critical() {
-    let mut phone = Phone::new();
-    phone.lab.facts.state_bytes = Some((90, 100));
-    let mut judgement = phone.lab.judge();
-    let warning = judgement.overview.problems.remove(0);
-    let numbered = |number: usize| Problem {
-        id: number.to_string(),
-        ..warning.clone()
-    };
-    judgement.overview.problems = (0..400).map(numbered).collect();
-    let mut tell = |judgement: &mut Judgement| {
-        phone.teller.follow(judgement, false);
-        judgement.overview.time += DELAY;
-        let message = phone.teller.follow(judgement, false).unwrap();
-        phone.teller.on_delivered(&message, judgement.overview.time);
-        message.began.len()
-    };
-    assert_eq!(tell(&mut judgement), 200);
-    let critical = Problem {
-        severity: Severity::Critical,
-        ..numbered(400)
-    };
-    judgement.overview.problems.insert(0, critical);
-    assert_eq!(tell(&mut judgement), 1);
-}
-
-#[test]
 fn a_refusing_receiver_is_spared_and_the_rate_is_bounded() {
     let mut phone = Phone::new();
     phone.select("wbe");
@@ -262,7 +236,7 @@ fn users_text_stays_text_and_fits_in_each_format() {
         "{discord}"
     );
     assert_eq!(
-        (&plain["began"][49]["summary"], &plain["cluster"]),
+        (&plain["began"][9]["summary"], &plain["cluster"]),
         (&json!(trap), &json!("c"))
     );
     let ntfy = Format::Ntfy.post(&message, "c");
@@ -300,5 +274,5 @@ fn json_tells_an_ntfy_at_any_host_to_show_its_text() {
     };
     assert_eq!(template(&message), ["yes", "{{.text}}"]);
     message.began = vec![message.began[0].clone(); 300];
-    assert!(template(&message).is_empty(), "ntfy would refuse it");
+    assert_eq!(template(&message), ["yes", "{{.text}}"]);
 }

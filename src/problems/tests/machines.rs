@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::sites::shop;
 use super::{Lab, assert_has};
-use crate::{Right, restrict};
+use crate::visible::{Right, restrict};
 
 fn lose(lab: &mut Lab, node: &str) {
     lab.set_conditions(node, &[("Ready", "Unknown")]);

@@ -108,5 +108,5 @@ fn a_dead_machine_is_told_as_back_while_the_pods_are_still_together() {
     assert_eq!(messages(&mut lab, &mut teller, 30), 1);
     lab.set_conditions("n2", &[("Ready", "True")]);
     assert_eq!(messages(&mut lab, &mut teller, 3), 1);
-    assert!(teller.record().ids().is_empty());
+    assert!(teller.ids().is_empty());
 }

@@ -5,6 +5,8 @@ import { filter, matches } from "./model.js";
 
 const ROWS_MAX = 50;
 const EFFECTS_MAX = 6;
+/** In a longer list, a group is shown by its first problem. */
+const UNGROUPED_MAX = 20;
 const PARTS = /** @type {const} */ (["problems", "pending", "silenced"]);
 const LABELS = { problems: "", pending: "may pass", silenced: "silenced" };
 /** The worst first. */
@@ -49,17 +51,18 @@ export function verdict(entries, tone) {
 /** Text in backquotes is a command. @param {string} text */
 const withCommands = (text) => text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? h("code", {}, part) : part));
 
-/** @type {(entry: Entry, pods: Pod[]) => View} */
-export function problemRow(entry, pods) {
-  const { id, object, reason, summary, cause, remedy, since, part, effects = [] } = entry;
+/** @type {(entry: Entry, pods: Pod[], group?: Group) => View} */
+export function problemRow(entry, pods, group) {
+  const { id, object, reason, summary, cause, remedy, since, part, effects = [], effectsOmitted = 0 } = entry;
   const pod = entry.pod && pods.find((each) => each.name === entry.pod && each.namespace === object.namespace);
-  const hiddenEffects = effects.length - EFFECTS_MAX;
+  const hiddenEffects = Math.max(0, effects.length - EFFECTS_MAX) + effectsOmitted;
   return h("li", { key: id, "data-tone": toneOfOne(entry) },
     h("div.line", {},
-      object.kind === "Node" ? h("button.gist", { "data-node": object.name }, summary) : h("b.gist", {}, summary),
+      object.kind === "Node" && !group ? h("button.gist", { "data-node": object.name }, summary) : h("b.gist", {}, group?.summary ?? summary),
       h(`span.badge.${toneOfOne(entry)}`, { title: entry.severity }, LABELS[part] || reason),
       h("small", {}, `for ${age(Date.parse(since))}`)),
-    effects.length > 0 && h("p.effects", { key: "effects" },
+    group !== undefined && h("p", { key: "first" }, h("small", {}, "Such as"), h("span", {}, summary)),
+    effects.length + hiddenEffects > 0 && h("p.effects", { key: "effects" },
       effects.slice(0, EFFECTS_MAX).map((each) => h("span", { title: each.cause }, each.summary)),
       hiddenEffects > 0 && h("span", {}, `${whole(hiddenEffects)} more`)),
     h("p", { key: "cause" }, h("small", {}, "Cause"), h("span", {}, withCommands(cause), pod && h("button.link", { "data-pod": pod.uid }, "Open its pod"))),
@@ -70,16 +73,34 @@ export function problemRow(entry, pods) {
 const isWanted = (problem) =>
   [problem, ...(problem.effects ?? [])].some(({ object, summary }) => matches(object.namespace ?? filter.namespace, object.name, summary));
 
+/**
+ * Each entry, or in a long list the first of each group.
+ * @type {(entries: Entry[], groups: Group[]) => {entry: Entry, group?: Group}[]}
+ */
+function rowsOf(entries, groups) {
+  /** @type {(place: {namespace?: string, kind: string}, what: {reason: string, severity: string}) => string} */
+  const keyOf = ({ namespace = "", kind }, { reason, severity }) => [namespace, kind, reason, severity].join("/");
+  const isLong = entries.length > UNGROUPED_MAX;
+  const byKey = new Map(groups.filter((group) => isLong && group.count > 1).map((group) => [keyOf(group, group), group]));
+  const shown = new Set();
+  return entries
+    .map((entry) => ({ entry, group: entry.part === "problems" ? byKey.get(keyOf(entry.object, entry)) : undefined }))
+    .filter(({ group }) => !group || (!shown.has(group) && shown.add(group)));
+}
+
 /** @param {Scene} scene */
 export function problemsPanel({ overview, pods }) {
   if (!overview) return false;
   const all = causesOf(overview);
   const wanted = all.filter(isWanted);
-  const more = Math.max(0, wanted.length - ROWS_MAX) + overview.omitted;
-  const sums = PARTS.map((part) => overview[part].length && `${whole(overview[part].length)} ${LABELS[part] || "open"}`);
+  const rows = rowsOf(wanted, overview.groups ?? []).slice(0, ROWS_MAX);
+  const omitted = { problems: overview.omitted, pending: overview.pendingOmitted ?? 0, silenced: overview.silencedOmitted ?? 0 };
+  const shown = rows.reduce((sum, { group }) => sum + (group?.count ?? 1), 0);
+  const more = wanted.length + omitted.problems + omitted.pending + omitted.silenced - shown;
+  const sums = PARTS.map((part) => overview[part].length && `${whole(overview[part].length + omitted[part])} ${LABELS[part] || "open"}`);
   return all.length + more > 0 && [
     heading("Problems", h("span", {}, sums.filter(Boolean).join(" · "))),
-    h("ul.problems.scroll", {}, wanted.slice(0, ROWS_MAX).map((entry) => problemRow(entry, pods))),
+    h("ul.problems.scroll", {}, rows.map(({ entry, group }) => problemRow(entry, pods, group))),
     note(wanted.length < all.length && `The filter hides ${whole(all.length - wanted.length)}.`),
     note(more > 0 && `${count(more, "more problem")}: filter them, or run kagero status --check.`),
   ];

@@ -16,7 +16,7 @@ use kagero_problems::{Facts, Judgement};
 use kagero_protocol::messages::Submit;
 use kagero_raft::ClusterId;
 use kagero_records::backups::STATE_NAMESPACE;
-use kagero_records::problems::{Delivery, Trial};
+use kagero_records::problems::{Delivery, Problem, Trial};
 use kagero_resource::cache::Partial;
 use kagero_resource::{ObjectKey, ResourceName, Status, Writer};
 use kagero_store::View;
@@ -110,7 +110,7 @@ impl Notifier {
     pub(super) fn add_to(&self, facts: &mut Facts) {
         if let Some(messages) = &self.messages {
             facts.notify_failure.clone_from(&messages.failure.borrow());
-            facts.told = messages.teller.borrow().record().ids();
+            facts.told = messages.teller.borrow().ids();
         }
         facts.heartbeat_failure = self
             .heartbeats
@@ -122,7 +122,14 @@ impl Notifier {
     pub(super) fn is_busy(&self) -> bool {
         self.messages
             .as_ref()
-            .is_some_and(|it| !it.stored.borrow().ids().is_empty() || it.is_unstored())
+            .is_some_and(|it| !it.stored.borrow().is_settled() || it.is_unstored())
+    }
+
+    /// Has a past event told once, with the next round.
+    pub(super) fn recount(&self, event: Problem) {
+        if let Some(messages) = &self.messages {
+            messages.teller.borrow_mut().recount(event);
+        }
     }
 
     pub(super) fn follow(&self, judgement: &Judgement, is_complete: bool) {
