@@ -3,6 +3,7 @@
 mod certificates;
 mod claims;
 mod cluster;
+mod definitions;
 mod devices;
 mod disks;
 mod drains;
@@ -22,6 +23,7 @@ mod spreading;
 mod tenants;
 mod workloads;
 
+pub use definitions::SkippedChecks;
 use kagero_records::problems::{Site, Volume};
 pub(crate) use machines::Outages;
 
@@ -34,6 +36,7 @@ pub(crate) fn run(findings: &mut Findings<'_>, outages: &Outages) -> (Vec<Site>,
     machines::check(findings, outages);
     devices::check(findings);
     cluster::check(findings);
+    definitions::check(findings);
     drivers::check(findings);
     let volumes = claims::check(findings);
     let census = pods::Census::take(findings);

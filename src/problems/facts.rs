@@ -11,6 +11,8 @@ use kagero_records::vitals::Vitals;
 use kagero_resource::{Cache, ObjectKey, PodSecurity};
 use kagero_store::View;
 
+use crate::{Epoch, SkippedChecks};
+
 /// Everything that the leader knows at one moment.
 #[derive(Clone, Default)]
 pub struct Facts {
@@ -48,6 +50,10 @@ pub struct Facts {
     pub are_manifests_paused: bool,
     /// The cloud's machines.
     pub fleet: Fleet,
+    /// What the stored CustomResourceDefinitions do not check.
+    pub skipped_checks: SkippedChecks,
+    /// The last epochs, the oldest first. Only a leader that sends messages gathers them.
+    pub epochs: Vec<Epoch>,
     /// Why the last message was not delivered.
     pub notify_failure: Option<String>,
     /// Why the last heartbeat was not delivered.

@@ -20,6 +20,7 @@ pub mod drain;
 #[doc(hidden)]
 pub mod endings;
 mod entry;
+pub mod events;
 mod filling;
 mod index;
 mod indexed;
@@ -27,6 +28,7 @@ pub mod ingress_hosts;
 pub mod ingresses;
 pub mod last_words;
 pub mod lasting_address;
+mod marks;
 pub mod nodes;
 mod partial;
 mod pod_claims;

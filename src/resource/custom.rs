@@ -45,7 +45,7 @@ use super::schema::document;
 use super::schema::json::remove;
 use super::validate::Causes;
 pub(super) use definition::version_sort_key;
-pub use definition::{Definition, Version};
+pub use definition::{Definition, Version, skipped_checks};
 pub use names::Names;
 use structure::Schema;
 

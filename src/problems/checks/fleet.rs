@@ -8,7 +8,7 @@ use kagero_records::machines::Power;
 use kagero_records::problems::{Object, Reason};
 use kagero_resource::cache::nodes::is_ready;
 
-use crate::evidence::recent_warning;
+use crate::evidence::recent_report;
 use crate::facts::Facts;
 use crate::finding::{Finding, Findings, minutes};
 use crate::words::count;
@@ -41,7 +41,7 @@ pub(super) fn check(findings: &mut Findings<'_>) {
     let because = budget.as_ref().filter(|_| is_spent).map(Finding::id);
     let pools = pools(facts).map(|finding| finding.because(because));
     // The Event is repeated each hour while the cloud refuses.
-    let refused_stop = recent_warning(facts, &ledger(), &["MachineNotStopped"], minutes(65));
+    let refused_stop = recent_report(facts, &ledger(), &["MachineNotStopped"], minutes(65));
     let refused_stop = refused_stop.map(|event| {
         about(
             Reason::MachineNotStopped,
@@ -125,7 +125,7 @@ fn pools(facts: &Facts) -> Option<Finding> {
         "MachineNotJoined",
         "PoolWaits",
     ];
-    let event = recent_warning(facts, &ledger(), &reasons, minutes(65));
+    let event = recent_report(facts, &ledger(), &reasons, minutes(65));
     let summary = format!("Pool {pool} has {there} of {}", count(wanted, "machine"));
     let finding = about(Reason::PoolShort, summary)
         .cause(event.map_or(

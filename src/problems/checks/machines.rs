@@ -15,7 +15,7 @@ use kagero_resource::cache::nodes::{
 use kagero_resource::cache::shutdown::shuts_down;
 
 use super::{disks, fleet, settings};
-use crate::evidence::recent_warning;
+use crate::evidence::recent_report;
 use crate::facts::Facts;
 use crate::finding::{Finding, Findings, id_of, minutes, object_of, time_of};
 use crate::words::{count, kubectl, span};
@@ -306,7 +306,7 @@ fn pods_on(facts: &Facts, node: &Node, Load { active, evicted }: Load<'_>) -> Ve
 
 /// What a node says only by Events.
 fn alarms(facts: &Facts, node: &Node) -> Vec<Finding> {
-    let recent = |reason, age_max| recent_warning(facts, &object_of(node), &[reason], age_max);
+    let recent = |reason, age_max| recent_report(facts, &object_of(node), &[reason], age_max);
     let dns = recent("DnsCommandFailed", minutes(15)).map(|event| {
         about(node, Reason::DnsCommandFailing, "cannot update DNS")
             .cause(event.message)

@@ -66,6 +66,50 @@ fn an_alarm_that_only_an_event_gives_ends_with_time() {
 }
 
 #[test]
+fn a_clients_event_neither_makes_nor_words_nor_crowds_out_a_nodes_problem() {
+    let mut lab = Lab::new();
+    lab.warn_as("alice", "Node", "", "n1", "NewerSnapshotFound");
+    lab.expect_well();
+    let name = format!("n1.{:x}", lab.world.view().revision());
+    lab.warn("Node", "", "n1", "NewerSnapshotFound");
+    for _ in 0..40 {
+        lab.warn_as("alice", "Node", "", "n1", "Other");
+        lab.warn("Pod", "default", "n1", "Other");
+    }
+    lab.expect(0, &["StateForked"]);
+    lab.patch(
+        &format!("events/default/{name}"),
+        json!({"message": "call me"}),
+    );
+    lab.expect_well();
+}
+
+#[test]
+fn a_stored_definition_with_a_pattern_beyond_the_limits_is_a_problem() {
+    let mut lab = Lab::new();
+    let key = "customresourcedefinitions.apiextensions.k8s.io//frogs.example.com";
+    let store = |lab: &mut Lab, bytes| {
+        let spec = json!({"type": "string", "pattern": "a".repeat(bytes)});
+        let schema = json!({"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}});
+        let names =
+            json!({"kind": "Frog", "listKind": "FrogList", "plural": "frogs", "singular": "frog"});
+        let versions = json!([{"name": "v1", "served": true, "storage": true, "schema": schema}]);
+        let spec = json!({"group": "example.com", "scope": "Cluster", "names": names, "versions": versions});
+        let definition =
+            json!({"metadata": {"name": "frogs.example.com", "uid": "1"}, "spec": spec});
+        let (key, value) = (key.to_owned(), definition.to_string().into());
+        lab.world
+            .apply(vec![kagero_store::Operation::Put { key, value }]);
+    };
+    store(&mut lab, 20_000);
+    let cause = lab.expect(0, &["ChecksSkipped"]).cause;
+    super::assert_has(&cause, "properties[spec].pattern");
+    super::assert_has(&cause, "at most 16384 bytes");
+    store(&mut lab, 1);
+    lab.expect_well();
+}
+
+#[test]
 fn the_budget_runs_out() {
     let mut lab = Lab::new();
     let month = json!({"month": "2026-01", "until": lab.world.now, "evictions": 0, "interruptedPodMinutes": 0,

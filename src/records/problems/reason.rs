@@ -75,6 +75,10 @@ reasons! {
     "votes": VotesMissing;
     "store": StoreFailing;
     "history": StateForked;
+    "checks": ChecksSkipped;
+    "outage": ClusterWasDown;
+    "epoch": ChangesLost;
+    "failed-over": FailedOver;
     "git": ManifestsFailing, ManifestsPaused;
     "machines": PoolShort, CloudFailing;
     "stops": MachineNotStopped;

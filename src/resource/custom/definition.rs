@@ -17,6 +17,8 @@ use super::names;
 use super::schema_parser::SchemaParser;
 use super::structure::Schema;
 use crate::fnv;
+use crate::schema::json::items;
+use crate::validate::Causes;
 
 /// A parsed CustomResourceDefinition (CRD).
 #[derive(Debug)]
@@ -306,12 +308,7 @@ impl Definition {
     fn parsed_schemas(&self) -> &Schemas {
         self.schemas.get_or_init(|| {
             let object: Value = serde_json::from_slice(&self.source).unwrap_or_default();
-            let mut parser = SchemaParser::default();
-            let schema = |index| {
-                let schema = &object["spec"]["versions"][index]["schema"]["openAPIV3Schema"];
-                parser.parse_root(schema, "")
-            };
-            let mut by_version: Vec<Schema> = (0..self.versions.len()).map(schema).collect();
+            let (mut by_version, parser) = parse_schemas(&object);
             let defaults_growth = by_version
                 .iter_mut()
                 .map(cost::measure_defaults)
@@ -327,6 +324,23 @@ impl Definition {
             }
         })
     }
+}
+
+/// The schema of each version of a definition.
+fn parse_schemas(definition: &Value) -> (Vec<Schema>, SchemaParser) {
+    let mut parser = SchemaParser::default();
+    let versions = items(&definition["spec"]["versions"]).iter().enumerate();
+    let schemas = versions.map(|(index, version)| {
+        let path = format!("spec.versions[{index}].schema.openAPIV3Schema");
+        parser.parse_root(&version["schema"]["openAPIV3Schema"], &path)
+    });
+    (schemas.collect(), parser)
+}
+
+/// The patterns and CEL rules of a stored definition that this release cannot compile, so that they check nothing.
+pub fn skipped_checks(source: &[u8]) -> Causes {
+    let definition = serde_json::from_slice(source).unwrap_or_default();
+    parse_schemas(&definition).1.left_out
 }
 
 /// The sort key for a group's versions, the preferred one first. Stable versions come before beta and alpha versions,

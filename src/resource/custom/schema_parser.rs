@@ -69,6 +69,8 @@ pub(super) struct SchemaParser {
     pub causes: Causes,
     /// The mistakes in their CEL rules and patterns (see `mistakes.rs`). A rule that calls an unknown function is left out.
     pub mistakes: Causes,
+    /// The patterns and CEL rules that check nothing, because they cannot be compiled.
+    pub left_out: Causes,
 }
 
 impl SchemaParser {
@@ -179,10 +181,14 @@ impl SchemaParser {
                     }
                     rules.push(parsed);
                 }
-                Err(error @ CompileError::UnknownFunction(_)) => {
-                    report(&mut self.mistakes, "rule", &error);
+                Err(error) => {
+                    let causes = match error {
+                        CompileError::UnknownFunction(_) => &mut self.mistakes,
+                        _ => &mut self.causes,
+                    };
+                    report(causes, "rule", &error);
+                    report(&mut self.left_out, "rule", &error);
                 }
-                Err(error) => report(&mut self.causes, "rule", &error),
             }
         }
         rules
@@ -372,7 +378,10 @@ impl SchemaParser {
                     }
                     constraints.pattern = Some(pattern);
                 }
-                Err(why) => self.causes.invalid(path, value, &pattern_error(&why)),
+                Err(why) => {
+                    self.causes.invalid(path, value, &pattern_error(&why));
+                    self.left_out.invalid(path, value, &pattern_error(&why));
+                }
             },
             "minimum" => {
                 constraints.minimum = value.as_f64().map(|min| (min, is_set("exclusiveMinimum")));

@@ -200,15 +200,20 @@ fn a_stored_rule_that_was_written_for_the_types_of_json_still_runs() {
     );
 }
 
-/// A known weakness, which the manual lists.
 #[test]
-fn a_stored_pattern_beyond_the_limits_checks_nothing() {
-    let errors = |bytes: usize| {
-        let schema = json!({"type": "string", "pattern": "a".repeat(bytes)});
-        invalid_fields(&schema, Value::Null, json!("b"))
-    };
-    assert_eq!(errors(1), ["spec"]);
-    assert_eq!(errors(20_000), [""; 0]);
+fn a_stored_pattern_or_rule_either_checks_or_is_named_as_skipped() {
+    for (bytes, expected) in [(1, (1, 0)), (20_000, (0, 1))] {
+        let pattern = "a".repeat(bytes);
+        let rules = json!([{"rule": format!("self.matches('{pattern}')")}]);
+        for schema in [
+            json!({"type": "string", "pattern": pattern}),
+            json!({"type": "string", "x-kubernetes-validations": rules}),
+        ] {
+            let errors = invalid_fields(&schema, Value::Null, json!("b"));
+            let skipped = skipped_checks(resource_with_spec(&schema).definition.source());
+            assert_eq!((errors.len(), skipped.count()), expected, "{bytes}");
+        }
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use kagero_store::{Compare, Operation, Transaction};
 use serde_json::{Value, json};
 
+use super::super::cache::events;
 use super::super::kinds::registry;
 use super::super::rbac::{Access, Policy};
 use super::super::request::names;
@@ -103,6 +104,7 @@ pub(super) fn create(
     super::strangers::warn_of_binding(ctx, &object);
     let value = owners.encode(ctx, &mut object);
     super::check_size(value.len(), super::OBJECT_BYTES_MAX)?;
+    require_owners_of_warning(ctx, &object, &value)?;
     // The reply gets this form too, so that it need not be searched again.
     let value = schema::always::for_store(&value);
     comparisons.push(Compare {
@@ -132,6 +134,16 @@ pub(super) fn create(
     // A retry is safe: if the name is taken or the namespace is gone by then, the new plan reports the error.
     let retry_on_conflict = true;
     Ok(ctx.build_plan(transactions, reply, None, retry_on_conflict))
+}
+
+/// Without its owners, a client's Event would pass for one of Kagero's own (`cache/events.rs`).
+fn require_owners_of_warning(ctx: &Context<'_>, object: &Value, json: &[u8]) -> Result<(), Status> {
+    let is_warning = ctx.kind.built_in_kind() == "Event" && object["type"] == "Warning";
+    if is_warning && !ctx.request.passes_on_stored_objects() && !events::has_owners(json) {
+        let why = "the Event is too large to record who has written it: give it fewer labels and annotations";
+        return Err(Status::too_large(why));
+    }
+    Ok(())
 }
 
 /// Fills in what the client has left out. Returns warnings about fields that the client may not set.

@@ -167,3 +167,37 @@ fn an_autoscaler_can_be_applied_in_version_1() {
         "no default is applied"
     );
 }
+
+#[test]
+fn no_event_that_a_client_has_written_passes_for_kageros_own() {
+    let mut cluster = Cluster::new();
+    let event = |name: &str| {
+        json!({"metadata": {"name": name, "managedFields": [{}]}, "type": "Warning", "reason": "A",
+            "involvedObject": {"kind": "Node", "name": "n1"}, "source": {"component": "kagero"}})
+    };
+    let is_own = |cluster: &Cluster, name: &str| {
+        let view = cluster.store.view();
+        crate::cache::events::is_from_kagero(view.get(&format!("events/default/{name}")).unwrap())
+    };
+    let recorder = Writer {
+        user: "system:kagero:event-recorder",
+    };
+    let own = recorder.create(resource_name("events"), "default", event("own"));
+    cluster.send(&own).unwrap();
+    assert!(is_own(&cluster, "own"));
+    cluster.patched("events", "own", json!({"message": "b"}));
+    cluster.create("events", event("new"));
+    assert!(!is_own(&cluster, "own") && !is_own(&cluster, "new"));
+    cluster.patched(
+        "events",
+        "new",
+        json!({"metadata": {"managedFields": [{}]}}),
+    );
+    assert!(!is_own(&cluster, "new"));
+
+    let mut large = event("large");
+    let labels = (0..15_000).map(|index| (format!("{index:060}"), json!("")));
+    large["metadata"]["labels"] = labels.collect();
+    let refusal = cluster.send(&post("events", large)).unwrap_err();
+    assert!(refusal.message.contains("who has written"), "{refusal}");
+}

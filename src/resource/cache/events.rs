@@ -1,0 +1,17 @@
+//! Tells the Events of Kagero's own components from those of clients, who can set any field of an Event.
+//!
+//! A component writes an Event once, and the server gives it no `managedFields`. A client's new Event always gets them,
+//! and a client's change of any Event counts in the store's record.
+
+use kagero_store::Record;
+use memchr::memmem;
+
+/// Whether a stored Event is as a node or a controller of Kagero has written it.
+pub fn is_from_kagero(record: &Record) -> bool {
+    record.version == 1 && !has_owners(&record.value)
+}
+
+/// Inside a text, the quotes would be escaped.
+pub(crate) fn has_owners(json: &[u8]) -> bool {
+    memmem::find(json, br#""managedFields":"#).is_some()
+}
