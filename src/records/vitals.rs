@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use jiff::Timestamp;
 use kagero_resource::ObjectKey;
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +54,20 @@ pub struct Vitals {
     /// `None` from earlier releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<Report>,
+    /// `None` without the setting `notify`, and from earlier releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leaderless: Option<Leaderless>,
+}
+
+/// The last long time in which a node knew of no leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Leaderless {
+    /// When it had last known one; `None` if its process has started in that time.
+    pub from: Option<Timestamp>,
+    /// When it knew one again.
+    pub until: Timestamp,
+    /// The same on the nodes that have seen the same outage.
+    pub id: String,
 }
 
 /// What takes the room on a disk.

@@ -1,7 +1,7 @@
 """receiver.py ADDRESS PORT FOLDER: takes a cluster's messages and heartbeats.
 
 Appends each accepted message to FOLDER/messages, and a line for each call to FOLDER/calls. FOLDER/mood says how it
-answers a message: `accept`, `hang` or `429`.
+answers a message: `accept`, `hang` or `429`. With `forget`, it knows no check, and says so as hc-ping.com does.
 """
 
 import sys
@@ -18,16 +18,18 @@ def append(name: str, line: str) -> None:
 
 
 class Receiver(BaseHTTPRequestHandler):
-    def answer(self, code: int) -> None:
+    def answer(self, code: int, text: bytes = b"") -> None:
         self.send_response(code)
         if code == 429:
             self.send_header("Retry-After", "20")
-        self.send_header("Content-Length", "0")
+        self.send_header("Content-Length", str(len(text)))
         self.end_headers()
+        self.wfile.write(text)
 
     def do_GET(self) -> None:
         append("calls", f"{int(time.time())} heartbeat")
-        self.answer(200)
+        forgets = (folder / "mood").read_text().strip() == "forget"
+        self.answer(200, b"OK (not found)" if forgets else b"OK")
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"])).decode()

@@ -170,3 +170,30 @@ async fn a_broken_site_gives_one_message_and_its_mending_another_although_the_le
         "without a majority nothing is known"
     );
 }
+
+#[actix::test]
+async fn an_outage_is_told_once_although_the_leader_dies() {
+    tokio::time::pause();
+    let outside = Rc::new(Outside::default());
+    let mut hosts = Vec::new();
+    for number in 1..=3 {
+        hosts.push(outside.start(number).await);
+    }
+    let told = || -> Vec<Value> {
+        let messages = outside.messages.borrow();
+        let past = messages.iter().filter_map(|it| it["past"].as_array());
+        past.flatten().map(|it| it["reason"].clone()).collect()
+    };
+    sleep(DELAY).await;
+    assert_eq!(told(), [""; 0]);
+
+    // All machines are frozen. The leader that learns of it dies before the receiver answers.
+    outside.is_hanging.set(true);
+    tokio::time::advance(DELAY).await;
+    sleep(DELAY).await;
+    let leader = hosts.iter().position(Host::is_leading).unwrap();
+    drop(hosts.remove(leader));
+    outside.is_hanging.set(false);
+    sleep(4 * DELAY).await;
+    assert_eq!(told(), ["ClusterWasDown"]);
+}

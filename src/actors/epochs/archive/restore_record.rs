@@ -16,9 +16,39 @@ use super::{Claim, FoundSnapshot};
 const RECORD_KIND: RecordKind = RecordKind("restore");
 
 /// The records of this many epochs stay.
-const RECORDS_KEPT: u64 = 10;
+pub const RECORDS_KEPT: u64 = 10;
 
 const MILLIS_PER_SECOND: i64 = 1_000;
+
+/// What a restore from the nodes' own disks has certainly kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kept {
+    /// Everything, because the nodes were stopped.
+    ByStop,
+    /// Everything, because only their processes have ended.
+    ByJournals,
+    /// What users have changed.
+    BySyncs,
+}
+
+impl Kept {
+    /// `None` if any change may be lost.
+    pub fn of(record: &RestoreRecord) -> Option<Self> {
+        let mut all = [Self::ByStop, Self::ByJournals, Self::BySyncs].into_iter();
+        all.find(|it| it.may_be_lost() == record.may_be_lost)
+    }
+
+    /// Stored records have only these texts, so they must stay as they are.
+    pub(crate) fn may_be_lost(self) -> &'static str {
+        match self {
+            Self::ByStop => "nothing: the nodes had stopped cleanly",
+            Self::ByJournals => "nothing: the nodes' journals were whole",
+            Self::BySyncs => {
+                "only Leases, Events and status of built-in kinds: all other changes were synced, unless their client was warned"
+            }
+        }
+    }
+}
 
 /// Builds the record. `claim` names the new epoch (generation of the cluster) and the node that begins it. `snapshot`
 /// is the restored snapshot, if there was one, and `url` is the object store's URL.

@@ -2,12 +2,15 @@
 
 use k8s_openapi::api::core::v1::Node;
 use kagero_apply::manifests::record::Record;
+use kagero_cluster::epoch::recovery_record;
 use kagero_cluster::replica::StoreHandle;
-use kagero_problems::{Facts, Votes};
+use kagero_epochs::archive::restore_record::{self, Kept, RECORDS_KEPT};
+use kagero_problems::{Ending, Epoch, Facts, Votes};
 use kagero_protocol::errors::{not_leader, stopping};
 use kagero_protocol::gate::TOLERANT_VOTERS_MIN;
 use kagero_protocol::messages::{ClusterStatus, DescribeCluster};
 use kagero_resource::{Cache, Status};
+use kagero_store::View;
 use kagero_volumes::backup::overview;
 use kagero_volumes::backup::risks::{self, StoreHealth};
 use kagero_volumes::backup::stranded;
@@ -78,6 +81,7 @@ pub(super) fn add_from_state(facts: &mut Facts) {
     };
     facts.risks = risks::all(&facts.view, store, facts.now);
     facts.lost_paths = stranded::losses(&facts.view);
+    facts.skipped_checks.follow(&facts.view);
     facts.outdated = risks::outdated(&facts.view);
     if let Some(record) = Record::find(&facts.view) {
         facts.are_manifests_paused = record.paused;
@@ -103,4 +107,36 @@ pub(super) fn add_from_state(facts: &mut Facts) {
         ..TOLERANT_VOTERS_MIN => 1,
         _ => TOLERANT_VOTERS_MIN,
     };
+}
+
+/// How the epochs up to `current` began. One may have ended before its leader could tell of it.
+pub(super) fn epochs(view: &View, current: u64) -> Vec<Epoch> {
+    let recovered = |number| {
+        let record = recovery_record::find(view, number)?;
+        Some((record.time, Ending::Unknown, Some(record.may_be_lost)))
+    };
+    let restored = |number| {
+        let record = restore_record::find(view, number)?;
+        let kept = Kept::of(&record);
+        let after = match (record.snapshot_time.parse(), kept) {
+            // A new cluster has found nothing in its object store.
+            (Err(_), _) if number == 0 => return None,
+            (Err(_), _) => Ending::Unknown,
+            (Ok(time), Some(Kept::ByStop)) => Ending::Stop(time),
+            (Ok(time), _) => Ending::Crash(time),
+        };
+        let loss = kept.is_none().then_some(record.may_be_lost);
+        Some((record.time, after, loss))
+    };
+    let epoch = |number| {
+        let (time, after, loss) = recovered(number).or_else(|| restored(number))?;
+        Some(Epoch {
+            number,
+            began: time.parse().ok()?,
+            after,
+            loss,
+        })
+    };
+    let numbers = current.saturating_sub(RECORDS_KEPT)..=current;
+    numbers.filter_map(epoch).collect()
 }

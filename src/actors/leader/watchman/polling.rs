@@ -16,7 +16,7 @@ use kagero_resource::cache::nodes::{CONTACT, INCARNATION, is_ready};
 use kagero_resource::cache::storage::annotation;
 use tokio::time::{Instant, timeout};
 
-use super::Dependencies;
+use super::Post;
 
 /// How old a node's answer may be: for disks; for a node that serves sites or has not answered; while somebody reads.
 const AGE_MAX: Duration = Duration::from_secs(60);
@@ -51,17 +51,12 @@ pub(super) fn contact_of(node: &Node) -> Option<Contact> {
 
 impl Polls {
     /// Asks the nodes whose answers are oldest. Returns whether it has asked any.
-    pub(super) async fn refresh(
-        &mut self,
-        deps: &Dependencies,
-        cache: &Cache,
-        is_asked: bool,
-    ) -> bool {
+    pub(super) async fn refresh(&mut self, post: &Post, cache: &Cache, is_asked: bool) -> bool {
         let (mut earlier, mut due) = (std::mem::take(&mut self.by_node), Vec::new());
         for (key, node) in cache.list::<Node>().filter(|(_, node)| is_ready(node)) {
             // A new process may have other settings.
             let known = earlier.remove_entry(&key.name).filter(|(_, poll)| {
-                deps.settings.is_none() || poll.incarnation.as_deref() == incarnation_of(node)
+                post.deps.settings.is_none() || poll.incarnation.as_deref() == incarnation_of(node)
             });
             let is_urgent = serves_ingresses(&node.metadata)
                 || serves_own_addresses(&node.metadata)
@@ -83,7 +78,7 @@ impl Polls {
             .is_none_or(|(asked_at, ..)| asked_at.is_some());
         due.truncate(NODES_PER_ROUND_MAX);
         let now = Instant::now();
-        let answers = join_all(due.iter().map(|(_, name, node)| ask(deps, name, node))).await;
+        let answers = join_all(due.iter().map(|(_, name, node)| ask(post, name, node))).await;
         for ((_, name, node), answer) in due.iter().zip(answers) {
             let poll = Poll {
                 at: now,
@@ -107,8 +102,10 @@ impl Polls {
     }
 }
 
-pub(super) async fn own_vitals(deps: &Dependencies) -> Vitals {
+pub(super) async fn own_vitals(post: &Post) -> Vitals {
+    let deps = &post.deps;
     Vitals {
+        leaderless: post.look_for_leader(),
         notifies: deps.receivers.notify.is_some(),
         has_heartbeat: deps.receivers.heartbeat.is_some(),
         settings: deps.settings.clone(),
@@ -116,10 +113,11 @@ pub(super) async fn own_vitals(deps: &Dependencies) -> Vitals {
     }
 }
 
-async fn ask(deps: &Dependencies, name: &str, node: &Node) -> Result<Vitals, String> {
+async fn ask(post: &Post, name: &str, node: &Node) -> Result<Vitals, String> {
+    let deps = &post.deps;
     let asking = async {
         if name == deps.node {
-            return Ok(own_vitals(deps).await);
+            return Ok(own_vitals(post).await);
         }
         let Contact { address, token, .. } = contact_of(node).ok_or("its Node has no address")?;
         let answer = inquire(
@@ -134,7 +132,7 @@ async fn ask(deps: &Dependencies, name: &str, node: &Node) -> Result<Vitals, Str
         if token.is_some() {
             // A worker's text does not go to the users of other namespaces. The members see the same Ingresses.
             (vitals.ingresses, vitals.orders_certificates) = (Vec::new(), false);
-            vitals.backup_failure = None;
+            (vitals.backup_failure, vitals.leaderless) = (None, None);
         }
         Ok(vitals)
     };

@@ -34,6 +34,7 @@ use super::founding::{Failure, Loaded, NewEpoch};
 use super::reunion::{Reunion, memory_of, waiting_for};
 use super::survivors::find_survivor;
 use crate::archive::lineage::{Start, write_moved};
+use crate::archive::restore_record::Kept;
 use crate::archive::{
     Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, ListedNode, Purpose, SnapshotName,
     listed_nodes, restore_record, trial,
@@ -439,19 +440,15 @@ impl RestorePlanner {
             // A copy that could be read at the start may have been damaged since.
             let is_newest =
                 snapshot.as_ref().map(|found| position_of(&found.header)) >= reunion.newest_copy;
-            let loss = match source {
+            let kept = match source {
                 // If the object store is ahead of the disks, what those say of themselves is outdated.
                 _ if !is_newest || source.is_none() => None,
-                Some(Source::Journal) if reunion.is_lossless => {
-                    Some("nothing: the nodes' journals were whole")
-                }
-                _ if reunion.is_lossless => Some("nothing: the nodes had stopped cleanly"),
-                Some(Source::SyncedChanges) if reunion.is_intact => Some(
-                    "only Leases, Events and status of built-in kinds: all other changes were synced, unless their client was warned",
-                ),
+                Some(Source::Journal) if reunion.is_lossless => Some(Kept::ByJournals),
+                _ if reunion.is_lossless => Some(Kept::ByStop),
+                Some(Source::SyncedChanges) if reunion.is_intact => Some(Kept::BySyncs),
                 _ => None,
             };
-            record.may_be_lost = loss.map_or(record.may_be_lost, str::to_owned);
+            record.may_be_lost = kept.map_or(record.may_be_lost, |it| it.may_be_lost().to_owned());
         }
         tracing::warn!(
             record.epoch,
