@@ -20,6 +20,7 @@ mod log;
 mod network;
 mod pushed_image;
 mod self_image;
+mod shared_folders;
 mod start;
 mod states;
 mod tar_stream;

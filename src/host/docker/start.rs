@@ -6,7 +6,7 @@
 //! container that can write to the pod's volumes. Also, no other container of the pod may start at the same time.
 //!
 //! Several pods may share a PersistentVolumeClaim, which is mounted as a host path. For a `subPath` in a host path, all
-//! containers of the node that write to that host path are paused. Writers on other machines (NFS) cannot be paused.
+//! containers of the node that write to that host path are paused. `shared_folders.rs` is about other machines.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ use tracing::warn;
 
 use super::attachments::attach;
 use super::labels::{self, Identity};
-use super::{DockerRuntime, create, errors, force_remove};
+use super::{DockerRuntime, create, errors, force_remove, shared_folders};
 use crate::image_user;
 
 /// The number of permits in each semaphore, which is more than the number of containers in any pod. A normal start
@@ -283,6 +283,14 @@ fn host_paths(spec: &ContainerSpec) -> impl Iterator<Item = (&Path, bool)> {
 async fn resolve_mounts(volumes: &VolumeStore, spec: &ContainerSpec) -> io::Result<Vec<PathBuf>> {
     let (volumes, uid, mounts) = (volumes.clone(), spec.pod.uid.clone(), spec.mounts.clone());
     let resolve_all = move || -> io::Result<Vec<PathBuf>> {
+        for mount in &mounts {
+            let volume = match &mount.source {
+                MountSource::Volume(name) => volumes.path(&uid, name),
+                MountSource::HostPath { path, .. } => PathBuf::from(path),
+                MountSource::Image(_) => continue,
+            };
+            shared_folders::check(&volume, &mount.sub_path)?;
+        }
         volumes.make_mount_points(&uid, &mounts)?;
         let resolved = mounts.iter().map(|mount| match &mount.source {
             // An image mount needs no path, because the engine finds the image by name.

@@ -1,6 +1,7 @@
 //! Validates Ingresses and IngressClasses. Its modules know the annotations that Kagero serves.
 
 mod access;
+pub mod global;
 pub mod patterns;
 pub mod served;
 pub mod syntax;

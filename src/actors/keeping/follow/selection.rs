@@ -3,7 +3,7 @@
 //! | topic | a node with the secret | a worker |
 //! |---|---|---|
 //! | volumes | its pods; all Nodes, volumes, claims and StorageClasses | its pods and its Node; the volumes that are or were on it, the claims that are scheduled to it or have given up a folder on it, and their claims, volumes and classes |
-//! | Ingresses | the Ingresses that Kagero serves, the Secrets that they name, ACME's challenges, its pods with a host port, the Leases of moving addresses, all IngressClasses, Nodes, Services and EndpointSlices | the same, if its token allows the topic |
+//! | Ingresses | the Ingresses that Kagero serves, the Secrets that they name, ACME's challenges, its pods with a host port, the Leases of moving addresses, other controllers' configurations with access rules, all IngressClasses, Nodes, Services and EndpointSlices | the same, if its token allows the topic |
 //!
 //! An object is selected by its kind, by its content, or because an object that is selected by its content names it.
 
@@ -20,6 +20,7 @@ use kagero_records::traffic::{self, named_secrets};
 use kagero_resource::cache::claim_phase::moved_from;
 use kagero_resource::cache::ingresses::is_served_in;
 use kagero_resource::cache::storage::{SELECTED_NODE, annotation, class_name, folder_node};
+use kagero_resource::validate::ingress::global::{CONFIGURATIONS, global_rules};
 use kagero_store::{Record, View};
 use memchr::memmem;
 use serde::Deserialize;
@@ -54,6 +55,9 @@ const WORKER_VOLUME_RULES: &[Rule] = &[
     (PODS_PREFIX, Some(own_pod)),
 ];
 const INGRESS_RULES: &[Rule] = &[
+    (CONFIGURATIONS[0].1, Some(with_global_rule)),
+    (CONFIGURATIONS[1].1, Some(with_global_rule)),
+    (CONFIGURATIONS[2].1, Some(with_global_rule)),
     ("endpointslices.discovery.k8s.io/", None),
     (INGRESS_CLASSES_PREFIX, None),
     (INGRESSES_PREFIX, Some(served_ingress)),
@@ -320,6 +324,10 @@ fn is_pinned_to(volume: &PersistentVolume, node: &str) -> bool {
             .flatten()
             .any(|value| value == node)
     })
+}
+
+fn with_global_rule(_: &View, _: &str, json: &[u8]) -> Option<Vec<String>> {
+    global_rules(json).map(|_| Vec::new())
 }
 
 /// Selects an Ingress that is not for another controller. It names its Secrets.

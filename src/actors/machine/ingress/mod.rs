@@ -11,6 +11,7 @@ pub mod acme;
 mod annotations;
 mod certificates;
 pub(crate) mod doors;
+mod global_rules;
 mod handle;
 mod hosts;
 mod login_paths;

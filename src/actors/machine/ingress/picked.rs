@@ -6,6 +6,7 @@ use kagero_cluster::replica::StateUpdate;
 use kagero_cluster::task_budget::spend;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::split_key;
+use kagero_store::{Record, View};
 
 /// What a reader has picked from the objects under a key prefix.
 pub(super) struct Picked<T> {
@@ -25,14 +26,36 @@ impl<T: PartialEq> Picked<T> {
         state_update: &StateUpdate,
         pick: impl Fn(&[u8]) -> Option<T>,
     ) -> BTreeSet<ObjectKey> {
-        let mut changed = BTreeSet::new();
-        let records: Vec<_> = if let Some(changes) = state_update.changes_under(self.prefix) {
-            changes.collect()
-        } else {
-            changed.extend(std::mem::take(&mut self.by_key).into_keys());
-            let all = state_update.view.range(self.prefix);
-            all.map(|(key, record)| (key, Some(record))).collect()
+        let Some(changes) = state_update.changes_under(self.prefix) else {
+            let all = Self::of(self.prefix, &state_update.view, pick).await;
+            let earlier = std::mem::replace(self, all);
+            return earlier
+                .by_key
+                .into_keys()
+                .chain(self.by_key.keys().cloned())
+                .collect();
         };
+        self.read(changes.collect(), pick).await
+    }
+
+    /// Calls `pick` with the JSON of each object.
+    pub(super) async fn of(
+        prefix: &'static str,
+        view: &View,
+        pick: impl Fn(&[u8]) -> Option<T>,
+    ) -> Self {
+        let mut picked = Self::new(prefix);
+        let all = view.range(prefix).map(|(key, record)| (key, Some(record)));
+        picked.read(all.collect(), pick).await;
+        picked
+    }
+
+    async fn read(
+        &mut self,
+        records: Vec<(&str, Option<&Record>)>,
+        pick: impl Fn(&[u8]) -> Option<T>,
+    ) -> BTreeSet<ObjectKey> {
+        let mut changed = BTreeSet::new();
         for (key, record) in records {
             let new = record.and_then(|record| pick(&record.value));
             if let Some((_, key)) = split_key(key)

@@ -27,6 +27,7 @@ use kagero_store::{Revision, View};
 
 use super::certificates::TlsSecretCache;
 use super::doors::{self, Door};
+use super::global_rules::GlobalRules;
 use super::login_paths::{self, Paths};
 use super::passwords::{UserLists, UsersResult};
 use super::picked::Picked;
@@ -68,6 +69,7 @@ pub(super) struct Sources {
     used_services: BTreeSet<ObjectKey>,
     /// The Services with an access rule, each with the name of that annotation.
     guarded_services: Picked<String>,
+    global_rules: GlobalRules,
     /// The addresses of Ingresses, each with its namespace.
     addresses: Picked<(IpAddr, String)>,
     tls_secrets: BTreeMap<Door, TlsSecretCache>,
@@ -130,6 +132,7 @@ impl Sources {
             slice_index: SliceIndex::default(),
             used_services: BTreeSet::new(),
             guarded_services: Picked::new("services/"),
+            global_rules: GlobalRules::new(),
             addresses: Picked::new(LEASE_KEY_PREFIX),
             tls_secrets: BTreeMap::new(),
             users: UserLists::default(),
@@ -154,6 +157,7 @@ impl Sources {
             self.waiting_rooms.close_unused();
         }
         affects_proxy |= !self.classes.update(state_update).await.is_empty();
+        affects_proxy |= self.global_rules.update(state_update).await;
         let mut changed_services = self.services.update(state_update).await;
         changed_services.extend(
             self.guarded_services
@@ -291,7 +295,7 @@ impl Sources {
         let served = Paths::of(added.iter().map(|&(_, ingress)| &**ingress));
         for &(key, ingress) in added {
             let services = routes::used_services(key, ingress, &*self);
-            if let Some(reason) = self.closed_reason(ingress, &services, written, &served) {
+            if let Some(reason) = self.closed_reason((key, ingress), &services, written, &served) {
                 found.insert(problems::closed(key, &reason));
                 rules.add_closed(key, ingress, &reason);
             } else {
@@ -321,10 +325,11 @@ impl Sources {
         table
     }
 
-    /// Why an Ingress is closed: because of its annotations or, if they enforce nothing, its `services` or its class.
+    /// Why an Ingress is closed: because of its annotations, its controller's configuration or, if the annotations enforce
+    /// nothing, its `services` or its class.
     fn closed_reason(
         &self,
-        ingress: &Ingress,
+        (key, ingress): Keyed<'_>,
         services: &BTreeSet<ObjectKey>,
         written: &Paths<'_>,
         served: &Paths<'_>,
@@ -332,6 +337,10 @@ impl Sources {
         let settings = annotations::read(ingress.metadata.annotations.as_ref());
         if settings.closed_reason.is_some() {
             return settings.closed_reason;
+        }
+        let global_rules = &self.global_rules;
+        if let Some(reason) = global_rules.closed_reason((key, ingress), &settings, &self.classes) {
+            return Some(without_middle(reason, annotations::REASON_BYTES_MAX));
         }
         if let Some(auth) = &settings.external_auth {
             return login_paths::closed_reason(ingress, &auth.url, written, served);

@@ -307,21 +307,42 @@ async fn a_rule_on_the_service_or_a_private_class_closes_the_ingress() {
     }
 }
 
-/// A known weakness, which the manual lists.
 #[actix::test]
-async fn an_access_rule_in_a_controllers_configuration_is_not_seen() {
+async fn an_access_rule_in_a_controllers_configuration_closes_the_sites_that_it_would_protect() {
     let mut node = TestNode::start(reserve_address());
     let endpoint = start_backend("private").await;
-    let metadata = json!({"name": "ingress-nginx-controller", "namespace": "ingress-nginx"});
-    let data = json!({"whitelist-source-range": "192.0.2.0/24"});
-    node.set(
-        "configmaps/ingress-nginx/ingress-nginx-controller",
-        Some(&json!({"metadata": metadata, "data": data})),
-    );
+    let set_rule = |node: &mut TestNode, namespace: &str| {
+        let metadata = json!({"name": "ingress-nginx-controller", "namespace": namespace});
+        let data = json!({"whitelist-source-range": "192.0.2.0/24"});
+        let key = format!("configmaps/{namespace}/ingress-nginx-controller");
+        node.set(&key, Some(&json!({"metadata": metadata, "data": data})));
+        key
+    };
+    set_rule(&mut node, "stranger");
     node.add_ingress(endpoint);
-    node.wait_for_response("HTTP/1.1").await;
-    let response = get(node.http).await.unwrap();
-    assert!(response.contains("private"), "{response}");
+    node.wait_for_response("private").await;
+    let key = set_rule(&mut node, "ingress-nginx");
+    let message = node.wait_for_event("IngressClosed").await;
+    assert!(message.contains("ingress-nginx/ingress-nginx-controller has whitelist-source-range"));
+
+    let of_class = |name: &str| json!({"spec": {"ingressClassName": name}});
+    let own_list = json!({"nginx.ingress.kubernetes.io/allowlist-source-range": "127.0.0.0/8"});
+    let owners = json!([{"fieldsV1": {"f:spec": {"f:ingressClassName": {}}}}]);
+    for (closed, opening) in [
+        ("nginx", json!({"metadata": {"annotations": own_list}})),
+        ("external", of_class("traefik")),
+        ("kagero", json!({"metadata": {"managedFields": owners}})),
+    ] {
+        node.add_ingress(endpoint);
+        node.merge(INGRESS_KEY, &of_class(closed));
+        node.wait_for_response("HTTP/1.1 503").await;
+        node.merge(INGRESS_KEY, &opening);
+        node.wait_for_response("private").await;
+    }
+    node.add_ingress(endpoint);
+    node.wait_for_response("HTTP/1.1 503").await;
+    node.set(&key, None);
+    node.wait_for_response("private").await;
 }
 
 #[actix::test]

@@ -146,6 +146,21 @@ fn a_node_with_the_secret_gets_all_volumes_and_its_own_pods() {
 }
 
 #[test]
+fn a_node_gets_a_controllers_configuration_only_while_it_has_an_access_rule() {
+    const KEY: &str = "configmaps/ingress-nginx/controller";
+    let mut pair = Pair::new(Topic::Ingresses, true);
+    pair.set("ingresses.networking.k8s.io/a/one", json!({"metadata": {}}));
+    for (setting, count) in [("block-cidrs", 1), ("proxy-real-ip-cidr", 0)] {
+        let metadata = json!({"namespace": "ingress-nginx"});
+        pair.set(
+            KEY,
+            json!({"metadata": metadata, "data": {setting: "10.0.0.0/8"}}),
+        );
+        assert_eq!(pair.keys("configmaps/").len(), count, "{setting}");
+    }
+}
+
+#[test]
 fn a_node_gets_a_secret_only_while_a_served_ingress_names_it() {
     const ONE: &str = "ingresses.networking.k8s.io/a/one";
     const TWO: &str = "ingresses.networking.k8s.io/a/two";
