@@ -36,7 +36,14 @@ pub(crate) struct Entry {
     pub(crate) part: String,
     /// The failing parts that it may have moved to, if it has left its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    heirs: Vec<String>,
+    pub(crate) heirs: Vec<String>,
+    /// Whether it has left and moved nowhere, so that a part which fails later is no heir.
+    #[serde(
+        default,
+        rename = "hasLeft",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub(crate) has_left: bool,
 }
 
 #[derive(Default)]
@@ -94,6 +101,7 @@ impl<'a> Inventory<'a> {
             uid,
             part,
             heirs: Vec::new(),
+            has_left: false,
         };
         self.pages[index].entries.insert(identity, entry);
     }
@@ -107,18 +115,15 @@ impl<'a> Inventory<'a> {
 
     /// Does nothing for an object without an entry.
     pub(crate) fn assign(&mut self, object: &Reference, part: &str) {
-        let identity = object.identity();
-        for page in &mut self.pages {
-            if let Some(entry) = page.entries.get_mut(&identity) {
-                part.clone_into(&mut entry.part);
-            }
+        if let Some(entry) = self.entry_mut(object) {
+            part.clone_into(&mut entry.part);
         }
     }
 
-    pub(crate) fn heirs_of(&mut self, object: &Reference) -> Option<&mut Vec<String>> {
+    pub(crate) fn entry_mut(&mut self, object: &Reference) -> Option<&mut Entry> {
         let identity = object.identity();
         let mut pages = self.pages.iter_mut();
-        Some(&mut pages.find_map(|it| it.entries.get_mut(&identity))?.heirs)
+        pages.find_map(|it| it.entries.get_mut(&identity))
     }
 
     pub(crate) fn forget(&mut self, object: &Reference) {

@@ -5,7 +5,8 @@
 //! 1. `checks` tries every write as a dry run. One refusal ends the pass.
 //! 2. `inventory` records the objects that are about to be written.
 //! 3. `pass` writes those that differ, by server-side apply.
-//! 4. If all went well, `prune` deletes the recorded objects that are no longer in the set, unless they hold data.
+//! 4. If all went well, `prune` deletes the recorded objects that are no longer in the set, unless they hold data or a
+//!    pod may still need them.
 //!
 //! A pass keeps no state outside the cluster, so it may be cancelled anywhere and repeated. It does not wait for pods:
 //! the caller repeats it while [`Error::is_temporary`].

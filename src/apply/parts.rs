@@ -1,10 +1,10 @@
 //! A set whose *parts* succeed or fail on their own, as the folders of a repository do.
 //!
 //! The parts share one inventory and one field manager, so an object moves between them without a write. Each entry
-//! names the part that answers for it. An object is pruned when that part is applied without it, no other declares it,
-//! and none of its `heirs` fails.
+//! names the part that answers for it. An object leaves when that part is applied without it, and no other declares it.
+//! But it may have moved to a part that has changed at the same time, and cannot be read. The inventory records such
+//! parts as its *heirs*, and it stays until none of them fails.
 
-pub(crate) mod heirs;
 mod needs;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,28 +13,29 @@ use std::mem::take;
 use kagero_trust::ClusterSecret;
 use serde_json::json;
 
-use self::heirs::{HEIRS_MAX, Unread};
 use self::needs::Needs;
 use crate::annotations::Hook;
 use crate::api::Api;
 use crate::checks::{Checked, Rules, check_all};
+use crate::inventory::Entry;
 use crate::kinds::{Kinds, Stage};
 use crate::pass::Pass;
 use crate::prune::Data;
 use crate::report::{Action, Error, Identity, Problem, Reference, Report};
 use crate::set::{Object, Set, SetId, duplicates};
 
+/// Bounds the size of an entry. In place of more heirs it has [`ANY_HEIR`].
+const HEIRS_MAX: usize = 8;
+const ANY_HEIR: &str = "";
+
 /// Objects that are applied together, or not at all.
-#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Part {
     /// Unique in the set.
     pub name: String,
-    /// Its objects, each with its namespace; or what is known of a part that cannot be read.
-    pub content: Result<Vec<Object>, Unread>,
-    /// Whether it did not fail, or did not exist, when objects were last pruned.
-    pub was_sound: bool,
-    /// Whether it stands for all folders below its name.
-    pub covers_subfolders: bool,
+    /// Its objects, each with its namespace. If it cannot be read: those in its sound files, which may lack a namespace.
+    pub content: Result<Vec<Object>, Vec<Reference>>,
+    /// Whether it differs from a version that had failed when objects were last pruned.
+    pub has_changed: bool,
     /// Whether it has ever been applied in full.
     pub was_complete: bool,
     /// Whether the cluster is known to have it, so that it is not checked again.
@@ -48,8 +49,6 @@ pub struct Outcome {
     pub report: Report,
     /// What was not.
     pub problems: Vec<Problem>,
-    /// The objects that have left it but stay for now, each with the reason.
-    pub withheld: Vec<Problem>,
     /// Whether a mistake has kept all its objects from being written.
     pub is_refused: bool,
     /// The objects that conflict with the cluster's, if it has no other problems.
@@ -80,6 +79,22 @@ struct Run<'a> {
     outcomes: BTreeMap<String, Outcome>,
     /// Hooks, which are neither written nor pruned.
     spared: BTreeSet<Identity>,
+}
+
+impl Part {
+    /// Whether `object` may have moved here. It may have another name in a new part, if its own `is_gone`.
+    fn may_have_got(&self, object: &Reference, is_gone: bool) -> bool {
+        let Err(known) = &self.content else {
+            return self.has_changed && is_gone && !self.was_complete;
+        };
+        let is_it = |it: &Reference| {
+            (&it.kind, &it.name) == (&object.kind, &object.name)
+                && (it.namespace.is_empty()
+                    || object.namespace.is_empty()
+                    || it.namespace == object.namespace)
+        };
+        self.has_changed || known.iter().any(is_it)
+    }
 }
 
 impl Parts {
@@ -220,7 +235,6 @@ impl<'a> Run<'a> {
             problems,
             is_refused: matches!(result, Err(Error::Refused(_))),
             conflicts: only_conflicts,
-            ..Outcome::default()
         }
     }
 
@@ -316,15 +330,15 @@ impl<'a> Run<'a> {
             let why =
                 "an object of its folder is not applied, and that one's last version needs it";
             let needed = objects.extract_if(.., |it| needs.include(it));
-            outcome
-                .withheld
-                .extend(needed.map(|it| Problem::new("", Some(&it), why)));
+            let held = &mut outcome.report.held;
+            held.extend(needed.map(|it| Problem::new("", Some(&it), why)));
             let objects: BTreeSet<_> = objects.iter().map(Reference::identity).collect();
             let all = self.pass.inventory.entries();
             let others = all.map(|entry| entry.object.identity());
             self.pass.staying = others.filter(|it| !objects.contains(it)).collect();
             self.pass.prune(Data::Keep).await;
             outcome.report.changes.append(&mut self.pass.report.changes);
+            outcome.report.held.append(&mut self.pass.report.held);
             outcome.problems.append(&mut self.pass.problems);
         }
     }
@@ -337,26 +351,52 @@ impl<'a> Run<'a> {
         for (object, holder) in self.entries() {
             let is_declared =
                 self.winner(&object).is_some() || self.spared.contains(&object.identity());
-            let Some(heirs) = self.pass.inventory.heirs_of(&object) else {
+            let Some(Entry {
+                heirs, has_left, ..
+            }) = self.pass.inventory.entry_mut(&object)
+            else {
                 continue;
             };
             if is_declared {
                 heirs.clear();
+                *has_left = false;
                 continue;
             }
-            if failing.iter().any(|it| it.name == holder) {
-                continue;
-            }
-            let gone = set.find(&holder).is_none().then_some(&*holder);
-            let found = failing
+            // What has left a failing part is not known, so each of its objects gets heirs when it changes.
+            let own = failing.iter().find(|it| it.name == holder);
+            let (may_move, is_gone) = (
+                !*has_left && own.is_none_or(|it| it.has_changed),
+                set.find(&holder).is_none(),
+            );
+            let is_heir = |it: &&&Part| {
+                heirs
+                    .iter()
+                    .any(|heir| *heir == it.name || heir == ANY_HEIR)
+                    || (may_move && it.may_have_got(&object, is_gone))
+            };
+            let others = failing
                 .iter()
-                .filter(|it| heirs.contains(&it.name) || it.may_have_got(&object, gone));
-            *heirs = found.take(HEIRS_MAX).map(|it| it.name.clone()).collect();
-            if let Some(heir) = heirs.first() {
-                let why = format!("it may have moved to {heir}, which fails");
-                let outcome = self.outcomes.entry(holder).or_default();
-                outcome.withheld.push(Problem::new("", Some(&object), why));
+                .filter(|it| it.name != holder && !object.is_data());
+            let found: Vec<_> = others.filter(is_heir).map(|it| it.name.clone()).collect();
+            let why = found
+                .first()
+                .map(|heir| format!("it may have moved to {heir}, which fails"));
+            *heirs = if found.len() > HEIRS_MAX {
+                vec![ANY_HEIR.to_owned()]
             } else {
+                found
+            };
+            if own.is_some() {
+                continue;
+            }
+            if let Some(why) = why {
+                let outcome = self.outcomes.entry(holder).or_default();
+                outcome
+                    .report
+                    .held
+                    .push(Problem::new("", Some(&object), why));
+            } else {
+                *has_left = true;
                 leaving.entry(holder).or_default().push(object);
             }
         }

@@ -1,12 +1,17 @@
-//! Decides what becomes of the objects that have left a set.
+//! Decides what becomes of the objects that have left a set. One goes unless it holds data, has become somebody else's,
+//! or still has [`users`].
+
+mod users;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use kagero_resource::apply::FieldSet;
 use kagero_resource::request::FORMER_UIDS;
 use kagero_resource::{Request, Status};
 use serde_json::Value;
 
+use self::users::{Users, may_be_needed};
 use crate::annotations::forbids_pruning;
 use crate::api::{Api, deletion_by_uid, items, request, text, uid};
 use crate::inventory::{Entry, Inventory};
@@ -14,6 +19,14 @@ use crate::kinds::{DATA, Kinds, is_custom_group};
 use crate::report::{Identity, Problem, Reference};
 use crate::set::SetId;
 use crate::target::is_adopted;
+
+/// The field managers of Flux, Argo CD and Helm.
+const DEPLOYERS: [&str; 4] = [
+    "kustomize-controller",
+    "helm-controller",
+    "argocd-controller",
+    "helm",
+];
 
 /// What happens to Namespaces, claims, volumes and CustomResourceDefinitions, and to the objects that own them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +40,8 @@ pub enum Data {
 pub(crate) enum Fate {
     Delete(Box<Request>),
     Keep,
+    /// It stays for this reason, until a later pass.
+    Hold(String),
     /// It stays, but not in the inventory.
     Release,
     /// It is gone, or is somebody else's.
@@ -70,7 +85,55 @@ pub(crate) async fn fates(
             .map_err(|status| Problem::of("", &entry.object, &status))?;
         fates.push((entry.object.clone(), fate));
     }
+    hold_what_is_needed(api, &mut fates).await?;
     Ok(fates)
+}
+
+async fn hold_what_is_needed(
+    api: &dyn Api,
+    fates: &mut [(Reference, Fate)],
+) -> Result<(), Problem> {
+    let going = fates.iter().filter(|it| matches!(it.1, Fate::Delete(_)));
+    let going: BTreeSet<_> = going.map(|(object, _)| object.identity()).collect();
+    let mut by_namespace = BTreeMap::<String, Result<Users, Status>>::new();
+    for (object, fate) in fates {
+        if !matches!(fate, Fate::Delete(_)) || !may_be_needed(object) {
+            continue;
+        }
+        if !by_namespace.contains_key(&object.namespace) {
+            let users = Box::pin(users::find(api, &object.namespace, &going)).await;
+            by_namespace.insert(object.namespace.clone(), users);
+        }
+        match &by_namespace[&object.namespace] {
+            Ok(users) => {
+                if let Some(user) = users.get(&object.identity()) {
+                    *fate = Fate::Hold(format!("{user} still needs it"));
+                }
+            }
+            Err(status) if status.code == 403 => {
+                *fate = Fate::Hold(format!("a pod may still need it: {}", status.message));
+            }
+            Err(status) => return Err(Problem::of("", object, status)),
+        }
+    }
+    Ok(())
+}
+
+/// Whether another program has applied it since the set has. One that only adds fields has not, and nor has a person.
+fn is_taken_over(id: &SetId, live: &Value) -> bool {
+    let managers = items(&live["metadata"]["managedFields"]).iter();
+    let mut appliers =
+        managers.filter(|it| it["operation"] == "Apply" && it["subresource"].is_null());
+    let Some(own) = appliers.clone().find(|it| it["manager"] == id.name) else {
+        return false;
+    };
+    let fields = |entry: &Value| FieldSet::read(&entry["fieldsV1"]);
+    appliers.any(|other| {
+        let name = text(&other["manager"]);
+        ![&*id.name, "kubectl"].contains(&name)
+            && text(&other["time"]) >= text(&own["time"])
+            && (DEPLOYERS.contains(&name) || !fields(other).intersection(&fields(own)).is_empty())
+    })
 }
 
 impl Pruner<'_> {
@@ -83,7 +146,10 @@ impl Pruner<'_> {
         let mut uids = former_uids.split_whitespace().chain([uid(&live)]);
         let is_same = |recorded: &String| uids.any(|uid| uid == recorded);
         let is_own = self.id.has_written(&live) && entry.uid.as_ref().is_none_or(is_same);
-        if !is_own || !live["metadata"]["deletionTimestamp"].is_null() {
+        if !is_own
+            || is_taken_over(self.id, &live)
+            || !live["metadata"]["deletionTimestamp"].is_null()
+        {
             return Ok(Fate::Forget);
         }
         if self.data == Data::Keep && self.holds_data(object, &live).await? {

@@ -17,6 +17,8 @@ pub struct Report {
     pub changes: Vec<Change>,
     /// Warnings about the objects that were written.
     pub warnings: Vec<Problem>,
+    /// The objects that have left the set but stay until a later pass, each with the reason.
+    pub held: Vec<Problem>,
 }
 
 /// What happened to one object.

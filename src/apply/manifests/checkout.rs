@@ -7,7 +7,6 @@ use kagero_resource::schema::document::yaml::{self, Scalars};
 use serde_json::Value;
 
 use super::tree::Tree;
-use crate::parts::heirs::words;
 
 pub(super) const KUSTOMIZATIONS: [&str; 3] =
     ["kustomization.yaml", "kustomization.yml", "Kustomization"];
@@ -292,6 +291,12 @@ impl Needs {
     pub fn include(&self, path: &str) -> bool {
         self.paths.contains(path) || self.folders.iter().any(|folder| is_within(path, folder))
     }
+}
+
+/// The pieces of `text` that could be a name or a path.
+pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphanumeric() && !"-._/".contains(c))
+        .filter(|word| !word.is_empty())
 }
 
 /// Resolves `.` and `..`. `None` for a path that is absolute, or leaves the repository.

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kagero_resource::fnv;
+
 use super::checkout::{CHART, Checkout, Inputs, is_within, join};
 
 /// By Kustomize's convention, what lies in these is incomplete without an overlay.
@@ -12,6 +14,41 @@ pub(super) enum Layout<'a> {
     Plain(Vec<&'a str>),
     Kustomization(Inputs),
     Chart(Inputs),
+}
+
+/// The paths and the contents of what a folder consists of. One without a layout has all files below it.
+pub(super) fn files<'a>(
+    checkout: &'a Checkout,
+    path: &str,
+    layout: Option<&'a Layout<'a>>,
+) -> Vec<(&'a str, &'a [u8])> {
+    let tree = checkout
+        .tree
+        .files
+        .iter()
+        .map(|(file, it)| (&**file, &**it));
+    match layout {
+        Some(Layout::Plain(files)) => files
+            .iter()
+            .map(|it| (*it, &*checkout.tree.files[*it]))
+            .collect(),
+        Some(Layout::Kustomization(inputs) | Layout::Chart(inputs)) => inputs
+            .files
+            .iter()
+            .map(|(file, it)| (&**file, &**it))
+            .collect(),
+        None => tree
+            .filter(|(file, _)| path == "." || is_within(file, path))
+            .collect(),
+    }
+}
+
+/// Changes with any of these [`files`].
+pub(super) fn hash(files: &[(&str, &[u8])]) -> String {
+    let pieces = files
+        .iter()
+        .flat_map(|(path, bytes)| [path.as_bytes(), b"\0", bytes, b"\0"]);
+    format!("{:x}", pieces.fold(fnv::INITIAL_STATE, fnv::hash))
 }
 
 /// The applications by their paths in the tree, and the folders that are passed over.

@@ -44,7 +44,7 @@ pub struct Record {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[doc(hidden)]
     pub folders: Vec<Folder>,
-    /// Objects that have left the repository, but that a failing folder may need.
+    /// Objects that have left the repository, but that a pod or a failing folder may need.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[doc(hidden)]
     pub withheld: Vec<String>,
@@ -113,9 +113,28 @@ pub struct Folder {
     pub problem: String,
     /// Whether a tool is at work on it.
     pub rendering: bool,
-    /// While pruning waits for a tool: whether it had no problem before.
-    #[serde(rename = "wasSound", skip_serializing_if = "std::ops::Not::not")]
-    pub was_sound: bool,
+    /// A hash of its files, if it had a problem when objects were last pruned.
+    #[serde(rename = "failedWith", skip_serializing_if = "String::is_empty")]
+    pub failed_with: String,
+}
+
+/// What a folder with a Kustomization or a chart is.
+#[derive(Clone, Copy)]
+pub(super) enum Role {
+    /// An application.
+    Rendered,
+    /// A part of another folder, or of none.
+    Used,
+}
+
+impl Role {
+    /// How [`path_hashes`] takes note of it.
+    pub(super) fn mark(self, folder: &str) -> String {
+        match self {
+            Self::Rendered => format!("{folder}\0rendered"),
+            Self::Used => format!("{folder}\0used"),
+        }
+    }
 }
 
 impl Record {

@@ -91,6 +91,14 @@ pub fn has_manifest_name(path: &str) -> bool {
     ["yaml", "yml", "json", "sealed"].contains(&&*ending.to_ascii_lowercase())
 }
 
+/// The error for a path that a record has among its manifests, and that is none any more.
+#[doc(hidden)]
+pub fn held_objects(path: &str) -> String {
+    format!(
+        "{path} held objects, but would be skipped. Repair it, or delete it to prune its objects"
+    )
+}
+
 pub(super) fn set_id() -> SetId {
     SetId::new(MARKER_NAMESPACE, "kagero-manifests-inventory")
 }

@@ -3,6 +3,7 @@
 mod annotations;
 mod applying;
 mod merging;
+mod needed;
 mod parts;
 mod pruning;
 

@@ -1,7 +1,8 @@
 //! Reads repositories as applications, without a cluster and without the tools.
 
 use super::*;
-use crate::manifests::record::{Folder, path_hashes};
+use crate::manifests::printed::Printed;
+use crate::manifests::record::path_hashes;
 use crate::manifests::tree::Tree;
 
 const MAP: &str = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}";
@@ -186,7 +187,8 @@ fn a_helm_chart_becomes_its_objects_and_knows_its_random_values() {
         format!("{{apiVersion: v1, kind: Secret, metadata: {{name: db}}, stringData: {{user: me, password: {password}}}}}")
     });
     let mut context = Context::default();
-    context.results.insert(rendering, Ok(outputs.into()));
+    let printed = Printed::of_runs(&outputs[0], &outputs[1]);
+    context.results.ended.insert(rendering, Ok(printed.into()));
     let folders = Folders::read(&checkout("", &files), &context).unwrap();
     let secret = &folders.set.parts[0].content.as_ref().ok().unwrap()[0];
     assert_eq!(secret.to_string(), "Secret shop/db");
@@ -215,9 +217,7 @@ fn a_slip_neither_prunes_an_application_nor_applies_its_base() {
         ..Folder::default()
     }];
     let rendering = read(&files).renderings.pop_first().unwrap();
-    context
-        .results
-        .insert(rendering, Ok([String::new()].into()));
+    context.results.ended.insert(rendering, Ok(Arc::default()));
     for (slip, cause) in [
         (files[0], Some("prints none")),
         (("prod/kustomization.yaml", "resources: [oops"), None),
@@ -239,6 +239,51 @@ fn a_slip_neither_prunes_an_application_nor_applies_its_base() {
             "{obstacle}"
         );
         context.before.path_hashes = path_hashes(&folders.manifests);
+    }
+}
+
+#[test]
+fn an_unused_base_fails_only_if_it_has_been_an_application() {
+    let files = [
+        ("a.yaml", MAP),
+        ("base/kustomization.yaml", "resources: [web]"),
+        ("base/web/kustomization.yaml", "resources: []"),
+    ];
+    let mut context = Context::default();
+    context.before.path_hashes = path_hashes(&read(&files).manifests);
+    // The first is how c41cf81e has recorded such a base.
+    for (path, objects) in [("base", 0), ("base", 1), ("base/web", 1)] {
+        let folder =
+            json!({"path": path, "objects": objects, "problem": "held objects", "wasSound": true});
+        context.before.folders = vec![serde_json::from_value(folder).unwrap()];
+        let folders = Folders::read(&checkout("", &files), &context).unwrap();
+        assert!(folders.obstacles.keys().eq((objects > 0).then_some(path)));
+    }
+}
+
+#[test]
+fn a_failing_folder_has_changed_only_if_its_own_files_have() {
+    let files = [("a/1.yaml", MAP), ("a/2.yaml", "a: ["), ("b/1.yaml", MAP)];
+    let mut folder = Folder {
+        path: "a".to_owned(),
+        problem: "broken".to_owned(),
+        ..Folder::default()
+    };
+    read(&files).note_failure(&mut folder);
+    let mut context = Context::default();
+    context.before.folders = vec![folder];
+    for (index, has_changed) in [(1, true), (2, false)] {
+        let mut files = files;
+        files[index].1 = "apiVersion: [";
+        let parts = Folders::read(&checkout("", &files), &context)
+            .unwrap()
+            .set
+            .parts;
+        assert_eq!(parts[0].has_changed, has_changed);
+        assert_eq!(
+            parts[0].content.as_ref().unwrap_err()[0].to_string(),
+            "ConfigMap default/a"
+        );
     }
 }
 

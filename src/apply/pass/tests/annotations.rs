@@ -61,6 +61,10 @@ async fn an_object_that_another_tool_would_keep_is_not_pruned() {
         let cluster = Cluster::with(&[SHOP, &annotated(annotation)]).await;
         assert_eq!(cluster.apply(&[SHOP]).await, [change], "{annotation}");
     }
+    let labelled =
+        annotated("kustomize.toolkit.fluxcd.io/prune: disabled").replace("annotations", "labels");
+    let cluster = Cluster::with(&[SHOP, &labelled]).await;
+    assert_eq!(cluster.apply(&[SHOP]).await, ["Kept ConfigMap"]);
 }
 
 #[tokio::test]

@@ -61,6 +61,24 @@ async fn an_object_that_has_become_somebody_elses_stays() {
 }
 
 #[tokio::test]
+async fn an_object_that_another_program_has_applied_since_stays() {
+    for (manager, data, stays) in [
+        ("kustomize-controller", "{a: other}", true),
+        ("some-deployer", "{a: b}", true),
+        ("some-injector", "{more: c}", false),
+        ("kubectl", "{a: b}", false),
+    ] {
+        let cluster = Cluster::with(&[SHOP, SETTINGS]).await;
+        let verb = Verb::Patch(PatchType::Apply, parse(&SETTINGS.replace("{a: b}", data)));
+        let maps = kagero_resource::ResourceName::new("", "v1", "configmaps");
+        let mut request = request(&maps, "shop", "settings", verb);
+        (request.options.field_manager, request.options.force) = (manager.into(), true);
+        cluster.write(request).await.unwrap();
+        assert_eq!(cluster.apply(&[SHOP]).await.is_empty(), stays, "{manager}");
+    }
+}
+
+#[tokio::test]
 async fn a_spared_object_is_pruned_by_a_later_pass() {
     let cluster = Cluster::with(&[SHOP, SETTINGS, WEB]).await;
     let set = set(&[SHOP]).unwrap().sparing(|object| object.name == "web");

@@ -44,8 +44,8 @@ async fn a_broken_folder_keeps_its_version_and_stops_no_other() {
     ]);
     assert_eq!(settled(&client).await.objects, 4);
     for broken in [
+        &*WEB.replace("replicas: 0", "replicas: -1"),
         "metadata: [",
-        &WEB.replace("replicas: 0", "replicas: -1"),
         &GADGET[..GADGET.find('\n').unwrap()],
     ] {
         forge.push_files(&[
@@ -80,6 +80,62 @@ async fn what_moves_into_a_broken_folder_is_not_pruned() {
     forge.push_files(&[("a/1.yaml", &a), ("d/1.yaml", &b)]);
     assert!(failing(&client).await.is_empty());
     assert_eq!(maps(&client).await, "a=one b=one");
+}
+
+#[actix::test]
+async fn a_broken_folder_holds_up_only_what_leaves_while_it_changes() {
+    let (_host, client, forge) = start(&TestNet::default()).await;
+    let (a, b, c) = (map("a", "one"), map("b", "one"), map("c", "one"));
+    let (first, second) = (format!("{b}\n["), format!("{b}\n[["));
+    let files = [
+        ("d/1.yaml", &*first),
+        ("a/1.yaml", &a),
+        ("a/2.yaml", &c),
+        ("a/3.yaml", &b),
+    ];
+    forge.push_files(&files);
+    settled(&client).await;
+    forge.push_files(&files[..3]);
+    assert!(settled(&client).await.withheld.is_empty());
+    forge.push_files(&[("d/1.yaml", &second), files[1]]);
+    assert_eq!(settled(&client).await.withheld.len(), 1);
+    assert_eq!(maps(&client).await, "a=one c=one");
+}
+
+#[actix::test]
+async fn what_a_workload_needs_goes_by_itself_once_it_is_free() {
+    let (_host, client, forge) = start(&TestNet::default()).await;
+    let user = WEB.replace("image: a", "image: a, envFrom: [{configMapRef: {name: a}}]");
+    for mode in ["folders", "whole"] {
+        let patch = json!({"data": {"mode": mode}});
+        client.patch(PATH, Patch::Merge, &patch).await.unwrap();
+        forge.push(&[&user, MAP]);
+        settled(&client).await;
+        forge.push(&[&user]);
+        let record = settled(&client).await;
+        let reason = "ConfigMap default/a: Deployment default/web still needs it";
+        assert!(
+            record.is_complete() && record.withheld == [reason],
+            "{record:?}"
+        );
+
+        // A workload that is none of the repository's takes its place.
+        let (all, other) = (
+            "/apis/apps/v1/namespaces/default/deployments",
+            user.replace("web", "other"),
+        );
+        let other = file::parse(&other, &mut 1_000_000)
+            .unwrap()
+            .objects
+            .remove(0)
+            .1;
+        client.post(all, &other).await.unwrap();
+        forge.push(&[WEB]);
+        assert_eq!(settled(&client).await.withheld.len(), 1);
+        client.delete(&format!("{all}/other")).await.unwrap();
+        assert!(settled(&client).await.withheld.is_empty());
+        assert_eq!(client.get(MAP_PATH).await.unwrap_err().code(), Some(404));
+    }
 }
 
 #[actix::test]
